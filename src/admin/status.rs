@@ -181,7 +181,7 @@ impl Status {
     }
 
     fn unix_ms(&self, monotonic_ms: i64) -> i64 {
-        pipeline::wall_ms() + monotonic_ms - self.pipeline.now_ms()
+        base::timestamp::wall_ms() + monotonic_ms - self.pipeline.now_ms()
     }
 
     /// Length of the argument that follows a four-letter command. Zero if the command is not whitelisted, so that the

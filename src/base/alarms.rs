@@ -5,7 +5,7 @@
 //! The list's lock is a leaf, so alarms may be raised under any other lock. Nothing here belongs on the request path.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use crate::ids::ServerId;
 use crate::locks::Mutex;
@@ -98,12 +98,11 @@ pub struct Alarm {
 
 impl Alarm {
     pub fn new(kind: AlarmKind, text: impl Into<String>) -> Alarm {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         Alarm {
             kind,
             text: text.into().replace(char::is_control, " "),
             paths: Vec::new(),
-            since_unix_ms: now.map_or(0, |now| now.as_millis() as i64),
+            since_unix_ms: crate::timestamp::wall_ms(),
             member: None,
             lifetime: None,
         }

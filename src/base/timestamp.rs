@@ -1,4 +1,13 @@
-//! Formats timestamps for logs and for display.
+//! Reads the wall clock, and formats timestamps for logs and for display.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Milliseconds since the Unix epoch.
+pub fn wall_ms() -> i64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |d| d.as_millis() as i64)
+}
 
 /// `2026-11-21T10:00:00.123+0100`
 pub fn iso_date(unix_ms: i64) -> String {

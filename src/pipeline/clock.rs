@@ -1,6 +1,6 @@
-//! The pipeline's two clocks: a monotonic one for sessions, and wall-clock time for transactions.
+//! The monotonic clock by which sessions expire.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// Monotonic time since the server started.
 #[derive(Clone, Copy)]
@@ -20,11 +20,4 @@ impl SessionClock {
     pub fn now(self) -> Duration {
         self.0.elapsed()
     }
-}
-
-/// Milliseconds since the Unix epoch.
-pub fn wall_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_millis() as i64)
 }

@@ -1,11 +1,11 @@
 //! Removes empty containers and expired TTL znodes. Corresponds to Java's `ContainerManager`.
 
 use base::ids::SessionId;
+use base::timestamp::wall_ms;
 use datatree::ops::{Write, put};
 use datatree::tree::{NodeId, Tree};
 use jute::Text;
 
-use crate::clock::wall_ms;
 use crate::context::Context;
 use crate::stages::Stages;
 

@@ -7,13 +7,14 @@ use std::time::Instant;
 use base::alarms::Alarms;
 use base::ids::SessionId;
 use base::locks::{Mutex, RwLock, RwLockReadGuard};
+use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
 
 use crate::client_log::ClientLog;
-use crate::clock::{SessionClock, wall_ms};
+use crate::clock::SessionClock;
 use crate::flow::admission::Admission;
 use crate::flow::connection_throttle::ConnectionThrottle;
 use crate::flow::gate::Gate;

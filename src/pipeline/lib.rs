@@ -62,6 +62,7 @@ use std::time::{Duration, Instant};
 use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::MemoryBudget;
+use base::timestamp::wall_ms;
 use datatree::ops::keeper::Reach;
 use datatree::ops::{Rules, Write, put};
 use datatree::session::Session;
@@ -73,7 +74,6 @@ use storage::{LogHandle, State};
 
 use checkpoint::recovery::remove_orphans;
 use checkpoint::{Checkpointer, Checkpoints, Pending};
-pub use clock::wall_ms;
 use commit::{CommitProcessor, Quorum};
 use connection::client::Client;
 use connection::connections::Connections;

@@ -6,6 +6,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use base::ids::{Epoch, SessionId, Zxid};
+use base::timestamp::wall_ms;
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
@@ -14,7 +15,7 @@ use storage::{Install, Log, State, StorageError, StoreDirs, group};
 use crate::checkpoint::recovery::{check_types, remove_orphans};
 use crate::checkpoint::write_aside;
 use crate::role::Role;
-use crate::{NewRole, Pipeline, wall_ms};
+use crate::{NewRole, Pipeline};
 
 /// Target size of a group in a log that is being staged for installation.
 pub const GROUP_BYTES: usize = 1 << 20;

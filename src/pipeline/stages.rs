@@ -1,9 +1,9 @@
 //! The stages as request handling sees them: references that are cheap to copy.
 
 use base::ids::SessionId;
+use base::timestamp::wall_ms;
 use datatree::ops::Write;
 
-use crate::clock::wall_ms;
 use crate::commit::CommitProcessor;
 use crate::connection::connections::Connections;
 use crate::context::Context;

@@ -92,7 +92,7 @@ impl AlarmMonitor {
     }
 
     fn expiring_certificate(&self) -> Option<String> {
-        let now_s = pipeline::wall_ms() / 1000;
+        let now_s = base::timestamp::wall_ms() / 1000;
         let all = self.certificates.validities();
         let due =
             all.filter(|(_, validity)| is_expiring(*validity.start(), *validity.end(), now_s));

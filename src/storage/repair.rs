@@ -15,9 +15,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use base::locks::Mutex;
+use base::timestamp::wall_ms;
 use base::{atomic_file, hooks};
 
 use crate::error::{ADVICE_DAMAGED, DirectoryKind};
@@ -187,7 +188,7 @@ pub struct LastRepair {
 impl LastRepair {
     /// A time in the future counts by its distance too, so that a wrong clock cannot forbid repairs for long.
     pub fn age(&self) -> Duration {
-        Duration::from_millis(now_ms().abs_diff(self.unix_ms))
+        Duration::from_millis(wall_ms().abs_diff(self.unix_ms))
     }
 
     fn parse(text: &str) -> Option<LastRepair> {
@@ -222,7 +223,7 @@ impl Repairs {
     /// Counts and logs a repair. Durable on return.
     pub fn record(&self, why: &str) -> Result<LastRepair, StorageError> {
         let count = self.last().map_or(0, |last| last.count).saturating_add(1);
-        let (unix_ms, why) = (now_ms(), why.to_owned());
+        let (unix_ms, why) = (wall_ms(), why.to_owned());
         let text = format!("{count}\n{unix_ms}\n{why}\n");
         atomic_file::replace(&self.path, text.as_bytes())
             .map_err(|e| StorageError::io("writing", &self.path, e))?;
@@ -237,9 +238,4 @@ impl Repairs {
         *self.last.lock() = Some(last.clone());
         Ok(last)
     }
-}
-
-fn now_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |now| now.as_millis() as i64)
 }

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use base::ids::{Epoch, ServerId, Zxid};
+use base::timestamp::wall_ms;
 use config::Config;
 use datatree::ops::{self, Unwatched};
 use datatree::session::RESTORED_TIMEOUT_MS;
@@ -14,7 +15,6 @@ use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::checkpoint::write_aside;
 use pipeline::restore::{GROUP_BYTES, begin_epoch};
 use pipeline::settings::rules;
-use pipeline::wall_ms;
 use proto::identity::MemberRecord;
 use proto::membership::Role;
 use server::ServerError;

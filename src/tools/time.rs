@@ -1,15 +1,13 @@
 //! Parses absolute and relative times from the command line.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use base::timestamp::wall_ms;
 
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15m, 2h or 3d ago, or \
                      milliseconds since 1970";
 
 /// Returns milliseconds since the Unix epoch.
 pub fn parse(text: &str) -> Result<i64, String> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |now| now.as_millis() as i64);
-    parse_at(text, now).ok_or_else(|| FORMS.to_owned())
+    parse_at(text, wall_ms()).ok_or_else(|| FORMS.to_owned())
 }
 
 fn parse_at(text: &str, now_ms: i64) -> Option<i64> {

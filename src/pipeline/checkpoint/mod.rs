@@ -18,6 +18,7 @@ use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, RwLock};
 use base::memory::MemoryBudget;
+use base::timestamp::wall_ms;
 use datatree::ops::put;
 use datatree::tree::Tree;
 use datatree::tree::acl::{self, AclList};
@@ -32,7 +33,6 @@ use storage::{
     lower_background_priority, release_memory,
 };
 
-use crate::clock::wall_ms;
 use crate::commit::CommitProcessor;
 use crate::prep::DiskSpace;
 use crate::stats::Stats;

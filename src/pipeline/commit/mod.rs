@@ -20,11 +20,11 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard};
+use base::timestamp::wall_ms;
 use bytes::Bytes;
 use proto::Txn;
 use storage::{LogHandle, Purge, StorageError};
 
-use crate::clock::wall_ms;
 use crate::context::Context;
 use crate::group::{Group, GroupPool};
 use crate::prep::Proposed;

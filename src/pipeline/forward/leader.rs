@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
 use base::time_slice::TimeSlice;
+use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
 use datatree::session::{Owner, Session};
@@ -14,7 +15,6 @@ use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, RequestNumbers, fence};
-use crate::clock::wall_ms;
 use crate::completion::Completion;
 use crate::context::Context;
 use crate::group::GroupSource;

@@ -18,12 +18,12 @@ use base::hashing::RandomState;
 use base::ids::{LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
+use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
 use proto::OpCode;
 
-use crate::clock::wall_ms;
 use crate::connection::client::Client;
 use crate::connection::connections::Watchers;
 use crate::connection::request_queue::Waiting;

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use base::locks::RwLockReadGuard;
+use base::timestamp::wall_ms;
 use datatree::ops::Written;
 use datatree::tree::Tree;
 
-use crate::clock::wall_ms;
 use crate::connection::client::Client;
 use crate::flow::throttle::{Held, Large, ThrottlePermit, held};
 use crate::group::GroupSource;

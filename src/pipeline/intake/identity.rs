@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 
 use base::ids::SessionId;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::timestamp::wall_ms;
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
 use proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
 
-use crate::clock::wall_ms;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
 use crate::context::Context;

@@ -12,9 +12,9 @@ pub mod restore;
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use base::ids::Zxid;
+use base::timestamp::wall_ms;
 use client::four_letter;
 use config::Config;
 use datatree::tree::Tree;
@@ -77,7 +77,7 @@ impl std::fmt::Display for BackupSummary {
 pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, ServerError> {
     check_place(config, dir)?;
     // Query the server before opening the stores, so that the view includes everything applied by now.
-    let (asked_ms, served) = (now_ms(), served(config));
+    let (asked_ms, served) = (wall_ms(), served(config));
     let view = View::open(&storage_config(config))?;
     // Otherwise stale data would be recorded as complete up to the present.
     check_no_newer_java_data(&storage_config(config))?;
@@ -87,7 +87,7 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, S
              Back up again once the member is serving, or back up another member",
         ));
     }
-    let opened_ms = now_ms();
+    let opened_ms = wall_ms();
     let end = if !config.is_distributed() {
         view.log.last_zxid()
     } else {
@@ -412,13 +412,6 @@ fn seal(staging: &Staging, name: &str) -> Result<SealedFile, ServerError> {
     SealedFile::of(staging.dir(), format!("{FILES}/{name}")).map_err(refused)
 }
 
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| {
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-    })
-}
-
 /// Status reported by a running server.
 #[derive(Clone, Copy)]
 struct Served {
@@ -712,7 +705,7 @@ mod tests {
     #[test]
     fn snapshot_time_is_not_before_its_last_transaction() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (mut txns, later) = (golden_txns(), now_ms() + 3_600_000);
+        let (mut txns, later) = (golden_txns(), wall_ms() + 3_600_000);
         // The transaction is an hour ahead of this machine's clock.
         txns[4].1[20..28].copy_from_slice(&later.to_be_bytes());
         take(&server(dir.path(), &txns[..5]), to.path(), false).unwrap();
@@ -727,10 +720,10 @@ mod tests {
         take(&config, to.path(), false).unwrap();
         let read = || Manifest::read(to.path()).unwrap().unwrap();
         let mut ahead = read();
-        ahead.until_ms = now_ms() + 3_600_000;
+        ahead.until_ms = wall_ms() + 3_600_000;
         ahead.write(to.path()).unwrap();
         take(&config, to.path(), false).unwrap();
-        assert!(read().reached_ms() <= now_ms());
+        assert!(read().reached_ms() <= wall_ms());
     }
 
     #[test]

@@ -13,8 +13,8 @@ use std::io::{self, ErrorKind};
 
 use base::ids::{Epoch, ServerId, Zxid};
 use base::timestamp::iso_date;
+use base::timestamp::wall_ms;
 use config::Config;
-use pipeline::wall_ms;
 use proto::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use base::json::{Json, Object};
 use base::locks::Mutex;
 use base::metrics::Recent;
-use pipeline::wall_ms;
+use base::timestamp::wall_ms;
 
 use super::recent_requests::RecentRequests;
 use crate::status::Status;

@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use base::timestamp::wall_ms;
 use pipeline::checkpoint::recovery::Restoring;
-use pipeline::wall_ms;
 use proto::{ErrorCode, OpCode};
 use storage::StorageConfig;
 use tools::backup::restore::{Target, restore};
