@@ -45,8 +45,8 @@ impl World {
         for driver in &mut self.drivers {
             if driver.server() == Some(server) && self.rng.chance(600) {
                 driver.confined_to = Some(server);
-                // The worst time for a response is just before the server notices the partition.
-                driver.client.pings_at = self.now + self.rng.between(300, 1000) * MS;
+                // The worst time for a response is just before the failure timeout or the lease ends.
+                driver.client.pings_at = self.now + self.rng.pick(&[400, 750, 850]) * MS;
                 driver.wakes_at = Some(self.now);
             }
         }

@@ -86,9 +86,15 @@ impl World {
         let voters = self.scenario.voters;
         let follower = (leader + 1 + self.rng.index(voters - 1)) % voters;
         let is_planned = self.rng.chance(250);
-        let failure = *self
-            .rng
-            .pick(if is_planned { HAND_OVERS } else { FAILURES });
+        // With a long failure timeout, only the lease keeps a follower that is cut off from responding.
+        let tests_lease = !is_planned && self.scenario.detects_slowly && self.rng.chance(800);
+        let failure = if tests_lease {
+            Failure::CutOff
+        } else {
+            *self
+                .rng
+                .pick(if is_planned { HAND_OVERS } else { FAILURES })
+        };
         let limit = failure.replaced_within();
         let limit = limit.filter(|limit| *limit < SILENCE_MAX || !self.detects_slowly);
         let limit = limit.filter(|_| is_planned || self.rng.chance(800));
@@ -106,10 +112,12 @@ impl World {
             driver.is_protected = driver.server().is_some_and(survives);
         }
         // Some failures outlast the sessions of clients that cannot reach another member.
-        let ends_at = match self.rng.below(3) {
-            _ if is_planned => self.within(200, 400),
-            0 => self.within(4000, 7000),
-            _ => self.within(1100, 3000),
+        let ends_at = if is_planned {
+            self.within(200, 400)
+        } else if tests_lease || self.rng.chance(300) {
+            self.within(4000, 7000)
+        } else {
+            self.within(1100, 3000)
         };
         self.nemesis_at = threads::NEVER;
         self.round = Some(Round {

@@ -334,7 +334,11 @@ impl Scenario {
     /// Chooses the machines and settings for which the server promises unnoticed elections, and no needless ones.
     fn make_ordinary(&mut self, rng: &mut Rng) {
         // A short tick expires sessions more punctually, which leaves less margin against two holders.
-        (self.tick_ms, self.sync_limit) = *rng.pick(&[(2000, 5), (200, 50)]);
+        (self.tick_ms, self.sync_limit) = if self.detects_slowly || rng.chance(400) {
+            (200, 50)
+        } else {
+            (2000, 5)
+        };
         self.behaviour.timeout_ms = (holders::TIMEOUT_MS_MIN, holders::TIMEOUT_MS_MIN);
         (self.behaviour.moves, self.clients, self.holders) = (3, 4, 6);
         if self.kind == Kind::Failover {
