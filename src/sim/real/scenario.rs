@@ -301,7 +301,11 @@ impl Scenario {
             has_late_member: has_accidents && of_accidents.chance(600),
             detects_slowly: matches!(kind, Kind::Faults | Kind::Failover)
                 && of_elections.chance(250),
-            is_seamless: !has_faults || of_elections.chance(900),
+            is_seamless: match kind {
+                Kind::Faults => of_elections.chance(900),
+                Kind::HostileClients => of_elections.chance(700),
+                _ => true,
+            },
             tick_ms: 200,
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
@@ -420,7 +424,8 @@ impl Scenario {
                 !self.marks_new_servers && self.has_accidents() && self.voters == 3
             }
             Bug::IdentityIgnored => self.has_accidents(),
-            Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble,
+            // A fence keeps the requests of two connections apart.
+            Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble && !self.is_seamless,
             Bug::DeliveredWriteResent | Bug::ResentOutOfOrder => is(Kind::Failover),
             Bug::MovedSessionResends => {
                 is(Kind::Faults) && is_ensemble && self.faults == NETWORK && self.is_seamless
