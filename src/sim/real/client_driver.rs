@@ -13,6 +13,8 @@ pub struct ClientDriver {
     half_open: Option<(Connection, Time)>,
     /// The client can reach only this server, and does not learn that the server closes the connection.
     pub confined_to: Option<usize>,
+    /// The server of the next connection, instead of the one that the client picks.
+    moves_to: Option<usize>,
     /// The client's server survives the current failover, so the connection must too.
     pub is_protected: bool,
 }
@@ -36,6 +38,7 @@ impl World {
             wakes_at: Some(self.now + self.rng.below(300) * MS),
             half_open: None,
             confined_to: None,
+            moves_to: None,
             is_protected: false,
         });
     }
@@ -52,8 +55,8 @@ impl World {
         }
     }
 
-    /// Makes the clients of servers whose packets are blocked give up their connections.
-    pub(super) fn move_clients(&mut self) {
+    /// Moves the clients of servers whose packets are blocked to the server `to`. The old connections stay half open.
+    pub(super) fn move_clients(&mut self, to: usize) {
         for at in 0..self.drivers.len() {
             let server = self.drivers[at].server();
             if self
@@ -62,10 +65,13 @@ impl World {
                 .iter()
                 .any(|(from, _)| Some(*from) == server)
             {
-                let mut acts = Vec::new();
-                self.drivers[at].client.drop_link(&mut acts);
-                self.drivers[at].wakes_at = Some(self.now);
-                self.act(at, acts);
+                let driver = &mut self.drivers[at];
+                driver.client.disconnected();
+                driver.half_open = driver
+                    .connection
+                    .take()
+                    .map(|old| (old, self.now + 3000 * MS));
+                (driver.moves_to, driver.wakes_at) = (Some(to), Some(self.now));
             }
         }
     }
@@ -135,6 +141,9 @@ impl World {
         for act in acts {
             match act {
                 Action::Connect(server) => {
+                    let is_worker = self.drivers[at].client.role == Role::Worker;
+                    let moves_to = self.drivers[at].moves_to.take().filter(|_| is_worker);
+                    let server = moves_to.unwrap_or(server);
                     let is_reachable = self.drivers[at].confined_to.is_none_or(|to| to == server);
                     let open = (is_reachable && self.admits_clients(server))
                         .then(|| Connection::open(server));

@@ -124,8 +124,8 @@ impl World {
                 (self.planned, self.nemesis_at) = (Some(Fault::MoveClients), self.within(50, 300));
             }
             Fault::MoveClients => {
-                self.move_clients();
-                self.nemesis_at = self.within(20, 300);
+                self.move_clients(victim);
+                self.nemesis_at = self.within(100, 300);
                 (self.planned, self.heal_at) = (Some(Fault::KillLeader), Some(self.nemesis_at));
             }
             Fault::Cut => self.wires.cut(victim, || self.rng.chance(700)),
@@ -226,7 +226,10 @@ impl World {
             return self.rng.index(count);
         };
         match fault {
-            Fault::FreezeAtWork | Fault::KillAllAndWipe | Fault::KillLeader => leader,
+            Fault::FreezeAtWork
+            | Fault::KillAllAndWipe
+            | Fault::MoveClients
+            | Fault::KillLeader => leader,
             Fault::Rejoin | Fault::LagThenWipe | Fault::CutThenKill => {
                 (leader + 1 + self.rng.index(count - 1)) % count
             }

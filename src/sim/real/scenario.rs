@@ -156,7 +156,7 @@ const JOINS: Faults = &[
 ];
 const NETWORK: Faults = &[
     (5, Fault::Partition),
-    (3, Fault::CutThenKill),
+    (5, Fault::CutThenKill),
     (2, Fault::HandOver),
     (3, Fault::Cut),
     (2, Fault::SlowNetwork),
@@ -428,7 +428,12 @@ impl Scenario {
             Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble && !self.is_seamless,
             Bug::DeliveredWriteResent | Bug::ResentOutOfOrder => is(Kind::Failover),
             Bug::MovedSessionResends => {
-                is(Kind::Faults) && is_ensemble && self.faults == NETWORK && self.is_seamless
+                is(Kind::Faults)
+                    && is_ensemble
+                    && self.faults == NETWORK
+                    && self.is_seamless
+                    && !self.local_sessions
+                    && !self.reconfigures
             }
             Bug::LeaseIgnored | Bug::SilentLearnerNotCredited => {
                 is(Kind::Failover) && self.detects_slowly && !self.local_sessions

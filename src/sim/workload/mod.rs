@@ -349,7 +349,7 @@ impl Client {
         }
     }
 
-    pub fn drop_link(&mut self, acts: &mut Vec<Action>) {
+    fn drop_link(&mut self, acts: &mut Vec<Action>) {
         acts.push(Action::Disconnect);
         self.disconnected();
     }
