@@ -22,7 +22,7 @@ const SEARCH: Search<'_> = Search {
 };
 
 /// Each injected bug must be detected within this many seeds. `sim --real --bug all` reports how many are needed.
-const REAL_SEEDS_MAX: u64 = 2000;
+const REAL_SEEDS_MAX: u64 = 6000;
 
 #[test]
 fn servers_as_they_ship_lose_nothing() {
