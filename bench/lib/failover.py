@@ -21,7 +21,13 @@ from harness.session import Session, Unknown
 from harness.waiting import eventually
 
 # ZooKeeper's sample configuration.
-SETTINGS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "minSessionTimeout": 4000, "election.failureTimeoutMs": None}
+SETTINGS = {
+    "tickTime": 2000,
+    "initLimit": 10,
+    "syncLimit": 5,
+    "minSessionTimeout": 4000,
+    "election.failureTimeoutMs": None,
+}
 PATH = "/failover"
 WARMUP_WRITES = 50
 
