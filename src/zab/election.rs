@@ -516,8 +516,6 @@ impl Election {
         round.lost_voters.present.remove(&from);
         is_refused |= notification.state == PeerState::Looking
             && round.lost_voters.present.contains(&vote.leader);
-        // A LOOKING voter responds to an observer with the winner of its previous election, who may be dead or frozen.
-        is_refused |= notification.state == PeerState::Looking && self.only_observes();
         if is_refused || !self.configs.is_voter(vote.leader) {
             return None;
         }
@@ -669,7 +667,10 @@ impl Election {
     }
 
     fn settle_if_enough(&self, now: Timestamp, round: &mut Round) {
-        if self.support(round).is_some() {
+        // A LOOKING voter responds to an observer with the winner of its previous election, who may be dead or frozen.
+        // The observer still passes votes on: a proposed configuration that the observer has missed may need them.
+        let is_stale = self.only_observes() && round.lost == Some(round.proposal.leader);
+        if !is_stale && self.support(round).is_some() {
             round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
         }
     }
