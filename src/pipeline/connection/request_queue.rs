@@ -138,7 +138,8 @@ pub(crate) struct RequestQueue {
     /// Total length of the queued writes, and an upper bound on the length of each.
     write_bytes: usize,
     longest_write_bytes: usize,
-    /// The bodies of the writes that have `resend_ids`, back to back. Admission has charged these bytes.
+    /// The bodies of the writes that have `resend_ids`, back to back. Admission charges these bytes while a role lasts.
+    /// A suspended queue takes no more requests, so a hold keeps at most what admission had let in.
     resend_buffer: VecDeque<u8>,
     /// The writes and syncs are from a role that has ended. No request is added until they are resent or complete.
     is_suspended: bool,

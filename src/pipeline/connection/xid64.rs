@@ -1,8 +1,8 @@
 //! ClickHouse's 64-bit xids (`use_xid_64`, protocol version 11). Java has no equivalent.
 //!
 //! The protocol differs only in the handshake and in the width of each frame's xid. So both are translated at the edges
-//! of the pipeline, and other clients pay nothing: a request enters under a 32-bit **alias**, and the output is widened
-//! just before it is sent. Responses leave in request order, so a queue maps the aliases back.
+//! of the pipeline, at the cost of a branch for other clients: a request enters under a 32-bit **alias**, and the output
+//! is copied and widened just before it is sent. Responses leave in request order, so a queue maps the aliases back.
 
 use std::collections::VecDeque;
 
