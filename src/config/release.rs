@@ -88,10 +88,14 @@ pub(super) fn membership_settings(settings: &Settings) -> impl Iterator<Item = (
     })
 }
 
-/// Whether this module warns about the key. Used by the test that every key is either read or warned about.
+/// The reason in this module's warning about the key, if there is one. For the tests of the key table.
 #[cfg(test)]
-pub(super) fn is_unsupported_ensemble_key(key: &str) -> bool {
-    ensemble::is_named(key)
+pub(super) fn why_unsupported(key: &crate::keys::Key) -> Option<&'static str> {
+    let of_feature = UNSUPPORTED
+        .iter()
+        .find(|(absent, _)| *absent == key.feature);
+    let of_feature = of_feature.map(|(_, reason)| *reason);
+    of_feature.or_else(|| ensemble::why_unsupported(key.name))
 }
 
 /// The sole server line, if there is exactly one. Used for a standalone server.

@@ -227,9 +227,9 @@ fn unknown_property(property: &str) -> Option<String> {
 pub struct Reader<'a> {
     pub settings: &'a Settings,
     pub diagnostics: &'a mut Diagnostics,
-    /// All names that were read, so that a test can find keys of the table that are never read.
+    /// All names that were read, with their defaults. Tests find unread keys here, and generate the reference.
     #[cfg(test)]
-    pub asked: std::collections::BTreeSet<String>,
+    pub asked: BTreeMap<String, Option<String>>,
 }
 
 impl<'a> Reader<'a> {
@@ -248,8 +248,15 @@ impl<'a> Reader<'a> {
             "{name}"
         );
         #[cfg(test)]
-        self.asked.insert(name.to_owned());
+        self.asked.entry(name.to_owned()).or_default();
         self.settings.get(name)
+    }
+
+    fn setting_or(&mut self, name: &str, _default: &dyn std::fmt::Display) -> Option<&'a Setting> {
+        #[cfg(test)]
+        self.asked
+            .insert(name.to_owned(), Some(_default.to_string()));
+        self.setting(name)
     }
 
     pub fn family(
@@ -257,7 +264,7 @@ impl<'a> Reader<'a> {
         prefix: &str,
     ) -> impl Iterator<Item = (&'a str, &'a Setting)> + use<'a> {
         #[cfg(test)]
-        self.asked.insert(format!("{prefix}*"));
+        self.asked.insert(format!("{prefix}*"), None);
         let settings: Vec<_> = self.settings.family(prefix).collect();
         settings.into_iter()
     }
@@ -297,7 +304,7 @@ impl<'a> Reader<'a> {
         expected: &str,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> T {
-        let Some(setting) = self.setting(name) else {
+        let Some(setting) = self.setting_or(name, &default) else {
             return default;
         };
         if let Some(value) = parse(&setting.value) {
@@ -317,7 +324,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn boolean(&mut self, name: &str, default: bool) -> bool {
-        let Some(setting) = self.setting(name) else {
+        let Some(setting) = self.setting_or(name, &default) else {
             return default;
         };
         let value = setting.value.as_str();

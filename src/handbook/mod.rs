@@ -29,7 +29,7 @@ macro_rules! pages {
     };
 }
 
-pages!(compatibility migration operations recovery security containers monitoring tools performance);
+pages!(compatibility migration operations recovery security containers monitoring tools settings performance);
 
 pub fn names() -> Vec<&'static str> {
     PAGES.iter().map(|(name, _)| *name).collect()
@@ -45,7 +45,7 @@ pub fn page(name: &str) -> Option<String> {
         match line {
             _ if line.starts_with("```") => is_example = !is_example,
             _ if is_example => text.extend(["    ", line, "\n"]),
-            _ if is_link => {}
+            _ if is_link || line.starts_with("<!--") => {}
             _ => text.extend([line, "\n"]),
         }
     }

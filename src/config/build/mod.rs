@@ -510,9 +510,9 @@ fn count(name: &str, default: u32, r: &mut Reader<'_>) -> u32 {
     r.int(name, i64::from(default), INT, COUNT).max(0) as u32
 }
 
-/// The keys that `read` uses, for tests of the key table.
+/// The keys that `read` uses, with their defaults, for tests of the key table.
 #[cfg(test)]
-pub(super) fn keys_read() -> std::collections::BTreeSet<String> {
+pub(super) fn keys_read() -> std::collections::BTreeMap<String, Option<String>> {
     let mut diagnostics = Diagnostics::default();
     let settings = Settings::default();
     let mut reader = Reader::new(&settings, &mut diagnostics);

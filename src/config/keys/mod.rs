@@ -5,7 +5,11 @@
 
 mod table;
 
-pub use table::KEYS;
+pub(crate) use table::SECTIONS;
+
+pub fn all() -> impl Iterator<Item = &'static Key> {
+    SECTIONS.iter().flat_map(|(_, keys)| *keys)
+}
 
 /// How this server handles a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +59,10 @@ pub struct Key {
     pub feature: Feature,
     /// The value is a password or password hash, and is never printed.
     pub secret: bool,
+    /// The description in the handbook's reference. Empty for a key without effect.
+    pub about: &'static str,
+    /// The default in words, where the value that `build` passes to the reader would not explain the default.
+    pub default: Option<&'static str>,
 }
 
 impl Key {
@@ -110,11 +118,11 @@ pub fn find(given: &str) -> Option<Found> {
         name: name.to_owned(),
         is_alias,
     };
-    let exact = KEYS.iter().find(|key| key.name == given);
+    let exact = all().find(|key| key.name == given);
     if let Some(key) = exact.or_else(|| longest_family(given)) {
         return Some(found(key, given, false));
     }
-    let alias = KEYS.iter().find(|key| {
+    let alias = all().find(|key| {
         key.aliases.contains(&given)
             || matches!(key.property, Property::Named(names) if names.contains(&given))
     })?;
@@ -123,9 +131,7 @@ pub fn find(given: &str) -> Option<Found> {
 
 /// Finds a key by the full name of its Java system property.
 pub fn find_property(property: &str) -> Option<Found> {
-    let named = KEYS
-        .iter()
-        .find(|key| key.family().is_none() && key.has_property(property));
+    let named = all().find(|key| key.family().is_none() && key.has_property(property));
     if let Some(key) = named {
         return Some(Found {
             key,
@@ -143,17 +149,13 @@ pub fn find_property(property: &str) -> Option<Found> {
 }
 
 fn longest_family(given: &str) -> Option<&'static Key> {
-    let families = KEYS
-        .iter()
-        .filter(|key| key.family().is_some() && key.matches(given));
+    let families = all().filter(|key| key.family().is_some() && key.matches(given));
     families.max_by_key(|key| key.name.len())
 }
 
 /// The known spelling closest to an unknown key, if any is close enough.
 pub fn nearest(given: &str) -> Option<&'static str> {
-    let spellings = KEYS
-        .iter()
-        .flat_map(|key| std::iter::once(&key.name).chain(key.aliases));
+    let spellings = all().flat_map(|key| std::iter::once(&key.name).chain(key.aliases));
     let candidates = spellings.filter(|spelling| !spelling.ends_with('*'));
     let (distance, best) = candidates
         .map(|spelling| (edit_distance(given, spelling), *spelling))
@@ -188,7 +190,7 @@ mod tests {
     #[test]
     fn spellings_are_unique() {
         let mut seen = BTreeSet::new();
-        for key in KEYS {
+        for key in all() {
             assert!(seen.insert(key.name), "{} twice", key.name);
             for alias in key.aliases {
                 assert!(seen.insert(alias), "{alias} twice");

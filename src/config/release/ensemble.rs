@@ -32,8 +32,8 @@ pub(super) fn warn(settings: &Settings, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Whether this module warns about the key. Used by the test that every key is either read or warned about.
 #[cfg(test)]
-pub(super) fn is_named(key: &str) -> bool {
-    UNSUPPORTED.iter().any(|(absent, ..)| *absent == key)
+pub(super) fn why_unsupported(key: &str) -> Option<&'static str> {
+    let found = UNSUPPORTED.iter().find(|(absent, ..)| *absent == key);
+    found.map(|(.., reason)| *reason)
 }

@@ -315,12 +315,9 @@ fn told_to_a_member(text: &str) -> (String, String) {
 #[test]
 fn every_ensemble_key_is_read_or_warned_about() {
     let asked = build::keys_read();
-    for key in KEYS
-        .iter()
-        .filter(|key| key.verdict == Verdict::EnsembleOnly)
-    {
-        let is_named = release::is_unsupported_ensemble_key(key.name);
-        assert!(is_named || asked.contains(key.name), "{}", key.name);
+    for key in keys::all().filter(|key| key.verdict == Verdict::EnsembleOnly) {
+        let is_named = release::why_unsupported(key).is_some();
+        assert!(is_named || asked.contains_key(key.name), "{}", key.name);
         let (errors, notices) = told_to_a_member(&format!("{}=1", key.name));
         let is_told = format!("{errors}{notices}").contains(&format!("./zoo.cfg:8: {}", key.name));
         assert!(is_told || !is_named, "{}: {errors} {notices}", key.name);

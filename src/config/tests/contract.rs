@@ -230,8 +230,7 @@ fn contract_covers_the_key_table() {
             || name.ends_with('*')
             || name.starts_with("metricsProvider.")
     };
-    let others: Vec<&str> = KEYS
-        .iter()
+    let others: Vec<&str> = keys::all()
         .filter(|key| matches!(key.verdict, Verdict::Honour | Verdict::EnsembleOnly))
         .map(|key| key.name)
         .filter(|name| !known(name))

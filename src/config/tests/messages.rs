@@ -190,7 +190,7 @@ fn keys_with_zookeeper_prefix_are_ignored() {
 
 #[test]
 fn every_alias_sets_its_key() {
-    for key in KEYS {
+    for key in keys::all() {
         for alias in key.aliases {
             let found = keys::find(alias).unwrap();
             assert_eq!(

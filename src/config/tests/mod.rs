@@ -4,6 +4,7 @@
 mod cluster;
 mod contract;
 mod messages;
+mod reference;
 mod refusals;
 mod sasl;
 mod sources;
@@ -11,7 +12,7 @@ mod tls;
 mod values;
 
 use super::*;
-use crate::keys::{Feature, KEYS, Verdict};
+use crate::keys::{Feature, Verdict};
 
 const BASE: &str = "dataDir=/d\nclientPort=2181\n";
 
@@ -80,21 +81,17 @@ fn only_error(text: &str) -> String {
 #[test]
 fn every_honoured_key_is_read() {
     let asked = build::keys_read();
-    let unread: Vec<&str> = KEYS
-        .iter()
+    let unread: Vec<&str> = keys::all()
         .filter(|key| key.verdict == Verdict::Honour && !release::is_unsupported(key.feature))
         .map(|key| key.name)
-        .filter(|name| !asked.contains(*name))
+        .filter(|name| !asked.contains_key(*name))
         .collect();
     assert_eq!(unread, Vec::<&str>::new());
 }
 
 #[test]
 fn every_key_without_effect_warns_and_names_itself_and_its_line() {
-    for key in KEYS
-        .iter()
-        .filter(|key| matches!(key.verdict, Verdict::NoEffect(_)))
-    {
+    for key in keys::all().filter(|key| matches!(key.verdict, Verdict::NoEffect(_))) {
         let name = key.name.replace('*', "x");
         let warning = only_warning(&format!("{name}=1"));
         assert!(
@@ -108,7 +105,7 @@ fn every_key_without_effect_warns_and_names_itself_and_its_line() {
 
 #[test]
 fn every_silent_key_is_silent() {
-    for key in KEYS.iter().filter(|key| key.verdict == Verdict::Silent) {
+    for key in keys::all().filter(|key| key.verdict == Verdict::Silent) {
         let name = key.name.replace('*', "x");
         assert_eq!(
             warnings(&read(&format!("{name}=1"))),
@@ -120,8 +117,7 @@ fn every_silent_key_is_silent() {
 
 #[test]
 fn keys_of_unsupported_features_warn_or_fail() {
-    let absent = KEYS
-        .iter()
+    let absent = keys::all()
         .filter(|key| release::is_unsupported(key.feature) && key.verdict == Verdict::Honour);
     for key in absent {
         // A disabled feature gives no warning, so enable it.
@@ -158,12 +154,12 @@ fn keys_of_unsupported_features_warn_or_fail() {
 proptest::proptest! {
     #[test]
     fn no_file_panics(
-        lines in proptest::collection::vec((0..KEYS.len(), ".{0,12}"), 0..12),
+        lines in proptest::collection::vec((0..keys::all().count(), ".{0,12}"), 0..12),
         rest in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..60),
     ) {
         let mut bytes = Vec::new();
         for (key, value) in lines {
-            bytes.extend(KEYS[key].name.replace('*', "1").bytes());
+            bytes.extend(keys::all().nth(key).unwrap().name.replace('*', "1").bytes());
             bytes.push(b'=');
             bytes.extend(value.bytes());
             bytes.push(b'\n');
@@ -175,8 +171,8 @@ proptest::proptest! {
     }
 
     #[test]
-    fn no_number_panics(number: i64, key in 0..KEYS.len()) {
-        let text = format!("{BASE}{}={number}", KEYS[key].name.replace('*', "1"));
+    fn no_number_panics(number: i64, key in 0..keys::all().count()) {
+        let text = format!("{BASE}{}={number}", keys::all().nth(key).unwrap().name.replace('*', "1"));
         let _ = try_read(&text, "");
     }
 }
