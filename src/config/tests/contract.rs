@@ -238,20 +238,20 @@ fn contract_covers_the_key_table() {
     assert_eq!(
         others,
         [
-            "secureClientPort",
-            "secureClientPortAddress",
+            "memory.limit",
+            "clickhouse.extensions",
             "dynamicConfigFile",
+            "election.failureTimeoutMs",
+            "election.seamless",
             "java.security.auth.login.config",
             "java.security.krb5.conf",
             "java.security.krb5.realm",
+            "secureClientPort",
+            "secureClientPortAddress",
             "ssl.ocsp",
             "ssl.quorum.ocsp",
             "admin.dashboard.edit",
             "admin.allowedHosts",
-            "clickhouse.extensions",
-            "memory.limit",
-            "election.failureTimeoutMs",
-            "election.seamless",
         ]
     );
 }
