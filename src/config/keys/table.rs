@@ -399,7 +399,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("connection_throttle_drop_decrease").aka(&["connectionDropDecrease"])
             .about("The step by which that probability falls."),
         prop("connection_throttle_decrease_ratio").aka(&["connectionDecreaseRatio"])
-            .about("The probability falls only while the bucket is at least this full."),
+            .about("The probability falls while at most this fraction of the tokens is missing."),
         prop("connection_throttle_weight_enabled")
             .about("Whether a connection costs tokens by the kind of its session."),
         prop("connection_throttle_global_session_weight").about("The tokens for a new global session."),
