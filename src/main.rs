@@ -212,6 +212,7 @@ fn migrate(
             return ExitCode::from(INVALID);
         }
     };
+    tools::progress::enable();
     match work(&config) {
         Ok(migrated) => {
             let _ = writeln!(io::stdout(), "{done}: {migrated}");

@@ -335,9 +335,15 @@ class Server:
             return HttpResponse(response.status, response.headers, response.read())
 
 
+def without_progress(stderr):
+    """Drops the progress reports, which a tool prints whenever the machine is slow."""
+    return "".join(line for line in stderr.splitlines(keepends=True) if not line.startswith("progress: "))
+
+
 def ferrokeeper(*arguments, **options):
-    """Runs a command of the binary, which must succeed and print nothing to stderr. Returns its output."""
+    """Runs a command of the binary, which must succeed and print only progress to stderr. Returns its output."""
     command = [FERROKEEPER, *map(str, arguments)]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
-    assert (done.returncode, done.stderr) == (0, ""), f"{' '.join(command)}: {done.stdout}{done.stderr}"
+    errors = without_progress(done.stderr)
+    assert (done.returncode, errors) == (0, ""), f"{' '.join(command)}: {done.stdout}{done.stderr}"
     return done.stdout

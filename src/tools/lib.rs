@@ -8,7 +8,7 @@ mod chown;
 mod history;
 mod leader;
 pub mod migrate;
-mod progress;
+pub mod progress;
 pub mod recover;
 mod staging;
 mod status;
@@ -193,6 +193,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
     if let Err(e) = descriptors::raise_limit() {
         tracing::warn!("cannot raise the limit of file descriptors: {e}");
     }
+    progress::enable();
     let done = match tool {
         Tool::Status(arguments) => status::run(
             &arguments.server,

@@ -118,8 +118,10 @@ pub(super) fn import_from(
         field_bytes_max: config.field_bytes_max(),
     };
     let mut taken_over = ImportedFiles::list(&config.data_dir, &config.data_log_dir);
+    let phase = Progress::new("reading the snapshot", 0);
     let java = java::read(data_dir, log_dir, limits, bare);
     let mut java = java.map_err(refused)?;
+    phase.set_label("writing the stores");
 
     // Do not mark existing stores as incomplete: they must stay usable even if this run is interrupted.
     let importing = if Importing::is_target_unused(&config.data_dir) {
@@ -164,6 +166,7 @@ pub(super) fn import_from(
     // may have reused those zxids for other transactions, so no learner may sync from the middle.
     let is_whole = seen.is_some() && config.is_distributed();
     let (mut txns, mut last) = (0, java.zxid.0);
+    let progress = Progress::new("replaying transactions", 0);
     while (is_whole || last < tree.exact_from().0)
         && let Some((zxid, txn)) = java.log.next().map_err(refused)?
     {
@@ -181,7 +184,9 @@ pub(super) fn import_from(
         java.unreadable.retain(|(of, _)| of.0 != zxid);
         differs |= self::differs(&tree, expected);
         (txns, last) = (txns + 1, zxid);
+        progress.at(txns);
     }
+    drop(progress);
     if last < tree.exact_from().0 {
         tracing::warn!(
             "the snapshot shows changes up to zxid {}, but the log ends at {}: some may be missing",
@@ -202,7 +207,7 @@ pub(super) fn import_from(
 
     // The rest stays in the log, and an ensemble decides how much is committed. It is applied here only for validation.
     let mut bytes = Vec::new();
-    let mut progress = Progress::new("transactions", 0);
+    let progress = Progress::new("replaying transactions", 0);
     while let Some((zxid, txn)) = java.log.next().map_err(refused)? {
         if !is_wanted(zxid) {
             break;
@@ -375,6 +380,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     // Chown the server's own stores too, because opening them for writing creates files.
     let _own = chown_guards(config);
     let _chown_guards = [to, log_to].map(|dir| ChownGuard::of(&dir.join("version-2")));
+    let phase = Progress::new("reading the tree", 0);
     let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
     let store = storage::open(&storage_config(config), &mut restoring)?;
     if store.epochs.is_restored() {
@@ -399,7 +405,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     // Stage the files: a partial export would block both this server's startup and another export.
     let (for_snapshot, for_log) = (Staging::begin(to)?, Staging::begin(log_to)?);
     let mut log = None;
-    let mut progress = Progress::new("transactions", 0);
+    let progress = Progress::new("copying transactions", 0);
     // Include the snapshot's last transaction. Java can only truncate its log at a transaction that the log contains,
     // and a leader may truncate back to the snapshot.
     reader = handle.read_from(snapshot.0);
@@ -415,6 +421,8 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     if let Some(log) = log {
         log.finish().map_err(refused)?;
     }
+    drop(progress);
+    phase.set_label("writing the snapshot");
     java::write_snapshot(for_snapshot.dir(), &tree).map_err(refused)?;
     // Java refuses to start with an epoch older than that of its last transaction. Raising the epoch is safe: a member
     // with that transaction has the whole history of that epoch's leader.

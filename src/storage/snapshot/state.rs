@@ -42,6 +42,10 @@ impl<W: Write> StateWriter<W> {
         }
     }
 
+    pub fn node_count(&self) -> u64 {
+        self.nodes
+    }
+
     fn begin(&mut self) {
         let header = FileHeader {
             magic: MAGIC,

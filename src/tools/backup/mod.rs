@@ -365,7 +365,7 @@ fn write_segment(
     end: i64,
 ) -> Result<u64, ServerError> {
     let mut reader = view.log.read_from(after + 1);
-    let mut progress = Progress::new("transactions", end.saturating_sub(after).max(0) as u64);
+    let progress = Progress::new("transactions", end.saturating_sub(after).max(0) as u64);
     let (mut writer, mut allowed) = (None, 0);
     let (mut txns, mut last, mut last_time_ms, mut last_crc, mut first) = (0, after, 0, 0, 0);
     while let Some((zxid, txn)) = reader.next()? {

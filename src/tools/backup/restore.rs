@@ -147,7 +147,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, 
     clear(&staging)?;
     fs::create_dir_all(super::files(&staging)).map_err(failed)?;
     let files = std::iter::once(&base.file).chain(segments.iter().map(|segment| &segment.file));
-    let mut progress = Progress::new("checking files", 1 + segments.len() as u64);
+    let progress = Progress::new("checking files", 1 + segments.len() as u64);
     for (done, file) in files.enumerate() {
         progress.at(done as u64);
         let path = file.verify(dir).map_err(refused)?;
@@ -172,6 +172,7 @@ fn last_by(files: &Path, base: Zxid, ms: i64, config: &Config) -> Result<Zxid, S
     let limits = Limits {
         field_bytes_max: config.field_bytes_max(),
     };
+    let _progress = Progress::new("finding the time in the log", 0);
     let mut last = base;
     let (_, mut log) = match java::all_logs(files, limits) {
         // The backup has a snapshot but no log.
@@ -199,7 +200,7 @@ pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
         let bases = manifest.bases.iter().map(|base| &base.file);
         bases.chain(manifest.segments.iter().map(|segment| &segment.file))
     };
-    let mut progress = Progress::new("checking files", files().count() as u64);
+    let progress = Progress::new("checking files", files().count() as u64);
     let mut bytes = 0;
     for (done, file) in files().enumerate() {
         progress.at(done as u64);
