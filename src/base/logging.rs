@@ -5,6 +5,7 @@
 //! ```
 //! Corresponds to the pattern in Java's `logback.xml`.
 
+pub mod level;
 mod lossy_writer;
 mod rate_limit;
 
@@ -57,8 +58,9 @@ pub fn begin(level: &str, shape: LogFormat) {
         .log_internal_errors(false)
         .event_format(Lines::new(shape))
         .with_writer(Mutex::new(stderr));
+    let targets = wanted.or_else(|| level.parse().ok()).unwrap_or_default();
     tracing_subscriber::registry()
-        .with(wanted.or_else(|| level.parse().ok()).unwrap_or_default())
+        .with(level::Filter::new(targets))
         .with(lines)
         .init();
 }
