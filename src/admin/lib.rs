@@ -12,6 +12,7 @@ pub mod four_letter;
 pub mod json;
 pub mod metrics_port;
 mod pools;
+pub mod requests;
 pub mod runtime_metrics;
 pub mod stats;
 pub mod status;

@@ -1,6 +1,7 @@
 //! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
 
 use jute::{Buffer, Text};
+use proto::admin::{self, AdminCommand, AdminError};
 use proto::client::*;
 use proto::hand_over::{HandOverRequest, HandOverResponse};
 use proto::{Acl, ErrorCode, OpCode, Stat};
@@ -404,6 +405,14 @@ impl Client {
         let body = jute::to_vec(&request).map_err(marshalling)?;
         let answer = self.send(OpCode::HAND_OVER, body, None).wait()?;
         jute::from_slice(&answer).map_err(marshalling)
+    }
+
+    /// Sends an administrative request to the connected server, and returns the command's response.
+    pub fn admin(&self, command: AdminCommand, body: &[u8]) -> Result<Vec<u8>, AdminError> {
+        let mut request = jute::to_vec(&command)?;
+        request.extend_from_slice(body);
+        let response = self.send(OpCode::ADMIN, request, None).wait();
+        admin::read_response(&response.map_err(AdminError::Code)?)
     }
 
     /// Does not wait for the response. If the server rejects the credentials, the client ends in `State::AuthFailed`.

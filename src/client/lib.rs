@@ -26,6 +26,7 @@ use std::time::Duration;
 use base::locks::Mutex;
 pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
 use connect_string::ConnectString;
+pub use proto::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use security::sasl::Login;
 use tokio::sync::{Notify, mpsc};

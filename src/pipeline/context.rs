@@ -13,6 +13,7 @@ use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
 
+use crate::admin::Administration;
 use crate::client_log::ClientLog;
 use crate::clock::SessionClock;
 use crate::flow::admission::Admission;
@@ -38,6 +39,7 @@ pub struct Context {
     pub gate: Arc<Gate>,
     /// Unset on a standalone server.
     pub(crate) leadership: OnceLock<Box<dyn Leadership>>,
+    pub(crate) administration: OnceLock<Box<dyn Administration>>,
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
@@ -65,6 +67,7 @@ impl Context {
             settings,
             clock,
             leadership: OnceLock::new(),
+            administration: OnceLock::new(),
             stats: Arc::default(),
             client_log: ClientLog::default(),
             alarms: Alarms::default(),

@@ -1,60 +1,74 @@
-//! Tracks the most requested paths of the last few minutes by sampling. Every few seconds a sample stands in for all
-//! requests: a busy server briefly considers one request in sixteen, and records the paths of a few hundred. Outside of
-//! sampling, the cost is one flag check per batch.
+//! Estimates the request rates of the busiest paths by sampling. In each interval of about a second, a sample stands in
+//! for all requests: a busy server briefly considers one request in sixteen, and records the paths of a few hundred.
+//! Outside of sampling, the cost is one flag check per batch.
 //!
-//! Memory is bounded by the Space-Saving algorithm (Metwally, Agrawal and El Abbadi): when the table is full, a new
-//! path evicts the least requested one and inherits its count. So a count may be too high by the reported error, and no
-//! path requested more often than that is missing. Java has no equivalent except a log line.
+//! Memory is bounded by the samples of an interval, and by the paths and intervals that are kept: about 1 MiB with the
+//! longest paths. Java has no equivalent except a log line.
 
 use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
 
 use base::locks::Mutex;
 use datatree::ops::{self, Route};
 use proto::OpCode;
-use proto::client::RequestHeader;
+use proto::client::{MultiHeader, RequestHeader};
 
-/// At this many paths, the least requested one is evicted.
-const PATHS_MAX: usize = 256;
+/// Older requests are forgotten.
+pub const WINDOW_MAX: Duration = Duration::from_secs(INTERVALS_MAX as u64);
+const INTERVALS_MAX: usize = 60;
+/// The paths that are kept of each interval.
+const PATHS_MAX: usize = 32;
 /// Longer paths are not counted.
 const PATH_BYTES_MAX: usize = 512;
 /// Samples per interval. They are taken during about the first 1/`PART_OF_TIME` of the interval.
-const SAMPLES_MAX: u64 = 600;
+const SAMPLES_MAX: u64 = 256;
 const PART_OF_TIME: u64 = 16;
 const EVERY_MAX: u64 = 1 << 20;
-/// Counts are halved every this many intervals.
-const HALF_LIFE_BEATS: u32 = 20;
 
 #[derive(Default)]
 pub struct HotPaths {
     is_counting: AtomicBool,
     /// One in this many requests is sampled. A power of two.
     every: AtomicU32,
-    seen: Mutex<Seen>,
+    samples: Mutex<Samples>,
+    /// Newest first.
+    intervals: Mutex<VecDeque<Interval>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct HotPath {
+    /// `/parent/*` stands for children that are too many, or too rarely requested, to be listed one by one.
     pub path: Box<str>,
-    pub reads: u64,
-    pub writes: u64,
-    /// Upper bound on the overestimate of `reads + writes`.
-    pub excess: u64,
+    pub reads_per_s: f64,
+    pub writes_per_s: f64,
 }
 
-impl HotPath {
-    fn count(&self) -> u64 {
+/// The samples of the current interval.
+#[derive(Default)]
+struct Samples {
+    /// Includes requests without a path.
+    taken: u64,
+    paths: Vec<Requests>,
+}
+
+struct Interval {
+    length: Duration,
+    paths: Vec<Requests>,
+}
+
+/// The requests for one path.
+struct Requests {
+    path: Box<str>,
+    reads: f64,
+    writes: f64,
+}
+
+impl Requests {
+    fn count(&self) -> f64 {
         self.reads + self.writes
     }
-}
-
-#[derive(Default)]
-struct Seen {
-    paths: Vec<HotPath>,
-    /// Samples left in this interval, and the number of requests that each represents.
-    left: u64,
-    weight: u64,
-    beats: u32,
 }
 
 thread_local! {
@@ -76,108 +90,127 @@ impl HotPaths {
         self.is_counting.load(Ordering::Relaxed)
     }
 
-    /// Samples a client request. Skips the sample rather than waiting if the counts are locked.
+    /// Samples a client request. Skips the sample rather than waiting if the samples are locked.
     #[cold]
     pub(crate) fn note(&self, frame: &[u8]) {
         let every = self.every.load(Ordering::Relaxed);
         if random() & every.saturating_sub(1) != 0 {
             return;
         }
-        let Some((path, is_write)) = path_of(frame) else {
+        let Some(mut samples) = self.samples.try_lock() else {
             return;
         };
-        let Some(mut seen) = self.seen.try_lock() else {
-            return;
-        };
-        if seen.left == 0 {
+        if samples.taken == SAMPLES_MAX {
             self.is_counting.store(false, Ordering::Relaxed);
             return;
         }
-        seen.left -= 1;
-        let weight = seen.weight;
-        seen.add(path, is_write, weight);
+        samples.taken += 1;
+        if let Some((path, is_write)) = path_of(frame) {
+            let (reads, writes) = if is_write { (0.0, 1.0) } else { (1.0, 0.0) };
+            add(&mut samples.paths, path, reads, writes);
+        }
     }
 
-    /// Starts a new interval. Call every few seconds with the number of requests since the last call, which serves as
-    /// the estimate for the next interval.
-    pub fn beat(&self, requests: u64) {
-        let mut seen = self.seen.lock();
-        seen.beats += 1;
-        if seen.beats.is_multiple_of(HALF_LIFE_BEATS) {
-            seen.halve();
-        }
-        seen.left = SAMPLES_MAX;
-        seen.weight = (requests / SAMPLES_MAX).max(1);
+    /// Ends an interval of this length, in which the server received this many requests, and starts the next. Call
+    /// about once a second.
+    pub fn beat(&self, requests: u64, length: Duration) {
         let every = (requests / (SAMPLES_MAX * PART_OF_TIME)).max(1);
         let every = every.next_power_of_two().min(EVERY_MAX);
-        self.every.store(every as u32, Ordering::Relaxed);
-        self.is_counting.store(true, Ordering::Relaxed);
+        let samples = {
+            let mut samples = self.samples.lock();
+            self.is_counting.store(true, Ordering::Relaxed);
+            std::mem::take(&mut *samples)
+        };
+        let every_before = self.every.swap(every as u32, Ordering::Relaxed);
+        let is_census = every_before == 1 && samples.taken < SAMPLES_MAX;
+        let weight = if is_census {
+            1.0
+        } else {
+            requests as f64 / samples.taken.max(1) as f64
+        };
+        let paths = estimate(samples.paths, weight);
+        let mut intervals = self.intervals.lock();
+        intervals.truncate(INTERVALS_MAX - 1);
+        intervals.push_front(Interval { length, paths });
     }
 
-    /// Most requested first.
-    pub fn top(&self) -> Vec<HotPath> {
-        let mut paths = self.seen.lock().paths.clone();
-        paths.sort_by(|a, b| b.count().cmp(&a.count()).then_with(|| a.path.cmp(&b.path)));
+    /// The average rates in the latest intervals that cover `window`. The busiest path comes first.
+    pub fn top(&self, window: Duration) -> Vec<HotPath> {
+        let intervals = self.intervals.lock();
+        let mut sums = BTreeMap::<&str, (f64, f64)>::new();
+        let mut covered = Duration::ZERO;
+        for interval in intervals.iter() {
+            for requests in &interval.paths {
+                let (reads, writes) = sums.entry(&requests.path).or_default();
+                *reads += requests.reads;
+                *writes += requests.writes;
+            }
+            covered += interval.length;
+            if covered >= window {
+                break;
+            }
+        }
+        let rate = |(path, (reads, writes)): (&str, (f64, f64))| HotPath {
+            path: path.into(),
+            reads_per_s: reads / covered.as_secs_f64(),
+            writes_per_s: writes / covered.as_secs_f64(),
+        };
+        let mut paths = Vec::from_iter(sums.into_iter().map(rate));
+        let total = |hot: &HotPath| hot.reads_per_s + hot.writes_per_s;
+        paths.sort_by(|a, b| total(b).total_cmp(&total(a)));
         paths
     }
 }
 
-impl Seen {
-    /// `count`: the number of requests that this sample represents.
-    fn add(&mut self, path: &str, is_write: bool, count: u64) {
-        let at = match self.paths.iter().position(|known| &*known.path == path) {
-            Some(at) => at,
-            None => self.room_for(path),
-        };
-        let known = &mut self.paths[at];
-        if is_write {
-            known.writes += count
+/// Estimates the busiest paths from samples that each represent `weight` requests.
+///
+/// A single sample says little about its path, and a queue or a lock never uses one path twice. So such samples, and
+/// the paths for which there is no space, count for the parent's children together.
+fn estimate(mut sampled: Vec<Requests>, weight: f64) -> Vec<Requests> {
+    let busiest_first = |a: &Requests, b: &Requests| b.count().total_cmp(&a.count());
+    sampled.sort_by(busiest_first);
+    let is_exact = weight <= 1.0 && sampled.len() <= PATHS_MAX;
+    let mut paths = Vec::new();
+    for (rank, one) in sampled.iter().enumerate() {
+        let (reads, writes) = (one.reads * weight, one.writes * weight);
+        if is_exact || rank < PATHS_MAX / 2 && one.count() > 1.0 {
+            add(&mut paths, &one.path, reads, writes);
         } else {
-            known.reads += count
+            let (parent, _) = one.path.rsplit_once('/').unwrap_or_default();
+            add(&mut paths, &format!("{parent}/*"), reads, writes);
         }
     }
+    paths.sort_by(busiest_first);
+    paths.truncate(PATHS_MAX);
+    paths.shrink_to_fit();
+    paths
+}
 
-    fn room_for(&mut self, path: &str) -> usize {
-        let mut new = HotPath {
-            path: path.into(),
-            reads: 0,
-            writes: 0,
-            excess: 0,
-        };
-        let least = (0..self.paths.len()).min_by_key(|at| self.paths[*at].count());
-        match least {
-            Some(at) if self.paths.len() >= PATHS_MAX => {
-                let old = &self.paths[at];
-                (new.reads, new.writes, new.excess) = (old.reads, old.writes, old.count());
-                self.paths[at] = new;
-                at
-            }
-            _ => {
-                self.paths.push(new);
-                self.paths.len() - 1
-            }
-        }
-    }
-
-    fn halve(&mut self) {
-        for path in &mut self.paths {
-            path.reads /= 2;
-            path.writes /= 2;
-            path.excess /= 2;
-        }
-        self.paths.retain(|path| path.count() > 0);
+fn add(paths: &mut Vec<Requests>, path: &str, reads: f64, writes: f64) {
+    if let Some(known) = paths.iter_mut().find(|known| &*known.path == path) {
+        known.reads += reads;
+        known.writes += writes;
+    } else {
+        let path = path.into();
+        paths.push(Requests {
+            path,
+            reads,
+            writes,
+        });
     }
 }
 
-/// The path that a request starts with, and whether the request is a write.
+/// The path that a request starts with, and whether the request is a write. A multi counts for its first path.
 fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
     let mut body = frame;
     let header: RequestHeader = jute::read(&mut body).ok()?;
     let is_write = match header.op {
+        OpCode::MULTI | OpCode::MULTI_READ => {
+            jute::read::<MultiHeader>(&mut body).ok()?;
+            header.op == OpCode::MULTI
+        }
         // These have several paths, no path, or a path that does not name a znode.
-        OpCode::MULTI
-        | OpCode::MULTI_READ
-        | OpCode::RECONFIG
+        OpCode::RECONFIG
         | OpCode::CLOSE_SESSION
         | OpCode::PING
         | OpCode::WHO_AM_I
@@ -209,77 +242,84 @@ mod tests {
         out
     }
 
-    fn counts(hot: &HotPaths) -> Vec<(String, u64, u64)> {
-        let paths = hot.top().into_iter();
-        paths
-            .map(|hot| (hot.path.into(), hot.reads, hot.writes))
-            .collect()
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn rates(hot: &HotPaths, window: Duration) -> Vec<String> {
+        let shown = |hot: HotPath| format!("{} {} {}", hot.path, hot.reads_per_s, hot.writes_per_s);
+        hot.top(window).into_iter().map(shown).collect()
     }
 
     #[test]
-    fn low_traffic_is_counted_exactly_and_decays() {
+    fn low_traffic_is_counted_exactly_and_forgotten() {
         let hot = HotPaths::default();
         assert!(!hot.is_counting());
-        hot.beat(0);
+        hot.beat(0, SECOND);
         for _ in 0..3 {
             hot.note(&frame(OpCode::GET_DATA, "/a"));
         }
         hot.note(&frame(OpCode::SET_DATA, "/a"));
         hot.note(&frame(OpCode::CREATE, "/b"));
-        let expected = [("/a".to_owned(), 3, 1), ("/b".to_owned(), 0, 1)];
-        assert_eq!(counts(&hot), expected);
-        for _ in 0..HALF_LIFE_BEATS {
-            hot.beat(5);
+        hot.beat(7, SECOND);
+        assert_eq!(rates(&hot, SECOND), ["/a 3 1", "/b 0 1"]);
+        assert_eq!(rates(&hot, WINDOW_MAX), ["/a 1.5 0.5", "/b 0 0.5"]);
+        for _ in 1..INTERVALS_MAX {
+            hot.beat(0, SECOND);
         }
-        assert_eq!(counts(&hot), [("/a".to_owned(), 1, 0)]);
-        for _ in 0..HALF_LIFE_BEATS {
-            hot.beat(0);
-        }
-        assert_eq!(counts(&hot), []);
+        assert!(hot.top(SECOND).is_empty());
+        assert_eq!(hot.top(WINDOW_MAX).len(), 2);
+        hot.beat(0, SECOND);
+        assert!(hot.top(Duration::MAX).is_empty());
     }
 
     #[test]
-    fn hottest_path_is_not_evicted() {
+    fn rarely_requested_children_count_together() {
         let hot = HotPaths::default();
-        for round in 0..20 {
-            hot.beat(0);
-            for at in 0..500 {
-                hot.note(&frame(OpCode::EXISTS, &format!("/once/{round}/{at}")));
-                if at % 20 == 0 {
-                    hot.note(&frame(OpCode::EXISTS, "/often"));
-                }
+        hot.beat(0, SECOND);
+        for at in 0..100 {
+            hot.note(&frame(OpCode::DELETE, &format!("/queue/{at}")));
+            hot.note(&frame(OpCode::EXISTS, &format!("/once/{at}/x")));
+            if at % 20 == 0 {
+                hot.note(&frame(OpCode::EXISTS, "/often"));
             }
         }
-        let paths = hot.top();
-        assert_eq!(paths.len(), PATHS_MAX);
-        assert_eq!(&*paths[0].path, "/often");
-        // The last interval halved the count.
-        let first = &paths[0];
-        assert!(first.count() >= 250 && first.count() - first.excess <= 500);
+        hot.beat(205, SECOND);
+        let rates = rates(&hot, SECOND);
+        assert_eq!(rates[..2], ["/queue/* 0 100", "/often 5 0"]);
+        assert_eq!(rates.len(), PATHS_MAX);
     }
 
     #[test]
     fn high_traffic_is_sampled_proportionally() {
         let hot = HotPaths::default();
-        let mut looked_at = Vec::new();
+        hot.beat(400_000, SECOND);
         for _ in 0..8 {
-            hot.beat(400_000);
             let mut looked = 0;
             for at in 0..400_000 {
                 if hot.is_counting() {
                     looked += 1;
-                    let path = if at % 4 == 0 { "/quarter" } else { "/rest" };
-                    hot.note(&frame(OpCode::EXISTS, path));
+                    hot.note(&match at % 4 {
+                        0 => frame(OpCode::EXISTS, "/quarter"),
+                        1 => frame(OpCode::PING, ""),
+                        _ => frame(OpCode::EXISTS, "/half"),
+                    });
                 }
             }
-            looked_at.push(looked);
+            assert!(looked < 100_000, "{looked}");
+            hot.beat(400_000, SECOND);
         }
-        assert!(looked_at.iter().all(|n| *n < 100_000), "{looked_at:?}");
-        let paths = hot.top();
-        let (rest, quarter) = (paths[0].count(), paths[1].count());
-        let all = rest + quarter;
-        assert!((3_000_000..3_300_000).contains(&all), "{all}");
-        assert!((all / 5..all / 3).contains(&quarter), "{quarter} of {all}");
+        let paths = hot.top(8 * SECOND);
+        let (half, quarter) = (paths[0].reads_per_s, paths[1].reads_per_s);
+        assert!((180_000.0..220_000.0).contains(&half), "{half}");
+        assert!((80_000.0..120_000.0).contains(&quarter), "{quarter}");
+    }
+
+    #[test]
+    fn multi_counts_for_its_first_path() {
+        let (mut multi, op) = (Vec::new(), OpCode::MULTI);
+        put(&mut multi, &RequestHeader { xid: 1, op });
+        put(&mut multi, &MultiHeader::request(OpCode::DELETE));
+        put(&mut multi, &Text::from("/a"));
+        assert_eq!(path_of(&multi), Some(("/a", true)));
     }
 
     #[test]

@@ -22,6 +22,7 @@
 //! 5. The prep lock, or the forwarder's lock. A batch of requests keeps the prep lock while it takes the watchers,
 //!    which is safe because no thread takes the prep lock while holding the watchers.
 
+pub mod admin;
 pub mod checkpoint;
 pub mod client_log;
 mod clock;

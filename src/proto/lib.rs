@@ -8,6 +8,7 @@
 
 #![deny(clippy::disallowed_methods)]
 
+pub mod admin;
 pub mod client;
 mod codes;
 mod data;

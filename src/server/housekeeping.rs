@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use base::hooks;
+use base::{hooks, logging};
 use pipeline::{Pipeline, Role};
 use quorum::QuorumPeer;
 
@@ -45,6 +45,8 @@ struct Housekeeper {
     /// Whether the startup code has been dropped from memory.
     settled: bool,
     last_had_space: Instant,
+    /// The start of the hot paths' interval, and the requests received until then.
+    sampled: (Instant, u64),
 }
 
 impl Housekeeper {
@@ -57,6 +59,7 @@ impl Housekeeper {
             next_sweep: now + SWEEP,
             settled: false,
             last_had_space: now,
+            sampled: (now, 0),
         }
     }
 
@@ -97,6 +100,8 @@ impl Housekeeper {
         }
         pipeline.sync.poll_free_space_if_idle();
         pipeline.large_nodes.advance(pipeline);
+        self.sample_hot_paths(pipeline, now);
+        logging::level::revert_if_due(now);
         pipeline.check_memory();
         self.alarms.poll(pipeline, member.map(Arc::as_ref), now);
         if !pipeline.prep.disk_space.is_low() {
@@ -110,5 +115,13 @@ impl Housekeeper {
             // Another leader may have space. If all members are full, they still serve reads.
             member.is_out_of_space();
         }
+    }
+
+    fn sample_hot_paths(&mut self, pipeline: &Pipeline, now: Instant) {
+        let received = pipeline.stats.received.load(Ordering::Relaxed);
+        let (since, before) = std::mem::replace(&mut self.sampled, (now, received));
+        // `srst` resets the counter.
+        let requests = received.checked_sub(before).unwrap_or(received);
+        pipeline.hot_paths.beat(requests, now - since);
     }
 }

@@ -44,6 +44,7 @@ pub(crate) fn open_admin(
         };
         member.respond_with(Arc::new(about));
     }
+    admin::requests::serve(&status);
     if config.ensemble.listen_on_all_addresses {
         tokio::spawn(admin::duplicate::watch(status.clone()));
     }

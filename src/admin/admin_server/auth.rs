@@ -9,7 +9,7 @@ use pipeline::Pipeline;
 use security::tls::names;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Denied {
+pub(crate) enum Denied {
     Missing,
     NotAuthenticated,
     NotAuthorized,
@@ -86,7 +86,7 @@ fn address(request: &Request, trusts_forwarded_for: bool) -> IpAddr {
         .unwrap_or(remote)
 }
 
-pub(super) fn is_super(ids: &[Id]) -> bool {
+pub(crate) fn is_super(ids: &[Id]) -> bool {
     ids.iter().any(|id| &*id.scheme == scheme::SUPER)
 }
 
@@ -102,7 +102,7 @@ fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &
 }
 
 /// Requires all permissions on the root znode. Each is checked separately.
-pub(super) fn authorize(pipeline: &Pipeline, ids: &[Id]) -> Result<(), Denied> {
+pub(crate) fn authorize(pipeline: &Pipeline, ids: &[Id]) -> Result<(), Denied> {
     if !is_served(pipeline, ids) {
         return Err(Denied::NotAuthorized);
     }

@@ -28,8 +28,9 @@ use jute::Text;
 use net::http::{Body, Request, Response};
 use proto::txn::TxnHeader;
 use recent_requests::RecentRequests;
+pub(crate) use sessions::users;
 use view_request::ViewRequest;
-pub(crate) use view_request::is_public;
+pub(crate) use view_request::{is_public, may_find};
 
 use super::auth;
 use super::response::{HTML, error, hex, json, not_allowed};
@@ -295,14 +296,13 @@ fn hot(asked: &ViewRequest) -> Object {
     if !asked.may_do_everything() {
         return Object::default().with("shows_paths", false);
     }
-    let paths = pipeline.hot_paths.top();
+    let paths = pipeline.hot_paths.top(pipeline::hot_paths::WINDOW_MAX);
     let found = paths.iter().filter(|hot| asked.may_find(&hot.path));
     let shown = found.take(HOT_PATHS_MAX).map(|hot| {
         Object::default()
             .with("path", &*hot.path)
-            .with("reads", hot.reads)
-            .with("writes", hot.writes)
-            .with("excess", hot.excess)
+            .with("reads_per_s", hot.reads_per_s)
+            .with("writes_per_s", hot.writes_per_s)
     });
     let long = pipeline.large_nodes.found();
     let long = long.named.iter().filter(|one| asked.may_find(&one.path));

@@ -3,7 +3,7 @@
 //!
 //! Corresponds to Java's `JettyAdminServer`.
 
-mod auth;
+pub(crate) mod auth;
 mod backup;
 pub mod dashboard;
 mod host;

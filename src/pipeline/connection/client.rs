@@ -173,7 +173,7 @@ impl Client {
     }
 
     /// The session, unless the connection is closed.
-    pub(crate) fn open_session(&self) -> Option<Arc<Session>> {
+    pub fn open_session(&self) -> Option<Arc<Session>> {
         let state = self.state.lock();
         state.session.clone().filter(|_| !state.is_closed())
     }

@@ -16,6 +16,7 @@ use proto::ErrorCode;
 use smallvec::SmallVec;
 
 use super::send_buffer::OUT_BYTES_HIGH;
+use crate::admin::AdminJob;
 use crate::flow::admission::{Admission, Permit};
 use crate::flow::throttle::Held;
 
@@ -72,6 +73,8 @@ pub(crate) enum Waiting {
     /// A [`fence`](crate::forward::fence), which is ordered after the writes of the session's previous connection. Has
     /// no response.
     Fence { number: i32 },
+    /// An [administrative request](crate::admin). Always the head of the queue, and no request is taken behind it.
+    Admin { xid: i32, _job: AdminJob },
     /// A closeSession for a local session.
     CloseLocal { xid: i32, since: Instant },
     /// Rejected without processing. The error is sent in request order.
@@ -103,6 +106,7 @@ impl Waiting {
             Waiting::Connect { .. }
                 | Waiting::Write { .. }
                 | Waiting::Fence { .. }
+                | Waiting::Admin { .. }
                 | Waiting::Sync { synced: false, .. }
         )
     }
@@ -155,7 +159,9 @@ impl RequestQueue {
     }
 
     pub fn is_full(&self) -> bool {
-        self.requests.len() >= REQUESTS_MAX || self.is_suspended
+        self.requests.len() >= REQUESTS_MAX
+            || self.is_suspended
+            || matches!(self.front(), Some(Waiting::Admin { .. }))
     }
 
     /// The output that the queued requests will add at once.

@@ -24,7 +24,7 @@ use crate::flow::cost::Cost;
 use crate::flow::throttle::Large;
 use crate::prep::Request;
 use crate::role::Role;
-use crate::{hand_over, read};
+use crate::{admin, hand_over, read};
 
 /// Routes the requests of one batch.
 pub(super) struct Router<'a, 'b> {
@@ -136,6 +136,15 @@ impl<'a, 'b> Router<'a, 'b> {
                 let Incoming { xid, body, .. } = request;
                 hand_over::serve(self.context, self.state, &self.batch.tree, xid, body);
                 self.batch.answered += 1;
+            }
+            _ if op == OpCode::ADMIN => {
+                if !self.state.queue.is_empty() {
+                    return Err(Blocked::UNTIL_IDLE);
+                }
+                let Incoming { xid, body, .. } = request;
+                if let Err(code) = admin::submit(self.context, self.client, self.state, xid, body) {
+                    self.refuse(xid, code);
+                }
             }
             // Only servers may issue this.
             _ if op == OpCode::DELETE_CONTAINER => self.state.close_in_order(),

@@ -62,10 +62,6 @@ impl History {
             // Saturate, because counters can be reset.
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
             let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
-            status
-                .pipeline
-                .hot_paths
-                .beat(now.1.saturating_sub(before.1));
             lately.beat(&status.pipeline);
             before = now;
             let [r50, r99, r100] = read.percentiles(&stats.stages.read, [0.5, 0.99, 1.0]);

@@ -72,7 +72,7 @@ pub(super) fn sessions(asked: &ViewRequest) -> Object {
 }
 
 /// A client's user names, without password digests. IP identities are skipped, because the address is shown elsewhere.
-fn users(ids: &[Id]) -> Vec<String> {
+pub(crate) fn users(ids: &[Id]) -> Vec<String> {
     let users = ids.iter().filter(|id| &*id.scheme != scheme::IP);
     let name = |id: &Id| match (&*id.scheme, id.id.split_once(':')) {
         ("digest", Some((user, _))) => user.to_owned(),

@@ -57,7 +57,7 @@ const PATH_ENTRIES_MAX: usize = 4096;
 /// Whether these identities could discover the path by listing children from the root down. A path reveals the names of
 /// all its ancestors. A deleted ancestor has no known ACL, and then only the super user sees the path. The same
 /// applies if the ancestors' ACLs have too many entries in total.
-fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool {
+pub(crate) fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool {
     let unknown = [AclEntry::new(perm::READ, scheme::SUPER, "")];
     let ends = path.match_indices('/').map(|(at, _)| at);
     let mut above = ends.map(|at| {

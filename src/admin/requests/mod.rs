@@ -1,0 +1,88 @@
+//! Executes the administrative requests that tools send in a session. A new command is a module and an arm in
+//! `execute`. Java has no counterpart.
+//!
+//! Every command needs all permissions on the root znode, like the AdminServer's protected commands, and runs in one of
+//! the `pools` with no lock held.
+
+mod log_level;
+mod top;
+
+use std::sync::{Arc, Weak};
+
+use pipeline::admin::{AdminJob, AdminRequest, Administration};
+use proto::ErrorCode;
+use proto::admin::{AdminCommand, AdminError};
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+
+use crate::admin_server::auth;
+use crate::admin_server::dashboard::users;
+use crate::status::Status;
+
+/// Executes the pipeline's administrative requests on the current runtime.
+pub fn serve(status: &Arc<Status>) {
+    status.pipeline.serve_admin(Box::new(Executor {
+        status: Arc::downgrade(status),
+        runtime: Handle::current(),
+    }));
+}
+
+struct Executor {
+    /// Weak, because the status owns the pipeline.
+    status: Weak<Status>,
+    runtime: Handle,
+}
+
+/// Takes the request of a closed connection out of the pool's wait queue.
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Administration for Executor {
+    fn submit(&self, request: AdminRequest) -> AdminJob {
+        let task = self.runtime.spawn(run(self.status.clone(), request));
+        Box::new(AbortOnDrop(task.abort_handle()))
+    }
+}
+
+async fn run(status: Weak<Status>, request: AdminRequest) {
+    let Some(status) = status.upgrade() else {
+        return;
+    };
+    let pool = match request.command {
+        AdminCommand::BACKUP => status.pools.expensive.clone(),
+        _ => status.pools.cheap.clone(),
+    };
+    let remote = request.client.remote.ip();
+    let respond = move || {
+        let result = execute(&status, &request);
+        status.pipeline.complete_admin(&request.client, &result);
+    };
+    // Fails only while the server stops, which closes the connection.
+    let _ = pool.run(remote, respond).await;
+}
+
+fn execute(status: &Arc<Status>, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+    if auth::authorize(&status.pipeline, &request.ids).is_err() {
+        return Err(AdminError::Code(ErrorCode::NO_AUTH));
+    }
+    match request.command {
+        AdminCommand::TOP => top::execute(&status.pipeline, request),
+        AdminCommand::LOG_LEVEL => log_level::execute(request),
+        _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
+    }
+}
+
+/// The sender of a request, for the log: `alice from 10.0.0.1:5000`.
+fn who(request: &AdminRequest) -> String {
+    let (users, remote) = (users(&request.ids), request.client.remote);
+    if users.is_empty() {
+        format!("a client from {remote}")
+    } else {
+        format!("{} from {remote}", users.join(","))
+    }
+}

@@ -1,0 +1,168 @@
+//! Administrative requests in a client's session, which work where the AdminServer is local or off. A Ferrokeeper
+//! extension: Java responds with UNIMPLEMENTED, and closes the connection.
+//!
+//! A request is an [`AdminCommand`], followed by the command's own body. A response is a boolean, followed by the
+//! command's own body if the boolean is set, and by the reason for a refusal otherwise.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ErrorCode, OpCode};
+
+impl OpCode {
+    pub const ADMIN: OpCode = OpCode(9003);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct AdminCommand(pub i32);
+
+impl AdminCommand {
+    /// [`TopRequest`] and [`TopResponse`].
+    pub const TOP: AdminCommand = AdminCommand(1);
+    /// [`LogLevelRequest`] and [`LogLevelResponse`].
+    pub const LOG_LEVEL: AdminCommand = AdminCommand(2);
+    pub const DRAIN: AdminCommand = AdminCommand(3);
+    pub const BACKUP: AdminCommand = AdminCommand(4);
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AdminError {
+    /// The server's explanation, for the operator.
+    Refused(String),
+    Code(ErrorCode),
+}
+
+impl From<jute::Error> for AdminError {
+    fn from(_: jute::Error) -> AdminError {
+        AdminError::Code(ErrorCode::MARSHALLING_ERROR)
+    }
+}
+
+impl fmt::Display for AdminError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AdminError::Refused(why) => base::logging::one_line(f, why),
+            AdminError::Code(ErrorCode::NO_AUTH) => f.write_str(
+                "this command needs all permissions on the root znode: add --auth digest:super:PASSWORD, and see \
+                 `ferrokeeper help security`",
+            ),
+            AdminError::Code(ErrorCode::AUTH_FAILED) => {
+                f.write_str("the server rejected the credentials")
+            }
+            AdminError::Code(ErrorCode::UNIMPLEMENTED) => f.write_str(
+                "the server does not know this command: Java servers and older versions do not",
+            ),
+            AdminError::Code(ErrorCode::CONNECTION_LOSS) => {
+                f.write_str("the connection was lost before the server responded")
+            }
+            AdminError::Code(code) => write!(f, "the request failed with {code}"),
+        }
+    }
+}
+
+/// Appends the body of a response, or returns the error code for its header.
+pub fn put_response(
+    out: &mut Vec<u8>,
+    result: &Result<Vec<u8>, AdminError>,
+) -> Result<(), ErrorCode> {
+    let (is_done, rest) = match result {
+        Ok(body) => (true, &body[..]),
+        Err(AdminError::Refused(why)) => (false, why.as_bytes()),
+        Err(AdminError::Code(code)) => return Err(*code),
+    };
+    out.push(is_done.into());
+    out.extend_from_slice(rest);
+    Ok(())
+}
+
+/// Reverses [`put_response`].
+pub fn read_response(mut response: &[u8]) -> Result<Vec<u8>, AdminError> {
+    if jute::read::<bool>(&mut response)? {
+        Ok(response.to_vec())
+    } else {
+        let why = String::from_utf8_lossy(response);
+        Err(AdminError::Refused(why.into_owned()))
+    }
+}
+
+/// Asks for one page of a server's connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopRequest {
+    /// Zero, or `next` of the previous page.
+    pub from: i64,
+    /// The period over which the rates of paths are averaged.
+    pub window_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopResponse {
+    pub connections: Vec<TopConnection>,
+    /// Zero on the last page.
+    pub next: i64,
+    /// Only on the first page.
+    pub paths: Vec<TopPath>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopConnection {
+    /// The client's IP address and port.
+    pub address: String,
+    pub session: i64,
+    pub users: Vec<String>,
+    /// Requests since the connection was opened, or since `crst`.
+    pub received: i64,
+    pub queued: i64,
+    pub watches: i64,
+    pub ephemerals: i64,
+}
+
+/// The rates are per minute, because jute has no fractions here.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopPath {
+    pub path: String,
+    pub reads_per_minute: i64,
+    pub writes_per_minute: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogLevelRequest {
+    /// Empty: only asks for the level.
+    pub level: String,
+    /// Zero returns to the configured level.
+    pub for_ms: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogLevelResponse {
+    pub level: String,
+    pub configured: String,
+    /// The time until the configured level applies again. Zero if that level applies now.
+    pub left_ms: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_and_refusals_survive_the_wire() {
+        let refused = Err(AdminError::Refused("not now".to_owned()));
+        for result in [Ok(Vec::new()), Ok(vec![0, 1]), refused] {
+            let mut out = Vec::new();
+            assert_eq!(put_response(&mut out, &result), Ok(()));
+            assert_eq!(read_response(&out), result);
+        }
+        let denied = Err(AdminError::Code(ErrorCode::NO_AUTH));
+        let code = put_response(&mut Vec::new(), &denied);
+        assert_eq!(code, Err(ErrorCode::NO_AUTH));
+        assert!(read_response(&[]).is_err());
+    }
+
+    #[test]
+    fn refusal_cannot_control_a_terminal() {
+        let refused = AdminError::Refused("a\u{1b}[2J".to_owned());
+        assert_eq!(refused.to_string(), "a\\u{1b}[2J");
+    }
+}
