@@ -8,6 +8,7 @@ pub mod connect_string;
 mod connection;
 pub mod four_letter;
 pub mod path;
+pub mod reconfig;
 pub mod sasl;
 mod session;
 pub mod shell;
@@ -143,6 +144,19 @@ pub struct Client {
 impl Client {
     /// Starts connecting and returns immediately. Calls block until the session is established.
     pub fn begin(options: Options, listener: Listener) -> std::io::Result<Client> {
+        Client::begin_with(options, listener, &[0; 16])
+    }
+
+    /// Like [`Client::begin`], for an operator's tool: a drained member accepts the session too.
+    pub fn begin_as_tool(options: Options, listener: Listener) -> std::io::Result<Client> {
+        Client::begin_with(options, listener, proto::drain::TOOL_PASSWORD)
+    }
+
+    fn begin_with(
+        options: Options,
+        listener: Listener,
+        password: &[u8],
+    ) -> std::io::Result<Client> {
         let chroot = options.servers.chroot.clone();
         let by_tls = options.tls.is_some();
         let shared = Arc::new(Shared {
@@ -157,7 +171,7 @@ impl Client {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let session = session::Session::new(options, shared.clone(), incoming);
+        let session = session::Session::new(options, password, shared.clone(), incoming);
         let thread = std::thread::Builder::new()
             .name("client".to_owned())
             .spawn(move || runtime.block_on(session.run()))?;

@@ -59,12 +59,13 @@ enum End {
 impl Session {
     pub(super) fn new(
         options: Options,
+        password: &[u8],
         shared: Arc<Shared>,
         requests: mpsc::Receiver<Request>,
     ) -> Session {
         let identity = Identity {
             id: 0,
-            password: vec![0; 16],
+            password: password.to_vec(),
             last_zxid: 0,
             timeout: options.session_timeout,
             read_only: options.read_only,

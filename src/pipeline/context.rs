@@ -16,6 +16,7 @@ use datatree::tree::Tree;
 use crate::admin::Administration;
 use crate::client_log::ClientLog;
 use crate::clock::SessionClock;
+use crate::drain::Drain;
 use crate::flow::admission::Admission;
 use crate::flow::connection_throttle::ConnectionThrottle;
 use crate::flow::gate::Gate;
@@ -37,6 +38,7 @@ pub struct Context {
     pub(crate) settings: Settings,
     pub(crate) clock: SessionClock,
     pub gate: Arc<Gate>,
+    pub drain: Drain,
     /// Unset on a standalone server.
     pub(crate) leadership: OnceLock<Box<dyn Leadership>>,
     pub(crate) administration: OnceLock<Box<dyn Administration>>,
@@ -58,6 +60,7 @@ impl Context {
         let clock = SessionClock::start();
         Context {
             gate: Arc::new(Gate::new(clock)),
+            drain: Drain::default(),
             limits: limits(&settings),
             tree: RwLock::new(tree),
             sessions,

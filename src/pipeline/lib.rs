@@ -31,6 +31,7 @@ mod completion;
 pub mod connection;
 mod containers;
 mod context;
+pub mod drain;
 pub mod finalize;
 pub mod flow;
 pub mod forward;

@@ -12,6 +12,7 @@ pub mod admin;
 pub mod client;
 mod codes;
 mod data;
+pub mod drain;
 pub mod election;
 pub mod hand_over;
 pub mod identity;

@@ -166,6 +166,7 @@ impl AdminServer {
             None => (false, "not serving"),
             Some(_) if !self.status.serves_clients() => (false, "leads, and serves no clients"),
             Some(ServerState::ReadOnly) => (false, "read-only"),
+            Some(_) if self.status.pipeline.drain.is_on() => (false, "drained"),
             Some(_) => (true, "ready"),
         }
     }

@@ -51,7 +51,12 @@ impl Members {
     /// Whether a quorum of the given membership is synced with the leader, so that the ensemble can switch to it
     /// without losing quorum.
     pub fn are_synced(&self, of: &Membership) -> bool {
-        (self.is_quorum)(of, &|id| id == self.id || self.synced.contains(&id))
+        (self.is_quorum)(of, &|id| self.is_synced(id))
+    }
+
+    /// Whether the server is the leader, or a synced follower. Observers do not count.
+    pub fn is_synced(&self, id: ServerId) -> bool {
+        id == self.id || self.synced.contains(&id)
     }
 
     /// Call when a reconfig transaction is created.

@@ -2,7 +2,11 @@
 //!
 //! Errors are checked in the same order as in Java. The order is part of the interface: a caller without permission
 //! learns whether the feature is enabled, and whether the new configuration is valid.
+//!
+//! What Java accepts is accepted, also a voter that is absent: Kubernetes operators and scripts add members before they
+//! run, and while a quorum remains the change can be undone. The log warns, and `ferrokeeper ensemble add` is stricter.
 
+use base::ids::ServerId;
 use proto::client::ReconfigRequest;
 use proto::membership::Membership;
 use proto::membership::change::{self, ChangeError};
@@ -10,22 +14,54 @@ use proto::txn::{SetDataTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
 
 use super::apply_context::{Applied, Apply};
+use super::members::Members;
 use super::outstanding::Effect;
 use super::write_context::{DIGEST_BYTES, WriteContext};
 use super::{ChangeListener, LIMIT_EXCEEDED, put, set_data};
-use crate::auth::perm;
+use crate::auth::{Id, perm};
 use crate::tree::path;
 
 /// The config znode's data version, which never changes.
 const VERSION: i32 = -1;
+
+/// The client gets only the code, so the log has the reason.
+struct Refused(ErrorCode, String);
+
+impl From<ErrorCode> for Refused {
+    fn from(code: ErrorCode) -> Refused {
+        let why = match code {
+            ErrorCode::RECONFIG_DISABLED => "reconfigEnabled is false",
+            ErrorCode::UNIMPLEMENTED => "this server is standalone",
+            ErrorCode::RECONFIG_IN_PROGRESS => "another reconfiguration is in progress",
+            ErrorCode::NO_AUTH => "the client may not write /zookeeper/config",
+            ErrorCode::NEW_CONFIG_NO_QUORUM => {
+                "too few voters of the new configuration are connected and synced"
+            }
+            LIMIT_EXCEEDED => "the request exceeds a limit",
+            _ => return Refused(code, code.to_string()),
+        };
+        Refused(code, why.to_owned())
+    }
+}
 
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     request: &ReconfigRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<OpCode, ErrorCode> {
+    propose(ctx, request, out).map_err(|Refused(code, why)| {
+        tracing::warn!("reconfig refused: {why}; requested by {}", requester(ctx));
+        code
+    })
+}
+
+fn propose(
+    ctx: &mut WriteContext<'_>,
+    request: &ReconfigRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<OpCode, Refused> {
     if !ctx.rules.reconfig_enabled {
-        return Err(ErrorCode::RECONFIG_DISABLED);
+        return Err(ErrorCode::RECONFIG_DISABLED.into());
     }
     ctx.check_session()?;
     let next = next_members(ctx, request)?;
@@ -39,34 +75,75 @@ pub(super) fn check(
     };
     let began = out.len();
     put(out, &txn);
-    // `propose` below cannot be undone, so this is checked first.
+    // `Members::propose` below cannot be undone, so this is checked first.
     if TxnHeader::LEN + out.len() - began + DIGEST_BYTES > ctx.rules.txn_bytes_max {
-        return Err(LIMIT_EXCEEDED);
+        return Err(LIMIT_EXCEEDED.into());
     }
     node.version = VERSION;
     node.data_len = text.len();
     node.mzxid = ctx.zxid;
     node.mtime = ctx.time;
     ctx.record_change(path::CONFIG, node, Effect::Data(Some(text.as_bytes())));
+    let requester = requester(ctx);
     if let Some(members) = &mut ctx.members {
+        log_proposal(members, &next, &requester);
         members.propose(next);
     }
     Ok(OpCode::RECONFIG)
 }
 
+/// The session and its first few identities, without password hashes.
+fn requester(ctx: &WriteContext<'_>) -> String {
+    const IDS_MAX: usize = 4;
+    let name = |id: &Id| format!("{}:{:.256}", id.scheme, ctx.rules.providers.user_name(id));
+    let names: Vec<String> = ctx.ids.iter().take(IDS_MAX).map(name).collect();
+    format!("session {} ({})", ctx.session, names.join(", "))
+}
+
+fn log_proposal(members: &Members, next: &Membership, requester: &str) {
+    let last = members.last_seen();
+    let voters = |of: &Membership| list(of.voters().map(|voter| voter.id));
+    tracing::info!(
+        "reconfig by {requester} {}. Version {:x} has the voters {}, and version {:x} is proposed with the voters {}",
+        change::describe(last, next),
+        last.version,
+        voters(last),
+        next.version,
+        voters(next),
+    );
+    let new_voters = next.voters().map(|voter| voter.id);
+    let absent =
+        list(new_voters.filter(|id| !last.servers.contains_key(id) && !members.is_synced(*id)));
+    if !absent.is_empty() {
+        tracing::warn!(
+            "reconfig adds voters that do not follow the leader ({absent}), so the ensemble survives fewer failures: \
+             start those servers, or undo the change with `ferrokeeper ensemble remove`"
+        );
+    }
+}
+
+fn list(ids: impl Iterator<Item = ServerId>) -> String {
+    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
+    ids.join(", ")
+}
+
 fn next_members(
     ctx: &WriteContext<'_>,
     request: &ReconfigRequest<'_>,
-) -> Result<Membership, ErrorCode> {
+) -> Result<Membership, Refused> {
     let Some(members) = &ctx.members else {
-        return Err(ErrorCode::UNIMPLEMENTED);
+        return Err(ErrorCode::UNIMPLEMENTED.into());
     };
     if members.is_changing() {
-        return Err(ErrorCode::RECONFIG_IN_PROGRESS);
+        return Err(ErrorCode::RECONFIG_IN_PROGRESS.into());
     }
     let last = members.last_seen();
     if request.cur_config_id != -1 && request.cur_config_id != last.version {
-        return Err(ErrorCode::BAD_VERSION);
+        let why = format!(
+            "the version is {:x}, not {:x}",
+            last.version, request.cur_config_id
+        );
+        return Err(Refused(ErrorCode::BAD_VERSION, why));
     }
     let next = match request.new_members.as_str() {
         Some(text) => change::replace(text, members.limits),
@@ -75,27 +152,19 @@ fn next_members(
             change::adjust(last, joining.as_str(), leaving.as_str(), members.limits)
         }
     };
-    let next = next.map_err(|error| {
-        tracing::warn!("reconfig refused: {error}");
-        match error {
-            ChangeError::BadArguments(_) => ErrorCode::BAD_ARGUMENTS,
-            ChangeError::Unreadable(_) => ErrorCode::MARSHALLING_ERROR,
-        }
+    let next = next.map_err(|error| match error {
+        ChangeError::BadArguments(why) => Refused(ErrorCode::BAD_ARGUMENTS, why),
+        ChangeError::Unreadable(why) => Refused(ErrorCode::MARSHALLING_ERROR, why),
     })?;
     // A Java server does not report its version. An older one could no longer follow, which might cost the quorum.
     let may_be_old = ctx.rules.extensions.may_have_java_members() && !last.has_secure_ports();
     if may_be_old && next.has_secure_ports() {
-        tracing::warn!(
-            "reconfig refused: a member may be ZooKeeper before 3.10, which cannot read a secure client port; \
-             see ferrokeeper help operations"
-        );
-        return Err(ErrorCode::BAD_ARGUMENTS);
+        let why = "a member may be ZooKeeper before 3.10, which cannot read a secure client port; \
+                   see ferrokeeper help operations";
+        return Err(Refused(ErrorCode::BAD_ARGUMENTS, why.to_owned()));
     }
     if !members.are_synced(&next) {
-        tracing::warn!(
-            "reconfig refused: too few voters of the new configuration are connected and synced"
-        );
-        return Err(ErrorCode::NEW_CONFIG_NO_QUORUM);
+        return Err(ErrorCode::NEW_CONFIG_NO_QUORUM.into());
     }
     Ok(Membership {
         version: ctx.zxid,

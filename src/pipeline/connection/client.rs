@@ -27,6 +27,7 @@ use super::outbox::Outbox;
 use super::request_queue::{RequestQueue, Waiting};
 use super::send_buffer::{SendBuffer, SendStatus};
 pub use super::sink::Sink;
+use crate::drain::DrainClass;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
 use crate::flow::gate::Gate;
@@ -68,6 +69,7 @@ pub(crate) struct State {
     pub replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
+    pub drain_class: DrainClass,
     pub ids: Arc<[Id]>,
     /// The SASL exchange in progress, waiting for the next token.
     pub sasl: Option<Exchange>,
@@ -140,6 +142,7 @@ impl Client {
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
+            drain_class: DrainClass::Movable,
             sasl: None,
             oversized: None,
             queue: RequestQueue::default(),

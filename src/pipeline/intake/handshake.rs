@@ -55,6 +55,12 @@ pub(crate) fn connect(
         state.finish();
         return None;
     }
+    let Some(drain_class) = context.drain.admit(&request, context.now_ms()) else {
+        tracing::debug!(remote = %client.remote, "refusing a session: this server is drained");
+        state.finish();
+        return None;
+    };
+    state.drain_class = drain_class;
     state.zxid_seen = Zxid(request.last_zxid_seen).min(last_zxid);
     let settings = &context.settings;
     let handshake = Handshake {

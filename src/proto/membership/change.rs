@@ -105,6 +105,30 @@ pub fn adjust(
     enough(next, limits)
 }
 
+/// What differs between two memberships, in one line.
+pub fn describe(before: &Membership, after: &Membership) -> String {
+    let mut parts = Vec::new();
+    for (id, line) in &after.servers {
+        match before.servers.get(id) {
+            None => parts.push(format!("adds {line}")),
+            Some(old) if old != line => parts.push(format!("changes {old} to {line}")),
+            Some(_) => {}
+        }
+    }
+    let gone = before.servers.values();
+    let gone = gone.filter(|line| !after.servers.contains_key(&line.id));
+    parts.extend(gone.map(|line| format!("removes {line}")));
+    if before.group_of() != after.group_of() {
+        parts.push("changes the groups".to_owned());
+    } else if before.effective_weights() != after.effective_weights() {
+        parts.push("changes the weights".to_owned());
+    }
+    if parts.is_empty() {
+        return "changes nothing".to_owned();
+    }
+    parts.join(", ")
+}
+
 /// `server.5=host:2888:3888;2181`. Text before the last dot is ignored.
 fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
     let sides: Vec<&str> = parts(text, '=').collect();

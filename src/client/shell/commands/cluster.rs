@@ -1,8 +1,10 @@
 //! The `config`, `reconfig` and `version` commands.
 
 use base::json::Json;
+use proto::ErrorCode;
 
 use super::Call;
+use crate::reconfig::Change;
 use crate::shell::Failed;
 use crate::shell::print;
 
@@ -94,12 +96,15 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
         None => lower(members),
     };
     let (joining, leaving) = (lower(joining), lower(leaving));
-    let (config, stat) = call.client.reconfigure(
-        joining.as_deref(),
-        leaving.as_deref(),
-        members.as_deref(),
-        version,
-    )?;
+    let change = Change {
+        joining: joining.as_deref(),
+        leaving: leaving.as_deref(),
+        members: members.as_deref(),
+    };
+    let result = call
+        .client
+        .reconfigure(change.joining, change.leaving, change.members, version);
+    let (config, stat) = result.map_err(|error| explained(call, change, error.into()))?;
     let config = jute::decode_utf8(&config).into_owned();
     call.out
         .line(format!("Committed new configuration:\n{config}"));
@@ -110,6 +115,29 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
         ("config", config.into()),
         ("stat", print::stat_json(&stat)),
     ]))
+}
+
+/// Adds the reason to zkCli.sh's message, in the place of the path "null". Scripts may match the message's beginning.
+fn explained(call: &Call<'_>, change: Change<'_>, mut failed: Failed) -> Failed {
+    let reason = |code| {
+        if code == ErrorCode::RECONFIG_DISABLED && call.out.is_for_human() {
+            return Some("see `ferrokeeper help operations enable-reconfiguration`".to_owned());
+        }
+        if code == ErrorCode::CONNECTION_LOSS {
+            return None;
+        }
+        let (config, _) = call.client.get_config(false).ok()?;
+        change.explain(code, &jute::decode_utf8(&config?).parse().ok()?)
+    };
+    if let Some(why) = failed
+        .failure
+        .as_ref()
+        .and_then(|failure| reason(failure.code))
+    {
+        let said = failed.text.trim_end_matches(" : null");
+        failed.text = format!("{said} : {why}");
+    }
+    failed
 }
 
 /// The members in a dynamic configuration file.

@@ -1,0 +1,102 @@
+//! Explains a refused reconfiguration. The response has only an error code, so the leader's checks are repeated here.
+
+use proto::ErrorCode;
+use proto::membership::Membership;
+use proto::membership::change::{self, ChangeError, Limits};
+
+/// The lists of a reconfig request.
+#[derive(Clone, Copy, Default)]
+pub struct Change<'a> {
+    pub joining: Option<&'a str>,
+    pub leaving: Option<&'a str>,
+    pub members: Option<&'a str>,
+}
+
+impl Change<'_> {
+    /// The membership that results if the leader's settings allow the change.
+    pub fn apply_to(&self, current: &Membership) -> Result<Membership, ChangeError> {
+        let limits = Limits {
+            standalone_enabled: false,
+            multiple_addresses: true,
+        };
+        match self.members {
+            Some(members) => change::replace(members, limits),
+            None => change::adjust(current, self.joining, self.leaving, limits),
+        }
+    }
+
+    /// Why the leader has responded with this code. `None` if the code says all that is known.
+    pub fn explain(&self, code: ErrorCode, current: &Membership) -> Option<String> {
+        Some(match code {
+            ErrorCode::BAD_ARGUMENTS | ErrorCode::MARSHALLING_ERROR => match self.apply_to(current) {
+                Err(error) => error.to_string(),
+                Ok(next) => refused_by_settings(current, &next).to_owned(),
+            },
+            ErrorCode::BAD_VERSION => format!("the configuration has the version {:x}", current.version),
+            ErrorCode::NO_AUTH => "a reconfiguration needs the right to write /zookeeper/config, which by default only a \
+                                   super user has: see `ferrokeeper help security administrator-access`"
+                .to_owned(),
+            _ => return None,
+        })
+    }
+}
+
+fn refused_by_settings(current: &Membership, next: &Membership) -> &'static str {
+    if next.voters().count() < 2 {
+        "a single voter needs standaloneEnabled=false on all members"
+    } else if next.servers.values().any(|line| line.addresses.len() > 1) {
+        "several addresses for one member need multiAddress.enabled=true on all members"
+    } else if next.has_secure_ports() && !current.has_secure_ports() {
+        "a member may be ZooKeeper before 3.10, which cannot read a secure client port"
+    } else {
+        "the leader's log has the reason"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_are_explained() {
+        let current = "server.1=a:1:2;3\nserver.2=b:1:2;3\nversion=1f";
+        let current: Membership = current.parse().expect("valid lines");
+        for (joining, leaving, code, expected) in [
+            (
+                "server.3=c:1:2",
+                "",
+                ErrorCode::BAD_ARGUMENTS,
+                "server.3 has no client port",
+            ),
+            (
+                "server.3=a:1:4;5",
+                "",
+                ErrorCode::BAD_ARGUMENTS,
+                "conflicts a:1 of server.1",
+            ),
+            (
+                "server.3=c:1:2|d:1:2;3",
+                "",
+                ErrorCode::BAD_ARGUMENTS,
+                "multiAddress.enabled",
+            ),
+            (
+                "server.3=c:1:2;;3",
+                "",
+                ErrorCode::BAD_ARGUMENTS,
+                "before 3.10",
+            ),
+            ("", "2", ErrorCode::BAD_ARGUMENTS, "standaloneEnabled=false"),
+            ("", "x", ErrorCode::MARSHALLING_ERROR, "\"x\""),
+            ("", "2", ErrorCode::BAD_VERSION, "version 1f"),
+        ] {
+            let change = Change {
+                joining: Some(joining),
+                leaving: Some(leaving),
+                members: None,
+            };
+            let why = change.explain(code, &current).unwrap_or_default();
+            assert!(why.contains(expected), "{why}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Draining: moves clients away from a member before maintenance, and keeps new ones out. The member still votes.
+//! Java has no counterpart, apart from closing a share of the connections once.
+//!
+//! A drain must not expire a session. Clients try every other address before they try one again, so a session that
+//! comes back after a refusal has found no other server, and is let in.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base::ids::SessionId;
+use base::locks::Mutex;
+use proto::client::ConnectRequest;
+use proto::drain::{DrainResponse, TOOL_PASSWORD};
+
+use crate::Pipeline;
+use crate::connection::client::Phase;
+
+/// At this limit the refusals are forgotten, which costs a returning client one more attempt.
+const REFUSED_MAX: usize = 8192;
+
+#[derive(Default)]
+pub struct Drain {
+    is_on: AtomicBool,
+    /// The sessions that were refused once, and until when that counts. A leaf lock.
+    refused: Mutex<BTreeMap<SessionId, i64>>,
+}
+
+/// How a drain treats a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DrainClass {
+    Movable,
+    Tool,
+    /// The client has found no other server.
+    Returned,
+}
+
+impl Drain {
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// `None` if the handshake is refused. Call under the connection's lock, so that [`Pipeline::shed_clients`] misses
+    /// no connection.
+    pub(crate) fn admit(&self, request: &ConnectRequest<'_>, now_ms: i64) -> Option<DrainClass> {
+        let session = SessionId(request.session_id);
+        if session == SessionId::NONE && request.passwd.or_empty() == TOOL_PASSWORD {
+            return Some(DrainClass::Tool);
+        }
+        if !self.is_on() {
+            return Some(DrainClass::Movable);
+        }
+        if session == SessionId::NONE {
+            return None;
+        }
+        let mut refused = self.refused.lock();
+        if refused
+            .remove(&session)
+            .is_some_and(|until| now_ms <= until)
+        {
+            return Some(DrainClass::Returned);
+        }
+        if refused.len() == REFUSED_MAX {
+            refused.clear();
+        }
+        refused.insert(session, now_ms + i64::from(request.time_out));
+        None
+    }
+}
+
+/// These methods lock every connection in turn, so the caller must hold no lock.
+impl Pipeline {
+    /// Returns whether the state has changed.
+    pub fn set_drained(&self, is_drained: bool) -> bool {
+        let was_drained = self.drain.is_on.swap(is_drained, Ordering::Relaxed);
+        if was_drained && !is_drained {
+            self.drain.refused.lock().clear();
+            for client in self.connections.all() {
+                let class = &mut client.state().drain_class;
+                if *class == DrainClass::Returned {
+                    *class = DrainClass::Movable;
+                }
+            }
+        }
+        was_drained != is_drained
+    }
+
+    /// Closes up to `close_max` connections, each after the responses to the requests that it has in flight.
+    pub fn shed_clients(&self, close_max: i32) -> DrainResponse {
+        let mut counts = DrainResponse::default();
+        let mut clients = self.connections.all();
+        clients.sort_unstable_by_key(|client| client.id);
+        for client in clients {
+            let mut state = client.state();
+            if state.phase == Phase::New || !state.takes_requests() {
+                continue;
+            }
+            match state.drain_class {
+                DrainClass::Tool => {}
+                DrainClass::Returned => counts.returned += 1,
+                DrainClass::Movable
+                    if counts.closed < close_max && state.phase == Phase::Established =>
+                {
+                    let is_local = state.session.as_ref().is_some_and(|one| one.is_local());
+                    counts.closed += 1;
+                    counts.closed_local += i32::from(is_local);
+                    state.close_in_order();
+                    drop(state);
+                    client.wake();
+                }
+                DrainClass::Movable => counts.remaining += 1,
+            }
+        }
+        counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Rig, connect, create};
+
+    fn request(session_id: i64, password: &[u8]) -> ConnectRequest<'_> {
+        ConnectRequest {
+            protocol_version: 0,
+            last_zxid_seen: 0,
+            time_out: 1000,
+            session_id,
+            passwd: password.into(),
+            read_only: proto::Trailing(None),
+        }
+    }
+
+    #[test]
+    fn drained_member_admits_only_tools_and_sessions_that_return() {
+        let drain = Drain::default();
+        let admit = |session, now_ms| drain.admit(&request(session, &[0; 16]), now_ms);
+        assert_eq!(admit(0, 0), Some(DrainClass::Movable));
+        drain.is_on.store(true, Ordering::Relaxed);
+        assert_eq!([admit(0, 0), admit(0, 1)], [None, None]);
+        let of_tool = drain.admit(&request(0, TOOL_PASSWORD), 0);
+        assert_eq!(of_tool, Some(DrainClass::Tool));
+        assert_eq!([admit(7, 0), admit(8, 0)], [None, None]);
+        assert_eq!(admit(7, 1000), Some(DrainClass::Returned));
+        // Session 8 has outlived its timeout, so another server has served it meanwhile.
+        assert_eq!(admit(8, 1001), None);
+        for session in 10..3 * REFUSED_MAX as i64 {
+            admit(session, 0);
+            assert!(drain.refused.lock().len() <= REFUSED_MAX);
+        }
+    }
+
+    #[test]
+    fn shedding_answers_the_writes_in_flight() {
+        let rig = Rig::new();
+        let (first, _second) = (rig.connected(), rig.connected());
+        rig.send(&first, &create(1, "/a", 0));
+        assert!(rig.pipeline.set_drained(true));
+        let counts = rig.pipeline.shed_clients(1);
+        assert_eq!((counts.closed, counts.remaining), (1, 1));
+        assert_eq!(rig.pipeline.shed_clients(0).remaining, 1);
+        rig.disk();
+        assert_eq!(rig.answers(&first), [(1, 0)]);
+        assert!(!first.client.state().is_open());
+
+        let late = rig.peer();
+        rig.send(&late, &connect());
+        assert!(!late.client.state().is_open());
+        assert!(rig.pipeline.set_drained(false));
+        assert!(rig.connected().client.state().is_open());
+    }
+}
