@@ -2,11 +2,13 @@
 //! dashboard and the metrics all show. The module that detects a condition raises and clears the alarm. Java has no
 //! equivalent.
 //!
-//! The list's lock is a leaf, so alarms may be raised under any other lock. Nothing here belongs on the request path.
+//! The list's lock is followed only by that of the events, so alarms may be raised under any other lock. Nothing here
+//! belongs on the request path.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use crate::events::{EventKind, Events};
 use crate::ids::ServerId;
 use crate::locks::Mutex;
 
@@ -156,7 +158,11 @@ impl Alarm {
 
 /// The alarms of one server.
 #[derive(Default)]
-pub struct Alarms(Mutex<BTreeMap<(AlarmKind, Option<ServerId>), Raised>>);
+pub struct Alarms {
+    raised: Mutex<BTreeMap<(AlarmKind, Option<ServerId>), Raised>>,
+    /// The history in which the start and the end of each alarm are recorded.
+    pub events: Events,
+}
 
 struct Raised {
     alarm: Alarm,
@@ -168,12 +174,15 @@ impl Alarms {
     /// Logs the alarm if new. Otherwise replaces the text, and keeps the start time.
     pub fn raise(&self, mut alarm: Alarm) {
         let (key, now) = ((alarm.kind, alarm.member), Instant::now());
-        let mut all = self.0.lock();
+        let mut all = self.raised.lock();
         if let Some(raised) = all.get_mut(&key) {
             alarm.since_unix_ms = raised.alarm.since_unix_ms;
             (raised.alarm, raised.raised_at) = (alarm, now);
         } else if all.keys().filter(|(kind, _)| *kind == alarm.kind).count() < PER_KIND_MAX {
             alarm.log();
+            let text = format!("Alarm {}: {}", alarm.kind.name(), alarm.text);
+            self.events
+                .record(EventKind::Alarm(alarm.kind.severity()), text);
             let raised = Raised {
                 alarm,
                 raised_at: now,
@@ -201,12 +210,12 @@ impl Alarms {
     }
 
     pub fn is_raised(&self, kind: AlarmKind) -> bool {
-        self.0.lock().keys().any(|(raised, _)| *raised == kind)
+        self.raised.lock().keys().any(|(raised, _)| *raised == kind)
     }
 
     /// In the order of [`AlarmKind`].
     pub fn list(&self) -> Vec<Alarm> {
-        let all = self.0.lock();
+        let all = self.raised.lock();
         all.values().map(|raised| raised.alarm.clone()).collect()
     }
 
@@ -216,7 +225,7 @@ impl Alarms {
             let age = now.saturating_duration_since(raised.raised_at);
             raised.alarm.lifetime.is_some_and(|limit| age >= limit)
         });
-        for raised in self.0.lock().values_mut() {
+        for raised in self.raised.lock().values_mut() {
             if now.saturating_duration_since(raised.logged_at) >= LOG_INTERVAL {
                 raised.logged_at = now;
                 raised.alarm.log();
@@ -225,12 +234,14 @@ impl Alarms {
     }
 
     fn end(&self, has_ended: impl Fn(&Raised) -> bool) {
-        self.0.lock().retain(|(kind, member), raised| {
+        self.raised.lock().retain(|(kind, member), raised| {
             if !has_ended(raised) {
                 return true;
             }
             let about = member.map_or_else(String::new, |id| format!(" about server {id}"));
             tracing::info!("the alarm {}{about} has ended", kind.name());
+            let text = format!("Alarm {}{about} has ended", kind.name());
+            self.events.record(EventKind::AlarmEnded, text);
             false
         });
     }
@@ -280,6 +291,20 @@ mod tests {
         assert_eq!(texts(&alarms), ["event", "condition"]);
         alarms.sweep(Instant::now() + LOG_INTERVAL);
         assert_eq!(texts(&alarms), ["condition"]);
+    }
+
+    #[test]
+    fn start_and_end_are_events_without_paths() {
+        let alarms = Alarms::default();
+        for _ in 0..2 {
+            alarms.raise(Alarm::new(LargeNode, "large").with_paths(vec!["/a".into()]));
+        }
+        alarms.clear(LargeNode);
+        let texts = Vec::from_iter(alarms.events.list().into_iter().map(|event| event.text));
+        assert_eq!(
+            texts,
+            ["Alarm large_node: large", "Alarm large_node has ended"]
+        );
     }
 
     #[test]

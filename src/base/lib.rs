@@ -3,6 +3,7 @@
 
 pub mod alarms;
 pub mod atomic_file;
+pub mod events;
 pub mod hashing;
 pub mod hooks;
 pub mod ids;

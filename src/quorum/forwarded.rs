@@ -246,7 +246,11 @@ impl QuorumPeer {
     pub(super) fn note_learner(&self, core: &mut Core, link: LinkId) {
         let mut learners = core.peer.learners().into_iter();
         let server = learners.find_map(|learner| learner.server.filter(|_| learner.link == link));
-        if let Some(old) = server.and_then(|server| core.last_links.insert(server, link)) {
+        let Some(server) = server else {
+            return;
+        };
+        self.record_join(core, server);
+        if let Some(old) = core.last_links.insert(server, link) {
             let relinked = DeferredAction::Relinked { old, new: link };
             core.deferred.push_back(relinked);
         }

@@ -13,6 +13,7 @@ mod config_files;
 mod disk;
 mod duplicates;
 mod error;
+mod events;
 mod extensions;
 mod forwarded;
 mod hand_over;
@@ -193,6 +194,7 @@ struct Core {
     /// The value of [`Peer::contact`] that the pipeline has.
     contact: Option<Timestamp>,
     times: ElectionTimes,
+    recorder: events::Recorder,
     acks: Acks,
     extended: ExtensionState,
     mismatches: tree_check::Mismatches,
@@ -296,7 +298,9 @@ impl QuorumPeer {
             Input::Down(link) => {
                 core.acks.left(*link);
                 self.left(core, *link);
+                self.record_departure(core, *link);
             }
+            Input::Notification(server, _) => core.recorder.heard_from(*server),
             Input::Packet(link, packet) => match packet.kind {
                 PacketKind::ACK => core.acks.acked(*link, Zxid(packet.zxid), wall_ms),
                 PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
@@ -615,6 +619,9 @@ impl QuorumPeer {
             Output::Became(status) => {
                 let metrics = &self.pipeline.stats.metrics;
                 core.times.became(status, metrics);
+                if let Some(end) = core.peer.last_end() {
+                    core.recorder.role_ended(end, self.events());
+                }
                 let leads = (status == Status::Leading).then_some(self.settings.id);
                 core.acks.began(leads, metrics);
                 let deserted = core.peer.deserted();
@@ -649,6 +656,7 @@ impl QuorumPeer {
                 self.hand_over_results.lock().serves(id, status, epoch);
                 self.report_exclusion(core);
                 core.times.serves(status, &self.pipeline.stats.metrics);
+                core.recorder.serves(status, epoch, self.events());
                 self.report_lost_writes(&core.peer);
                 if matches!(status, Status::Observing(_)) {
                     self.wait_for_the_disk(core, false);
@@ -664,6 +672,7 @@ impl QuorumPeer {
                 last_seen,
             } => {
                 self.election.reconfigure(&committed, last_seen.as_ref());
+                core.recorder.configured(&committed, self.events());
                 self.pipeline
                     .prep
                     .change_members(|members| members.commit(&committed));

@@ -27,6 +27,7 @@ use crate::combining_lock::CombiningLock;
 use crate::config_files::ConfigFiles;
 use crate::duplicates::Duplicates;
 use crate::error::JoinError;
+use crate::events::Recorder;
 use crate::jitter::random_below;
 use crate::learner_master::Masters;
 use crate::listeners::Listeners;
@@ -267,6 +268,7 @@ impl QuorumPeer {
         let member = Arc::new(QuorumPeer {
             settings,
             core: Mutex::new(Core {
+                recorder: Recorder::new(peer.committed_config().clone()),
                 peer,
                 proposals_charge: account.reserve(0),
                 order: ZxidOrder::new(delivered, shape.last()),

@@ -49,6 +49,7 @@ impl AlarmMonitor {
         let alarms = &pipeline.alarms;
         if let Some(member) = member {
             self.poll_ensemble(alarms, member, now);
+            member.poll_connections();
         }
         let disk_space = &pipeline.prep.disk_space;
         let refusal = disk_space.refusal().or_else(|| pipeline.memory_refusal());

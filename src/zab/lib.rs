@@ -45,6 +45,7 @@ use proto::hand_over::Refusal;
 use proto::identity::{EnsembleId, Identity, MemberRecord};
 use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
+pub use role::RoleEnd;
 
 /// Milliseconds on a monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -27,7 +27,7 @@ use crate::heartbeat::FailureDetector;
 use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
 use crate::recovery;
-use crate::role::{Ctx, End};
+use crate::role::{Ctx, End, RoleEnd};
 use crate::vote::Vote;
 use crate::{
     Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Timestamp, Write,
@@ -46,6 +46,7 @@ pub struct Peer {
     status: Status,
     /// The leader that this server lost before the next election.
     lost: Option<ServerId>,
+    last_end: Option<RoleEnd>,
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
     /// When this server last stepped down, and the cooldown before the next step-down.
@@ -136,6 +137,7 @@ impl Peer {
             role: Role::Pausing(now, DeferredNotifications::new()),
             status: Status::Looking,
             lost: None,
+            last_end: None,
             accepted_elsewhere: Epoch(0),
             stepped_down: None,
             deserted: 0,
@@ -453,6 +455,7 @@ impl Peer {
             Role::Learning(learner) if learner.serving().is_some() => Some(learner.leader()),
             _ => None,
         };
+        self.last_end = Some(end.summary());
         if let (Role::Leading(_), End::Look(_)) = (&role, &end) {
             self.election.failed_to_lead(self.attempts, &self.config);
         }
@@ -630,6 +633,11 @@ impl Peer {
 
     pub fn status(&self) -> Status {
         self.status
+    }
+
+    /// Why the previous role has ended.
+    pub fn last_end(&self) -> Option<&RoleEnd> {
+        self.last_end.as_ref()
     }
 
     pub fn is_observer(&self) -> bool {

@@ -102,7 +102,28 @@ pub(super) enum End {
     HandedOver(ServerId),
 }
 
+/// Why a role has ended, in an operator's terms.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoleEnd {
+    Failure(String),
+    /// Leadership moves to this server as planned.
+    Successor(ServerId),
+}
+
 impl End {
+    pub(super) fn summary(&self) -> RoleEnd {
+        match self {
+            End::Look(why) | End::LookLater(why) | End::Resync(why) => {
+                RoleEnd::Failure(why.clone())
+            }
+            End::StepDown(why) => RoleEnd::Failure((*why).to_owned()),
+            End::Outdated(epoch) => {
+                RoleEnd::Failure(format!("epoch {} was accepted elsewhere", epoch.0))
+            }
+            End::Designated(next) | End::HandedOver(next) => RoleEnd::Successor(*next),
+        }
+    }
+
     pub(super) fn look<T>(reason: impl Into<String>) -> Result<T, End> {
         Err(End::Look(reason.into()))
     }

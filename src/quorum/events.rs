@@ -1,0 +1,230 @@
+//! Records this member's view of the ensemble in [`base::events`], and remembers since when other members are absent.
+//! Only observes.
+//!
+//! A leader sees its learners come and go. A learner sees only its leader, and the election connections of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use base::events::{EventKind, Events};
+use base::ids::{Epoch, LinkId, ServerId};
+use proto::membership::Membership;
+use zab::{RoleEnd, Status};
+
+use crate::{Core, QuorumPeer};
+
+pub(super) struct Recorder {
+    /// The role in which this server serves.
+    serving: Option<Status>,
+    /// When this server last stopped serving.
+    interrupted: Option<Instant>,
+    committed: Membership,
+    /// The members that had an election connection at the last poll.
+    connected: BTreeSet<ServerId>,
+    /// When contact with a member ended. Any later sign of life removes the entry.
+    absent: BTreeMap<ServerId, Instant>,
+}
+
+impl Recorder {
+    pub fn new(committed: Membership) -> Recorder {
+        Recorder {
+            serving: None,
+            interrupted: None,
+            committed,
+            connected: BTreeSet::new(),
+            absent: BTreeMap::new(),
+        }
+    }
+
+    /// A role in which this server never served leaves no event, so that futile attempts do not flood the history.
+    pub fn role_ended(&mut self, end: &RoleEnd, events: &Events) {
+        let Some(status) = self.serving.take() else {
+            return;
+        };
+        self.interrupted = Some(Instant::now());
+        let text = match (end, status) {
+            (RoleEnd::Successor(next), _) => format!("Leadership moves to server {next}"),
+            (RoleEnd::Failure(why), Status::Following(leader) | Status::Observing(leader)) => {
+                self.note_absence(leader);
+                format!("Lost the leader, server {leader}: {why}")
+            }
+            (RoleEnd::Failure(why), _) => format!("This server gave up leadership: {why}"),
+        };
+        events.record(EventKind::Election, text);
+    }
+
+    pub fn serves(&mut self, status: Status, epoch: Epoch, events: &Events) {
+        self.serving = Some(status);
+        let role = match status {
+            Status::Following(leader) | Status::Observing(leader) => {
+                self.heard_from(leader);
+                format!("Joined server {leader}, the leader")
+            }
+            Status::Leading | Status::Looking => "This server is the leader".to_owned(),
+        };
+        let mut text = format!("{role} of epoch {}", epoch.0);
+        if let Some(pause) = self.interrupted.take().map(|since| since.elapsed()) {
+            text += &format!(", after {:.2} s without a leader", pause.as_secs_f64());
+        }
+        events.record(EventKind::Leader, text);
+    }
+
+    pub fn configured(&mut self, committed: &Membership, events: &Events) {
+        let changes = changes(&self.committed, committed);
+        self.committed = committed.clone();
+        self.absent
+            .retain(|id, _| committed.servers.contains_key(id));
+        if !changes.is_empty() {
+            let (version, changes) = (committed.version, changes.join(", "));
+            let text = format!("Configuration {version:x}: {changes}");
+            events.record(EventKind::Reconfiguration, text);
+        }
+    }
+
+    pub fn heard_from(&mut self, server: ServerId) {
+        self.absent.remove(&server);
+    }
+
+    /// Only members are remembered, because an observer may choose any id.
+    fn note_absence(&mut self, server: ServerId) {
+        if self.committed.servers.contains_key(&server) {
+            self.absent.entry(server).or_insert_with(Instant::now);
+        }
+    }
+
+    fn connections_are(&mut self, connected: BTreeSet<ServerId>, events: &Events) {
+        let before = std::mem::replace(&mut self.connected, connected.clone());
+        // A leader records the same from its links, sooner.
+        let leads = self.serving == Some(Status::Leading);
+        for id in before.difference(&connected) {
+            let is_news = self.committed.servers.contains_key(id) && !self.absent.contains_key(id);
+            if is_news && !leads {
+                let text = format!("Lost the connection to server {id}");
+                events.record(EventKind::Departure, text);
+            }
+            self.note_absence(*id);
+        }
+        for id in connected.difference(&before).filter(|_| !leads) {
+            events.record(EventKind::Join, format!("Connected to server {id}"));
+        }
+    }
+}
+
+/// Empty if only the version differs, as when the first leader adopts the operator's configuration.
+fn changes(old: &Membership, new: &Membership) -> Vec<String> {
+    let role = |id: &ServerId| {
+        if new.is_voter(*id) {
+            "a voter"
+        } else {
+            "an observer"
+        }
+    };
+    let mut changes = Vec::new();
+    for (id, line) in &new.servers {
+        match old.servers.get(id) {
+            None => changes.push(format!("server {id} added as {}", role(id))),
+            Some(old) if old.role != line.role => {
+                changes.push(format!("server {id} is now {}", role(id)));
+            }
+            Some(old) if old != line => changes.push(format!("server {id} has new addresses")),
+            Some(_) => {}
+        }
+    }
+    let removed = old.servers.keys();
+    let removed = removed.filter(|id| !new.servers.contains_key(id));
+    changes.extend(removed.map(|id| format!("server {id} removed")));
+    if (&old.groups, &old.weights) != (&new.groups, &new.weights) {
+        changes.push("groups or weights changed".to_owned());
+    }
+    changes
+}
+
+impl QuorumPeer {
+    pub(super) fn events(&self) -> &Events {
+        &self.pipeline.alarms.events
+    }
+
+    pub(super) fn record_join(&self, core: &mut Core, server: ServerId) {
+        core.recorder.heard_from(server);
+        let text = format!("Server {server} joined, and has caught up");
+        self.events().record(EventKind::Join, text);
+    }
+
+    pub(super) fn record_departure(&self, core: &mut Core, link: LinkId) {
+        let learner = core.last_links.iter().find(|(_, last)| **last == link);
+        // Learners close their links when they move to the successor.
+        if let Some((&server, _)) = learner.filter(|_| !core.peer.is_handing_over()) {
+            core.recorder.note_absence(server);
+            let text = format!("Server {server} left");
+            self.events().record(EventKind::Departure, text);
+        }
+    }
+
+    /// Notes which election connections have begun or ended. Call about once a second.
+    pub fn poll_connections(&self) {
+        let members = self.members().into_iter().map(|member| member.id);
+        let connected = members.filter(|id| self.is_connected(*id)).collect();
+        let mut core = self.core.lock();
+        core.recorder.connections_are(connected, self.events());
+    }
+
+    /// How long ago this server lost contact with each absent member.
+    pub fn absences(&self) -> Vec<(ServerId, Duration)> {
+        let core = self.core.lock();
+        let absent = core.recorder.absent.iter();
+        absent.map(|(id, since)| (*id, since.elapsed())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
+
+    fn membership(lines: &str) -> Membership {
+        lines.parse().expect("valid lines")
+    }
+
+    fn kinds(events: &Events) -> Vec<&'static str> {
+        let events = events.list();
+        events.iter().map(|event| event.kind.name()).collect()
+    }
+
+    #[test]
+    fn reconfiguration_names_each_change() {
+        let mut same = membership(THREE);
+        same.version = 7;
+        assert!(changes(&membership(THREE), &same).is_empty());
+        let new = membership("server.1=a:1:2:observer\nserver.2=x:1:2\nserver.4=d:1:2");
+        assert_eq!(
+            changes(&same, &new).join(", "),
+            "server 1 is now an observer, server 2 has new addresses, server 4 added as a voter, server 3 removed"
+        );
+    }
+
+    #[test]
+    fn lost_leader_is_absent_until_heard_from_and_recorded_once() {
+        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        let (leader, failure) = (ServerId(3), RoleEnd::Failure("silence".to_owned()));
+        recorder.connections_are([leader].into(), &events);
+        recorder.serves(Status::Following(leader), Epoch(1), &events);
+        recorder.role_ended(&failure, &events);
+        recorder.role_ended(&failure, &events);
+        recorder.connections_are([].into(), &events);
+        assert_eq!(kinds(&events), ["join", "leader", "election"]);
+        assert_eq!(events.list()[2].text, "Lost the leader, server 3: silence");
+        assert!(recorder.absent.contains_key(&leader));
+        recorder.heard_from(leader);
+        assert!(recorder.absent.is_empty());
+    }
+
+    #[test]
+    fn neither_a_former_leader_nor_a_stranger_is_absent() {
+        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        recorder.serves(Status::Following(ServerId(3)), Epoch(1), &events);
+        recorder.role_ended(&RoleEnd::Successor(ServerId(2)), &events);
+        recorder.note_absence(ServerId(99));
+        assert!(recorder.absent.is_empty());
+    }
+}
