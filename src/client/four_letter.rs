@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError};
 
+use crate::tls::ClientTls;
+
 /// Timeout for connecting, and for each read and write.
 const LIMIT: Duration = Duration::from_secs(5);
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+/// Enough for `cons` with 100,000 connections.
+const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 
 /// The start of the TLS alert that a TLS-only port sends in response to plaintext.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
@@ -33,6 +36,21 @@ const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate
 pub fn ask(address: (&str, u16), word: &str) -> io::Result<String> {
     let answer = ask_for_bytes(address, word)?;
     String::from_utf8(answer).map_err(|_| io::ErrorKind::InvalidData.into())
+}
+
+/// Like [`ask`], over TLS if there are settings for that.
+pub fn ask_with(address: (&str, u16), tls: Option<&ClientTls>, word: &str) -> io::Result<String> {
+    let Some(tls) = tls else {
+        return ask(address, word);
+    };
+    let mut stream = tls.blocking(dial(address)?, address.0)?;
+    stream.write_all(word.as_bytes())?;
+    let mut answer = String::new();
+    // Some servers close without a TLS close_notify. The response is still complete.
+    match stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut answer) {
+        Err(e) if answer.is_empty() => Err(e),
+        _ => Ok(answer),
+    }
 }
 
 fn ask_for_bytes(address: (&str, u16), word: &str) -> io::Result<Vec<u8>> {

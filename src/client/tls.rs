@@ -80,6 +80,21 @@ impl ClientTls {
         })
     }
 
+    /// A client configuration for the other members of the ensemble that these settings belong to. Without a trust
+    /// store only members with the same certificate can be verified.
+    pub fn of_members(settings: &Tls) -> Result<ClientTls, StoreError> {
+        let Some(trust_store) = &settings.trust_store else {
+            return ClientTls::of_server(settings);
+        };
+        let key_store = settings.client_key_store.as_ref();
+        let key_store = key_store.or(Some(&settings.key_store));
+        let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
+        Ok(ClientTls {
+            config: context::for_client(key_store, trust_store, protocols, suites)?,
+            verifies_host: settings.verify_server_host,
+        })
+    }
+
     pub(super) async fn connect(&self, tcp: TcpStream, host: &str) -> io::Result<PeerStream> {
         let address = tcp.peer_addr()?.ip();
         let name = ServerName::try_from(host.to_owned())
@@ -155,5 +170,6 @@ fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>,
         password: Secret::new(get("password").cloned().unwrap_or_default()),
         password_path: get("passwordPath").map(Into::into),
         format,
+        key_path: get("keyPath").map(Into::into),
     }))
 }

@@ -54,6 +54,8 @@ pub struct TlsStore {
     /// A file that contains the password.
     pub password_path: Option<PathBuf>,
     pub format: StoreFormat,
+    /// Only for the tools' `--key`: a PEM file with the private key, if `path` has only the certificates.
+    pub key_path: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,6 +10,12 @@ use std::str::FromStr;
 
 use base::ids::{Epoch, ServerId, Zxid};
 
+use crate::membership::ListenAddress;
+use crate::membership::address::listen_address;
+
+/// A DNS name and a port.
+const ADDRESS_BYTES_MAX: usize = 260;
+
 /// A random number that distinguishes one ensemble's history from all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnsembleId(pub u64);
@@ -76,6 +82,15 @@ pub struct Trailer {
     pub is_refusal: bool,
     /// In NEWLEADER: since this epoch, every leader has logged a fence for each session that moved.
     pub fenced_since: Option<Epoch>,
+    /// In notifications. Only for tools: `zab` does not look at this.
+    pub clients: ClientAddresses,
+}
+
+/// Where a member listens for clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientAddresses {
+    pub plain: Option<ListenAddress>,
+    pub secure: Option<ListenAddress>,
 }
 
 impl MemberRecord {
@@ -145,6 +160,8 @@ impl Trailer {
         lines.flag("counts-lost", self.counts_lost_voters);
         lines.flag("refusal", self.is_refusal);
         lines.value("fenced-since", self.fenced_since.map(|epoch| epoch.0));
+        lines.value("client", self.clients.plain.as_ref());
+        lines.value("secure-client", self.clients.secure.as_ref());
         lines.0
     }
 
@@ -154,7 +171,11 @@ impl Trailer {
     }
 
     fn read(&mut self, key: &str, value: &str) -> Option<()> {
+        // An odd address must not void the rest of the trailer.
+        let address = || listen_address(value).filter(|_| value.len() <= ADDRESS_BYTES_MAX);
         match key {
+            "client" => self.clients.plain = address(),
+            "secure-client" => self.clients.secure = address(),
             "empty" => self.is_empty = value.parse().ok()?,
             "counts-lost" => self.counts_lost_voters = value.parse().ok()?,
             "fenced-since" => self.fenced_since = Some(Epoch(value.parse().ok()?)),
@@ -212,7 +233,8 @@ mod tests {
     /// Data directories and other releases depend on this text.
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
         superseded-by=0000000000000001\nstandalone=0000000000000002,7\nhad-data=-1,3\nlost-data=true\n\
-        recovering=true\nempty=true\ncounts-lost=true\nrefusal=true\nfenced-since=4\n";
+        recovering=true\nempty=true\ncounts-lost=true\nrefusal=true\nfenced-since=4\nclient=0.0.0.0:2181\n\
+        secure-client=zk1:2281\n";
 
     #[test]
     fn all_fields_round_trip() {

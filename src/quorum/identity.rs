@@ -63,6 +63,7 @@ pub(super) fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
 impl QuorumPeer {
     /// Feeds a notification to the state machine, and brings the alarms up to date with the sender's identity.
     pub(super) fn notified(self: &Arc<Self>, from: ServerId, notification: Notification) {
+        self.address_book.learn(from, &notification);
         let trailer = notification.trailer.clone();
         self.input(Input::Notification(from, notification));
         let mut core = self.core.lock();

@@ -8,6 +8,7 @@
 
 mod acks;
 mod backlog;
+mod client_addresses;
 mod combining_lock;
 mod config_files;
 mod disk;
@@ -129,6 +130,7 @@ pub struct QuorumPeer {
     deferred: CombiningLock<DeferredAction>,
     pipeline: Arc<Pipeline>,
     election: ElectionNet,
+    address_book: client_addresses::AddressBook,
     log: LogHandle,
     state: Arc<State>,
     places: StoreDirs,
@@ -541,7 +543,10 @@ impl QuorumPeer {
 
     fn execute(self: &Arc<Self>, core: &mut Core, output: Output) {
         match output {
-            Output::Notify(server, notification) => self.election.send(server, &notification),
+            Output::Notify(server, mut notification) => {
+                self.address_book.announce(&mut notification);
+                self.election.send(server, &notification);
+            }
             Output::CloseElection(server) => self.election.disconnect(server),
             Output::Foreign(server, other) => self.report_foreign(core, server, other),
             Output::Dial(server) => self.dial(core, server),

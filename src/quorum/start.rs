@@ -23,6 +23,7 @@ use storage::{Epochs, LogHandle};
 use zab::{Durable, Heartbeat, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 
 use crate::acks::Acks;
+use crate::client_addresses::AddressBook;
 use crate::combining_lock::CombiningLock;
 use crate::config_files::ConfigFiles;
 use crate::duplicates::Duplicates;
@@ -266,6 +267,7 @@ impl QuorumPeer {
             Box::new(fill_stubs(log.clone(), packets))
         });
         let member = Arc::new(QuorumPeer {
+            address_book: AddressBook::new(config),
             settings,
             core: Mutex::new(Core {
                 recorder: Recorder::new(peer.committed_config().clone()),

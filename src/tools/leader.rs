@@ -2,33 +2,60 @@
 //! under the next leader.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::connect_string::ConnectString;
-use client::tls::{ClientTls, Properties};
-use client::{Client, Options, State};
+use base::json::Json;
+use clap::Args;
+use client::Client;
+use client::tls::Properties;
+use config::SystemProperties;
 use proto::ErrorCode;
 use proto::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
 
-use crate::{FAILED, LeaderArgs, Stopped, WRONG};
+use crate::Stopped;
+use crate::remote::RemoteArgs;
 
-/// For the session, and for the hand-over.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A member refuses handshakes while it changes roles, as after the previous hand-over.
-const CONNECT_RETRY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) fn run(arguments: &LeaderArgs, properties: &Properties) -> Result<(), Stopped> {
-    let client = connect(arguments, properties)?;
-    let to = arguments.to.unwrap_or(ANY_SERVER);
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct LeaderArgs {
+    /// The id of the next leader. By default the leader chooses a voter that is up to date
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]
+    to: Option<i64>,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(super) fn run(
+    arguments: &LeaderArgs,
+    properties: &SystemProperties,
+    client: &Properties,
+) -> Result<(), Stopped> {
+    let remote = arguments.remote.open(properties, client)?;
+    let leader = hand_over(&remote.session()?, arguments.to)?;
+    if remote.is_json() {
+        writeln!(
+            io::stdout(),
+            "{}",
+            Json::object([("leader", leader.into())])
+        )?;
+    } else {
+        writeln!(io::stdout(), "server {leader} is the leader")?;
+    }
+    Ok(())
+}
+
+/// Returns the id of the new leader.
+pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64, Stopped> {
+    let to = wanted.unwrap_or(ANY_SERVER);
     let ask = |begins| client.hand_over(HandOverRequest { begins, to });
     let before = ask(true).map_err(explain)?;
     let began = Instant::now();
     let mut now = before;
     loop {
-        if let Some(result) = result(arguments.to, before, now) {
-            return Ok(writeln!(io::stdout(), "{}", result.map_err(failed)?)?);
+        if let Some(result) = result(wanted, before, now) {
+            return result.map_err(Stopped::failed);
         }
         if began.elapsed() > TIMEOUT {
             return Err(explain(ErrorCode::OPERATION_TIMEOUT));
@@ -43,15 +70,15 @@ pub(super) fn run(arguments: &LeaderArgs, properties: &Properties) -> Result<(),
     }
 }
 
-/// The line to print, or the error. `None` while the hand-over is in progress.
+/// The new leader, or the error. `None` while the hand-over is in progress.
 fn result(
     to: Option<i64>,
     before: HandOverResponse,
     now: HandOverResponse,
-) -> Option<Result<String, String>> {
+) -> Option<Result<i64, String>> {
     let leader = now.leader;
     if to.map_or(leader != before.leader, |to| leader == to) {
-        Some(Ok(format!("server {leader} is the leader")))
+        Some(Ok(leader))
     } else if now.refusal != Refusal::NONE {
         Some(Err(format!(
             "server {leader} remains the leader: {}",
@@ -66,43 +93,8 @@ fn result(
     }
 }
 
-fn connect(arguments: &LeaderArgs, properties: &Properties) -> Result<Client, Stopped> {
-    let wrong = |text| Stopped {
-        text,
-        exit_code: WRONG,
-    };
-    let sasl = client::sasl::settings(properties).map_err(wrong)?;
-    if let Some(remark) = &sasl.remark {
-        writeln!(io::stderr(), "{remark}")?;
-    }
-    let options = Options {
-        servers: ConnectString::parse(&arguments.server).map_err(wrong)?,
-        session_timeout: TIMEOUT,
-        read_only: false,
-        tls: ClientTls::new(properties).map_err(wrong)?,
-        login: sasl.login,
-    };
-    let client = Client::begin(options, Arc::new(drop))?;
-    if let Some((scheme, credentials)) = &arguments.auth {
-        client.add_auth(scheme, credentials.as_bytes());
-    }
-    // A read is the first request, because a request for a hand-over cannot be repeated after a lost connection.
-    let began = Instant::now();
-    while client.exists("/", false).is_err() && client.state() == State::Connecting {
-        if began.elapsed() > CONNECT_RETRY {
-            let why = client.last_failure().unwrap_or_default();
-            return Err(failed(format!(
-                "cannot connect to {}: {why}",
-                arguments.server
-            )));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(client)
-}
-
 fn explain(code: ErrorCode) -> Stopped {
-    failed(match code {
+    Stopped::failed(match code {
         ErrorCode::NO_AUTH => "a hand-over needs the right to write /zookeeper/config, like a reconfiguration: \
                                add --auth digest:super:PASSWORD, and see `ferrokeeper help security`"
             .to_owned(),
@@ -110,15 +102,8 @@ fn explain(code: ErrorCode) -> Stopped {
         ErrorCode::UNIMPLEMENTED => {
             "the server is standalone, or is a Java server: ask a Ferrokeeper member of an ensemble".to_owned()
         }
-        code => format!("the result is unknown ({code}): `ferrokeeper status` shows which server leads"),
+        code => format!("the result is unknown ({code}): `ferrokeeper ensemble` shows which server leads"),
     })
-}
-
-fn failed(text: String) -> Stopped {
-    Stopped {
-        text,
-        exit_code: FAILED,
-    }
 }
 
 #[cfg(test)]

@@ -5,14 +5,17 @@
 
 pub mod backup;
 mod chown;
+pub mod ensemble;
 mod history;
 mod leader;
 pub mod migrate;
 pub mod progress;
 pub mod recover;
+pub mod remote;
 mod staging;
 mod status;
-mod time;
+pub mod text;
+pub mod time;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -21,7 +24,6 @@ use std::process::ExitCode;
 use backup::restore;
 use base::ids::{ServerId, Zxid};
 use base::json::Json;
-use base::logging;
 use base::timestamp;
 use clap::{Args, Subcommand};
 use client::tls::Properties;
@@ -47,29 +49,7 @@ pub enum Tool {
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     Log(LogArgs),
     /// Commands for an ensemble
-    #[command(subcommand)]
-    Ensemble(EnsembleTool),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum EnsembleTool {
-    /// Hand leadership over to another member, without an election. The exit code is 1 if the leader refuses
-    Leader(LeaderArgs),
-    /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
-    Recover(RecoverArgs),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct LeaderArgs {
-    /// The id of the next leader. By default the leader chooses a voter that is up to date
-    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]
-    to: Option<i64>,
-    /// host:port of any member's client port
-    #[arg(long, default_value = "localhost:2181")]
-    server: String,
-    /// Credentials that may write /zookeeper/config: digest:super:PASSWORD
-    #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = credentials)]
-    auth: Option<(String, String)>,
+    Ensemble(Box<ensemble::EnsembleArgs>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -155,12 +135,6 @@ pub struct LogArgs {
     output: String,
 }
 
-fn credentials(text: &str) -> Result<(String, String), &'static str> {
-    let parts = text.split_once(':');
-    let (scheme, rest) = parts.ok_or("the scheme comes first, as in digest:super:PASSWORD")?;
-    Ok((scheme.to_owned(), rest.to_owned()))
-}
-
 fn hex(text: &str) -> Option<i64> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
@@ -204,8 +178,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         Tool::Backup(arguments) => save(arguments, properties),
         Tool::Restore(arguments) => run_restore(arguments, properties),
         Tool::Log(arguments) => tell(arguments, properties),
-        Tool::Ensemble(EnsembleTool::Leader(arguments)) => leader::run(arguments, client),
-        Tool::Ensemble(EnsembleTool::Recover(arguments)) => run_recover(arguments, properties),
+        Tool::Ensemble(arguments) => ensemble::run(arguments, properties, client),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -219,9 +192,27 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
 }
 
 /// Why a tool failed.
-struct Stopped {
+#[derive(Debug)]
+pub struct Stopped {
     text: String,
     exit_code: u8,
+}
+
+impl Stopped {
+    pub fn failed(text: impl Into<String>) -> Stopped {
+        Stopped {
+            text: text.into(),
+            exit_code: FAILED,
+        }
+    }
+
+    /// For wrong arguments.
+    pub fn wrong(text: impl Into<String>) -> Stopped {
+        Stopped {
+            text: text.into(),
+            exit_code: WRONG,
+        }
+    }
 }
 
 impl From<Invalid> for Stopped {
@@ -242,12 +233,17 @@ impl From<ServerError> for Stopped {
     }
 }
 
+/// A reader that closes the pipe has seen enough, and the tool ends with success. So a tool with work left after its
+/// output must handle write errors itself.
 impl From<io::Error> for Stopped {
     fn from(error: io::Error) -> Stopped {
-        Stopped {
-            text: error.to_string(),
-            exit_code: FAILED,
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            return Stopped {
+                text: String::new(),
+                exit_code: 0,
+            };
         }
+        Stopped::failed(error.to_string())
     }
 }
 
@@ -296,10 +292,10 @@ fn run_recover(arguments: &RecoverArgs, properties: &SystemProperties) -> Result
         )),
         error => error,
     })?;
-    write!(out, "{plan}")?;
+    write!(out, "{plan}").map_err(refused)?;
     if !arguments.yes {
-        write!(out, "Type yes to go on: ")?;
-        out.flush()?;
+        write!(out, "Type yes to go on: ").map_err(refused)?;
+        out.flush().map_err(refused)?;
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
         if answer.trim() != "yes" {
@@ -427,9 +423,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
         SessionOrigin::Unknown => String::new(),
     });
     // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
-    let mut shown = String::with_capacity(text.len());
-    let _ = logging::one_line(&mut shown, &text);
-    shown
+    text::escaped(&text)
 }
 
 fn refused(error: impl std::fmt::Display) -> ServerError {

@@ -1,18 +1,17 @@
 //! `ferrokeeper status`: queries a server as `zkServer.sh status` does, and prints the same messages, followed by
 //! the server's alarms.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
 use admin::four_letter::LONG_NODES;
 use base::json::Json;
-use client::connect_string::ConnectString;
 use client::four_letter;
 use client::tls::{ClientTls, Properties};
 use config::{Config, SystemProperties};
 
-use crate::{FAILED, Stopped, WRONG};
+use crate::{FAILED, Stopped, WRONG, remote};
 
 /// A server's address and optional TLS settings.
 struct Server {
@@ -35,7 +34,10 @@ pub(super) fn run(
     };
     let mut down = Vec::new();
     for server in &servers {
-        if let Some(why) = server.report(json)? {
+        if let Some(why) = server
+            .report(json)
+            .map_err(|e| stopped(e.to_string(), FAILED))?
+        {
             down.push(match servers.len() {
                 1 => why,
                 _ => format!("{}:{}: {why}", server.host, server.port),
@@ -75,11 +77,7 @@ fn stopped(text: impl Into<String>, exit_code: u8) -> Stopped {
 
 /// The servers of a connect string.
 fn of_address(server: &str, client: &Properties) -> Result<Vec<Server>, Stopped> {
-    let is_path = server.contains('/') || server.ends_with(".cfg") || server.ends_with(".conf");
-    if is_path && !server.contains(':') {
-        return Err(stopped(format!("{server}: there is no such file"), WRONG));
-    }
-    let parsed = ConnectString::parse(server).map_err(|why| stopped(why, WRONG))?;
+    let parsed = remote::connect_string(server)?;
     let tls = ClientTls::new(client).map_err(|why| stopped(why, WRONG))?;
     let servers = parsed.servers.into_iter();
     Ok(servers
@@ -213,17 +211,6 @@ impl Server {
     }
 
     fn ask(&self, word: &str) -> io::Result<String> {
-        let Some(tls) = &self.tls else {
-            return four_letter::ask((&self.host, self.port), word);
-        };
-        let tcp = four_letter::dial((&self.host, self.port))?;
-        let mut stream = tls.blocking(tcp, &self.host)?;
-        stream.write_all(word.as_bytes())?;
-        let mut answer = String::new();
-        // Some servers close without a TLS close_notify. The response is still complete.
-        match stream.take(1 << 20).read_to_string(&mut answer) {
-            Err(e) if answer.is_empty() => Err(e),
-            _ => Ok(answer),
-        }
+        four_letter::ask_with((&self.host, self.port), self.tls.as_deref(), word)
     }
 }

@@ -1,5 +1,7 @@
 //! Parses absolute and relative times from the command line.
 
+use std::time::Duration;
+
 use base::timestamp::wall_ms;
 
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15m, 2h or 3d ago, or \
@@ -15,15 +17,30 @@ fn parse_at(text: &str, now_ms: i64) -> Option<i64> {
     if let Ok(ms) = text.parse::<i64>() {
         return (ms > 9999).then_some(ms);
     }
-    let unit = match text.chars().last()? {
-        's' => 1000,
-        'm' => 60_000,
-        'h' => 3_600_000,
-        'd' => 86_400_000,
-        _ => return date(text),
+    match duration(text) {
+        Ok(ago) => now_ms.checked_sub(ago.as_millis().try_into().ok()?),
+        Err(_) => date(text),
+    }
+}
+
+/// Parses `500ms`, `90s`, `5m`, `2h`, `7d`, `2w` or `0`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let (count, unit) = text.split_at(digits);
+    let unit_ms = match unit {
+        "" if count == "0" => Some(0),
+        "ms" => Some(1),
+        "s" => Some(1000),
+        "m" => Some(60_000),
+        "h" => Some(3_600_000),
+        "d" => Some(86_400_000),
+        "w" => Some(7 * 86_400_000),
+        _ => None,
     };
-    let count: i64 = text[..text.len() - 1].parse().ok().filter(|n| *n >= 0)?;
-    now_ms.checked_sub(count.checked_mul(unit)?)
+    // The range of the count keeps the sum with any time from overflowing.
+    let ms = count.parse::<u32>().ok().zip(unit_ms);
+    ms.map(|(count, unit_ms)| Duration::from_millis(u64::from(count) * unit_ms))
+        .ok_or_else(|| "write a number and a unit, as in 90s, 5m, 2h or 7d".to_owned())
 }
 
 fn date(text: &str) -> Option<i64> {
@@ -101,6 +118,16 @@ fn offset_minutes(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_need_a_unit() {
+        let seconds = |text| duration(text).ok().map(|duration| duration.as_secs());
+        assert_eq!(
+            ["0", "90s", "5m", "7d"].map(seconds),
+            [0, 90, 300, 604_800].map(Some)
+        );
+        assert_eq!(["", "5", "m", "-1s", "1.5h", "5ä"].map(seconds), [None; 6]);
+    }
 
     #[test]
     fn times() {

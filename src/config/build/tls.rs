@@ -428,6 +428,7 @@ fn store_with(
         }
     };
     Some(TlsStore {
+        key_path: None,
         key,
         path: path.to_owned(),
         password: Secret::new(password),

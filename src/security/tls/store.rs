@@ -59,7 +59,15 @@ pub fn read_trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, St
 
 fn read(store: &TlsStore) -> Result<Contents, StoreError> {
     let password = password(store)?;
-    let file = read_file(&store.path).map_err(|reason| error(store, reason))?;
+    let mut file = read_file(&store.path).map_err(|reason| error(store, reason))?;
+    if let Some(path) = &store.key_path {
+        let key = read_file(path).map_err(|reason| StoreError {
+            file: path.clone(),
+            ..error(store, reason)
+        })?;
+        file.push(b'\n');
+        file.extend(key);
+    }
     let contents = match store.format {
         StoreFormat::Pem => pem::read(&file, &password),
         // As in Java, the format is detected from the content: Java's tools write PKCS12 into files named .jks.

@@ -34,6 +34,7 @@ fn a_store(name: &str, password: &str) -> TlsStore {
         _ => StoreFormat::Pem,
     };
     TlsStore {
+        key_path: None,
         key: "ssl.keyStore",
         path,
         password: Secret::new(password.to_owned()),

@@ -1,0 +1,447 @@
+//! The options of all commands that talk to running servers, and the two ways to talk: sessions and four-letter
+//! commands. Both use the client port, because the AdminServer is usually local or off.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Args, ValueHint};
+use client::connect_string::ConnectString;
+use client::sasl::ClientSaslSettings;
+use client::tls::{ClientTls, Properties};
+use client::{CallError, Client, Options, State, four_letter};
+use config::{Config, SystemProperties};
+use proto::ErrorCode;
+use proto::membership::{HostText, Membership};
+
+use crate::Stopped;
+use crate::text::escaped;
+
+const DEFAULT_SERVER: &str = "localhost:2181";
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// A member refuses handshakes while it changes roles, as after a hand-over.
+const CONNECT_RETRY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Where Linux distributions keep the certificates of the trusted authorities.
+const SYSTEM_AUTHORITIES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+];
+const CONNECTION: &str = "Connection";
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct RemoteArgs {
+    /// Any member: host:port, several separated by commas, or a zoo.cfg [default: localhost:2181]
+    #[arg(long, env = "FERROKEEPER_SERVER", help_heading = CONNECTION)]
+    pub server: Option<String>,
+    /// Credentials, such as digest:super:PASSWORD. May be repeated; the variable takes one per line
+    #[arg(long, env = "FERROKEEPER_AUTH", hide_env_values = true, help_heading = CONNECTION)]
+    #[arg(value_name = "SCHEME:CREDENTIALS", value_parser = CredentialsParser, value_delimiter = '\n')]
+    pub auth: Vec<Credentials>,
+    /// Use TLS, and trust the system's certificate authorities. Java's -Dzookeeper.ssl.* properties work too
+    #[arg(long, help_heading = CONNECTION)]
+    tls: bool,
+    /// Use TLS, and trust the certificate authorities in this PEM file
+    #[arg(long, env = "FERROKEEPER_CACERT", help_heading = CONNECTION)]
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    cacert: Option<PathBuf>,
+    /// Use TLS, and present the client certificate in this PEM file
+    #[arg(long, env = "FERROKEEPER_CERT", help_heading = CONNECTION)]
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    cert: Option<PathBuf>,
+    /// The private key of --cert, unless that file has the key
+    #[arg(long, env = "FERROKEEPER_KEY", requires = "cert", help_heading = CONNECTION)]
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    key: Option<PathBuf>,
+    /// The format of the output
+    #[arg(long, value_parser = ["text", "json"], default_value = "text", value_name = "FORMAT")]
+    output: String,
+}
+
+impl RemoteArgs {
+    pub fn is_json(&self) -> bool {
+        crate::is_json(&self.output)
+    }
+
+    /// Reads the files that the options name. Contacts no server.
+    pub fn open(
+        &self,
+        properties: &SystemProperties,
+        client: &Properties,
+    ) -> Result<Remote, Stopped> {
+        let sasl = client::sasl::settings(client).map_err(Stopped::wrong)?;
+        if let Some(remark) = &sasl.remark {
+            let _ = writeln!(io::stderr(), "{remark}");
+        }
+        let tls = ClientTls::new(&self.with_tls_options(client)?).map_err(Stopped::wrong)?;
+        let server = self.server.as_deref().filter(|server| !server.is_empty());
+        let server = server.unwrap_or(DEFAULT_SERVER);
+        let target = if Path::new(server).is_file() {
+            Target::of_file(&Config::load(Path::new(server), properties)?.0, tls)?
+        } else {
+            Target {
+                servers: connect_string(server)?,
+                membership: None,
+                given_tls: tls.clone(),
+                members_tls: tls,
+            }
+        };
+        Ok(Remote {
+            target,
+            sasl,
+            auth: self.auth.clone(),
+            is_json: self.is_json(),
+        })
+    }
+
+    /// The Java client's properties, overridden by the TLS options.
+    fn with_tls_options(&self, client: &Properties) -> Result<Properties, Stopped> {
+        let mut properties = client.clone();
+        if !self.tls && self.cacert.is_none() && self.cert.is_none() {
+            return Ok(properties);
+        }
+        let mut authorities = self.cacert.as_deref();
+        if authorities.is_none() && !client.contains_key("ssl.trustStore.location") {
+            let mut files = SYSTEM_AUTHORITIES.into_iter().map(Path::new);
+            let none = "this machine has no list of certificate authorities: add --cacert FILE";
+            let found = files.find(|file| file.is_file());
+            authorities = Some(found.ok_or_else(|| Stopped::wrong(none))?);
+        }
+        let stores = [
+            ("ssl.trustStore", authorities),
+            ("ssl.keyStore", self.cert.as_deref()),
+        ];
+        for (store, file) in stores {
+            if let Some(file) = file {
+                properties.insert(format!("{store}.location"), file.display().to_string());
+                properties.insert(format!("{store}.type"), "PEM".to_owned());
+            }
+        }
+        if self.cert.is_some() {
+            properties.remove("ssl.client.keyStore.location");
+        }
+        if let Some(key) = &self.key {
+            properties.insert("ssl.keyStore.keyPath".to_owned(), key.display().to_string());
+        }
+        properties.insert("client.secure".to_owned(), "true".to_owned());
+        Ok(properties)
+    }
+}
+
+/// Parses a connect string, unless the text was evidently meant as the name of a file.
+pub(crate) fn connect_string(server: &str) -> Result<ConnectString, Stopped> {
+    let is_path = server.contains('/') || server.ends_with(".cfg") || server.ends_with(".conf");
+    if is_path && !server.contains(':') {
+        return Err(Stopped::wrong(format!("{server}: there is no such file")));
+    }
+    ConnectString::parse(server).map_err(Stopped::wrong)
+}
+
+/// The value of `--auth`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credentials {
+    pub scheme: String,
+    pub secret: String,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:***", self.scheme)
+    }
+}
+
+/// Clap's own error for an invalid value would repeat the password.
+#[derive(Clone)]
+struct CredentialsParser;
+
+impl TypedValueParser for CredentialsParser {
+    type Value = Credentials;
+
+    fn parse_ref(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Credentials, clap::Error> {
+        // An empty variable, or the line after a final newline, stands for no credentials.
+        let text = value.to_str();
+        let parts =
+            text.and_then(|text| text.split_once(':').or(text.is_empty().then_some(("", ""))));
+        let (scheme, secret) = parts.ok_or_else(|| {
+            let text =
+                "--auth and FERROKEEPER_AUTH begin with the scheme, as in digest:super:PASSWORD";
+            clap::Error::raw(ErrorKind::InvalidValue, text)
+        })?;
+        Ok(Credentials {
+            scheme: scheme.to_owned(),
+            secret: secret.to_owned(),
+        })
+    }
+}
+
+/// A client port.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Address {
+    pub host: String,
+    pub port: u16,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", HostText(&self.host), self.port)
+    }
+}
+
+/// What `--server` names.
+struct Target {
+    servers: ConnectString,
+    /// The members in the configuration file, if a member's file was given.
+    membership: Option<Membership>,
+    /// For `servers`.
+    given_tls: Option<Arc<ClientTls>>,
+    /// For all other addresses.
+    members_tls: Option<Arc<ClientTls>>,
+}
+
+impl Target {
+    /// If the server has only a TLS port and the options say nothing of TLS, the server's own stores are used.
+    fn of_file(config: &Config, tls: Option<Arc<ClientTls>>) -> Result<Target, Stopped> {
+        let listeners = config.client_listeners();
+        let fitting = listeners.iter().find(|at| at.is_secure == tls.is_some());
+        let listener = fitting.or(listeners.first());
+        let listener = listener.ok_or_else(|| Stopped::wrong("the file has no client port"))?;
+        let address = &listener.address;
+        let host = address.host.clone().filter(|_| !address.is_wildcard());
+        let (given_tls, members_tls) = match &config.client_tls {
+            Some(settings) if listener.is_secure && tls.is_none() => {
+                let failed = |e: &dyn fmt::Display| Stopped::failed(e.to_string());
+                let own = ClientTls::of_server(&settings.tls).map_err(|e| failed(&e))?;
+                let others = ClientTls::of_members(&settings.tls).map_err(|e| failed(&e))?;
+                (Some(Arc::new(own)), Some(Arc::new(others)))
+            }
+            _ => (tls.clone(), tls),
+        };
+        Ok(Target {
+            servers: ConnectString {
+                servers: vec![(host.unwrap_or_else(|| "localhost".to_owned()), address.port)],
+                service: None,
+                chroot: None,
+            },
+            membership: config.is_distributed().then(|| config.membership.clone()),
+            given_tls,
+            members_tls,
+        })
+    }
+}
+
+/// How to reach the servers.
+pub struct Remote {
+    target: Target,
+    sasl: ClientSaslSettings,
+    auth: Vec<Credentials>,
+    is_json: bool,
+}
+
+impl Remote {
+    pub fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    pub fn uses_tls(&self) -> bool {
+        self.target.given_tls.is_some()
+    }
+
+    /// The addresses that the operator gave.
+    pub fn addresses(&self) -> Vec<Address> {
+        let servers = self.target.servers.servers.iter().cloned();
+        servers.map(|(host, port)| Address { host, port }).collect()
+    }
+
+    /// The members according to the configuration file, if the operator gave a member's file.
+    pub fn membership_of_file(&self) -> Option<&Membership> {
+        self.target.membership.as_ref()
+    }
+
+    /// Opens a session at any of the given addresses, with the chroot of the connect string.
+    pub fn session(&self) -> Result<Client, Stopped> {
+        self.connect(self.target.servers.clone(), &self.addresses())
+    }
+
+    /// Opens a session at one of these addresses, without a chroot.
+    pub fn session_at(&self, addresses: &[Address]) -> Result<Client, Stopped> {
+        if addresses.is_empty() {
+            return Err(Stopped::failed(
+                "no member serves clients: `ferrokeeper ensemble` shows why",
+            ));
+        }
+        let pair = |address: &Address| (address.host.clone(), address.port);
+        let servers = ConnectString {
+            servers: addresses.iter().map(pair).collect(),
+            service: None,
+            chroot: None,
+        };
+        self.connect(servers, addresses)
+    }
+
+    fn connect(&self, servers: ConnectString, addresses: &[Address]) -> Result<Client, Stopped> {
+        let options = Options {
+            servers,
+            session_timeout: SESSION_TIMEOUT,
+            read_only: false,
+            tls: self.tls_for(addresses),
+            login: self.sasl.login.clone(),
+        };
+        let client = Client::begin_as_tool(options, Arc::new(drop))?;
+        for Credentials { scheme, secret } in &self.auth {
+            if !scheme.is_empty() || !secret.is_empty() {
+                client.add_auth(scheme, secret.as_bytes());
+            }
+        }
+        // A read is the first request, because not every request can be repeated after a lost connection.
+        let began = Instant::now();
+        let why = loop {
+            let code = match client.exists("/", false) {
+                Err(CallError::Server(failure)) => failure.code,
+                _ => return Ok(client),
+            };
+            match client.state() {
+                State::AuthFailed => break "the server rejected the credentials".to_owned(),
+                _ if code == ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH => {
+                    break "the server requires authentication: see `ferrokeeper help security`"
+                        .to_owned();
+                }
+                _ if code == ErrorCode::NO_AUTH => return Ok(client),
+                _ if began.elapsed() < CONNECT_RETRY => thread::sleep(POLL_INTERVAL),
+                State::Connected => return Ok(client),
+                _ => break client.last_failure().unwrap_or_else(|| code.to_string()),
+            }
+        };
+        let names: Vec<String> = addresses.iter().map(Address::to_string).collect();
+        Err(Stopped::failed(escaped(&format!(
+            "cannot connect to {}: {}",
+            names.join(","),
+            naming_tls_options(why)
+        ))))
+    }
+
+    /// Sends a four-letter command, and returns the response.
+    pub fn ask(&self, address: &Address, word: &str) -> io::Result<String> {
+        self.ask_within(address, word, COMMAND_TIMEOUT)
+    }
+
+    /// The limit covers everything, also the DNS lookup. The error's text says what to do, where that is known.
+    pub fn ask_within(&self, address: &Address, word: &str, limit: Duration) -> io::Result<String> {
+        let tls = self.tls_for(std::slice::from_ref(address));
+        let (address, word) = (address.clone(), word.to_owned());
+        let (sender, receiver) = mpsc::channel();
+        // Detached, because a lookup cannot be cancelled. The socket's own timeouts end the thread.
+        thread::Builder::new().spawn(move || {
+            let address = (address.host.as_str(), address.port);
+            let response = four_letter::ask_with(address, tls.as_deref(), &word);
+            let _ = sender.send(response.map_err(|e| explain(&e, address, tls.is_some())));
+        })?;
+        let response = receiver.recv_timeout(limit);
+        let response = response.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
+        response.map_err(io::Error::other)
+    }
+
+    fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {
+        let given = self.addresses();
+        if addresses.iter().all(|address| given.contains(address)) {
+            self.target.given_tls.clone()
+        } else {
+            self.target.members_tls.clone()
+        }
+    }
+}
+
+fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {
+    let remedy = four_letter::remedy(error).map(str::to_owned);
+    let diagnosis = || {
+        let is_reached = four_letter::reached_server(error);
+        is_reached.then(|| four_letter::diagnose(address, by_tls))?
+    };
+    naming_tls_options(
+        remedy
+            .or_else(diagnosis)
+            .unwrap_or_else(|| error.to_string()),
+    )
+}
+
+/// The client library's advice names Java's properties, which are all that the shell has.
+fn naming_tls_options(advice: String) -> String {
+    if advice.contains("zookeeper.ssl.") || advice.contains("zookeeper.client.secure") {
+        format!("{advice} (the options --cacert, --cert and --key stand for these properties)")
+    } else {
+        advice
+    }
+}
+
+/// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the order.
+pub fn in_parallel<T: Send, R: Send>(
+    items: impl IntoIterator<Item = T>,
+    work: impl Fn(T) -> R + Sync,
+) -> Vec<R> {
+    thread::scope(|scope| {
+        let work = &work;
+        let spawn = |item| scope.spawn(move || work(item));
+        let threads: Vec<_> = items.into_iter().map(spawn).collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results
+            .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(flatten)]
+        remote: RemoteArgs,
+    }
+
+    fn parse(line: &str) -> Result<RemoteArgs, clap::Error> {
+        let words = std::iter::once("tool").chain(line.split(' '));
+        Line::try_parse_from(words).map(|line| line.remote)
+    }
+
+    #[test]
+    fn credentials_are_never_shown() {
+        let arguments = parse("--auth digest:a:hush\nip: --auth digest:b:hush").unwrap();
+        let secrets = arguments.auth.iter().map(|auth| auth.secret.as_str());
+        assert_eq!(Vec::from_iter(secrets), ["a:hush", "", "b:hush"]);
+        assert!(!format!("{arguments:?}").contains("hush"));
+        let error = parse("--auth hush").unwrap_err().to_string();
+        assert!(error.contains("scheme") && !error.contains("hush"));
+    }
+
+    #[test]
+    fn tls_options_override_the_properties_of_java() {
+        let java = [
+            ("ssl.trustStore.location", "t"),
+            ("ssl.keyStore.type", "JKS"),
+        ];
+        let java = Properties::from(java.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let merged = |line| parse(line).unwrap().with_tls_options(&java).unwrap();
+        assert_eq!(merged("--output json"), java);
+        let properties = merged("--cert c --key k");
+        assert_eq!(properties["client.secure"], "true");
+        assert_eq!(properties["ssl.trustStore.location"], "t");
+        assert_eq!(properties["ssl.keyStore.type"], "PEM");
+        assert_eq!(merged("--cacert a")["ssl.trustStore.location"], "a");
+    }
+}

@@ -1,0 +1,92 @@
+//! Text for people: tables, sizes, and the escaping of whatever clients or servers have sent.
+
+use std::fmt;
+
+use base::logging;
+
+/// Escapes control characters, which could forge lines or drive the terminal.
+pub fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    let _ = logging::one_line(&mut shown, text);
+    shown
+}
+
+/// `512 B`, `1.5 KiB`, `68 GiB`.
+pub fn bytes(count: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let power = count.checked_ilog(1024).unwrap_or(0);
+    let (value, unit) = (
+        count as f64 / 1024f64.powi(power as i32),
+        UNITS[power as usize],
+    );
+    let decimals = usize::from(power > 0 && value < 9.95);
+    format!("{value:.decimals$} {unit}")
+}
+
+/// Aligned columns under a line of headings. `Display` ends each line with a newline.
+pub struct Table {
+    is_right_aligned: Vec<bool>,
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    /// A heading that begins with `>` makes a right-aligned column.
+    pub fn new(headings: &[&str]) -> Table {
+        let names = headings.iter().map(|name| name.trim_start_matches('>'));
+        Table {
+            is_right_aligned: headings.iter().map(|name| name.starts_with('>')).collect(),
+            rows: vec![names.map(str::to_owned).collect()],
+        }
+    }
+
+    /// Escapes the cells.
+    pub fn row(&mut self, cells: Vec<String>) {
+        assert_eq!(cells.len(), self.is_right_aligned.len());
+        self.rows
+            .push(cells.iter().map(|cell| escaped(cell)).collect());
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut widths = vec![0; self.is_right_aligned.len()];
+        for row in &self.rows {
+            for (width, cell) in widths.iter_mut().zip(row) {
+                *width = cell.chars().count().max(*width);
+            }
+        }
+        for row in &self.rows {
+            let mut line = String::new();
+            for ((cell, width), is_right) in row.iter().zip(&widths).zip(&self.is_right_aligned) {
+                // Not `{:width$}`, which panics beyond 65535 characters.
+                let padding = " ".repeat(width - cell.chars().count());
+                let parts = if *is_right {
+                    [&padding, cell]
+                } else {
+                    [cell, &padding]
+                };
+                line.extend([parts[0], parts[1], "  "]);
+            }
+            writeln!(f, "{}", line.trim_end())?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_at_least_two_digits() {
+        let shown = [0, 1023, 1536, 68 << 30, u64::MAX].map(bytes);
+        assert_eq!(shown, ["0 B", "1023 B", "1.5 KiB", "68 GiB", "16 EiB"]);
+    }
+
+    #[test]
+    fn columns_are_aligned_and_escaped() {
+        let mut table = Table::new(&["ID", ">COUNT", "PATH"]);
+        table.row(vec!["123".into(), "7".into(), "/a\n".into()]);
+        assert_eq!(table.to_string(), "ID   COUNT  PATH\n123      7  /a\\n\n");
+    }
+}
