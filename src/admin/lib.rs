@@ -12,6 +12,7 @@ pub mod four_letter;
 pub mod json;
 pub mod metrics_port;
 mod pools;
+mod report;
 pub mod requests;
 pub mod runtime_metrics;
 pub mod stats;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
@@ -63,6 +63,8 @@ pub struct Status {
     pub dashboard: OnceLock<String>,
     /// Tells this process from another with the same server id.
     pub(crate) instance: u32,
+    /// Set once the server has been told to stop.
+    pub is_stopping: AtomicBool,
 }
 
 /// Further arguments of [`Status::new`].
@@ -176,6 +178,7 @@ impl Status {
             trace_mask: AtomicI64::new(TRACE_MASK),
             mismatches: AtomicU64::new(0),
             dashboard: OnceLock::new(),
+            is_stopping: AtomicBool::new(false),
             instance: UNIX_EPOCH.elapsed().map_or(0, |now| now.subsec_nanos()),
         }
     }
@@ -262,7 +265,7 @@ impl FourLetterHandler for Status {
         let word = Word::from_bytes(*first.first_chunk()?);
         match word.filter(|word| self.whitelist.allows(*word))? {
             // `mntr` counts the connections' file descriptors.
-            Word::Alrm | Word::Cons | Word::Crst | Word::Stat | Word::Mntr => {
+            Word::Alrm | Word::Cons | Word::Crst | Word::Stat | Word::Mntr | Word::Rprt => {
                 Some(self.pools.cheap.clone())
             }
             Word::Conf | Word::Dirs | Word::Dump | Word::Wchc | Word::Wchp | Word::Wchs => {
@@ -342,6 +345,10 @@ impl StatusSource for Status {
                     .then(|| "the server's tree differs from that of the other members".to_owned()),
             },
         }
+    }
+
+    fn report(&self) -> String {
+        crate::report::report(self)
     }
 
     fn memory(&self) -> Option<&MemoryBudget> {

@@ -29,6 +29,7 @@ pub(super) struct IncomingSnapshot {
     reader: Mutex<Option<(LinkId, SnapshotReader)>>,
     awaits_release: AtomicBool,
     received_bytes: AtomicUsize,
+    received_nodes: AtomicUsize,
     /// What the last SNAP packet said about its sender's history.
     pub leader_history: Mutex<EpochEnds>,
     /// Why the stores that the next snapshot replaces are evidence of a diverged tree.
@@ -43,6 +44,7 @@ impl IncomingSnapshot {
             reader: Mutex::default(),
             awaits_release: AtomicBool::new(false),
             received_bytes: AtomicUsize::new(0),
+            received_nodes: AtomicUsize::new(0),
             leader_history: Mutex::default(),
             diverged: Mutex::default(),
         }
@@ -61,11 +63,16 @@ impl IncomingSnapshot {
         assert!(previous.is_none(), "two snapshots at once");
         self.awaits_release.store(true, Ordering::Relaxed);
         self.received_bytes.store(0, Ordering::Relaxed);
+        self.received_nodes.store(0, Ordering::Relaxed);
     }
 
     /// How much of the latest snapshot has arrived.
     pub fn received_bytes(&self) -> usize {
         self.received_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn received_nodes(&self) -> usize {
+        self.received_nodes.load(Ordering::Relaxed)
     }
 
     /// Whether the old tree still occupies the memory. Meanwhile the link must not be read.
@@ -82,6 +89,8 @@ impl IncomingSnapshot {
         let used = reader.push(bytes).map_err(|e| e.to_string())?;
         bytes.advance(used);
         self.received_bytes.fetch_add(used, Ordering::Relaxed);
+        let nodes = reader.tree().node_count();
+        self.received_nodes.store(nodes, Ordering::Relaxed);
         Ok(reader.is_complete())
     }
 

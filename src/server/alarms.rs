@@ -98,16 +98,21 @@ impl AlarmMonitor {
         let due =
             all.filter(|(_, validity)| is_expiring(*validity.start(), *validity.end(), now_s));
         let (what, validity) = due.min_by_key(|(_, validity)| *validity.end())?;
-        let verb = if now_s > *validity.end() {
-            "expired"
-        } else {
-            "expires"
-        };
         Some(format!(
-            "a certificate in the key store for {what} {verb} at {}: renew the certificate, and send SIGHUP to the \
+            "a certificate in the key store for {what} {}, at {}: renew the certificate, and send SIGHUP to the \
              server",
+            expiry(validity.end() - now_s),
             timestamp::iso_date(validity.end() * 1000)
         ))
+    }
+}
+
+fn expiry(left_s: i64) -> String {
+    match left_s / 3600 {
+        _ if left_s < 0 => "expired".to_owned(),
+        ..2 => format!("expires in {} minutes", left_s / 60),
+        hours @ ..48 => format!("expires in {hours} hours"),
+        hours => format!("expires in {} days", hours / 24),
     }
 }
 
@@ -165,6 +170,14 @@ mod tests {
         let polls = [(0, 1), (50, 3), (100, 3), (110, 3), (111, 4)];
         let recent = polls.map(|(s, total)| slow.recent(total, began + Duration::from_secs(s)));
         assert_eq!(recent, [1, 3, 3, 0, 1]);
+    }
+
+    #[test]
+    fn expiry_is_told_in_a_fitting_unit() {
+        assert_eq!(expiry(-1), "expired");
+        assert_eq!(expiry(5400), "expires in 90 minutes");
+        assert_eq!(expiry(47 * 3600), "expires in 47 hours");
+        assert_eq!(expiry(60 * 3600), "expires in 2 days");
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod tls;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::hooks;
 use base::ids::ServerId;
@@ -99,6 +100,7 @@ fn serve<Stop: Future<Output = ()>>(
     }
 
     runtime.block_on(stop_signal);
+    status.is_stopping.store(true, Ordering::Relaxed);
     restart::disable();
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);

@@ -48,7 +48,7 @@ pub enum Tool {
     Restore(RestoreArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     Log(LogArgs),
-    /// Commands for an ensemble
+    /// Show the health of an ensemble and its members, wait until it is healthy, or change it
     Ensemble(Box<ensemble::EnsembleArgs>),
 }
 

@@ -27,6 +27,7 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
     match (word, state) {
         (Word::Ruok, _) => out.write_str("imok"),
         (Word::Alrm, _) => alarms(source, out),
+        (Word::Rprt, _) => writeln!(out, "{}", source.report()),
         (Word::Envi, _) => environment(out),
         (Word::Gtmk, _) => write!(out, "{}", source.trace_mask()),
         (Word::Isro, None) => out.write_str("null"),

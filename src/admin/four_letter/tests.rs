@@ -293,7 +293,7 @@ fn whitelists() {
         for word in Word::ALL {
             assert_eq!(
                 whitelist.allows(word),
-                allowed.contains(&word) || word == Word::Alrm,
+                allowed.contains(&word) || matches!(word, Word::Alrm | Word::Rprt),
                 "{setting:?} {word:?}"
             );
         }
@@ -328,6 +328,7 @@ fn responses_while_not_serving() {
     for word in Word::ALL {
         let expected = match word {
             Word::Alrm => "Alarms: 0\n",
+            Word::Rprt => "{}\n",
             Word::Ruok => "imok",
             Word::Isro => "null",
             Word::Gtmk => "306",

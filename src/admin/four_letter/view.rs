@@ -36,6 +36,10 @@ pub trait StatusSource {
     fn outage(&self) -> Option<String> {
         None
     }
+    /// For `rprt`: a JSON object.
+    fn report(&self) -> String {
+        "{}".to_owned()
+    }
     /// For `rqld` and `ydld`: asks the leader to hand over, to this member or to any other. Does not wait.
     fn request_hand_over(&self, _to_self: bool) {}
     /// For `mntr`.

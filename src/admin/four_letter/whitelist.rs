@@ -12,10 +12,11 @@ impl Whitelist {
     /// Parses the setting: comma-separated commands, or `*` for all that do not change the leader. Unknown commands are
     /// ignored.
     pub fn new(setting: Option<&str>, read_only_mode_enabled: bool) -> Self {
-        // The status script needs `srvr` and `alrm`, and clients that search for a writable server need `isro`.
+        // The tools need `srvr`, `alrm` and `rprt`, and clients that search for a writable server need `isro`.
         let mut whitelist = Whitelist { words: 0 };
         whitelist.add(Word::Srvr);
         whitelist.add(Word::Alrm);
+        whitelist.add(Word::Rprt);
         if read_only_mode_enabled {
             whitelist.add(Word::Isro);
         }

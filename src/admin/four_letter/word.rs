@@ -16,6 +16,8 @@ pub enum Word {
     Hash,
     Isro,
     Mntr,
+    /// Ferrokeeper's own: this server's state as JSON, for `ferrokeeper ensemble`.
+    Rprt,
     /// ClickHouse Keeper's: this member requests leadership.
     Rqld,
     Ruok,
@@ -33,7 +35,7 @@ pub enum Word {
 }
 
 impl Word {
-    pub const ALL: [Word; 22] = [
+    pub const ALL: [Word; 23] = [
         Word::Alrm,
         Word::Conf,
         Word::Cons,
@@ -45,6 +47,7 @@ impl Word {
         Word::Hash,
         Word::Isro,
         Word::Mntr,
+        Word::Rprt,
         Word::Rqld,
         Word::Ruok,
         Word::Srst,
@@ -73,6 +76,7 @@ impl Word {
             b"hash" => Word::Hash,
             b"isro" => Word::Isro,
             b"mntr" => Word::Mntr,
+            b"rprt" => Word::Rprt,
             b"rqld" => Word::Rqld,
             b"ruok" => Word::Ruok,
             b"srst" => Word::Srst,
@@ -102,6 +106,7 @@ impl Word {
             Word::Hash => "hash",
             Word::Isro => "isro",
             Word::Mntr => "mntr",
+            Word::Rprt => "rprt",
             Word::Rqld => "rqld",
             Word::Ruok => "ruok",
             Word::Srst => "srst",

@@ -1,16 +1,45 @@
 //! `ferrokeeper ensemble` and its subcommands.
 
+mod directory;
+mod health;
+pub mod report;
+pub mod survey;
+pub mod verdict;
+
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use client::tls::Properties;
 use config::SystemProperties;
 
 use crate::leader::{self, LeaderArgs};
-use crate::{RecoverArgs, Stopped, run_recover};
+use crate::remote::RemoteArgs;
+use crate::{RecoverArgs, Stopped, run_recover, time};
+
+const AFTER_HELP: &str = "\
+Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
+quorum. MEMORY is the share of the limit for znodes. LAG counts transactions behind the leader.
+
+Exit codes:
+  0  healthy: every member serves, keeps up with the leader, and has no critical alarm
+  1  degraded
+  2  wrong arguments
+  3  unavailable: there is no quorum, or no member responds
+
+Examples:
+  ferrokeeper ensemble --server zk1:2181
+  systemctl restart ferrokeeper && ferrokeeper ensemble --wait 5m";
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(args_conflicts_with_subcommands = true, after_help = AFTER_HELP)]
 pub struct EnsembleArgs {
     #[command(subcommand)]
-    tool: EnsembleTool,
+    tool: Option<EnsembleTool>,
+    /// Wait this long for the ensemble to be healthy, as between two restarts: 90s, 5m
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    remote: RemoteArgs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -26,7 +55,10 @@ pub(crate) fn run(
     properties: &SystemProperties,
     client: &Properties,
 ) -> Result<(), Stopped> {
-    match &arguments.tool {
+    let Some(tool) = &arguments.tool else {
+        return health::run(&arguments.remote.open(properties, client)?, arguments.wait);
+    };
+    match tool {
         EnsembleTool::Leader(arguments) => leader::run(arguments, properties, client),
         EnsembleTool::Recover(arguments) => run_recover(arguments, properties),
     }

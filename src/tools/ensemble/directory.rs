@@ -1,0 +1,208 @@
+//! Who the members are, and where their client ports are. Collects what the servers tell, and knows no network.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use base::ids::ServerId;
+use proto::identity::ClientAddresses;
+use proto::membership::{ListenAddress, Membership};
+
+use super::report::{Report, Role};
+use crate::remote::Address;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Directory {
+    pub membership: Option<Membership>,
+    /// A member's own file often has a wildcard in place of the member's host, so hosts come from all memberships.
+    hosts: BTreeMap<ServerId, String>,
+    announced: BTreeMap<ServerId, ClientAddresses>,
+    uses_tls: bool,
+    /// The port that the operator gave.
+    given_port: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Location {
+    pub address: Address,
+    pub is_guessed: bool,
+}
+
+impl Directory {
+    pub fn new(uses_tls: bool, given_port: u16) -> Directory {
+        Directory {
+            uses_tls,
+            given_port,
+            ..Directory::default()
+        }
+    }
+
+    /// Of reports that are equally trustworthy, the last one's membership wins.
+    pub fn learn(&mut self, reports: &[&Report]) {
+        let mut reports = reports.to_vec();
+        reports.sort_by_key(|report| {
+            let is_in_quorum = report.is_in_quorum();
+            let leads = is_in_quorum && report.role == Some(Role::Leader);
+            let version = report.membership.as_ref().map(|members| members.version);
+            (is_in_quorum, report.epoch, leads, version)
+        });
+        let mut announcements = Vec::new();
+        for report in reports {
+            if let Some(membership) = &report.membership {
+                self.set_membership(membership);
+            }
+            let addresses = report.client_addresses.iter();
+            announcements.extend(addresses.map(|of| (report.id == Some(of.id), of)));
+        }
+        // What a member says of itself comes last, and wins.
+        announcements.sort_by_key(|(is_own, _)| *is_own);
+        for (_, of) in announcements {
+            let (plain, secure) = (of.plain.clone(), of.secure.clone());
+            self.announced
+                .insert(ServerId(of.id), ClientAddresses { plain, secure });
+        }
+    }
+
+    pub fn set_membership(&mut self, membership: &Membership) {
+        for line in membership.servers.values() {
+            let mut hosts = line.addresses.iter().map(|address| &address.host);
+            if let Some(host) = hosts.find(|host| !ListenAddress::new(Some(host), 0).is_wildcard())
+            {
+                self.hosts.insert(line.id, host.clone());
+            }
+        }
+        self.membership = Some(membership.clone());
+    }
+
+    /// For a Java member that the operator named. The address itself may be a load balancer's, behind which another
+    /// member would pass for this one. So the host counts only if no other is known.
+    pub fn learn_java(&mut self, id: ServerId, address: &Address) {
+        self.hosts.entry(id).or_insert_with(|| address.host.clone());
+        let port = Some(ListenAddress::new(None, address.port));
+        let known = self.announced.entry(id).or_default();
+        if self.uses_tls {
+            known.secure = port;
+        } else {
+            known.plain = port;
+        }
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = ServerId> {
+        self.membership
+            .iter()
+            .flat_map(|members| members.servers.keys().copied())
+    }
+
+    pub fn locate(&self, id: ServerId) -> Option<Location> {
+        let host = self.hosts.get(&id);
+        let Some(listen) = self.listen_address(id) else {
+            // Members on different machines nearly always use the same port, and on one machine they cannot.
+            let is_shared = self
+                .ids()
+                .any(|other| other != id && self.hosts.get(&other) == host);
+            let known = self.ids().find_map(|other| self.listen_address(other));
+            let address = Address {
+                host: host.filter(|_| !is_shared)?.clone(),
+                port: known.map_or(self.given_port, |known| known.port),
+            };
+            return Some(Location {
+                address,
+                is_guessed: true,
+            });
+        };
+        // Another machine's loopback address would lead to this machine.
+        let is_elsewhere =
+            |own: &&String| is_loopback(own) && host.is_some_and(|host| !is_loopback(host));
+        let own = listen
+            .host
+            .as_ref()
+            .filter(|own| !listen.is_wildcard() && !is_elsewhere(own));
+        let address = Address {
+            host: own.or(host)?.clone(),
+            port: listen.port,
+        };
+        Some(Location {
+            address,
+            is_guessed: false,
+        })
+    }
+
+    fn listen_address(&self, id: ServerId) -> Option<&ListenAddress> {
+        let line = self.membership.as_ref()?.servers.get(&id)?;
+        let announced = self.announced.get(&id);
+        let announced_plain = announced.and_then(|addresses| addresses.plain.as_ref());
+        let plain = line.client.as_ref().or(announced_plain);
+        let secure = line
+            .secure_client
+            .as_ref()
+            .or(announced.and_then(|addresses| addresses.secure.as_ref()));
+        if self.uses_tls {
+            // The plain port may take TLS too. But a Java member's line usually omits a secure port that exists.
+            secure.or(plain.filter(|plain| announced.is_some() || plain.port == self.given_port))
+        } else {
+            // A secure port at least yields an error that says what to do.
+            plain.or(secure)
+        }
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn report(id: i64, state: &str, lines: &str, addresses: &str) -> Report {
+        let lines = lines.replace(' ', "\\n");
+        let text = format!(
+            r#"{{"id":{id},"state":"{state}","membership":"{lines}","client_addresses":[{addresses}]}}"#
+        );
+        serde_json::from_str(&text).unwrap()
+    }
+
+    /// A guess is marked with `?`.
+    fn located(uses_tls: bool, reports: &[&Report]) -> Vec<String> {
+        let mut directory = Directory::new(uses_tls, 7);
+        directory.learn(reports);
+        let text = |id| match directory.locate(id) {
+            Some(at) => format!("{}{}", at.address, if at.is_guessed { "?" } else { "" }),
+            None => "unknown".to_owned(),
+        };
+        directory.ids().map(text).collect()
+    }
+
+    #[test]
+    fn ports_come_from_lines_then_announcements_then_a_guess() {
+        let lines = "server.1=a:1:2;11 server.2=b:1:2 server.3=c:1:2 server.4=a:3:4";
+        let announced =
+            r#"{"id":1,"plain":"0.0.0.0:10","secure":null},{"id":2,"plain":"x:20","secure":"21"}"#;
+        let report = report(1, "serving", lines, announced);
+        assert_eq!(
+            located(false, &[&report]),
+            ["a:11", "x:20", "c:11?", "unknown"]
+        );
+        assert_eq!(located(true, &[&report])[..2], ["a:11", "b:21"]);
+    }
+
+    #[test]
+    fn wildcards_and_foreign_loopback_addresses_are_never_dialled() {
+        let first = report(
+            1,
+            "serving",
+            "server.1=0.0.0.0:1:2;5 server.2=b:1:2;127.0.0.1:5",
+            "",
+        );
+        let second = report(2, "serving", "server.1=a:1:2;5 server.2=0.0.0.0:1:2;5", "");
+        assert_eq!(located(false, &[&first]), ["unknown", "b:5"]);
+        assert_eq!(located(false, &[&first, &second]), ["a:5", "b:5"]);
+    }
+
+    #[test]
+    fn serving_member_knows_the_membership_best() {
+        let serving = report(1, "serving", "server.1=a:1:2;5 version=1", "");
+        let looking = report(2, "looking", "server.2=b:1:2;5 version=2", "");
+        assert_eq!(located(false, &[&serving, &looking]), ["a:5"]);
+    }
+}

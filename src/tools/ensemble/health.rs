@@ -1,0 +1,325 @@
+//! `ferrokeeper ensemble` without a subcommand: prints the verdict and a row for each member, at once or when the
+//! ensemble is healthy.
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use base::json::{Json, Object};
+
+use super::report::{Report, State};
+use super::survey::{Member, Survey};
+use super::verdict::{Health, Verdict};
+use crate::progress::Progress;
+use crate::remote::{Address, Remote};
+use crate::text::{self, Table};
+use crate::{FAILED, Stopped};
+
+const UNAVAILABLE: u8 = 3;
+
+pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped> {
+    let began = Instant::now();
+    let progress = wait.map(|_| Progress::new("waiting until the ensemble is healthy", 0));
+    let mut earlier = Survey::take(remote);
+    let (survey, timed_out) = loop {
+        let survey = earlier.again(remote);
+        let limit = wait.filter(|_| !survey.has_settled_since(&earlier));
+        if limit.is_none_or(|limit| began.elapsed() >= limit) {
+            break (survey, limit);
+        }
+        if let Some(progress) = &progress {
+            progress.set_label(text::escaped(&format!("waiting: {}", obstacle(&survey))));
+        }
+        earlier = survey;
+    };
+    drop(progress);
+    let verdict = survey.verdict();
+    let output = if remote.is_json() {
+        format!("{}\n", as_json(&survey, &verdict))
+    } else {
+        as_text(&survey, &verdict)
+    };
+    match io::stdout().write_all(output.as_bytes()) {
+        // The exit code must tell the verdict, whatever the reader does.
+        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => {}
+        written => written?,
+    }
+    let exit_code = match verdict.health {
+        Health::Healthy if timed_out.is_none() => return Ok(()),
+        Health::Healthy | Health::Degraded => FAILED,
+        Health::Unavailable => UNAVAILABLE,
+    };
+    let text = timed_out.map(|limit| format!("gave up after {limit:?}: {}", obstacle(&survey)));
+    Err(Stopped {
+        text: text::escaped(&text.unwrap_or_default()),
+        exit_code,
+    })
+}
+
+/// What `--wait` is waiting for.
+fn obstacle(survey: &Survey) -> String {
+    let states = survey.members.iter().filter_map(|member| {
+        let state = state_with_progress(survey, member);
+        (state != State::Serving.name()).then(|| format!("{}: {state}", name(member)))
+    });
+    let (states, verdict) = (Vec::from_iter(states), survey.verdict());
+    if !states.is_empty() {
+        states.join(", ")
+    } else if verdict.health == Health::Healthy {
+        "the ensemble has only just become healthy".to_owned()
+    } else {
+        verdict.summary
+    }
+}
+
+fn as_text(survey: &Survey, verdict: &Verdict) -> String {
+    let mut table = Table::new(&[
+        "ID",
+        "ADDRESS",
+        "ROLE",
+        "STATE",
+        ">LAG",
+        ">CLIENTS",
+        ">REQ/S",
+        ">MEMORY",
+        ">DISK FREE",
+        "VERSION",
+    ]);
+    let unknown = Report::default();
+    for member in &survey.members {
+        let report = member.report.as_ref().unwrap_or(&unknown);
+        let cells = [
+            member.id.map(|id| id.to_string()),
+            member.address.as_ref().map(Address::to_string),
+            role(member, report).map(str::to_owned),
+            Some(state_with_progress(survey, member)),
+            member.lag.map(|lag| lag.to_string()),
+            report.clients.map(|clients| clients.to_string()),
+            member.requests_per_s.map(|rate| format!("{rate:.0}")),
+            memory_percent(report).map(|percent| format!("{percent} %")),
+            report.disk_free_bytes.map(text::bytes),
+            version(report),
+        ];
+        table.row(Vec::from(
+            cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())),
+        ));
+    }
+    let health = verdict.health.name().to_uppercase();
+    let mut output = format!("{health}  {}\n{table}", text::escaped(&verdict.summary));
+    for Note {
+        severity,
+        about,
+        text,
+    } in notes(survey)
+    {
+        output += &text::escaped(&format!("{severity}  {}: {text}", about.join(", ")));
+        output.push('\n');
+    }
+    output
+}
+
+fn as_json(survey: &Survey, verdict: &Verdict) -> Json {
+    let unknown = Report::default();
+    let members = survey.members.iter().map(|member| {
+        let report = member.report.as_ref().unwrap_or(&unknown);
+        let alarms = report.alarms.iter().map(|alarm| {
+            Object::default()
+                .with("name", alarm.name.as_str())
+                .with("severity", alarm.severity.as_str())
+                .with("since", alarm.since.as_str())
+                .with("text", alarm.text.as_str())
+        });
+        Object::default()
+            .with("id", member.id.map(|id| id.0))
+            .with("address", member.address.as_ref().map(Address::to_string))
+            .with("address_guessed", member.is_guessed)
+            .with("voter", member.is_voter)
+            .with("role", role(member, report))
+            .with("state", state(member))
+            .with("error", member.report.as_ref().err().cloned())
+            .with("sync_percent", sync_percent(survey, member))
+            .with("zxid", report.zxid.map(|zxid| zxid.to_string()))
+            .with("lag", member.lag)
+            .with("clients", report.clients)
+            .with("requests_per_second", member.requests_per_s.map(f64::round))
+            .with("memory_percent", memory_percent(report))
+            .with("memory_used_bytes", report.memory_used_bytes)
+            .with("memory_limit_bytes", report.memory_limit_bytes)
+            .with("disk_free_bytes", report.disk_free_bytes)
+            .with("disk_total_bytes", report.disk_total_bytes)
+            .with("version", version(report))
+            .with("alarms", Vec::from_iter(alarms))
+    });
+    let notes = notes(survey).into_iter().map(|note| {
+        Object::default()
+            .with("severity", note.severity)
+            .with("about", note.about)
+            .with("text", note.text)
+    });
+    let membership = survey.membership.as_ref();
+    let (serving, voters) = membership.map(|_| survey.count(true)).unzip();
+    Json::object([
+        ("health", verdict.health.name().into()),
+        ("summary", verdict.summary.as_str().into()),
+        (
+            "leader",
+            survey
+                .leader()
+                .and_then(|leader| leader.id)
+                .map(|id| id.0)
+                .into(),
+        ),
+        ("voters", voters.into()),
+        ("voters_serving", serving.into()),
+        (
+            "config_version",
+            membership
+                .map(|members| format!("0x{:x}", members.version))
+                .into(),
+        ),
+        ("members", Vec::from_iter(members).into()),
+        ("notes", Vec::from_iter(notes).into()),
+    ])
+}
+
+fn name(member: &Member) -> String {
+    match (member.id, &member.address) {
+        (None, Some(address)) => address.to_string(),
+        (id, _) => id.map_or("a server".to_owned(), |id| format!("server {id}")),
+    }
+}
+
+fn role(member: &Member, report: &Report) -> Option<&'static str> {
+    let configured = (!member.is_voter).then_some("observer");
+    report.role.map(|role| role.name()).or(configured)
+}
+
+fn state(member: &Member) -> &'static str {
+    match member.state() {
+        None => "unreachable",
+        Some(_) if member.is_stale => State::NoContact.name(),
+        Some(State::Serving) if member.is_lagging => "lagging",
+        Some(state) => state.name(),
+    }
+}
+
+fn state_with_progress(survey: &Survey, member: &Member) -> String {
+    match sync_percent(survey, member) {
+        Some(percent) => format!("{} {percent} %", state(member)),
+        None => state(member).to_owned(),
+    }
+}
+
+/// The share of the leader's znodes that a snapshot has brought. Below 100, because the snapshot is installed last.
+fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
+    let report = member
+        .report
+        .as_ref()
+        .ok()
+        .filter(|report| report.state == State::Syncing)?;
+    // The leader itself is syncing until a quorum has its data.
+    let leader = survey.member(base::ids::ServerId(report.leader?))?;
+    let nodes = leader.report.as_ref().ok()?.nodes;
+    percent(report.snapshot_nodes?, nodes?).map(|percent| percent.min(99))
+}
+
+fn memory_percent(report: &Report) -> Option<u64> {
+    percent(report.memory_used_bytes?, report.memory_limit_bytes?)
+}
+
+fn percent(part: u64, whole: u64) -> Option<u64> {
+    part.saturating_mul(100).checked_div(whole)
+}
+
+fn version(report: &Report) -> Option<String> {
+    let product = if report.is_java { "Java " } else { "" };
+    (!report.version.is_empty()).then(|| format!("{product}{}", report.version))
+}
+
+/// A line below the table.
+struct Note {
+    severity: String,
+    about: Vec<String>,
+    text: String,
+}
+
+/// Critical ones first. Members with the same note share one.
+fn notes(survey: &Survey) -> Vec<Note> {
+    let mut notes: Vec<Note> = Vec::new();
+    let mut add = |severity: &str, about: String, text: String| match notes
+        .iter_mut()
+        .find(|note| note.text == text)
+    {
+        Some(note) => note.about.push(about),
+        None => notes.push(Note {
+            severity: severity.to_owned(),
+            about: vec![about],
+            text,
+        }),
+    };
+    for member in &survey.members {
+        match &member.report {
+            Err(why) => add("warning", name(member), why.clone()),
+            Ok(report) => {
+                for alarm in &report.alarms {
+                    let text = format!("{} (`ferrokeeper help alarms {}`)", alarm.text, alarm.name);
+                    add(&alarm.severity, name(member), text);
+                }
+                // An outage becomes an alarm only after some seconds.
+                if let Some(outage) = report.outage.as_ref().filter(|_| report.alarms.is_empty()) {
+                    add("note", name(member), outage.clone());
+                }
+            }
+        }
+        if member.is_guessed {
+            let text = "the client port is a guess, because the server.N line has none and the member has not told";
+            add("note", name(member), text.to_owned());
+        }
+    }
+    for (address, why) in &survey.strays {
+        add("warning", address.to_string(), why.clone());
+    }
+    notes.sort_by_key(|note| (note.severity != "critical", note.severity != "warning"));
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use base::ids::ServerId;
+
+    use super::*;
+
+    #[test]
+    fn table_shows_progress_java_members_and_shared_alarms() {
+        let alarms =
+            r#""alarms":[{"name":"disk_low","severity":"warning","since":"","text":"low\u001b"}]"#;
+        let reports = [
+            format!(
+                r#"{{"state":"serving","role":"follower","zxid":"0x3","clients":212,"memory_used_bytes":31,
+                    "memory_limit_bytes":100,"disk_free_bytes":2048,"version":"0.1.0",{alarms}}}"#
+            ),
+            format!(r#"{{"state":"syncing","role":"follower","leader":3,"snapshot_nodes":410,{alarms}}}"#),
+            r#"{"state":"serving","role":"leader","zxid":"0x5","nodes":1000,"version":"3.10.0","is_java":true}"#.to_owned(),
+        ];
+        let member = |(report, id): (&String, i64)| {
+            Member::new(
+                Some(ServerId(id)),
+                Ok(serde_json::from_str(report).unwrap()),
+            )
+        };
+        let membership = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2"
+            .parse()
+            .unwrap();
+        let survey = Survey::default()
+            .with_members(membership, reports.iter().zip(1..).map(member).collect());
+        let expected = "\
+DEGRADED  2 of 3 voters serve. One more failure stops the ensemble.
+ID  ADDRESS  ROLE      STATE         LAG  CLIENTS  REQ/S  MEMORY  DISK FREE  VERSION
+1   -        follower  serving         2      212      -    31 %    2.0 KiB  0.1.0
+2   -        follower  syncing 41 %    -        -      -       -          -  -
+3   -        leader    serving         -        -      -       -          -  Java 3.10.0
+warning  server 1, server 2: low\\u{1b} (`ferrokeeper help alarms disk_low`)
+";
+        assert_eq!(as_text(&survey, &survey.verdict()), expected);
+    }
+}

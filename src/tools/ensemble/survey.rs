@@ -1,0 +1,418 @@
+//! Finds all members from any one, and asks each for its report, in parallel. Needs neither a session nor a quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+use std::time::Duration;
+
+use base::ids::{ServerId, Zxid};
+use proto::membership::Membership;
+
+use super::directory::Directory;
+use super::report::{self, Report, Role, State};
+use crate::remote::{Address, Remote, in_parallel};
+
+/// The least time between two rounds, and so the delay beyond which a member lags.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The given member names the others, and those may know of addresses or members that the first has missed.
+const WAVES_MAX: usize = 4;
+/// A server must not make the tool start any number of threads.
+const ADDRESSES_MAX: usize = 512;
+
+const UNKNOWN_PORT: &str = "its client address is unknown: the member is down, or is Java. Add the address to \
+                            --server, or the port to the server.N line";
+
+type Responses = BTreeMap<Address, Result<Report, String>>;
+
+/// One round of reports.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// `None` for a standalone server, and if nobody has told.
+    pub membership: Option<Membership>,
+    /// By id. Without a membership, one for each given address.
+    pub members: Vec<Member>,
+    /// Given addresses at which no member has responded, and why.
+    pub strays: Vec<(Address, String)>,
+    directory: Directory,
+    identified_java: BTreeSet<Address>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub id: Option<ServerId>,
+    pub address: Option<Address>,
+    /// Nobody has told the port, so that of the other members is assumed.
+    pub is_guessed: bool,
+    pub is_voter: bool,
+    /// The error says why the member is unreachable.
+    pub report: Result<Report, String>,
+    /// The member leads or follows in another epoch than the latest leader, and has not noticed yet.
+    pub is_stale: bool,
+    /// How many transactions the member is behind the leader.
+    pub lag: Option<u64>,
+    /// The member still lacks what the leader had in the previous round.
+    pub is_lagging: bool,
+    pub requests_per_s: Option<f64>,
+}
+
+impl Member {
+    pub(super) fn new(id: Option<ServerId>, report: Result<Report, String>) -> Member {
+        Member {
+            id,
+            address: None,
+            is_guessed: false,
+            is_voter: true,
+            report,
+            is_stale: false,
+            lag: None,
+            is_lagging: false,
+            requests_per_s: None,
+        }
+    }
+
+    pub fn state(&self) -> Option<State> {
+        self.report.as_ref().ok().map(|report| report.state)
+    }
+
+    /// Whether the member is in step with the leader. Also true of observers.
+    pub fn is_in_quorum(&self) -> bool {
+        !self.is_stale && self.report.as_ref().is_ok_and(Report::is_in_quorum)
+    }
+
+    pub fn is_java(&self) -> bool {
+        self.report.as_ref().is_ok_and(|report| report.is_java)
+    }
+}
+
+impl Survey {
+    pub fn take(remote: &Remote) -> Survey {
+        let given_port = remote.addresses().first().map_or(0, |given| given.port);
+        let mut directory = Directory::new(remote.uses_tls(), given_port);
+        if let Some(membership) = remote.membership_of_file() {
+            directory.set_membership(membership);
+        }
+        Survey::round(remote, directory, BTreeSet::new())
+    }
+
+    /// Waits until a second has passed, and takes the next round, which has rates. The given member may be gone by
+    /// then.
+    pub fn again(&self, remote: &Remote) -> Survey {
+        let reports = self
+            .members
+            .iter()
+            .filter_map(|member| member.report.as_ref().ok());
+        let latest = reports.filter_map(|report| report.received_at).max();
+        thread::sleep(latest.map_or(INTERVAL, |at| INTERVAL.saturating_sub(at.elapsed())));
+        let mut next = Survey::round(remote, self.directory.clone(), self.identified_java.clone());
+        next.compare_with(self);
+        next
+    }
+
+    pub fn member(&self, id: ServerId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == Some(id))
+    }
+
+    pub fn leader(&self) -> Option<&Member> {
+        let leads = |report: &Report| report.role == Some(Role::Leader);
+        let in_quorum = self.members.iter().filter(|member| member.is_in_quorum());
+        in_quorum
+            .filter(|member| member.report.as_ref().is_ok_and(leads))
+            .max_by_key(|member| member.report.as_ref().ok().map(|report| report.epoch))
+    }
+
+    pub(super) fn leader_report(&self) -> Option<&Report> {
+        self.leader()?.report.as_ref().ok()
+    }
+
+    fn round(
+        remote: &Remote,
+        mut directory: Directory,
+        mut identified_java: BTreeSet<Address>,
+    ) -> Survey {
+        let given = remote.addresses();
+        let mut responses = Responses::new();
+        for _ in 0..WAVES_MAX {
+            let located = directory.ids().filter_map(|id| directory.locate(id));
+            let known = given
+                .iter()
+                .cloned()
+                .chain(located.map(|location| location.address));
+            let new = known
+                .take(ADDRESSES_MAX)
+                .filter(|address| !responses.contains_key(address));
+            let new: BTreeSet<Address> = new.collect();
+            if new.is_empty() {
+                break;
+            }
+            let wave = in_parallel(new, |address| {
+                let report = report::fetch(remote, &address);
+                let is_java_member = report.as_ref().is_ok_and(|report| {
+                    report.is_java && report.role.is_some_and(|role| role != Role::Standalone)
+                });
+                let is_unknown = is_java_member
+                    && given.contains(&address)
+                    && !identified_java.contains(&address);
+                let identity = is_unknown.then(|| report::identify_java(remote, &address));
+                (address, report, identity.flatten())
+            });
+            for (address, report, identity) in wave {
+                if let Some((id, membership)) = identity {
+                    directory.set_membership(&membership);
+                    directory.learn_java(id, &address);
+                    identified_java.insert(address.clone());
+                }
+                responses.insert(address, report);
+            }
+            reject_other_ensembles(&mut responses, &given);
+            let others = responses
+                .iter()
+                .filter(|(address, _)| !given.contains(address));
+            let given_last = others.chain(
+                given
+                    .iter()
+                    .filter_map(|address| responses.get_key_value(address)),
+            );
+            directory.learn(&Vec::from_iter(
+                given_last.filter_map(|(_, report)| report.as_ref().ok()),
+            ));
+        }
+        Survey {
+            identified_java,
+            ..Survey::assemble(directory, &responses, &given)
+        }
+    }
+
+    fn assemble(directory: Directory, responses: &Responses, given: &[Address]) -> Survey {
+        let given = responses
+            .iter()
+            .filter(|(address, _)| given.contains(address));
+        let Some(membership) = directory.membership.clone() else {
+            let row = |(address, report): (&Address, &Result<Report, String>)| Member {
+                address: Some(address.clone()),
+                ..Member::new(None, report.clone())
+            };
+            return Survey {
+                members: given.map(row).collect(),
+                directory,
+                ..Survey::default()
+            };
+        };
+        let member = |id| Member {
+            is_voter: membership.is_voter(id),
+            ..find_member(id, &directory, responses)
+        };
+        let members: Vec<Member> = directory.ids().map(member).collect();
+        let strays = given.filter_map(|(address, report)| {
+            let why = match report {
+                _ if members
+                    .iter()
+                    .any(|member| member.address.as_ref() == Some(address)) =>
+                {
+                    return None;
+                }
+                Err(why) => why.clone(),
+                Ok(report) if report.role == Some(Role::Standalone) => {
+                    "the server is standalone".to_owned()
+                }
+                Ok(report) => {
+                    let id = report
+                        .id
+                        .filter(|id| !membership.servers.contains_key(&ServerId(*id)))?;
+                    format!("server {id} is not a member")
+                }
+            };
+            Some((address.clone(), why))
+        });
+        let survey = Survey {
+            strays: strays.collect(),
+            directory,
+            ..Survey::default()
+        };
+        survey.with_members(membership, members)
+    }
+
+    /// Relates the members to the leader.
+    pub(super) fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
+        (self.membership, self.members) = (Some(membership), members);
+        let leader = self.leader().map(|leader| leader.id);
+        let (epoch, zxid) = self
+            .leader_report()
+            .map_or((None, None), |report| (report.epoch, report.zxid));
+        for member in self
+            .members
+            .iter_mut()
+            .filter(|member| leader.is_some_and(|id| id != member.id))
+        {
+            if let Some(report) = member
+                .report
+                .as_ref()
+                .ok()
+                .filter(|report| report.is_in_quorum())
+            {
+                member.is_stale = report.role == Some(Role::Leader)
+                    || report.epoch.is_some_and(|own| Some(own) != epoch);
+                member.lag = zxid.zip(report.zxid).map(|(leader, own)| lag(leader, own));
+            }
+        }
+        self
+    }
+
+    pub(super) fn compare_with(&mut self, earlier: &Survey) {
+        let earlier_zxid = earlier.leader_report().and_then(|report| report.zxid);
+        for member in &mut self.members {
+            let Ok(now) = &member.report else { continue };
+            let behind = earlier_zxid
+                .zip(now.zxid)
+                .map(|(leader, own)| lag(leader, own));
+            member.is_lagging = member.lag.is_some() && behind > Some(0);
+            let is_same =
+                |other: &&Member| other.id == member.id && other.address == member.address;
+            let before = earlier.members.iter().find(is_same);
+            member.requests_per_s =
+                before.and_then(|before| rate(before.report.as_ref().ok()?, now));
+        }
+    }
+}
+
+/// An address may have been reused, or guessed wrongly. The given member defines which ensemble is meant, unless that
+/// member does not serve: then the given member may be the one with foreign data.
+fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
+    let identity = |report: &Result<Report, String>| {
+        report
+            .as_ref()
+            .ok()
+            .filter(|report| report.is_in_quorum())?
+            .ensemble
+            .clone()
+    };
+    let Some(own) = given
+        .iter()
+        .find_map(|address| identity(responses.get(address)?))
+    else {
+        return;
+    };
+    for report in responses.values_mut() {
+        if identity(report).is_some_and(|other| other != own) {
+            *report = Err("a member of another ensemble responds".to_owned());
+        }
+    }
+}
+
+fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Member {
+    let location = directory.locate(id);
+    let report = match location
+        .as_ref()
+        .and_then(|location| responses.get(&location.address))
+    {
+        None => Err(UNKNOWN_PORT.to_owned()),
+        Some(Ok(report)) if report.role == Some(Role::Standalone) => {
+            Err("a standalone server responds".to_owned())
+        }
+        Some(Ok(Report {
+            id: Some(other), ..
+        })) if *other != id.0 => Err(format!("server {other} responds")),
+        Some(response) => response.clone(),
+    };
+    // The given address may be the only one that works from here, as with a forwarded port.
+    let is_this = |report: &Report| report.id == Some(id.0);
+    let elsewhere = responses
+        .iter()
+        .find(|(_, report)| report.as_ref().is_ok_and(is_this));
+    match elsewhere.filter(|_| report.is_err()) {
+        Some((address, report)) => Member {
+            address: Some(address.clone()),
+            ..Member::new(Some(id), report.clone())
+        },
+        None => Member {
+            is_guessed: location
+                .as_ref()
+                .is_some_and(|location| location.is_guessed),
+            address: location.map(|location| location.address),
+            ..Member::new(Some(id), report)
+        },
+    }
+}
+
+/// A member that serves has all transactions of earlier epochs, whatever zxid it shows.
+fn lag(leader: Zxid, own: Zxid) -> u64 {
+    if own >= leader {
+        0
+    } else if own.epoch() == leader.epoch() {
+        (leader.counter() - own.counter()).into()
+    } else {
+        leader.counter().into()
+    }
+}
+
+fn rate(before: &Report, now: &Report) -> Option<f64> {
+    let requests = now.requests?.checked_sub(before.requests?)?;
+    let seconds = now
+        .received_at?
+        .duration_since(before.received_at?)
+        .as_secs_f64();
+    (now.instance == before.instance && seconds > 0.0).then_some(requests as f64 / seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn at(host: &str) -> Address {
+        Address {
+            host: host.to_owned(),
+            port: 5,
+        }
+    }
+
+    fn serving(id: i64, ensemble: &str) -> Result<Report, String> {
+        Ok(Report {
+            id: Some(id),
+            state: State::Serving,
+            ensemble: Some(ensemble.to_owned()),
+            ..Report::default()
+        })
+    }
+
+    #[test]
+    fn only_the_member_itself_counts_for_its_row() {
+        let mut directory = Directory::default();
+        directory.set_membership(
+            &"server.1=a:1:2;5\nserver.2=b:1:2;5\nserver.3=c:1:2;5"
+                .parse()
+                .unwrap(),
+        );
+        let given = [at("forwarded"), at("joining")];
+        let mut responses = Responses::from([
+            (at("forwarded"), serving(1, "ours")),
+            (at("joining"), serving(4, "ours")),
+            (at("a"), Err("unknown host".to_owned())),
+            (at("b"), serving(1, "ours")),
+            (at("c"), serving(3, "theirs")),
+        ]);
+        reject_other_ensembles(&mut responses, &given);
+        let survey = Survey::assemble(directory, &responses, &given);
+        let errors = survey
+            .members
+            .iter()
+            .map(|member| member.report.as_ref().err().map(String::as_str));
+        let expected = [
+            None,
+            Some("server 1 responds"),
+            Some("a member of another ensemble responds"),
+        ];
+        assert_eq!(Vec::from_iter(errors), expected);
+        assert_eq!(
+            survey.strays,
+            [(at("joining"), "server 4 is not a member".to_owned())]
+        );
+    }
+
+    #[test]
+    fn lag_counts_only_the_epoch_of_the_leader() {
+        let of = |leader, own| lag(Zxid(leader), Zxid(own));
+        assert_eq!(of(0x2_0000_0009, 0x2_0000_0002), 7);
+        assert_eq!(of(0x2_0000_0009, 0x2_0000_000a), 0);
+        assert_eq!(of(0x2_0000_0000, 0x1_0000_0005), 0);
+        assert_eq!(of(0x2_0000_0003, 0x1_0000_0005), 3);
+    }
+}

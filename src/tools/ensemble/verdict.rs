@@ -1,0 +1,294 @@
+//! Judges a survey by the ensemble's own quorum rule. Pure.
+
+use base::alarms::{AlarmKind, Severity};
+use base::ids::ServerId;
+use proto::membership::Membership;
+use zab::quorum::Quorum;
+
+use super::report::{Alarm, Role, State};
+use super::survey::{Member, Survey};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// Every member serves, keeps up with the leader, and has no critical alarm.
+    Healthy,
+    Degraded,
+    /// No quorum serves, or nobody responds.
+    Unavailable,
+}
+
+impl Health {
+    pub fn name(self) -> &'static str {
+        match self {
+            Health::Healthy => "healthy",
+            Health::Degraded => "degraded",
+            Health::Unavailable => "unavailable",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    pub health: Health,
+    pub summary: String,
+}
+
+impl Survey {
+    pub fn verdict(&self) -> Verdict {
+        let (mut health, mut summary) = match &self.membership {
+            Some(membership) => self.judge_quorum(membership),
+            None => self.judge_without_membership(),
+        };
+        for member in self.members.iter().filter(|member| member.is_in_quorum()) {
+            if let Some(trouble) = trouble(member).filter(|_| health != Health::Unavailable) {
+                health = Health::Degraded;
+                let name = member
+                    .id
+                    .map_or("The server".to_owned(), |id| format!("Server {id}"));
+                summary += &format!(" {name} {trouble}.");
+            }
+        }
+        Verdict { health, summary }
+    }
+
+    /// Whether the ensemble was healthy in both rounds, and nothing has restarted or changed roles in between. One
+    /// round is not enough: a member that was just told to stop may not have noticed yet.
+    pub fn has_settled_since(&self, earlier: &Survey) -> bool {
+        let marks = |survey: &Survey| {
+            Vec::from_iter(survey.members.iter().map(|member| {
+                let report = member.report.as_ref().ok();
+                (
+                    member.id,
+                    report.map(|report| (report.instance, report.role, report.epoch)),
+                )
+            }))
+        };
+        let is_healthy = |survey: &Survey| survey.verdict().health == Health::Healthy;
+        is_healthy(earlier) && is_healthy(self) && marks(earlier) == marks(self)
+    }
+
+    /// How many of the voters, or of the observers, serve, and how many there are.
+    pub(super) fn count(&self, voters: bool) -> (usize, usize) {
+        let all = self
+            .members
+            .iter()
+            .filter(|member| member.is_voter == voters);
+        (
+            all.clone().filter(|member| member.is_in_quorum()).count(),
+            all.count(),
+        )
+    }
+
+    fn judge_quorum(&self, membership: &Membership) -> (Health, String) {
+        let quorum = Quorum::new(membership);
+        let serves = |id: ServerId| self.member(id).is_some_and(Member::is_in_quorum);
+        let is_unreachable =
+            |id: ServerId| self.member(id).is_some_and(|member| member.report.is_err());
+        let mut counts = format!("{} of {} voters", self.count(true).0, self.count(true).1);
+        if let (serving, all @ 1..) = self.count(false) {
+            counts += &format!(" and {serving} of {all} observers");
+        }
+        if self.leader().is_some() && quorum.met(serves) {
+            let mut voters = quorum.voters().iter();
+            let has_spare = voters.all(|lost| quorum.met(|id| id != *lost && serves(id)));
+            let is_complete = self.members.iter().all(Member::is_in_quorum);
+            let risk = match (has_spare, is_complete) {
+                (true, _) => "",
+                (false, true) => " One failure stops the ensemble.",
+                (false, false) => " One more failure stops the ensemble.",
+            };
+            let health = if is_complete {
+                Health::Healthy
+            } else {
+                Health::Degraded
+            };
+            return (health, format!("{counts} serve.{risk}"));
+        }
+        // A member serves only while it has contact with a quorum, which the tool may be unable to reach.
+        let witness = self.members.iter().find(|member| member.is_in_quorum());
+        let is_possible = quorum.met(|id| serves(id) || is_unreachable(id))
+            && quorum.voters().iter().any(|id| is_unreachable(*id));
+        match witness.and_then(|member| member.id).filter(|_| is_possible) {
+            Some(id) => (
+                Health::Degraded,
+                format!(
+                    "{counts} are seen to serve. Server {id} reports a quorum, which is out of reach from here."
+                ),
+            ),
+            None if self.members.iter().all(|member| member.report.is_err()) => nobody_responds(),
+            None if quorum.met(serves) => (
+                Health::Unavailable,
+                format!("{counts} serve, but none leads."),
+            ),
+            None => (
+                Health::Unavailable,
+                format!("{counts} serve. There is no quorum."),
+            ),
+        }
+    }
+
+    fn judge_without_membership(&self) -> (Health, String) {
+        let is_standalone = |member: &Member| {
+            member.is_in_quorum()
+                && member
+                    .report
+                    .as_ref()
+                    .is_ok_and(|report| report.role == Some(Role::Standalone))
+        };
+        let (health, summary) = match self.count(true) {
+            _ if self.members.iter().all(|member| member.report.is_err()) => {
+                return nobody_responds();
+            }
+            (0, _) => (Health::Unavailable, "No server is known to serve."),
+            _ if self.members.iter().all(is_standalone) => {
+                (Health::Healthy, "The server is standalone, and serves.")
+            }
+            _ => (
+                Health::Degraded,
+                "A server serves, but does not tell who the members are: give --server a member's zoo.cfg.",
+            ),
+        };
+        (health, summary.to_owned())
+    }
+}
+
+fn nobody_responds() -> (Health, String) {
+    (Health::Unavailable, "No server responds.".to_owned())
+}
+
+/// What is wrong with a member that takes part in the quorum.
+fn trouble(member: &Member) -> Option<String> {
+    let report = member.report.as_ref().ok()?;
+    // That alarm reports a past event, and stays after the ensemble has recovered.
+    let is_critical = |alarm: &&Alarm| {
+        alarm.severity == Severity::Critical.name() && alarm.name != AlarmKind::DataMayBeLost.name()
+    };
+    match report.alarms.iter().find(is_critical) {
+        Some(alarm) => Some(format!("has the alarm {}", alarm.name)),
+        None if report.state == State::Drained => Some("is drained".to_owned()),
+        None => member
+            .is_lagging
+            .then(|| "lags behind the leader".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use base::ids::Zxid;
+
+    use super::super::report::Report;
+    use super::Health::*;
+    use super::*;
+
+    /// One letter per member: Leader, Follower, Observer; lagging (b), drained, alarmed, syncing, quitting, without
+    /// contact (n), following a former leader (x), deposed (y), unreachable (-). Members from `voters` on observe.
+    fn survey_of(letters: &str, voters: usize, groups: &str) -> Survey {
+        let role = |id| {
+            if id > voters {
+                "observer"
+            } else {
+                "participant"
+            }
+        };
+        let lines = (1..=letters.len()).map(|id| format!("server.{id}=h{id}:1:2:{}\n", role(id)));
+        let membership: Membership = (lines.collect::<String>() + groups).parse().unwrap();
+        let member = |(letter, id): (char, i64)| {
+            let alarm = Alarm {
+                name: "writes_refused".to_owned(),
+                severity: "critical".to_owned(),
+                ..Alarm::default()
+            };
+            let report = Report {
+                state: match letter {
+                    'd' => State::Drained,
+                    's' => State::Syncing,
+                    'q' => State::Stopping,
+                    'n' => State::NoContact,
+                    _ => State::Serving,
+                },
+                role: Some(match letter {
+                    'L' | 'y' => Role::Leader,
+                    'O' => Role::Observer,
+                    _ => Role::Follower,
+                }),
+                epoch: Some(if "xy".contains(letter) { 1 } else { 2 }),
+                zxid: Some(Zxid(if letter == 'b' { 4 } else { 5 })),
+                alarms: Vec::from_iter((letter == 'a').then_some(alarm)),
+                ..Report::default()
+            };
+            let report = if letter == '-' {
+                Err(String::new())
+            } else {
+                Ok(report)
+            };
+            Member {
+                is_voter: membership.is_voter(ServerId(id)),
+                ..Member::new(Some(ServerId(id)), report)
+            }
+        };
+        let members = letters.chars().zip(1..).map(member).collect();
+        let mut survey = Survey::default().with_members(membership, members);
+        survey.compare_with(&survey.clone());
+        survey
+    }
+
+    fn survey(letters: &str) -> Survey {
+        survey_of(letters, letters.len(), "")
+    }
+
+    #[test]
+    fn any_flaw_of_a_member_degrades_the_ensemble() {
+        assert_eq!(survey("LFF").verdict().health, Healthy);
+        for flaw in "bdasqnxy-".chars() {
+            assert_eq!(
+                survey(&format!("LF{flaw}")).verdict().health,
+                Degraded,
+                "{flaw}"
+            );
+        }
+        assert_eq!(survey_of("LFFO", 3, "").verdict().health, Healthy);
+        assert_eq!(survey_of("LFF-", 3, "").verdict().health, Degraded);
+    }
+
+    #[test]
+    fn summary_warns_when_no_voter_is_spare() {
+        let summary = |letters| survey(letters).verdict().summary;
+        assert_eq!(
+            summary("LFs"),
+            "2 of 3 voters serve. One more failure stops the ensemble."
+        );
+        assert_eq!(summary("LFFF-"), "4 of 5 voters serve.");
+        assert_eq!(summary("LFd"), "3 of 3 voters serve. Server 3 is drained.");
+    }
+
+    #[test]
+    fn quorum_follows_observers_groups_and_weights() {
+        for letters in ["Lss", "sss", "---", "n--", "FFF"] {
+            assert_eq!(survey(letters).verdict().health, Unavailable, "{letters}");
+        }
+        assert_eq!(survey_of("LssOO", 3, "").verdict().health, Unavailable);
+        let weighted = |letters| {
+            survey_of(letters, 3, "group.1=1:2:3\nweight.1=5")
+                .verdict()
+                .health
+        };
+        assert_eq!((weighted("Lss"), weighted("sLF")), (Degraded, Unavailable));
+    }
+
+    #[test]
+    fn serving_member_vouches_for_a_quorum_that_is_out_of_reach() {
+        assert_eq!(survey("F--").verdict().health, Degraded);
+        assert_eq!(survey("Fsss-").verdict().health, Unavailable);
+    }
+
+    #[test]
+    fn settling_needs_two_healthy_rounds_with_the_same_processes_and_roles() {
+        let settles = |earlier, now| survey(now).has_settled_since(&survey(earlier));
+        assert!(settles("LFF", "LFF"));
+        assert!(!settles("LFs", "LFF") && !settles("LFF", "LFq") && !settles("LFF", "FLF"));
+        let mut restarted = survey("LFF");
+        restarted.members[1].report.as_mut().unwrap().instance = Some(1);
+        assert!(!restarted.has_settled_since(&survey("LFF")));
+    }
+}
