@@ -16,6 +16,7 @@ mod ports;
 mod restart;
 mod sasl;
 mod signals;
+mod systemd;
 mod threads;
 mod tls;
 
@@ -41,6 +42,7 @@ pub use admin::OpenError;
 
 pub use crate::data::storage_config;
 pub use crate::error::ServerError;
+use crate::systemd::Notifier;
 use crate::threads::Threads;
 use crate::tls::{Certificates, TlsContexts};
 
@@ -53,7 +55,10 @@ pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     {
         tracing::warn!("a self-repair will need a restart by hand: {e}");
     }
-    let code = serve(config, signals::catch).map_or_else(explain, |()| 0);
+    let code = Notifier::start()
+        .map_err(ServerError::from)
+        .and_then(|systemd| serve(config, systemd, signals::catch))
+        .map_or_else(explain, |()| 0);
     // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
     // running.
     end_process(code.into())
@@ -65,11 +70,12 @@ pub fn run_until<Stop: Future<Output = ()>>(
     config: &Config,
     listen_for_stop: impl FnOnce() -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
-    serve(config, |_| listen_for_stop())
+    serve(config, Notifier::default(), |_| listen_for_stop())
 }
 
 fn serve<Stop: Future<Output = ()>>(
     config: &Config,
+    systemd: Notifier,
     listen_for_stop: impl FnOnce(Arc<Certificates>) -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
     raise_descriptor_limit();
@@ -98,10 +104,12 @@ fn serve<Stop: Future<Output = ()>>(
         Some((member, inbox)) => member.begin(inbox, listeners),
         None => tracing::info!("serving as a standalone server: {listeners}"),
     }
+    systemd.ready(&status);
 
     runtime.block_on(stop_signal);
     status.is_stopping.store(true, Ordering::Relaxed);
     restart::disable();
+    systemd.stopping();
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }
