@@ -92,6 +92,7 @@ def test_contents(sandbox, package):
         "./lib/systemd/system/ferrokeeper.service",
         "./etc/ferrokeeper/zoo.cfg",
         "./etc/default/ferrokeeper",
+        "./usr/share/ferrokeeper/alerts.yml",
         "./usr/share/man/man1/ferrokeeper.1.gz",
         "./usr/share/man/man1/ferrokeeper-backup.1.gz",
         "./usr/share/zsh/vendor-completions/_ferrokeeper",
@@ -144,6 +145,31 @@ def test_unit_is_valid(system):
     done = system.run("systemd-analyze", "verify", UNIT, check=False)
     # It also reports on the machine's other units.
     assert "ferrokeeper" not in done.stdout + done.stderr
+
+
+@pytest.mark.root
+def test_unit_waits_for_the_notification(system):
+    """operations/test_systemd.py tests the server's side."""
+    assert "Type=notify" in system.path(UNIT).read_text().splitlines()
+
+
+@pytest.mark.root
+def test_package_never_starts_a_server(sandbox, package):
+    """An empty server would take port 2181 as soon as Java stops for a migration."""
+    system = System(sandbox)
+    system.path("/run/systemd/system").mkdir(parents=True, exist_ok=True)
+    # Comes first on the PATH. Every restart fails, which must not leave the package half configured.
+    systemctl = system.path("/usr/sbin/systemctl")
+    systemctl.unlink(missing_ok=True)
+    systemctl.write_text('#!/bin/sh\necho "$*" >> /calls\n[ "$1" != try-restart ]\n')
+    systemctl.chmod(0o755)
+    calls = lambda: [line for line in system.path("/calls").read_text().splitlines() if line != "daemon-reload"]
+
+    system.install(package)
+    assert calls() == []
+    assert not list(system.path("/etc/systemd").glob("**/ferrokeeper.service"))
+    system.install(package)
+    assert calls() == ["try-restart ferrokeeper"]
 
 
 @pytest.mark.root
