@@ -5,6 +5,7 @@
 #   ensemble.sh start          becomes the server of this pod
 #   ensemble.sh shrink COUNT   takes the members behind the first COUNT out of the ensemble, before their pods go
 #   ensemble.sh recover        after the quorum is lost: makes this pod the only member, which the others then join
+#   ensemble.sh admin ARGS     runs `ferrokeeper ARGS` against the ensemble, as the user `super`
 #
 #   POD_NAME           ENSEMBLE_NAME-0 for the first pod, and so on
 #   ENSEMBLE_DOMAIN    follows that in the pods' addresses
@@ -12,13 +13,24 @@
 #   ENSEMBLE_FIRST_ID  the first pod's number as a server
 #   ENSEMBLE_SIZE      a file with the number of pods
 #   ENSEMBLE_PASSWORD  of the user `super`, who changes the members
+#   ENSEMBLE_SEED      instead of the password: a secret to derive the password from
+#   ENSEMBLE_SETTINGS  a file with more lines for zoo.cfg, if any
 set -euo pipefail
 port=$ZOO_PORT_NUMBER
+# The seed is a credential for Kubernetes, and so is not sent anywhere.
+[ -z "${ENSEMBLE_SEED:-}" ] || ENSEMBLE_PASSWORD=$(sha256sum <<< "$ENSEMBLE_SEED" | cut -c 1-32)
 # A recovery that the operator has confirmed. Not on the volume, so that the request does not outlive the pod.
 confirmed=/tmp/recover
 
 address() { echo "$ENSEMBLE_NAME-$1.$ENSEMBLE_DOMAIN"; }
 ask() { echo "$2" | timeout 5 nc -w 2 "$1" "$port" 2> /dev/null || true; }
+# Puts the SASL account into JVMFLAGS. In a job, the entry point has yet to write the account's file.
+login() {
+  [ -n "${POD_NAME:-}" ] || /docker-entrypoint.sh true
+  # shellcheck source=/dev/null
+  [ ! -f "$ZOO_CONF_DIR/java.env" ] || . "$ZOO_CONF_DIR/java.env"
+  export JVMFLAGS
+}
 reconfig() {
   printf 'addauth digest super:%s\nreconfig %s\n' "$ENSEMBLE_PASSWORD" "$2" | zkCli.sh -server "$1:$port" --quiet 2>&1 || true
 }
@@ -27,7 +39,7 @@ line() { echo "server.$((ENSEMBLE_FIRST_ID + $1))=$(address "$1"):$ENSEMBLE_PORT
 
 # The members, as one of them knows them. While there is none, each pod says that it is new.
 find_members() {
-  local size new other answer said=
+  local size new other answer said='' log_dir=${ZOO_DATA_LOG_DIR:-/bitnami/zookeeper/data}
   size=$(cat "$ENSEMBLE_SIZE")
   if [ -n "$(ls /bitnami/zookeeper/data/version-2/snapshot.* 2> /dev/null)" ]; then
     # A Java server's volume: all of them have one.
@@ -54,7 +66,7 @@ find_members() {
     done
     # Only when all say so: its volume may have been lost, and the others' not.
     if [ "$pod" = 0 ] && [ $new = "$size" ]; then
-      mkdir -p /bitnami/zookeeper/data && touch /bitnami/zookeeper/data/initialize
+      mkdir -p "$log_dir" && touch "$log_dir/initialize"
       line 0
       return
     fi
@@ -80,6 +92,26 @@ renew() {
   done
 }
 
+# The operator's lines for zoo.cfg, in which the last value of a key counts. The chart decides on members and probes.
+settings() {
+  local line key value
+  while read -r line || [ -n "$line" ]; do
+    [[ $line =~ ^([^=:[:space:]]*)[=:[:space:]]*(.*)$ ]]
+    key=${BASH_REMATCH[1]} value=${BASH_REMATCH[2]}
+    case $key in
+      dataDir | dataLogDir | clientPort)
+        # Ignoring another directory would leave its data behind.
+        grep -qxF "$key=${value%/}" "$ZOO_CONF_DIR/zoo.cfg" ||
+          { echo "configuration: $line contradicts the chart's $(grep "^$key=" "$ZOO_CONF_DIR/zoo.cfg")" >&2; exit 2; } ;;
+      server.* | group.* | weight.* | dynamicConfigFile | peerType | reconfigEnabled | standaloneEnabled | \
+        clientPortAddress | db.autocreate | admin.enableServer | admin.serverAddress | admin.serverPort | *.superDigest)
+        echo "configuration: $key is ignored, because the chart sets it" >&2 ;;
+      4lw.commands.whitelist) echo "$key=$value, conf" ;;
+      *) echo "$line" ;;
+    esac
+  done < "$ENSEMBLE_SETTINGS"
+}
+
 start() {
   pod=${POD_NAME##*-}
   id=$((ENSEMBLE_FIRST_ID + pod))
@@ -103,6 +135,10 @@ start() {
   # A member without data has no vote until it has been sent some.
   export ZOO_CFG_db_autocreate=false "ZOO_CFG_DigestAuthenticationProvider_superDigest=super:$digest"
   export ZOO_4LW_COMMANDS_WHITELIST="${ZOO_4LW_COMMANDS_WHITELIST:-srvr, mntr, ruok}, conf"
+  if [ -n "${ENSEMBLE_SETTINGS:-}" ]; then
+    /docker-entrypoint.sh true
+    settings >> "$ZOO_CONF_DIR/zoo.cfg"
+  fi
   # Counts for one start. If the recovery is refused, the server starts as before.
   if rm "$confirmed" 2> /dev/null; then
     /docker-entrypoint.sh "$0" run_recover --yes || true
@@ -113,11 +149,15 @@ start() {
   exec /docker-entrypoint.sh zkServer.sh start-foreground
 }
 
+admin() {
+  login
+  export FERROKEEPER_SERVER=${FERROKEEPER_SERVER:-localhost:$port} FERROKEEPER_AUTH=digest:super:$ENSEMBLE_PASSWORD
+  exec ferrokeeper "$@"
+}
+
 run_recover() {
-  # shellcheck source=/dev/null
-  [ ! -f "$ZOO_CONF_DIR/java.env" ] || . "$ZOO_CONF_DIR/java.env"
-  JVMFLAGS=${JVMFLAGS:-} ferrokeeper ensemble recover "$ZOO_CONF_DIR/zoo.cfg" \
-    --keep $((ENSEMBLE_FIRST_ID + ${POD_NAME##*-})) "$@"
+  login
+  ferrokeeper ensemble recover "$ZOO_CONF_DIR/zoo.cfg" --keep $((ENSEMBLE_FIRST_ID + ${POD_NAME##*-})) "$@"
 }
 
 # The server must be stopped for a recovery, and the container ends with the server. So the next start recovers.
@@ -132,9 +172,11 @@ recover() {
 }
 
 shrink() {
-  local pod members leaving answered=yes
+  local pod members leaving answered size
+  # Before the first installation there is no such file.
+  size=$(cat "$ENSEMBLE_SIZE" 2> /dev/null || echo 0)
   # Whoever stays may be asked, and one of them may be away.
-  while [ "$answered" ]; do
+  while :; do
     answered=
     for ((pod = 0; pod < $1; pod++)); do
       members=$(ask "$(address $pod)" conf)
@@ -142,12 +184,17 @@ shrink() {
       [[ $members == *server.* ]] || continue
       leaving=$(sed -n 's/^server\.\([0-9]*\)=.*/\1/p' <<< "$members" | awk -v first=$((ENSEMBLE_FIRST_ID + $1)) '$1 >= first')
       [ -n "$leaving" ] || return 0
-      reconfig "$(address $pod)" "-remove $(paste -sd , <<< "$leaving")"
-      break
+      (login && reconfig "$(address $pod)" "-remove $(paste -sd , <<< "$leaving")")
+      sleep 1
+      continue 2
     done
+    # Nobody serves. Wait for a quorum only if pods are to go: this upgrade may be the one that repairs the ensemble.
+    if [ -z "$answered" ] || [ "$size" -le "$1" ]; then
+      echo "there is no ensemble that anybody could leave"
+      return
+    fi
     sleep 1
   done
-  echo "there is no ensemble that anybody could leave"
 }
 
 "$@"

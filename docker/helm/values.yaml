@@ -1,7 +1,7 @@
-# Names and meanings are those of Bitnami's chart for ZooKeeper, so that a file for that one works here. What is not here
-# has no effect; the notes after an installation say so.
+# Most names are those of Bitnami's chart for ZooKeeper; README.md says what differs. A value that is neither here nor in
+# that chart is an error (values.schema.json).
 
-global: {imageRegistry: "", imagePullSecrets: [], defaultStorageClass: ""}
+global: {imageRegistry: "", imagePullSecrets: [], defaultStorageClass: "", storageClass: ""}
 nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
@@ -12,7 +12,7 @@ extraDeploy: []
 image:
   registry: ""
   repository: ferrokeeper
-  tag: latest
+  tag: ""                     # the chart's appVersion
   digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -31,6 +31,9 @@ listenOnAllIPs: false
 autopurge: {snapRetainCount: 10, purgeInterval: 1}
 logLevel: INFO
 jvmFlags: ""                  # -Dkey=value
+dataLogDir: ""                # a path: the transaction log gets a volume of its own there. Cannot be changed later.
+configuration: ""             # lines of zoo.cfg, which override the values above
+existingConfigmap: ""         # the same, from the key zoo.cfg of this ConfigMap
 extraEnvVars: []              # {name: ZOO_CFG_jute_maxbuffer, value: "2000000"} sets jute.maxbuffer
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
@@ -40,8 +43,8 @@ auth:
   # quorum-learner-password and quorum-server-password.
   client: {enabled: false, clientUser: "", clientPassword: "", serverUsers: "", serverPasswords: "", existingSecret: ""}
   quorum: {enabled: false, learnerUser: "", learnerPassword: "", serverUsers: "", serverPasswords: "", existingSecret: ""}
-  # Of the user `super`, by which pods join and leave. Without one Helm makes one up and keeps it. Tools that only render
-  # the chart, such as Argo CD, cannot keep it: name one there, or a secret with the key super-password.
+  # Of the user `super`, by which pods join and leave, and backups are made. A secret has the key super-password. Without
+  # either, the password is derived from a token that Kubernetes draws once.
   super: {password: "", existingSecret: ""}
 
 tls:
@@ -84,6 +87,19 @@ persistence:
   annotations: {}
   labels: {}
   selector: {}
+  dataLogDir: {size: 8Gi, existingClaim: "", selector: {}}
+
+# A CronJob that copies what is new to a volume of its own. Any moment of the last `keep` can be restored.
+backup:
+  enabled: false
+  schedule: "*/15 * * * *"
+  keep: 7d                    # "" deletes nothing
+  suspend: false
+  activeDeadlineSeconds: 3600
+  persistence: {existingClaim: "", storageClass: "", accessModes: [ReadWriteOnce], size: 20Gi}
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 1Gi}     # a restore in this pod holds the whole tree
 
 resources:
   requests: {cpu: 250m, memory: 128Mi}
@@ -100,6 +116,13 @@ containerSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 # Asked of the AdminServer, which logs nothing of it. Alive says nothing of a quorum; ready means that clients are served.
+# A server answers once it has loaded or imported its data, for which the startup probe allows half an hour.
+startupProbe:
+  enabled: true
+  initialDelaySeconds: 0
+  periodSeconds: 5
+  timeoutSeconds: 5
+  failureThreshold: 360
 livenessProbe:
   enabled: true
   initialDelaySeconds: 30
@@ -112,10 +135,13 @@ readinessProbe:
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
+customStartupProbe: {}
 customLivenessProbe: {}
 customReadinessProbe: {}
+lifecycleHooks: {}
 
 updateStrategy: {type: RollingUpdate}
+revisionHistoryLimit: 10
 terminationGracePeriodSeconds: 30
 pdb: {create: true, minAvailable: "", maxUnavailable: ""}
 podLabels: {}
@@ -128,6 +154,8 @@ topologySpreadConstraints: []
 priorityClassName: ""
 schedulerName: ""
 hostAliases: []
+dnsPolicy: ""
+dnsConfig: {}
 initContainers: []
 sidecars: []
 extraVolumes: []
@@ -153,6 +181,7 @@ metrics:
     metricRelabelings: []
     honorLabels: false
     jobLabel: ""
-  prometheusRule: {enabled: false, namespace: "", additionalLabels: {}, rules: []}
+  # The default rules are those of alerts.yml. Your own `rules` are added.
+  prometheusRule: {enabled: false, namespace: "", additionalLabels: {}, defaultRules: true, rules: []}
   # For Grafana's sidecar, which looks for this label.
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}

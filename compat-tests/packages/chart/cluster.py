@@ -17,6 +17,7 @@ from packages.docker import LONG_FAILURE_TIMEOUT, POLL_INTERVAL
 
 CHART = ROOT / "docker/helm"
 TOKEN = "token"
+CONTROLLERS = ("statefulset", "job", "serviceaccount", "serviceaccount-token", "garbage-collector")
 # Debian has neither Helm nor Kubernetes.
 CONDA_PACKAGES = ("kubernetes-helm", "kubernetes-server", "kubernetes-client", "etcd")
 
@@ -33,6 +34,11 @@ def tool(name):
 def render(sandbox, values, *options):
     command = [tool("helm"), "template", "my", CHART, "--values=-", *options]
     return sandbox.run(command, input=json.dumps(values)).stdout
+
+
+def documents(rendered, text):
+    """The objects in Helm's output that contain this text."""
+    return [document for document in rendered.split("\n---\n") if text in document]
 
 
 class Cluster:
@@ -80,7 +86,7 @@ class Cluster:
             f"--secure-port={manager}",
             f"--cert-dir={home}/certs",
             f"--service-account-private-key-file={key}",
-            "--controllers=statefulset-controller,job-controller,serviceaccount-controller,garbage-collector-controller",
+            f"--controllers={','.join(f'{name}-controller' for name in CONTROLLERS)}",
         )
         account = "/api/v1/namespaces/default/serviceaccounts/default"
         eventually("the controllers", lambda: self.has(account), interval=POLL_INTERVAL)
@@ -182,6 +188,8 @@ class Kubelet:
             for volume in pod["spec"]["volumes"]:
                 self.fill(self.directory(pod, volume), volume)
             if uid not in self.containers:
+                if not self.can_start(pod):
+                    continue
                 self.containers[uid] = self.start_pod(pod)
             self.report_status(pod, self.containers[uid])
 
@@ -203,11 +211,23 @@ class Kubelet:
             for name, text in self.secrets.get(volume["secret"]["secretName"], {}).get("data", {}).items():
                 replace_atomically(directory / name, base64.b64decode(text))
 
+    def can_start(self, pod):
+        """A pod waits for the Secrets and ConfigMaps that it does not call optional."""
+        keys = [each.get("valueFrom", {}).get("secretKeyRef") for each in pod["spec"]["containers"][0]["env"]]
+        maps = [volume.get("configMap") for volume in pod["spec"]["volumes"]]
+        required = lambda references: [each for each in references if each and not each.get("optional")]
+        has_secrets = all(self.secret(key) is not None for key in required(keys))
+        return has_secrets and all(each["name"] in self.config_maps for each in required(maps))
+
+    def secret(self, reference):
+        value = self.secrets.get(reference["name"], {}).get("data", {}).get(reference["key"])
+        return value and base64.b64decode(value).decode()
+
     def value(self, pod, variable):
         if "valueFrom" not in variable:
             return variable.get("value", "")
-        if secret := variable["valueFrom"].get("secretKeyRef"):
-            return base64.b64decode(self.secrets[secret["name"]]["data"][secret["key"]]).decode()
+        if reference := variable["valueFrom"].get("secretKeyRef"):
+            return self.secret(reference) or ""
         assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name"
         return pod["metadata"]["name"]
 

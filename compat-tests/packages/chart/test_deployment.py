@@ -3,15 +3,17 @@
 import contextlib
 import itertools
 import json
+import re
 import threading
 
 import pytest
 from kazoo.exceptions import KazooException
 from kazoo.protocol.states import KazooState
 
+from harness.project import ROOT
 from harness.server import ferrokeeper
 from harness.waiting import eventually
-from packages.chart.cluster import CHART, Cluster, Kubelet, probe_passes, render
+from packages.chart.cluster import CHART, Cluster, Kubelet, documents, probe_passes, render
 from packages.chart.values import VALUES
 from packages.docker import ONE_LEADER, POLL_INTERVAL, wait_modes
 
@@ -72,8 +74,8 @@ class Release:
         repository, tag = image.split(":")
         self.values = {"fullnameOverride": "zk", "image": {"repository": repository, "tag": tag}}
 
-    def kubectl(self, *arguments):
-        return self.cluster.kubectl(self.namespace, *arguments).stdout
+    def kubectl(self, *arguments, **options):
+        return self.cluster.kubectl(self.namespace, *arguments, **options).stdout
 
     def helm(self, *arguments, **options):
         self.cluster.helm(self.namespace, *arguments, **options)
@@ -85,6 +87,20 @@ class Release:
     def scale(self, size, verb="upgrade"):
         self.helm(verb, "zk", CHART, "--values=-", *WAIT, input=json.dumps(self.values | {"replicaCount": size}))
         self.wait_size(size)
+
+    def sync(self, size):
+        """As Argo CD: renders the chart without the cluster, runs the pre-upgrade hook, and then applies the rest."""
+        rendered = render(self.cluster.sandbox, self.values | {"replicaCount": size}, self.namespace)
+        [hook] = documents(rendered, "helm.sh/hook: pre-upgrade")
+        self.kubectl("create", "--filename=-", input=hook)
+        self.finish_job("zk-shrink")
+        self.kubectl("apply", "--filename=-", input=rendered.replace(hook, ""))
+
+    def finish_job(self, name):
+        outcome = lambda: self.kubectl("get", "job", name, "--output=jsonpath={.status.conditions[*].type}")
+        eventually(f"the job {name} to end", lambda: re.search("Complete|Failed", outcome()), interval=POLL_INTERVAL)
+        assert "Complete" in outcome()
+        self.kubectl("delete", "job", name, "--wait=false")
 
     def wait_size(self, size):
         eventually(
@@ -98,17 +114,22 @@ class Release:
         eventually("the pods to be deleted", lambda: not self.kubelet.containers)
 
     def pods(self):
-        return sorted(name for name in self.kubelet.pods if "shrink" not in name)
+        return sorted(name for name in self.kubelet.pods if re.fullmatch(r"zk-\d+", name))
 
     def containers(self):
         return [self.kubelet.container(name) for name in self.pods()]
+
+    def job_containers(self, job):
+        containers = [self.kubelet.container(name) for name in self.kubelet.pods if name.startswith(f"{job}-")]
+        return [container for container in containers if container]
 
     def addresses(self):
         return [container.address() for container in self.containers()]
 
     def voters(self):
         """According to the first server."""
-        lines = self.kubelet.container("zk-0").four_letter("conf").splitlines()
+        first = self.kubelet.container("zk-0")
+        lines = first.four_letter("conf").splitlines() if first else []
         return [line for line in lines if line.startswith("server.") and ":participant" in line]
 
 
@@ -173,7 +194,7 @@ def test_grows_and_shrinks_under_load(docker, release):
 
     for name, container in zip(release.pods(), original):
         logged = len(container.log())
-        for probe in ("livenessProbe", "readinessProbe"):
+        for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
             assert probe_passes(release.kubelet.pods[name], container, probe)
         assert "127.0.0.1" not in container.log()[logged:], "a probe was logged"
 
@@ -206,6 +227,55 @@ def test_rollback_shrinks_the_ensemble(release):
     release.wait_size(1)
     wait_modes(release.containers(), ["leader"])
     release.uninstall()
+
+
+def test_syncs_as_under_argo_cd(release, subtests):
+    """Also covers what needs a running ensemble but no Helm, to spare another installation."""
+    clients = {"clientUser": "ann", "clientPassword": "a", "serverUsers": "ann", "serverPasswords": "a"}
+    release.values |= {
+        "auth": {"client": {"enabled": True, **clients}},
+        "backup": {"enabled": True},
+        "dataLogDir": "/log",
+        "configuration": "dataDir=/bitnami/zookeeper/data\nserver.9=old:2888:3888\n4lw.commands.whitelist=srvr\n"
+        "# A comment.\nmaxClientCnxns = 77",
+    }
+    release.sync(2)
+    release.wait_size(2)
+    first = release.kubelet.container("zk-0")
+    first.exec("ensemble.sh", "admin", "ensemble", "--wait=3m")
+
+    with subtests.test("Bitnami's values"):
+        assert "maxClientCnxns=77" in first.four_letter("conf")
+        assert "server.9 is ignored" in first.log()
+        assert (release.kubelet.volumes / "data-log-zk-0/ferrokeeper").is_dir()
+
+    with subtests.test("the backup brings a subtree back"):
+        first.exec("zkCli.sh", "create", "/kafka", "kept")
+        first.exec("zkCli.sh", "setAcl", "/kafka", "sasl:ann:r")
+        for pod in release.containers():
+            pod.exec("zkCli.sh", "sync", "/")
+        release.kubectl("create", "job", "first", "--from=cronjob/zk-backup")
+        release.finish_job("first")
+        first.exec("zkCli.sh", "delete", "/kafka")
+
+        # As in the handbook.
+        job = release.kubectl("create", "job", "restore", "--from=cronjob/zk-backup", "--dry-run=client", "-oyaml")
+        patch = re.search(r"'({.spec[^']*)'", (ROOT / "src/handbook/containers.md").read_text())[1]
+        release.kubectl(
+            "create", "-f-", input=release.kubectl("patch", "--local", "-f-", "-oyaml", "-p", patch, input=job)
+        )
+        [shell] = eventually("the pod", lambda: release.job_containers("restore"))
+        shell.exec("bash", "-ec", "ferrokeeper tree dump /kafka --from /backup/data | ensemble.sh admin tree load")
+        first.exec("zkCli.sh", "sync", "/")
+        assert first.exec("zkCli.sh", "get", "/kafka").endswith("kept")
+        release.kubectl("delete", "job", "restore")
+
+    # This needs the password that the pods have had since the first sync.
+    release.sync(1)
+    release.wait_size(1)
+    assert release.containers() == [first], "a pod was restarted"
+    release.kubectl("delete", "statefulset", "zk")
+    eventually("the pods to be deleted", lambda: not release.kubelet.containers)
 
 
 def test_recovers_after_most_volumes_are_lost(docker, release):

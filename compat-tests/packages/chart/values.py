@@ -9,6 +9,18 @@ VALUES = {
         "networkPolicy": {"enabled": False},
     },
     "existing-claim": {"replicaCount": 1, "persistence": {"existingClaim": "a"}},
+    "log-volume": {
+        "dataLogDir": "/log",
+        "configuration": "snapCount=5",
+        "persistence": {"dataLogDir": {"size": "1Gi"}},
+    },
+    "log-claim": {
+        "dataLogDir": "/log",
+        "existingConfigmap": "a",
+        "persistence": {"dataLogDir": {"existingClaim": "b"}},
+    },
+    "backup": {"fullnameOverride": "a" * 54, "backup": {"enabled": True, "persistence": {"storageClass": "b"}}},
+    "backup-claim": {"backup": {"enabled": True, "keep": "", "persistence": {"existingClaim": "a"}}},
     "monitored": {
         "metrics": {
             "enabled": True,
@@ -36,6 +48,11 @@ VALUES = {
         "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"}],
         "priorityClassName": "",
         "schedulerName": "mine",
+        "dnsPolicy": "None",
+        "dnsConfig": {"nameservers": ["192.0.2.1"]},
+        "lifecycleHooks": {"postStart": {"exec": {"command": ["true"]}}},
+        "customStartupProbe": {"tcpSocket": {"port": "client"}},
+        "backup": {"enabled": True},
         "hostAliases": [{"ip": "127.0.0.1", "hostnames": ["a"]}],
         "persistence": {
             "storageClass": "-",

@@ -14,6 +14,13 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{/* Values may have templates in them: (list $ value). */}}
 {{- define "render" }}{{ tpl (toYaml (index . 1)) (index . 0) }}{{ end }}
 
+{{/* The value at a path as JSON, or nothing if it is not set: (list $ "service.ports.client"). */}}
+{{- define "valueAt" -}}
+{{- $value := (index . 0).Values }}
+{{- range splitList "." (index . 1) }}{{ $value = get ($value | default dict) . }}{{ end }}
+{{- if not (has (toJson $value) (list `""` "null")) }}{{ toJson $value }}{{ end }}
+{{- end }}
+
 {{- define "selects" }}{{ include "selector" . | fromYaml | toJson }}{{ end }}
 
 {{/* The metadata of everything: (list $ "suffix of the name" "another namespace"). More labels may follow. */}}
@@ -37,7 +44,7 @@ labels:
 {{- define "image" -}}
 {{- $registry := .Values.global.imageRegistry | default .Values.image.registry -}}
 {{ with $registry }}{{ . }}/{{ end }}{{ .Values.image.repository }}
-{{- with .Values.image.digest }}@{{ . }}{{ else }}:{{ .Values.image.tag }}{{ end }}
+{{- with .Values.image.digest }}@{{ . }}{{ else }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end }}
 
 {{- define "domain" -}}
@@ -51,17 +58,22 @@ labels:
 {{/* An environment variable out of a secret: (list NAME SECRET KEY). */}}
 {{- define "secretVariable" -}}
 - name: {{ index . 0 }}
-  valueFrom: {secretKeyRef: {name: {{ index . 1 }}, key: {{ index . 2 }}}}
+  valueFrom: {secretKeyRef: {name: {{ index . 1 }}, key: {{ index . 2 }}, optional: false}}
 {{- end }}
 
-{{/* What pods and the job that shrinks the ensemble have in common. */}}
+{{/* What servers and jobs have in common. */}}
 {{- define "variables" -}}
 {{- $name := include "fullname" . -}}
 {{- $auth := .Values.auth -}}
 - {name: ENSEMBLE_NAME, value: {{ $name }}}
 - {name: ENSEMBLE_DOMAIN, value: {{ include "domain" . }}}
 - {name: ENSEMBLE_FIRST_ID, value: {{ .Values.minServerId | quote }}}
+- {name: ENSEMBLE_SIZE, value: /ensemble/size}
+{{- if or $auth.super.password $auth.super.existingSecret }}
 {{ include "secretVariable" (list "ENSEMBLE_PASSWORD" ($auth.super.existingSecret | default (print $name "-super")) "super-password") }}
+{{- else }}
+{{ include "secretVariable" (list "ENSEMBLE_SEED" (print $name "-seed") "token") }}
+{{- end }}
 - {name: ZOO_PORT_NUMBER, value: {{ .Values.containerPorts.client | quote }}}
 - {name: ALLOW_ANONYMOUS_LOGIN, value: {{ ternary "no" "yes" $auth.client.enabled | quote }}}
 {{- if $auth.client.enabled }}
@@ -72,4 +84,59 @@ labels:
 {{ include "secretVariable" (list "ZOO_CLIENT_PASSWORD" $secret "client-password") }}
 {{ include "secretVariable" (list "ZOO_SERVER_PASSWORDS" $secret "server-password") }}
 {{- end }}
+{{- end }}
+
+{{- define "pullSecrets" -}}
+{{- with concat (.Values.global.imagePullSecrets | default list) .Values.image.pullSecrets -}}
+imagePullSecrets: {{- range . }}
+  - {{ kindIs "map" . | ternary . (dict "name" .) | toJson }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The spec of a claim: (list $ (dict "size" ... "accessModes" ... "storageClass" ... "selector" ...)). */}}
+{{- define "claim" -}}
+{{- $global := (index . 0).Values.global }}
+{{- with index . 1 -}}
+accessModes: {{ toJson .accessModes }}
+resources: {requests: {storage: {{ .size }}}}
+{{- with $global.storageClass | default .storageClass | default $global.defaultStorageClass }}
+storageClassName: {{ ternary "" . (eq . "-") | quote }}
+{{- end }}
+{{- with .selector }}
+selector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The beginning of a job's pod template. Containers and volumes follow. */}}
+{{- define "jobPod" -}}
+metadata:
+  labels: { {{- include "fullname" . }}-client: "true"}
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  {{- include "securityContext" .Values.podSecurityContext | nindent 2 }}
+  {{- include "pullSecrets" . | nindent 2 }}
+  {{- range $key := list "nodeSelector" "tolerations" }}
+  {{- with index $.Values $key }}
+  {{ $key }}: {{- include "render" (list $ .) | nindent 4 }}
+  {{- end }}
+  {{- end }}
+{{- end }}
+
+{{/* Part of a job's container. More mounts may follow. */}}
+{{- define "jobContainer" -}}
+image: {{ include "image" . }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{ include "securityContext" .Values.containerSecurityContext }}
+volumeMounts:
+  - {name: tmp, mountPath: /tmp}
+  - {name: tmp, mountPath: /bitnami/zookeeper}
+{{- end }}
+
+{{- define "jobVariables" -}}
+{{ include "variables" . }}
+- {name: ZOO_CONF_DIR, value: /tmp}
+- {name: ZOOCFGDIR, value: /tmp}
 {{- end }}

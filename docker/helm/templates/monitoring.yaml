@@ -34,9 +34,16 @@ metadata:
   {{- include "metadata" (list $ "" .namespace) | nindent 2 }}
     {{- with .additionalLabels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  groups:
-    - name: {{ include "fullname" $ }}
-      rules: {{- toYaml .rules | nindent 8 }}
+  {{- $groups := list }}
+  {{- if .defaultRules }}
+  {{- /* Each release alerts on its own servers, by the labels that its ServiceMonitor gives them. */}}
+  {{- $own := printf `namespace="%s", service="%s-metrics"` $.Release.Namespace (include "fullname" $) }}
+  {{- $groups = ($.Files.Get "alerts.yml" | replace `job!=""` $own | fromYaml).groups }}
+  {{- end }}
+  {{- with .rules }}
+  {{- $groups = append $groups (dict "name" (print (include "fullname" $) "-custom") "rules" .) }}
+  {{- end }}
+  groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}
 {{- end }}
 {{- with .Values.metrics.dashboard }}

@@ -1,5 +1,6 @@
-{{- /* Members leave the ensemble before their pods go. Before an upgrade nothing is to be done when there will not be fewer.
-  A rollback takes the job of the release that it goes back to, which cannot know how many there are by then. */ -}}
+{{- /* Members leave the ensemble before their pods go. Helm skips the job in an upgrade that removes no pod. A rollback
+  takes the job of the release that it goes back to, which cannot know how many pods there are by then.
+  Argo CD runs the job before every sync, even the first, so the job must start without any other object of the chart. */ -}}
 {{- $before := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "fullname" .) }}
 {{- $stays := and $before (le (int $before.spec.replicas) (int .Values.replicaCount)) }}
 apiVersion: batch/v1
@@ -13,28 +14,14 @@ spec:
   backoffLimit: 0
   activeDeadlineSeconds: 120
   template:
-    metadata:
-      labels: { {{- include "fullname" . }}-client: "true"}
-    spec:
-      restartPolicy: Never
-      automountServiceAccountToken: false
-      {{- include "securityContext" .Values.podSecurityContext | nindent 6 }}
-      {{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets }}
-      imagePullSecrets: {{- range . }}
-        - {name: {{ . }}}
-      {{- end }}
-      {{- end }}
+    {{- include "jobPod" . | nindent 4 }}
       containers:
         - name: shrink
-          image: {{ include "image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [/docker-entrypoint.sh, ensemble.sh, shrink, {{ .Values.replicaCount | quote }}]
-          {{- include "securityContext" .Values.containerSecurityContext | nindent 10 }}
-          env: {{- include "variables" . | nindent 12 }}
-            - {name: ZOO_CONF_DIR, value: /tmp}
-            - {name: ZOOCFGDIR, value: /tmp}
-          volumeMounts:
-            - {name: tmp, mountPath: /tmp}
-            - {name: tmp, mountPath: /bitnami/zookeeper}
+          command: [ensemble.sh, shrink, {{ .Values.replicaCount | quote }}]
+          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 128Mi}}
+          {{- include "jobContainer" . | nindent 10 }}
+            - {name: ensemble, mountPath: /ensemble}
+          env: {{- include "jobVariables" . | replace "optional: false" "optional: true" | nindent 12 }}
       volumes:
         - {name: tmp, emptyDir: {}}
+        - {name: ensemble, configMap: {name: {{ include "fullname" . }}-ensemble, optional: true}}

@@ -1,7 +1,10 @@
 {{- $name := include "fullname" . }}
 {{- $ports := .Values.containerPorts }}
-{{- range $refused := list "configuration" "existingConfigmap" "zooServers" "command" "args" "dataLogDir" }}
-{{- if index $.Values $refused }}{{ fail (print $refused " is not supported: extraEnvVars can set every key of zoo.cfg") }}{{ end }}
+{{- $configMap := .Values.existingConfigmap | default (.Values.configuration | empty | ternary "" (print $name "-configuration")) }}
+{{- /* By the names of the volumes, which are those of Bitnami's chart. */}}
+{{- $volumes := dict "data" .Values.persistence }}
+{{- if .Values.dataLogDir }}
+{{- $_ := set $volumes "data-log" (merge (omit .Values.persistence "size" "existingClaim" "selector") .Values.persistence.dataLogDir) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -11,6 +14,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ .Values.replicaCount }}
+  revisionHistoryLimit: {{ .Values.revisionHistoryLimit }}
   # Without each other they never serve.
   podManagementPolicy: Parallel
   updateStrategy: {{- toYaml .Values.updateStrategy | nindent 4 }}
@@ -24,17 +28,16 @@ spec:
         # A container reads its passwords once: another one restarts it, or the old one would go on to count. Hard to guess
         # from, which a plain checksum is not. Without those between members: they would not find together meanwhile.
         ferrokeeper/accounts: {{ derivePassword 1 "long" (list .Values.auth.client .Values.auth.super | toJson) "accounts" $name | quote }}
+        {{- with .Values.configuration }}
+        ferrokeeper/configuration: {{ derivePassword 1 "long" (tpl . $) "configuration" $name | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}{{ include "render" (list $ .) | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ .Values.serviceAccount.name | default (ternary $name "default" .Values.serviceAccount.create) }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       {{- include "securityContext" .Values.podSecurityContext | nindent 6 }}
-      {{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets }}
-      imagePullSecrets: {{- range . }}
-        - {name: {{ . }}}
-      {{- end }}
-      {{- end }}
+      {{- include "pullSecrets" . | nindent 6 }}
       {{- if .Values.affinity }}
       affinity: {{- include "render" (list $ .Values.affinity) | nindent 8 }}
       {{- else if .Values.podAntiAffinityPreset }}
@@ -52,7 +55,7 @@ spec:
                 labelSelector: {matchLabels: {{ include "selects" . }}}
           {{- end }}
       {{- end }}
-      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" "schedulerName" "hostAliases" "initContainers" }}
+      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" "schedulerName" "hostAliases" "dnsPolicy" "dnsConfig" "initContainers" }}
       {{- with index $.Values $key }}
       {{ $key }}: {{- include "render" (list $ .) | nindent 8 }}
       {{- end }}
@@ -69,7 +72,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: ZOO_CONF_DIR, value: /bitnami/zookeeper/conf}
             - {name: ZOOCFGDIR, value: /bitnami/zookeeper/conf}
-            - {name: ENSEMBLE_SIZE, value: /ensemble/size}
+            {{- if $configMap }}
+            - {name: ENSEMBLE_SETTINGS, value: /settings/zoo.cfg}
+            {{- end }}
+            {{- with .Values.dataLogDir }}
+            - {name: ZOO_DATA_LOG_DIR, value: {{ clean . | quote }}}
+            {{- end }}
             - {name: ENSEMBLE_PORTS, value: "{{ $ports.follower }}:{{ $ports.election }}"}
             {{- include "variables" . | nindent 12 }}
             - {name: ZOO_TICK_TIME, value: {{ .Values.tickTime | quote }}}
@@ -107,12 +115,12 @@ spec:
             {{- $zoo := print "ZOO_TLS_" (upper $side) }}
             - {name: {{ $zoo }}_ENABLE, value: "yes"}
             - {name: {{ eq $side "client" | ternary $zoo (print $zoo "_CLIENT") }}_AUTH, value: {{ .auth }}}
-            - {name: {{ $zoo }}_KEYSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretKeystoreKey }}}
-            - {name: {{ $zoo }}_TRUSTSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretTruststoreKey }}}
+            - {name: {{ $zoo }}_KEYSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretKeystoreKey | default "zookeeper.keystore.jks" }}}
+            - {name: {{ $zoo }}_TRUSTSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretTruststoreKey | default "zookeeper.truststore.jks" }}}
             {{- if or .passwordsSecretName .keystorePassword }}
             {{- $secret := .passwordsSecretName | default (print $name "-" $side "-tls-pass") }}
-            {{- include "secretVariable" (list (print $zoo "_KEYSTORE_PASSWORD") $secret .passwordsSecretKeystoreKey) | nindent 12 }}
-            {{- include "secretVariable" (list (print $zoo "_TRUSTSTORE_PASSWORD") $secret .passwordsSecretTruststoreKey) | nindent 12 }}
+            {{- include "secretVariable" (list (print $zoo "_KEYSTORE_PASSWORD") $secret (.passwordsSecretKeystoreKey | default "keystore-password")) | nindent 12 }}
+            {{- include "secretVariable" (list (print $zoo "_TRUSTSTORE_PASSWORD") $secret (.passwordsSecretTruststoreKey | default "truststore-password")) | nindent 12 }}
             {{- end }}
             {{- end }}
             {{- end }}
@@ -139,20 +147,27 @@ spec:
             {{- if .Values.metrics.enabled }}
             - {name: metrics, containerPort: {{ $ports.metrics }}}
             {{- end }}
-          {{- if .Values.customLivenessProbe }}
-          livenessProbe: {{- include "render" (list $ .Values.customLivenessProbe) | nindent 12 }}
-          {{- else if .Values.livenessProbe.enabled }}
-          livenessProbe: {{- omit .Values.livenessProbe "enabled" "probeCommandTimeout" | toYaml | nindent 12 }}
-            httpGet: {path: /live, port: http-admin}
+          {{- range $probe, $path := dict "startupProbe" "/live" "livenessProbe" "/live" "readinessProbe" "/ready" }}
+          {{- with index $.Values (print "custom" (title $probe)) }}
+          {{ $probe }}: {{- include "render" (list $ .) | nindent 12 }}
+          {{- else }}
+          {{- if (index $.Values $probe).enabled }}
+          {{ $probe }}: {{- omit (index $.Values $probe) "enabled" "probeCommandTimeout" | toYaml | nindent 12 }}
+            httpGet: {path: {{ $path }}, port: http-admin}
           {{- end }}
-          {{- if .Values.customReadinessProbe }}
-          readinessProbe: {{- include "render" (list $ .Values.customReadinessProbe) | nindent 12 }}
-          {{- else if .Values.readinessProbe.enabled }}
-          readinessProbe: {{- omit .Values.readinessProbe "enabled" "probeCommandTimeout" | toYaml | nindent 12 }}
-            httpGet: {path: /ready, port: http-admin}
+          {{- end }}
+          {{- end }}
+          {{- with .Values.lifecycleHooks }}
+          lifecycle: {{- include "render" (list $ .) | nindent 12 }}
           {{- end }}
           volumeMounts:
             - {name: data, mountPath: /bitnami/zookeeper}
+            {{- with .Values.dataLogDir }}
+            - {name: data-log, mountPath: {{ clean . | quote }}}
+            {{- end }}
+            {{- if $configMap }}
+            - {name: settings, mountPath: /settings}
+            {{- end }}
             - {name: ensemble, mountPath: /ensemble}
             - {name: tmp, mountPath: /tmp}
             {{- range $side := list "client" "quorum" }}
@@ -165,10 +180,18 @@ spec:
       volumes:
         - {name: tmp, emptyDir: {}}
         - {name: ensemble, configMap: {name: {{ $name }}-ensemble}}
-        {{- if not .Values.persistence.enabled }}
-        - {name: data, emptyDir: {}}
-        {{- else if .Values.persistence.existingClaim }}
-        - {name: data, persistentVolumeClaim: {claimName: {{ .Values.persistence.existingClaim }}}}
+        {{- with $configMap }}
+        - {name: settings, configMap: {name: {{ tpl . $ }}}}
+        {{- end }}
+        {{- $claims := dict }}
+        {{- range $volume, $_ := $volumes }}
+        {{- if not .enabled }}
+        - {name: {{ $volume }}, emptyDir: {}}
+        {{- else if .existingClaim }}
+        - {name: {{ $volume }}, persistentVolumeClaim: {claimName: {{ .existingClaim }}}}
+        {{- else }}
+        {{- $_ := set $claims $volume . }}
+        {{- end }}
         {{- end }}
         {{- range $side := list "client" "quorum" }}
         {{- with index $.Values.tls $side }}
@@ -178,28 +201,31 @@ spec:
         {{- end }}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ include "render" (list $ .) | nindent 8 }}{{ end }}
-  {{- with .Values.persistence }}
-  {{- if and .enabled (not .existingClaim) }}
+  {{- with $claims }}
   volumeClaimTemplates:
-    - metadata:
-        name: data
+    {{- range $volume, $_ := . }}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: {{ $volume }}
         {{- with .annotations }}
         annotations: {{- toYaml . | nindent 10 }}
         {{- end }}
         {{- with .labels }}
         labels: {{- toYaml . | nindent 10 }}
         {{- end }}
-      spec:
-        accessModes: {{ toJson .accessModes }}
-        resources: {requests: {storage: {{ .size }}}}
-        {{- with .storageClass | default $.Values.global.defaultStorageClass }}
-        storageClassName: {{ ternary "" . (eq . "-") | quote }}
-        {{- end }}
-        {{- with .selector }}
-        selector: {{- toYaml . | nindent 10 }}
-        {{- end }}
+      spec: {{- include "claim" (list $ .) | nindent 8 }}
+    {{- end }}
   {{- end }}
-  {{- end }}
+{{- if and .Values.configuration (not .Values.existingConfigmap) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "metadata" (list . "-configuration") | nindent 2 }}
+data:
+  zoo.cfg: {{ tpl .Values.configuration . | toJson }}
+{{- end }}
 ---
 # How many pods there are, for those that look for an ensemble. In the pods' own description it would restart them all.
 apiVersion: v1
