@@ -3,7 +3,7 @@
 //! Reads neither files nor the environment. Corresponds to the argument handling of Java's `QuorumPeerMain` and
 //! `ZooKeeperServerMain`, and accepts all of their forms.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
@@ -11,7 +11,7 @@ use client::shell;
 use config::Positional;
 use tools::Tool;
 
-use crate::handbook;
+use crate::handbook::{PAGES, Page};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
@@ -75,8 +75,9 @@ const USAGE: &str = "Usage: ZooKeeperServerMain configfile | port datadir [tickt
         "-Dkey=value, anywhere on the command line, sets a Java system property of \
          ZooKeeper, and so do JVMFLAGS and SERVER_JVMFLAGS. The configuration file wins over them.\n\n\
          Without arguments it runs one server on 127.0.0.1:2181 that keeps its data in ./data.\n\n\
-         `ferrokeeper help <page>` shows a page of the handbook: {}",
-        handbook::names().join(", ")
+         If something is wrong, start with `ferrokeeper help troubleshooting`.\n\n\
+         `ferrokeeper help <page> [section]` shows the handbook: {}",
+        PAGES.iter().map(|page| page.name).collect::<Vec<_>>().join(", ")
     )
 )]
 struct Arguments {
@@ -151,18 +152,11 @@ impl Command {
         if arguments.get(1).is_some_and(|word| word == "bench") {
             return Ok(Command::Bench(arguments[2..].to_vec()));
         }
-        if let [_, help, page] = arguments.as_slice()
+        if let [_, help, page, section @ ..] = arguments.as_slice()
             && help == "help"
-            && let Some(page) = page.to_str()
+            && let Some(stop) = handbook_command(&page.to_string_lossy(), section)
         {
-            if let Some(text) = handbook::page(page) {
-                return Err(Stop { text, exit_code: 0 });
-            }
-            let pages = handbook::names().into_iter().map(clap::Command::new);
-            if let Some(meant) = misspelled(page, pages) {
-                let text = format!("there is no help on {page}: did you mean {meant}?");
-                return Err(Stop { text, exit_code: 2 });
-            }
+            return Err(stop);
         }
         let (rest, definitions) = take_definitions(arguments.into_iter());
         let parsed = Arguments::command()
@@ -211,6 +205,32 @@ pub fn described(version: &'static str) -> clap::Command {
 pub fn completed(version: &'static str) -> clap::Command {
     let of_client = shell::commands().map(|(name, _)| clap::Command::new(name));
     described(version).mut_subcommand("cli", |client| client.subcommands(of_client))
+}
+
+/// `None` if `name` is not meant to be a page of the handbook.
+fn handbook_command(name: &str, section: &[OsString]) -> Option<Stop> {
+    let Some(page) = Page::find(name) else {
+        let meant = misspelled(name, PAGES.iter().map(|page| clap::Command::new(page.name)))?;
+        let text = format!("there is no help on {name}: did you mean {meant}?");
+        return Some(Stop { text, exit_code: 2 });
+    };
+    let section = section.join(OsStr::new(" "));
+    let section = section.to_string_lossy();
+    let found = if section.is_empty() {
+        Some(page.text())
+    } else {
+        page.section(&section)
+    };
+    Some(match found {
+        Some(text) => Stop { text, exit_code: 0 },
+        None => Stop {
+            text: format!(
+                "the page {name} has no section {section}. The sections are:\n  {}",
+                page.anchors().join("\n  ")
+            ),
+            exit_code: 2,
+        },
+    })
 }
 
 /// The client has the options of zkCli.sh, which clap cannot parse.
@@ -491,7 +511,7 @@ mod tests {
     fn help_prints_the_pages_that_it_lists() {
         let listed = parse("help").unwrap_err().text;
         assert_eq!(listed, parse("--help").unwrap_err().text);
-        for name in handbook::names() {
+        for Page { name, .. } in PAGES {
             assert!(listed.contains(name), "{name}");
             let stop = parse(&format!("help {name}")).unwrap_err();
             assert_eq!(stop.exit_code, 0, "{name}");
@@ -500,6 +520,11 @@ mod tests {
             assert!(!is_command, "{name}: its help cannot be asked for");
         }
         assert_eq!(parse("help no-page").unwrap_err().exit_code, 2);
+        let section = parse("help recovery lost quorum").unwrap_err();
+        assert!(section.text.starts_with("## Lost quorum\n"));
+        let unknown = parse("help recovery quorum").unwrap_err();
+        assert!(unknown.exit_code == 2 && unknown.text.contains("\n  lost-quorum\n"));
+        assert_eq!(parse("help ensemble recover").unwrap_err().exit_code, 0);
         assert!(parse("help status").unwrap_err().text.contains("--output"));
     }
 

@@ -2,7 +2,7 @@
 // The entry point: reads the arguments and the configuration, sets up logging, and runs the server.
 
 mod cli;
-pub mod handbook;
+mod handbook;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;

@@ -1,54 +1,164 @@
-//! The operator's handbook, one page per topic. GitHub renders the files, and `ferrokeeper help <page>` prints them on
-//! the server's machine. `compat-tests/operations/handbook` runs the examples marked `sh run`.
+//! The operator's handbook, one Markdown file per page. GitHub renders the files, and `ferrokeeper help` prints them on
+//! the server's machine. `compat-tests/operations/handbook` runs the commands and checks the links.
 
-/// The first definition of a Markdown link wins. These make rustdoc link to modules, while each page's own definitions
-/// link to sibling files.
-macro_rules! links {
-    () => {
-        "[containers]: crate::handbook::containers\n\
-         [migration]: crate::handbook::migration\n\
-         [monitoring]: crate::handbook::monitoring\n\
-         [operations]: crate::handbook::operations\n\
-         [recovery]: crate::handbook::recovery\n\
-         [tools]: crate::handbook::tools\n\n"
-    };
-}
-
-/// Defines a module per page, for `cargo doc`, and the list of pages.
 macro_rules! pages {
     ($($name:ident)*) => {
-        $(
-            #[doc = links!()]
-            #[doc = include_str!(concat!(stringify!($name), ".md"))]
-            pub mod $name {}
-        )*
-
-        const PAGES: &[(&str, &str)] = &[
-            $((stringify!($name), include_str!(concat!(stringify!($name), ".md"))),)*
-        ];
+        &[$(Page {
+            name: stringify!($name),
+            markdown: include_str!(concat!(stringify!($name), ".md")),
+        },)*]
     };
 }
 
-pages!(compatibility migration operations recovery security containers monitoring tools settings performance);
+pub const PAGES: &[Page] = pages!(
+    troubleshooting alarms operations recovery backups sizing failover monitoring tools security containers migration
+    compatibility settings performance
+);
 
-pub fn names() -> Vec<&'static str> {
-    PAGES.iter().map(|(name, _)| *name).collect()
+pub struct Page {
+    pub name: &'static str,
+    markdown: &'static str,
 }
 
-/// Renders a page for the terminal: indents examples and drops link definitions, which leaves page names.
-pub fn page(name: &str) -> Option<String> {
-    let (_, markdown) = PAGES.iter().find(|(known, _)| *known == name)?;
-    let mut text = String::new();
-    let mut is_example = false;
-    for line in markdown.lines() {
-        let is_link = line.starts_with('[') && line.contains("]: ");
-        match line {
-            _ if line.starts_with("```") => is_example = !is_example,
-            _ if is_example => text.extend(["    ", line, "\n"]),
-            _ if is_link || line.starts_with("<!--") => {}
-            _ => text.extend([line, "\n"]),
+enum Line {
+    Heading { level: usize, anchor: String },
+    Prose,
+    Code,
+}
+
+impl Page {
+    pub fn find(name: &str) -> Option<&'static Page> {
+        PAGES.iter().find(|page| page.name == name)
+    }
+
+    /// The whole page, for a terminal.
+    pub fn text(&self) -> String {
+        self.render(self.lines())
+    }
+
+    /// One section with its subsections. `name` is the heading, or the heading's anchor.
+    pub fn section(&self, name: &str) -> Option<String> {
+        let wanted = anchor_of(name);
+        let mut lines = self.lines();
+        let (top, heading) = lines.find_map(|(kind, text)| match kind {
+            Line::Heading { level, ref anchor } if *anchor == wanted => Some((level, (kind, text))),
+            _ => None,
+        })?;
+        let body = lines
+            .take_while(|(kind, _)| !matches!(kind, Line::Heading { level, .. } if *level <= top));
+        Some(self.render(std::iter::once(heading).chain(body)))
+    }
+
+    pub fn anchors(&self) -> Vec<String> {
+        let anchors = self.lines().filter_map(|(kind, _)| match kind {
+            Line::Heading { level, anchor } if level > 1 => Some(anchor),
+            _ => None,
+        });
+        anchors.collect()
+    }
+
+    /// The lines that a reader sees: no code fences, comments or link definitions.
+    fn lines(&self) -> impl Iterator<Item = (Line, &'static str)> {
+        let mut is_code = false;
+        self.markdown.lines().filter_map(move |text| {
+            if text.trim_start().starts_with("```") {
+                is_code = !is_code;
+                return None;
+            }
+            let title = text.trim_start_matches('#');
+            let kind = if is_code {
+                Line::Code
+            } else if text.starts_with("<!--") || (text.starts_with('[') && text.contains("]: ")) {
+                return None;
+            } else if title.len() < text.len() {
+                Line::Heading {
+                    level: text.len() - title.len(),
+                    anchor: anchor_of(title),
+                }
+            } else {
+                Line::Prose
+            };
+            Some((kind, text))
+        })
+    }
+
+    /// Code keeps the indentation of the source, because more would break a pasted here-document.
+    fn render(&self, lines: impl Iterator<Item = (Line, &'static str)>) -> String {
+        let lines = lines.map(|(kind, text)| match kind {
+            Line::Prose => self.spell_out_links(text),
+            Line::Heading { .. } | Line::Code => text.to_owned(),
+        });
+        lines.collect::<Vec<_>>().join("\n").trim_end().to_owned()
+    }
+
+    /// Turns `[text](recovery.md#lost-quorum)` into `text (help recovery lost-quorum)`.
+    fn spell_out_links(&self, mut rest: &str) -> String {
+        let mut line = String::new();
+        while let Some((before, after)) = rest.split_once("](")
+            && let Some((before, text)) = before.rsplit_once('[')
+            && let Some((target, after)) = after.split_once(')')
+        {
+            let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let page = match file {
+                "" => Some(self),
+                _ => file.strip_suffix(".md").and_then(Page::find),
+            };
+            let target = match page {
+                Some(page) => format!("help {} {anchor}", page.name),
+                None => target.trim_start_matches("../").to_owned(),
+            };
+            line.extend([before, text, " (", target.trim_end(), ")"]);
+            rest = after;
+        }
+        line + rest
+    }
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor_of(heading: &str) -> String {
+    let mut anchor = heading.trim().to_lowercase().replace(' ', "-");
+    anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
+    anchor
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use base::alarms::AlarmKind;
+
+    use super::*;
+
+    const PAGE: Page = Page {
+        name: "sample",
+        markdown: "<!-- generated -->\n# Title\n## Is it up?\n```sh\n# a comment [a](b)\n```\n### Details\nmore\n\n\
+                   ## Links\n[x] [a](#is-it-up), [b](alarms.md), [c](recovery.md#lost-quorum), [d](../../README.md).\n",
+    };
+
+    #[test]
+    fn section_has_its_code_and_subsections() {
+        let expected = "## Is it up?\n# a comment [a](b)\n### Details\nmore";
+        assert_eq!(PAGE.section("is-it-up").unwrap(), expected);
+        assert_eq!(PAGE.section("Is it up?").unwrap(), expected);
+        assert_eq!(PAGE.section("a comment"), None);
+        assert_eq!(PAGE.anchors(), ["is-it-up", "details", "links"]);
+        assert!(PAGE.text().starts_with("# Title\n"));
+    }
+
+    #[test]
+    fn links_become_help_commands() {
+        assert_eq!(
+            PAGE.section("links").unwrap(),
+            "## Links\n[x] a (help sample is-it-up), b (help alarms), c (help recovery lost-quorum), d (README.md)."
+        );
+    }
+
+    #[test]
+    fn every_alarm_has_an_entry_with_its_severity() {
+        let page = Page::find("alarms").unwrap();
+        for kind in AlarmKind::ALL {
+            let (name, severity) = (kind.name(), kind.severity().name());
+            let group = page.section(&format!("{severity} alarms")).unwrap();
+            assert!(group.contains(&format!("\n### {name}\n")), "{name}");
         }
     }
-    text.truncate(text.trim_end().len());
-    Some(text)
 }
