@@ -78,7 +78,7 @@ fn alarm_text(
     may_repair: bool,
     has_mismatches: bool,
 ) -> Option<String> {
-    const HELP: &str = "See \"Trees that differ\" in `ferrokeeper help operations`";
+    const HELP: &str = "See `ferrokeeper help alarms trees_differ`";
     let what = match verdict {
         TreeVerdict::Wrong(zxid) => {
             let next = match (status, may_repair) {

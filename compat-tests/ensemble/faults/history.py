@@ -39,7 +39,7 @@ def answered(records):
 class Epochs:
     """Detects reads from a deposed leader, which the checkers exclude and count.
 
-    A leader that does not know yet that it was deposed responds to a sync from its own state, in Java and in Ferrokeeper.
+    A Java leader that does not know yet that it was deposed responds to a sync from its own state.
     The read after that sync has an older epoch than a write that was already acknowledged.
     """
 

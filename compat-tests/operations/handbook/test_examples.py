@@ -4,31 +4,24 @@ Each example has a network namespace of its own, so the ports that it names are 
 example can rely on.
 """
 
-import os
-import re
 from pathlib import Path
 
 import pytest
 
 from harness.needs import UNSHARE
-from harness.project import FERROKEEPER, ROOT
+from operations.handbook.pages import PAGES, blocks
 
 
 def examples():
-    for page in [ROOT / "README.md", *sorted(ROOT.glob("src/handbook/*.md"))]:
-        text = page.read_text()
-        for block in re.finditer(r"^```sh run(.*?)\n(.*?)^```", text, re.M | re.S):
-            state, script = block[1].strip(), block[2]
-            line = text.count("\n", 0, block.start()) + 1
-            needs = [pytest.mark.openssl] if "openssl" in script else []
-            yield pytest.param(state, script, id=f"{page.name}:{line}", marks=needs)
+    for page in PAGES:
+        for block in blocks(page):
+            if block.info[:2] == ["sh", "run"]:
+                needs = [pytest.mark.openssl] if "openssl" in block.code else []
+                yield pytest.param(" ".join(block.info[2:]), block.code, id=f"{page.name}:{block.line}", marks=needs)
 
 
 @pytest.mark.namespaces
 @pytest.mark.parametrize(("state", "script"), list(examples()))
-def test_example(sandbox, state, script):
+def test_example(sandbox, operator_env, state, script):
     (sandbox.path / "example").write_text(script)
-    programs = sandbox.directory("bin")
-    (programs / "ferrokeeper").symlink_to(FERROKEEPER)
-    env = sandbox.launcher_environment() | {"SERVER": "ferrokeeper", "PATH": f"{programs}:{os.environ['PATH']}"}
-    sandbox.run([*UNSHARE, Path(__file__).with_name("example.sh"), state], env=env)
+    sandbox.run([*UNSHARE, Path(__file__).with_name("example.sh"), state], env=operator_env)

@@ -1,0 +1,58 @@
+"""A leader that is cut off, and does not know yet that the others have elected a new one."""
+
+import select
+
+import pytest
+
+from ensemble.elections.relay import Relay
+from harness.session import SYNC, set_body
+from harness.wire import GET, SET, Lost, text
+
+HOUR_MS = 3_600_000
+# No timeout and no lease ends during the test, so only the handling of `sync` can prevent a stale read.
+SETTINGS = {"syncLimit": 10_000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
+
+
+def client_of_deposed_leader(sandbox, start_ensemble, kind):
+    """The ensemble has "new" in /key, and this client's server has "old"."""
+    ensemble = start_ensemble([kind] * 3, settings=SETTINGS, start=False)
+    leader, others = ensemble[3], [ensemble[1], ensemble[2]]
+    relay = Relay(sandbox, ensemble, leader)
+    ensemble.start()
+    client = leader.connect(HOUR_MS)
+    client.create("/key", b"old")
+
+    relay.cut()
+    for member in others:
+        member.kill()
+    for member in others:
+        member.spawn()
+    ensemble.wait_serving(*others)
+    assert others[0].session().write(SET, set_body("/key", b"new", -1))[0] == 0
+    assert client.read("/key")[0] == b"old"
+    return client, relay
+
+
+def test_read_after_sync_is_never_stale(sandbox, start_ensemble):
+    client, relay = client_of_deposed_leader(sandbox, start_ensemble, "ferrokeeper")
+    sync, get = client.send(SYNC, text("/")), client.send(GET, text("/key") + b"\0")
+    # Time for a wrong response. No length of this wait fails a correct server.
+    assert select.select([client.socket], [], [], 1)[0] == []
+
+    relay.heal()
+    try:
+        client.receive(sync)
+        _, response = client.receive(get)
+    except Lost:
+        return
+    assert response.blob() == b"new"
+
+
+@pytest.mark.java
+def test_java_responds_to_sync_from_stale_data(sandbox, start_ensemble, monkeypatch):
+    """The handbook names this difference."""
+    # The relay redirects only IPv4 sockets.
+    monkeypatch.setenv("JAVA_TOOL_OPTIONS", "-Djava.net.preferIPv4Stack=true")
+    client, _ = client_of_deposed_leader(sandbox, start_ensemble, "java")
+    assert client.call(SYNC, text("/"))[0] == 0
+    assert client.read("/key")[0] == b"old"

@@ -1,0 +1,15 @@
+# shellcheck shell=bash
+follow operations set-up-an-ensemble
+cli zk1 create /app data
+follow recovery lost-member
+expect_value /app data zk1 zk2 zk3
+
+crash zk2 zk3
+rm -r zk{2,3}/data/ferrokeeper
+follow recovery lost-quorum
+expect_value /app data zk1 zk2 zk3
+
+crash zk2 zk3
+follow recovery lost-quorum-without-replacements
+expect_voters 1
+expect_value /app data zk1

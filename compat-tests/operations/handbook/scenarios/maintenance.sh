@@ -1,0 +1,23 @@
+# shellcheck shell=bash
+follow operations set-up-an-ensemble
+cli zk1 create /app data
+expect_voters 1 2 3
+
+cat zk{1,2,3}/pid > pids
+follow operations rolling-restart
+cat zk{1,2,3}/pid >> pids
+follow operations upgrade
+cat zk{1,2,3}/pid >> pids
+follow operations downgrade
+[ "$(sort -u pids zk{1,2,3}/pid | wc -l)" = 12 ]
+
+follow operations change-the-leader
+ferrokeeper status zk2:2181 | grep leader
+follow operations drain-a-member
+ferrokeeper status zk2:2181 | grep follower
+expect_value /app data zk1 zk2 zk3
+
+follow monitoring health-check > health.json
+grep '"healthy"' health.json
+follow monitoring logs
+follow troubleshooting requests-are-slow

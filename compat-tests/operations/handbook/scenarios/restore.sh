@@ -1,0 +1,31 @@
+# shellcheck shell=bash
+follow operations set-up-an-ensemble
+cli zk1 create /solr old
+follow backups back-up-an-ensemble
+
+cli zk1 create -p /kafka/brokers/1 broker
+# The time has whole seconds.
+sleep 1
+# shellcheck disable=SC2034 # The procedure reads the variable.
+when=$(date +%FT%T)
+sleep 1
+cli zk1 deleteall /kafka
+cli zk1 set /solr new
+follow recovery restore-a-subtree
+expect_value /kafka/brokers/1 broker zk1
+expect_value /solr new zk1
+
+cli zk1 create -p /app/queue/large
+head -c 800000 /dev/zero | cli zk1 set -f - /app/queue/large
+expect_value /solr new zk2 zk3
+follow alarms large_node > large.txt
+grep /app/queue/large large.txt
+follow troubleshooting what-fills-the-tree
+grep -c /app/queue/large queue.jsonl
+[ "$(cli zk1 ls /app)" = "[]" ]
+
+ferrokeeper backup /var/backups/ferrokeeper
+expect_value /solr new zk1
+cli zk1 set /solr ruined
+follow recovery restore-an-ensemble
+expect_value /solr new zk1 zk2 zk3

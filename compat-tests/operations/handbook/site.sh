@@ -1,0 +1,137 @@
+#!/usr/bin/env bash
+# site.sh SCENARIO: simulates the machines zk1 to zk6 of the handbook, and runs the scenario as their operator. Needs new
+# network, mount and PID namespaces, so all servers end with this script.
+#
+# Each machine has an address, an /etc/ferrokeeper and a /var/lib/ferrokeeper. All share /var/backups. The servers are
+# real, while ssh, sudo, systemctl and apt-get are stand-ins: packages/ tests the unit and the package themselves.
+set -euo pipefail
+export SITE=$PWD
+
+# shadow DIRECTORY NAME...: covers the directory with a tmpfs that has links to all entries but these.
+shadow() {
+  local directory=$1 real name tests=()
+  shift
+  for name; do tests+=(! -name "$name"); done
+  real=$(mktemp -d -p /run)
+  mount --rbind "$directory" "$real"
+  mount -t tmpfs none "$directory"
+  find "$real" -mindepth 1 -maxdepth 1 "${tests[@]}" -exec ln -s -t "$directory" {} +
+}
+
+mount -t tmpfs none /run
+shadow /etc hosts ferrokeeper
+shadow /var backups
+shadow /var/lib ferrokeeper
+mkdir /etc/ferrokeeper /var/lib/ferrokeeper /var/backups
+echo 127.0.0.1 localhost > /etc/hosts
+ip link set lo up
+ip link add br0 up type bridge
+ip address add 10.77.0.100/24 dev br0
+for id in 1 2 3 4 5 6; do
+  mkdir -p zk$id/etc zk$id/data
+  echo 10.77.0.$id zk$id >> /etc/hosts
+  ip netns add zk$id
+  ip link add veth$id master br0 up type veth peer name eth0 netns zk$id
+  printf '%s\n' "link set lo up" "address add 10.77.0.$id/24 dev eth0" "link set eth0 up" | ip -netns zk$id -batch -
+done
+
+ssh() {
+  if [ "$1" = -t ]; then shift; fi
+  env -u FERROKEEPER_SERVER -u FERROKEEPER_AUTH HOST="$1" nsenter --net="/run/netns/$1" unshare --mount bash -ec "
+    mount --bind '$SITE/$1/etc' /etc/ferrokeeper
+    mount --bind '$SITE/$1/data' /var/lib/ferrokeeper
+    ${*:2}"
+}
+
+sudo() { "$@"; }
+
+# The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the client port.
+systemctl() {
+  local pid_file=$SITE/$HOST/pid
+  case $1 in
+    start | enable)
+      exec 9> "$pid_file"
+      flock --nonblock 9
+      # The timeout is so long that a starved machine causes no election.
+      SERVER_JVMFLAGS=-Dzookeeper.election.failureTimeoutMs=60000 \
+        ferrokeeper server /etc/ferrokeeper/zoo.cfg < /dev/null >> "$SITE/$HOST.log" 2>&1 &
+      echo $! >&9
+      exec 9>&-
+      until (: < "/dev/tcp/$HOST/2181") 2> /dev/null; do
+        kill -0 $!
+        sleep 0.05
+      done
+      ;;
+    stop | disable)
+      flock --nonblock "$pid_file" true || kill "$(cat "$pid_file")"
+      flock "$pid_file" true
+      ;;
+    restart)
+      systemctl stop
+      systemctl start
+      ;;
+    *) return 2 ;;
+  esac
+}
+
+apt-get() { systemctl restart; }
+export -f sudo systemctl apt-get
+
+# The handbook tells the operator to repeat these commands if they fail, as they may on a starved machine.
+ferrokeeper() {
+  local output
+  case "$1 ${2-}" in
+    "ensemble drain" | "ensemble leader" | "ensemble add" | "ensemble remove")
+      for _ in 1 2; do
+        output=$(command ferrokeeper "$@") && echo "$output" && return
+        command ferrokeeper ensemble --wait 10s >&2 || true
+      done
+      ;;
+  esac
+  command ferrokeeper "$@"
+}
+
+# follow PAGE SECTION: runs the commands of a procedure, and confirms every question.
+follow() {
+  # shellcheck disable=SC1090 # test_procedures.py extracts the file from the page.
+  source "procedures/$1 $2" < <(yes yes)
+}
+
+# cli HOST COMMAND...
+cli() { ferrokeeper cli -server "$1:2181" --quiet "${@:2}"; }
+
+# expect_value PATH VALUE HOST...
+expect_value() {
+  local host
+  for host in "${@:3}"; do
+    cli "$host" sync /
+    [ "$(cli "$host" get "$1")" = "$2" ]
+  done
+}
+
+# expect_voters ID...
+expect_voters() {
+  cli "zk$1" sync /
+  [ "$(cli "zk$1" get /zookeeper/config | sed -n 's/^server\.\([0-9]*\)=.*:participant.*/\1/p' | xargs)" = "$*" ]
+}
+
+# Waits until these members have the same zxid.
+settle() {
+  local host
+  until [ "$(for host; do ferrokeeper status "$host:2181" --output json | grep -o '"zxid": *"[^"]*"'; done | uniq -c |
+    xargs | cut -d ' ' -f 1)" = $# ]; do sleep 0.05; done
+}
+
+# Kills the servers of these machines, all at once.
+crash() {
+  local host
+  for host; do kill -STOP "$(cat "$host/pid")"; done
+  for host; do
+    kill -KILL "$(cat "$host/pid")"
+    flock "$host/pid" true
+  done
+}
+
+set -x
+# shellcheck disable=SC1090 # An argument.
+source "$1"

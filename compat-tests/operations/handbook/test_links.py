@@ -1,0 +1,64 @@
+"""Everything that points into the handbook arrives: links, error messages, `--help` and alert rules."""
+
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from harness.project import ROOT
+from operations.handbook.pages import HANDBOOK, PAGES, anchor, anchors
+
+pytestmark = pytest.mark.standard
+
+
+def sources():
+    """Each file's text on one line, so that a reference may span lines."""
+    files = [Path(top) / name for part in ("src", "docker") for top, _, names in os.walk(ROOT / part) for name in names]
+    for file in [ROOT / "README.md", *files]:
+        yield file, re.sub(r"\\?\n\s*(?://[/!]? )?", " ", file.read_text(errors="replace")).replace("  ", " ")
+
+
+def resolves(file, section):
+    return file.exists() and (not section or section in anchors(file))
+
+
+def test_markdown_links_resolve():
+    links = [
+        (file, target)
+        for file, text in sources()
+        if file.suffix == ".md"
+        for target in re.findall(r"\](?:\(|: )(?!\w+:)([\w./#-]*[.#][\w./#-]+)", text)
+    ]
+    assert len(links) > 100
+    for file, target in links:
+        path, _, section = target.partition("#")
+        assert resolves(file.parent / path if path else file, section), f"{file}: {target}"
+
+
+def test_help_commands_name_pages_and_sections():
+    pages = "|".join(page.stem for page in PAGES)
+    references = [
+        (file, *found)
+        for file, text in sources()
+        if file.name not in ("cli.rs", "mod.rs") or file.parent not in (HANDBOOK, HANDBOOK.parent)
+        for found in re.findall(rf"\bhelp ({pages})(?: ([a-z][\w-]*)(?=[`\"')])|)", text)
+    ]
+    assert any(section for _, _, section in references)
+    for file, page, section in references:
+        assert resolves(HANDBOOK / f"{page}.md", section), f"{file}: help {page} {section}"
+
+
+@pytest.mark.parametrize("page", PAGES[1:], ids=lambda page: page.name)
+def test_page_is_listed_and_ends_with_known_issues(page):
+    sections = anchors(page)
+    assert len(set(sections[1:])) == len(sections[1:]), "`help PAGE SECTION` finds only the first of two"
+    assert "known-issues" not in sections[:-1]
+    first = HANDBOOK / "troubleshooting.md"
+    assert page == first or f"]({page.name})" in first.read_text()
+
+
+def test_every_alert_has_an_entry():
+    alerts = re.findall(r"- alert: (\w+)", (ROOT / "docker/helm/alerts.yml").read_text())
+    entries = [section for section in anchors(HANDBOOK / "alarms.md") if section.startswith("ferrokeeper")]
+    assert sorted(entries) == sorted(set(map(anchor, alerts)))
