@@ -37,7 +37,7 @@ done
 
 ssh() {
   if [ "$1" = -t ]; then shift; fi
-  env -u FERROKEEPER_SERVER -u FERROKEEPER_AUTH HOST="$1" nsenter --net="/run/netns/$1" unshare --mount bash -ec "
+  env -u FERROKEEPER_SERVER -u FERROKEEPER_AUTH MACHINE="$1" nsenter --net="/run/netns/$1" unshare --mount bash -ec "
     mount --bind '$SITE/$1/etc' /etc/ferrokeeper
     mount --bind '$SITE/$1/data' /var/lib/ferrokeeper
     ${*:2}"
@@ -47,17 +47,17 @@ sudo() { "$@"; }
 
 # The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the client port.
 systemctl() {
-  local pid_file=$SITE/$HOST/pid
+  local pid_file=$SITE/$MACHINE/pid
   case $1 in
     start | enable)
       exec 9> "$pid_file"
       flock --nonblock 9
       # The timeout is so long that a starved machine causes no election.
       SERVER_JVMFLAGS=-Dzookeeper.election.failureTimeoutMs=60000 \
-        ferrokeeper server /etc/ferrokeeper/zoo.cfg < /dev/null >> "$SITE/$HOST.log" 2>&1 &
+        ferrokeeper server /etc/ferrokeeper/zoo.cfg < /dev/null >> "$SITE/$MACHINE.log" 2>&1 &
       echo $! >&9
       exec 9>&-
-      until (: < "/dev/tcp/$HOST/2181") 2> /dev/null; do
+      until (: < "/dev/tcp/$MACHINE/2181") 2> /dev/null; do
         kill -0 $!
         sleep 0.05
       done
