@@ -1,8 +1,13 @@
-//! Explains a refused reconfiguration. The response has only an error code, so the leader's checks are repeated here.
+//! Explains the result of a reconfiguration. A refusal has only an error code, so the leader's checks are repeated.
 
+use std::io;
+
+use base::ids::ServerId;
 use proto::ErrorCode;
-use proto::membership::Membership;
 use proto::membership::change::{self, ChangeError, Limits};
+use proto::membership::{Membership, ServerLine};
+
+use crate::four_letter;
 
 /// The lists of a reconfig request.
 #[derive(Clone, Copy, Default)]
@@ -33,12 +38,24 @@ impl Change<'_> {
                 Ok(next) => refused_by_settings(current, &next).to_owned(),
             },
             ErrorCode::BAD_VERSION => format!("the configuration has the version {:x}", current.version),
-            ErrorCode::NO_AUTH => "a reconfiguration needs the right to write /zookeeper/config, which by default only a \
-                                   super user has: see `ferrokeeper help security administrator-access`"
+            ErrorCode::NO_AUTH => "a reconfiguration needs the right to write /zookeeper/config, which by default \
+                                   only a super user has: see `ferrokeeper help security administrator-access`"
                 .to_owned(),
             _ => return None,
         })
     }
+}
+
+/// The voters in a request's list whose client port accepts no connection from here, each with the error.
+pub(crate) fn unreachable_voters(list: &str) -> Vec<(ServerId, io::Error)> {
+    let named = Membership::part(&list.replace(',', "\n")).unwrap_or_default();
+    let failure = |voter: &ServerLine| {
+        let port = voter.client.as_ref().or(voter.secure_client.as_ref())?;
+        let host = port.host.as_ref().filter(|_| !port.is_wildcard());
+        let host = host.unwrap_or(&voter.addresses.first()?.host);
+        Some((voter.id, four_letter::dial((host, port.port)).err()?))
+    };
+    named.voters().filter_map(failure).collect()
 }
 
 fn refused_by_settings(current: &Membership, next: &Membership) -> &'static str {

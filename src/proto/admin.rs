@@ -23,8 +23,11 @@ impl AdminCommand {
     pub const TOP: AdminCommand = AdminCommand(1);
     /// [`LogLevelRequest`] and [`LogLevelResponse`].
     pub const LOG_LEVEL: AdminCommand = AdminCommand(2);
+    /// The records of [`crate::drain`].
     pub const DRAIN: AdminCommand = AdminCommand(3);
     pub const BACKUP: AdminCommand = AdminCommand(4);
+    /// No body. The response is the text of zoo.cfg, without secrets.
+    pub const SETTINGS: AdminCommand = AdminCommand(5);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

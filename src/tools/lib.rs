@@ -5,6 +5,7 @@
 
 pub mod backup;
 mod chown;
+mod digest;
 pub mod ensemble;
 mod history;
 mod leader;
@@ -48,6 +49,8 @@ pub enum Tool {
     Restore(RestoreArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     Log(LogArgs),
+    /// Make the digest of a password, for superDigest or an ACL
+    Digest(digest::DigestArgs),
     /// Show the health of an ensemble and its members, wait until it is healthy, or change it
     Ensemble(Box<ensemble::EnsembleArgs>),
 }
@@ -177,6 +180,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         ),
         Tool::Backup(arguments) => save(arguments, properties),
         Tool::Restore(arguments) => run_restore(arguments, properties),
+        Tool::Digest(arguments) => digest::run(arguments),
         Tool::Log(arguments) => tell(arguments, properties),
         Tool::Ensemble(arguments) => ensemble::run(arguments, properties, client),
     };

@@ -259,6 +259,12 @@ impl Remote {
         self.target.given_tls.is_some()
     }
 
+    /// The `user:password` of each `--auth digest:`.
+    pub fn digest_credentials(&self) -> impl Iterator<Item = &str> {
+        let digests = self.auth.iter().filter(|given| given.scheme == "digest");
+        digests.map(|given| given.secret.as_str())
+    }
+
     /// The addresses that the operator gave.
     pub fn addresses(&self) -> Vec<Address> {
         let servers = self.target.servers.servers.iter().cloned();

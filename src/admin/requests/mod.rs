@@ -5,6 +5,7 @@
 //! the `pools` with no lock held.
 
 mod log_level;
+mod members;
 mod top;
 
 use std::sync::{Arc, Weak};
@@ -72,6 +73,8 @@ fn execute(status: &Arc<Status>, request: &AdminRequest) -> Result<Vec<u8>, Admi
     }
     match request.command {
         AdminCommand::TOP => top::execute(&status.pipeline, request),
+        AdminCommand::DRAIN => members::drain(&status.pipeline, request),
+        AdminCommand::SETTINGS => members::settings(status, request),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
     }

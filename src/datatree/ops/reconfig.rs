@@ -96,7 +96,13 @@ fn propose(
 fn requester(ctx: &WriteContext<'_>) -> String {
     const IDS_MAX: usize = 4;
     let name = |id: &Id| format!("{}:{:.256}", id.scheme, ctx.rules.providers.user_name(id));
-    let names: Vec<String> = ctx.ids.iter().take(IDS_MAX).map(name).collect();
+    let names: Vec<String> = ctx
+        .ids
+        .iter()
+        .filter(|id| !id.id.is_empty())
+        .take(IDS_MAX)
+        .map(name)
+        .collect();
     format!("session {} ({})", ctx.session, names.join(", "))
 }
 

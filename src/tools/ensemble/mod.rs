@@ -1,7 +1,13 @@
 //! `ferrokeeper ensemble` and its subcommands.
 
+mod add;
+mod change;
 mod directory;
+mod drain;
+mod enable_reconfig;
 mod health;
+mod new_settings;
+mod remove;
 pub mod report;
 pub mod survey;
 pub mod verdict;
@@ -44,6 +50,12 @@ pub struct EnsembleArgs {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum EnsembleTool {
+    /// Move leadership and clients away from a member before maintenance, unless the quorum needs that member
+    Drain(drain::DrainArgs),
+    /// Add a member: print its settings, wait until it has caught up, and only then give it a vote
+    Add(add::AddArgs),
+    /// Remove a member, unless that leaves no quorum
+    Remove(remove::RemoveArgs),
     /// Hand leadership over to another member, without an election. The exit code is 1 if the leader refuses
     Leader(LeaderArgs),
     /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
@@ -59,6 +71,9 @@ pub(crate) fn run(
         return health::run(&arguments.remote.open(properties, client)?, arguments.wait);
     };
     match tool {
+        EnsembleTool::Drain(arguments) => drain::run(arguments, properties, client),
+        EnsembleTool::Add(arguments) => add::run(arguments, properties, client),
+        EnsembleTool::Remove(arguments) => remove::run(arguments, properties, client),
         EnsembleTool::Leader(arguments) => leader::run(arguments, properties, client),
         EnsembleTool::Recover(arguments) => run_recover(arguments, properties),
     }

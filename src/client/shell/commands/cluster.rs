@@ -4,7 +4,7 @@ use base::json::Json;
 use proto::ErrorCode;
 
 use super::Call;
-use crate::reconfig::Change;
+use crate::reconfig::{Change, unreachable_voters};
 use crate::shell::Failed;
 use crate::shell::print;
 
@@ -108,6 +108,12 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
     let config = jute::decode_utf8(&config).into_owned();
     call.out
         .line(format!("Committed new configuration:\n{config}"));
+    for (id, error) in unreachable_voters(change.members.or(change.joining).unwrap_or_default()) {
+        call.out.stderr_line(format!(
+            "warning: server {id} has a vote, and cannot be reached from here ({error}). If it does not run, start it, \
+             or undo the change with `ferrokeeper ensemble remove {id}`"
+        ));
+    }
     if given.has("s") {
         call.out.line(print::stat_lines(&stat));
     }

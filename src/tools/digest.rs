@@ -1,0 +1,111 @@
+//! `ferrokeeper digest`: the id for `superDigest` or for an ACL of the scheme `digest`. Corresponds to the `main` of
+//! Java's `DigestAuthenticationProvider`, which takes the password from the command line, where others can read it.
+
+use std::io::{self, IsTerminal, Write};
+use std::mem::MaybeUninit;
+
+use base::json::Json;
+use clap::Args;
+use datatree::auth::digest::{self, Algorithm};
+
+use crate::{Stopped, is_json};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(after_help = "Example:\n  \
+    echo \"DigestAuthenticationProvider.superDigest=$(ferrokeeper digest < password.txt)\" >> zoo.cfg\n\n\
+    The password is the first line of stdin. Exit codes: 0 done, 1 failed, 2 wrong arguments.")]
+pub struct DigestArgs {
+    /// The user's name
+    #[arg(default_value = "super")]
+    user: String,
+    /// The servers' DigestAuthenticationProvider.digestAlg, such as SHA-256
+    #[arg(long, value_name = "NAME", default_value = "SHA1", value_parser = algorithm)]
+    algorithm: Algorithm,
+    /// The format of the output
+    #[arg(long, value_parser = ["text", "json"], default_value = "text", value_name = "FORMAT")]
+    output: String,
+}
+
+fn algorithm(name: &str) -> Result<Algorithm, &'static str> {
+    Algorithm::from_name(name)
+        .ok_or("expected a name as in Java, such as SHA1, SHA-256 or SHA3-256")
+}
+
+pub(super) fn run(arguments: &DigestArgs) -> Result<(), Stopped> {
+    // Checked here, because clap's error would repeat the password of `user:password`.
+    if arguments.user.is_empty() || arguments.user.contains(':') {
+        return Err(Stopped::wrong(
+            "name only the user: the password comes from stdin or a prompt",
+        ));
+    }
+    let password = if io::stdin().is_terminal() {
+        prompt()?
+    } else {
+        read_line()?
+    };
+    if password.is_empty() {
+        return Err(Stopped::failed("the password is empty"));
+    }
+    let id = digest::id_of(
+        arguments.algorithm,
+        &format!("{}:{password}", arguments.user),
+    );
+    if is_json(&arguments.output) {
+        writeln!(io::stdout(), "{}", Json::object([("digest", id.into())]))?;
+    } else {
+        writeln!(io::stdout(), "{id}")?;
+    }
+    Ok(())
+}
+
+fn prompt() -> Result<String, Stopped> {
+    let _hidden = HiddenInput::begin()?;
+    let ask = |question: &str| {
+        write!(io::stderr(), "{question}")?;
+        read_line()
+    };
+    let password = ask("Password: ")?;
+    if password != ask("Again: ")? {
+        return Err(Stopped::failed("the passwords differ"));
+    }
+    Ok(password)
+}
+
+fn read_line() -> io::Result<String> {
+    io::stdin().lines().next().unwrap_or(Ok(String::new()))
+}
+
+/// The terminal echoes only newlines until this is dropped.
+struct HiddenInput(libc::termios);
+
+impl HiddenInput {
+    fn begin() -> io::Result<HiddenInput> {
+        let mut before = MaybeUninit::<libc::termios>::zeroed();
+        // SAFETY: the pointer is valid for the call, and a termios consists of integers, for which zero is valid.
+        let before = unsafe {
+            if libc::tcgetattr(libc::STDIN_FILENO, before.as_mut_ptr()) != 0 {
+                return Err(io::Error::last_os_error());
+            }
+            before.assume_init()
+        };
+        let mut hidden = before;
+        hidden.c_lflag = hidden.c_lflag & !libc::ECHO | libc::ECHONL;
+        set_terminal(&hidden)?;
+        Ok(HiddenInput(before))
+    }
+}
+
+impl Drop for HiddenInput {
+    fn drop(&mut self) {
+        // Fails only if the terminal is gone.
+        let _ = set_terminal(&self.0);
+    }
+}
+
+fn set_terminal(modes: &libc::termios) -> io::Result<()> {
+    // SAFETY: the reference is valid for the call.
+    match unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, modes) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

@@ -1,0 +1,323 @@
+//! What `drain`, `add` and `remove` share. Each step starts from the committed configuration and is repeated after a
+//! passing failure, so a lost response does no harm, and an interrupted command can be run again.
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use base::ids::ServerId;
+use base::json::Json;
+use client::reconfig::Change;
+use client::{CallError, Client};
+use proto::ErrorCode;
+use proto::hand_over::{ANY_SERVER, HandOverRequest};
+use proto::membership::Membership;
+use zab::quorum::Quorum;
+
+use super::enable_reconfig;
+use super::report::{Role, State};
+use super::survey::{Member, Survey};
+use crate::remote::{Address, Remote};
+use crate::text::escaped;
+use crate::{Stopped, leader};
+
+/// How long a step is repeated. Enough for an election among slow members.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) enum Failure {
+    /// An election, a lost connection or a concurrent change.
+    Transient(String),
+    Final(Stopped),
+}
+
+impl Failure {
+    pub(super) fn refused(why: impl AsRef<str>) -> Failure {
+        Failure::Final(Stopped::failed(escaped(why.as_ref())))
+    }
+
+    pub(super) fn transient(stopped: Stopped) -> Failure {
+        Failure::Transient(stopped.text)
+    }
+}
+
+/// An ensemble that had a leader when the command began.
+pub(super) struct Ensemble<'a> {
+    pub remote: &'a Remote,
+    pub survey: Survey,
+}
+
+impl<'a> Ensemble<'a> {
+    pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>, Stopped> {
+        let survey = Survey::take(remote);
+        let mut reports = survey
+            .members
+            .iter()
+            .filter_map(|member| member.report.as_ref().ok());
+        let why = if reports.any(|report| report.role == Some(Role::Standalone)) {
+            "the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`"
+                .to_owned()
+        } else if survey.leader().is_none() {
+            format!(
+                "no leader was found, so nothing was changed. {} `ferrokeeper ensemble` shows the members; if a \
+                 majority is gone for good, see `ferrokeeper help recovery lost-quorum`",
+                escaped(&survey.verdict().summary)
+            )
+        } else {
+            // Rejected credentials end the command here. Later failures to connect count as transient.
+            let ensemble = Ensemble { remote, survey };
+            remote.session_at(&ensemble.addresses(|_| true))?;
+            return Ok(ensemble);
+        };
+        Err(Stopped::failed(why))
+    }
+
+    /// Takes a second.
+    pub(super) fn refresh(&mut self) {
+        self.survey = self.survey.again(self.remote);
+    }
+
+    /// Repeats `step`, with a new survey, while it fails transiently.
+    pub(super) fn retry<T>(
+        &mut self,
+        mut step: impl FnMut(&Self) -> Result<T, Failure>,
+    ) -> Result<T, Stopped> {
+        let began = Instant::now();
+        loop {
+            match step(self) {
+                Ok(result) => return Ok(result),
+                Err(Failure::Final(stopped)) => return Err(stopped),
+                Err(Failure::Transient(why)) if began.elapsed() > STEP_TIMEOUT => {
+                    return Err(Stopped::failed(format!(
+                        "{why}\ngiving up: check `ferrokeeper ensemble`, and run this command again"
+                    )));
+                }
+                Err(Failure::Transient(_)) => self.refresh(),
+            }
+        }
+    }
+
+    pub(super) fn serves(&self, id: ServerId) -> bool {
+        self.survey.member(id).is_some_and(Member::is_in_quorum)
+    }
+
+    /// Serves, and is not about to be stopped.
+    pub(super) fn is_available(&self, id: ServerId) -> bool {
+        self.serves(id) && !self.survey.member(id).is_some_and(is_drained)
+    }
+
+    pub(super) fn leader(&self) -> Option<ServerId> {
+        self.survey.leader()?.id
+    }
+
+    /// A session at one of the serving members that match.
+    pub(super) fn session(&self, matches: impl Fn(&Member) -> bool) -> Result<Client, Failure> {
+        self.remote
+            .session_at(&self.addresses(matches))
+            .map_err(Failure::transient)
+    }
+
+    fn addresses(&self, matches: impl Fn(&Member) -> bool) -> Vec<Address> {
+        let members = self.survey.members.iter();
+        let members = members.filter(|member| member.is_in_quorum() && matches(member));
+        members
+            .filter_map(|member| member.address.clone())
+            .collect()
+    }
+
+    /// A session, and the committed configuration. A survey may be older.
+    pub(super) fn configuration(&self) -> Result<(Client, Membership), Failure> {
+        let client = self.session(|_| true)?;
+        let unread = |_| Failure::Transient("cannot read /zookeeper/config".to_owned());
+        client.sync("/").map_err(unread)?;
+        let (text, _) = client
+            .get_config(false)
+            .map_err(|error| match code_of(&error) {
+                ErrorCode::NO_AUTH => {
+                    Failure::refused("these credentials may not read /zookeeper/config: add --auth")
+                }
+                _ => unread(error),
+            })?;
+        Ok((client, parse(&text.unwrap_or_default())?))
+    }
+
+    /// Moves leadership away from this member, if it leads. Returns the new leader.
+    pub(super) fn move_leadership(
+        &self,
+        from: ServerId,
+        membership: &Membership,
+    ) -> Result<Option<i64>, Failure> {
+        let no_leader = || Failure::Transient("the ensemble has no leader".to_owned());
+        if self.leader().ok_or_else(no_leader)? != from {
+            return Ok(None);
+        }
+        // Left to itself, the leader may choose a drained member. A Java voter accepts no named successor.
+        let quorum = Quorum::new(membership);
+        let mut members = self.survey.members.iter();
+        let has_java_voter = members.any(|member| member.is_voter && member.is_java());
+        let mut voters = quorum.voters().iter().copied();
+        let successor =
+            voters.rfind(|id| *id != from && quorum.has_weight(*id) && self.is_available(*id));
+        let successor = successor.filter(|_| !has_java_voter).map(|id| id.0);
+        let client = self.session(|member| !member.is_java())?;
+        if !may_reconfigure(&client)? {
+            return Err(Failure::refused(NO_RIGHT));
+        }
+        leader::hand_over(&client, successor)
+            .map(Some)
+            .map_err(Failure::transient)
+    }
+
+    /// A member without `reconfigEnabled` would ignore a change, and go on counting the old voters.
+    pub(super) fn check_reconfig_enabled(&self, except: Option<ServerId>) -> Result<(), Failure> {
+        let is_off = |member: &Member| {
+            let report = member.report.as_ref();
+            member.id != except && report.is_ok_and(|report| report.reconfig_enabled == Some(false))
+        };
+        if self.survey.members.iter().any(is_off) {
+            return Err(Failure::Final(enable_reconfig::instruct(self)));
+        }
+        Ok(())
+    }
+
+    /// Changes the configuration, unless somebody else has changed `current` meanwhile. `None`: the leader finds too
+    /// few voters of the new configuration among its followers.
+    pub(super) fn reconfigure(
+        &self,
+        client: &Client,
+        current: &Membership,
+        change: Change<'_>,
+    ) -> Result<Option<Membership>, Failure> {
+        let code = match client.reconfigure(change.joining, change.leaving, None, current.version) {
+            Ok((text, _)) => return parse(&text).map(Some),
+            Err(error) => code_of(&error),
+        };
+        Err(match code {
+            ErrorCode::NEW_CONFIG_NO_QUORUM => return Ok(None),
+            ErrorCode::RECONFIG_DISABLED => Failure::Final(enable_reconfig::instruct(self)),
+            ErrorCode::NO_AUTH => Failure::refused(NO_RIGHT),
+            ErrorCode::BAD_VERSION | ErrorCode::RECONFIG_IN_PROGRESS => {
+                Failure::Transient("somebody else is changing the members".to_owned())
+            }
+            ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED | ErrorCode::SESSION_MOVED => {
+                Failure::Transient(format!("the result of the change is unknown ({code})"))
+            }
+            _ => {
+                let why = change
+                    .explain(code, current)
+                    .unwrap_or_else(|| code.to_string());
+                Failure::refused(format!("the leader refuses the change: {why}"))
+            }
+        })
+    }
+
+    /// Prints a result in the chosen format.
+    pub(super) fn print(&self, text: &str, json: &Json) -> io::Result<()> {
+        if self.remote.is_json() {
+            writeln!(io::stdout(), "{json}")
+        } else {
+            text.lines()
+                .try_for_each(|line| writeln!(io::stdout(), "{}", escaped(line)))
+        }
+    }
+}
+
+pub(super) const NO_RIGHT: &str = "this command needs the right to write /zookeeper/config, which by default only a \
+    super user has: add --auth digest:super:PASSWORD, and see `ferrokeeper help security administrator-access`";
+
+pub(super) const NO_NEW_QUORUM: &str = "too few voters of the new configuration follow the leader";
+
+/// Asks a Ferrokeeper member for the result of a hand-over, which needs the same right and changes nothing.
+pub(super) fn may_reconfigure(client: &Client) -> Result<bool, Failure> {
+    let request = HandOverRequest {
+        begins: false,
+        to: ANY_SERVER,
+    };
+    match client.hand_over(request) {
+        Ok(_) => Ok(true),
+        Err(ErrorCode::NO_AUTH) => Ok(false),
+        Err(code) => Err(Failure::Transient(format!("a request failed with {code}"))),
+    }
+}
+
+pub(super) fn is_drained(member: &Member) -> bool {
+    member.state() == Some(State::Drained)
+}
+
+fn code_of(error: &CallError) -> ErrorCode {
+    match error {
+        CallError::Server(failure) => failure.code,
+        CallError::Path(_) => ErrorCode::BAD_ARGUMENTS,
+    }
+}
+
+fn parse(text: &[u8]) -> Result<Membership, Failure> {
+    let parsed = String::from_utf8_lossy(text).parse();
+    parsed.map_err(|e| Failure::refused(format!("cannot parse /zookeeper/config: {e}")))
+}
+
+pub(super) fn check_member(membership: &Membership, id: ServerId) -> Result<(), String> {
+    if membership.servers.contains_key(&id) {
+        return Ok(());
+    }
+    let ids = list(membership.servers.keys().copied());
+    Err(format!(
+        "server {id} is not a member: the members are {ids}"
+    ))
+}
+
+/// With groups, a change has to name all members, groups and weights.
+pub(super) fn check_no_groups(membership: &Membership) -> Result<(), String> {
+    if membership.is_hierarchical() {
+        return Err("this ensemble has groups and weights: write the whole new configuration to a file, and use \
+                    `ferrokeeper cli reconfig -file FILE`"
+            .to_owned());
+    }
+    Ok(())
+}
+
+pub(super) fn list(ids: impl Iterator<Item = ServerId>) -> String {
+    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
+    ids.join(", ")
+}
+
+/// The voters after a change, and how many of them may fail.
+pub(super) fn describe_voters(membership: &Membership) -> String {
+    let count = membership.voters().count();
+    let ids = list(membership.voters().map(|voter| voter.id));
+    let spare = count.saturating_sub(1) / 2;
+    let advice = if count.is_multiple_of(2) {
+        ". An odd number is better"
+    } else {
+        ""
+    };
+    format!("The voters are now {ids}, of which {spare} may fail{advice}.")
+}
+
+/// The result of `add` and `remove`.
+pub(super) fn result_json(id: ServerId, membership: &Membership) -> Json {
+    let role = membership
+        .servers
+        .get(&id)
+        .map(|line| line.role.to_string());
+    let voters: Vec<Json> = membership.voters().map(|voter| voter.id.0.into()).collect();
+    Json::object([
+        ("id", id.0.into()),
+        ("role", role.into()),
+        ("voters", voters.into()),
+        (
+            "config_version",
+            format!("0x{:x}", membership.version).into(),
+        ),
+    ])
+}
+
+pub(super) fn server_id(text: &str) -> Result<ServerId, &'static str> {
+    let id = text.parse().ok().filter(|id| *id >= 0).map(ServerId);
+    id.ok_or("an id is the number in myid, as `ferrokeeper ensemble` shows it")
+}
+
+/// Voters with the ids from 1 to `count`, on the hosts `zk1` and so on.
+#[cfg(test)]
+pub(super) fn voters(count: i64) -> Membership {
+    let lines = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888\n"));
+    lines.collect::<String>().parse().expect("valid lines")
+}

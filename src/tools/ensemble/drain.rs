@@ -1,0 +1,280 @@
+//! `ferrokeeper ensemble drain`: moves leadership and clients away from a member. `pipeline::drain` is the server's
+//! part.
+
+use std::io::{self, Write};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use base::ids::ServerId;
+use base::json::Json;
+use clap::Args;
+use client::Client;
+use client::tls::Properties;
+use config::SystemProperties;
+use proto::ErrorCode;
+use proto::admin::{AdminCommand, AdminError};
+use proto::drain::{DrainRequest, DrainResponse};
+use proto::membership::Membership;
+use zab::quorum::is_quorum;
+
+use super::change::{self, Ensemble, Failure, STEP_TIMEOUT};
+use super::survey::Member;
+use crate::progress::Progress;
+use crate::remote::RemoteArgs;
+use crate::{Stopped, time};
+
+const ROUND: Duration = Duration::from_millis(200);
+/// Java's client waits for up to two seconds before it tries the same address again, and needs two attempts.
+const RETURN_TIME: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(
+    after_help = "Example:\n  ferrokeeper ensemble drain 2 --server zk1:2181 --auth digest:super:PASSWORD\n\n\
+    The member still votes, and takes no new clients until --undo or a restart.\n\
+    Exit codes: 0 drained, 1 refused or failed, 2 wrong arguments."
+)]
+pub struct DrainArgs {
+    /// The member's id
+    #[arg(value_parser = change::server_id)]
+    id: ServerId,
+    /// Spread the disconnects over this time
+    #[arg(long, value_name = "TIME", value_parser = time::duration, default_value = "10s")]
+    over: Duration,
+    /// Let the member accept clients again
+    #[arg(long, conflicts_with = "over")]
+    undo: bool,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(super) fn run(
+    arguments: &DrainArgs,
+    properties: &SystemProperties,
+    client: &Properties,
+) -> Result<(), Stopped> {
+    let remote = &arguments.remote.open(properties, client)?;
+    let id = arguments.id;
+    let progress = Progress::new(format!("draining server {id}"), 0);
+    let mut ensemble = Ensemble::find(remote)?;
+    let (_, membership) = ensemble.retry(Ensemble::configuration)?;
+    change::check_member(&membership, id).map_err(Stopped::failed)?;
+    if ensemble.survey.member(id).is_some_and(Member::is_java) {
+        return Err(Stopped::failed(format!(
+            "server {id} is a Java server, which cannot be drained: stop it while `ferrokeeper ensemble` says HEALTHY"
+        )));
+    }
+    if !ensemble.serves(id) {
+        return Err(Stopped::failed(format!(
+            "server {id} does not serve clients: `ferrokeeper ensemble` shows why"
+        )));
+    }
+    if arguments.undo {
+        ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
+        drop(progress);
+        let json = Json::object([("id", id.0.into()), ("drained", false.into())]);
+        return Ok(ensemble.print(&format!("server {id} accepts clients again"), &json)?);
+    }
+    check_spare(&membership, id, &|id| ensemble.is_available(id)).map_err(Stopped::failed)?;
+    let leader = ensemble.retry(|ensemble| ensemble.move_leadership(id, &membership))?;
+    let mut shedding = Shedding {
+        began: Instant::now(),
+        over: arguments.over,
+        counts: DrainResponse::default(),
+    };
+    ensemble.retry(|ensemble| shedding.run(&session(ensemble, id)?, &progress))?;
+    drop(progress);
+    report(&ensemble, id, leader, shedding.counts)
+}
+
+/// A drained member is about to be stopped, so the quorum must not need that member, nor one that is drained already.
+fn check_spare(
+    membership: &Membership,
+    id: ServerId,
+    is_available: &dyn Fn(ServerId) -> bool,
+) -> Result<(), String> {
+    if !membership.is_voter(id)
+        || is_quorum(membership, &|other| other != id && is_available(other))
+    {
+        return Ok(());
+    }
+    let voters = membership.voters().map(|voter| voter.id);
+    let missing = change::list(voters.filter(|other| *other != id && !is_available(*other)));
+    Err(if missing.is_empty() {
+        format!(
+            "the quorum needs server {id}, because the ensemble has no spare voter: add one first"
+        )
+    } else {
+        format!(
+            "the quorum needs server {id}, because other voters are down or drained ({missing}): bring them back first"
+        )
+    })
+}
+
+fn session(ensemble: &Ensemble<'_>, id: ServerId) -> Result<Client, Failure> {
+    ensemble.session(|member| member.id == Some(id))
+}
+
+fn ask(client: &Client, is_drained: bool, close_max: i32) -> Result<DrainResponse, Failure> {
+    let call = || -> Result<DrainResponse, AdminError> {
+        let body = jute::to_vec(&DrainRequest {
+            is_drained,
+            close_max,
+        })?;
+        Ok(jute::from_slice(
+            &client.admin(AdminCommand::DRAIN, &body)?,
+        )?)
+    };
+    call().map_err(|error| match error {
+        AdminError::Code(ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED) => {
+            Failure::Transient(error.to_string())
+        }
+        _ => Failure::refused(error.to_string()),
+    })
+}
+
+struct Shedding {
+    began: Instant,
+    over: Duration,
+    /// `closed` and `closed_local` are sums, and the rest is from the last response.
+    counts: DrainResponse,
+}
+
+impl Shedding {
+    fn run(&mut self, client: &Client, progress: &Progress) -> Result<(), Failure> {
+        self.close(client, 0)?;
+        while self.counts.remaining > 0 {
+            let elapsed = self.began.elapsed();
+            if elapsed > self.over.saturating_add(STEP_TIMEOUT) {
+                let remaining = self.counts.remaining;
+                return Err(Failure::refused(format!(
+                    "{remaining} clients are still connected: run this command again"
+                )));
+            }
+            self.close(client, due(self.counts, elapsed, self.over))?;
+            progress.at(self.counts.closed.unsigned_abs().into());
+            thread::sleep(ROUND);
+        }
+        let emptied = Instant::now();
+        while self.counts.returned < self.counts.closed && emptied.elapsed() < RETURN_TIME {
+            thread::sleep(ROUND);
+            self.close(client, 0)?;
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, client: &Client, close_max: i32) -> Result<(), Failure> {
+        let response = ask(client, true, close_max)?;
+        self.counts = DrainResponse {
+            closed: self.counts.closed.saturating_add(response.closed),
+            closed_local: self
+                .counts
+                .closed_local
+                .saturating_add(response.closed_local),
+            ..response
+        };
+        Ok(())
+    }
+}
+
+/// How many connections to close now, so that the disconnects are evenly spread.
+fn due(counts: DrainResponse, elapsed: Duration, over: Duration) -> i32 {
+    if elapsed >= over {
+        return counts.remaining;
+    }
+    let total = f64::from(counts.closed) + f64::from(counts.remaining);
+    let due = (total * elapsed.div_duration_f64(over)).ceil() as i32;
+    due.saturating_sub(counts.closed).max(0)
+}
+
+fn report(
+    ensemble: &Ensemble<'_>,
+    id: ServerId,
+    leader: Option<i64>,
+    counts: DrainResponse,
+) -> Result<(), Stopped> {
+    let DrainResponse {
+        closed,
+        closed_local,
+        returned,
+        ..
+    } = counts;
+    let mut text = leader.map_or_else(String::new, |leader| {
+        format!("server {leader} is the leader\n")
+    });
+    let clients = if closed == 1 {
+        "client was"
+    } else {
+        "clients were"
+    };
+    text += &format!("server {id} is drained: {closed} {clients} disconnected");
+    let json = Json::object([
+        ("id", id.0.into()),
+        ("drained", true.into()),
+        ("new_leader", leader.into()),
+        ("disconnected", closed.into()),
+        ("local_sessions", closed_local.into()),
+        ("returned", returned.into()),
+    ]);
+    ensemble.print(&text, &json)?;
+    if closed_local > 0 {
+        writeln!(
+            io::stderr(),
+            "warning: {closed_local} of the clients had a local session, which no other member can resume"
+        )?;
+    }
+    if returned > 0 {
+        writeln!(
+            io::stderr(),
+            "warning: {returned} of the clients found no other server, and were let back in. Their sessions expire if \
+             server {id} stays down for longer than their timeout. `ferrokeeper top` shows who they are"
+        )?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::change::voters;
+    use super::*;
+
+    #[test]
+    fn member_that_the_quorum_needs_is_not_drained() {
+        let refusal = |membership: &Membership, id, down: &[i64]| {
+            let checked = check_spare(membership, ServerId(id), &|id| !down.contains(&id.0));
+            checked.err().unwrap_or_default()
+        };
+        assert_eq!(refusal(&voters(3), 1, &[]), "");
+        assert_eq!(refusal(&voters(3), 1, &[1]), "");
+        assert_eq!(refusal(&voters(5), 1, &[2]), "");
+        assert!(refusal(&voters(3), 1, &[2]).contains("down or drained (2)"));
+        assert!(refusal(&voters(2), 1, &[]).contains("no spare voter"));
+
+        let weighted = "server.1=a:1:2 server.2=b:1:2 server.3=c:1:2 server.4=d:1:2:observer group.1=1:2:3 weight.1=3";
+        let weighted = weighted.replace(' ', "\n").parse().expect("valid lines");
+        assert!(refusal(&weighted, 1, &[]).contains("no spare voter"));
+        assert_eq!(refusal(&weighted, 2, &[3]), "");
+        assert_eq!(refusal(&weighted, 4, &[2, 3]), "");
+    }
+
+    #[test]
+    fn disconnects_are_spread_evenly() {
+        let due = |closed, remaining, elapsed, over| {
+            let counts = DrainResponse {
+                closed,
+                remaining,
+                ..DrainResponse::default()
+            };
+            due(
+                counts,
+                Duration::from_secs(elapsed),
+                Duration::from_secs(over),
+            )
+        };
+        assert_eq!(due(0, 100, 1, 10), 10);
+        assert_eq!(due(10, 90, 5, 10), 40);
+        // Clients have left by themselves.
+        assert_eq!(due(50, 10, 6, 10), 0);
+        assert_eq!(due(90, 10, 11, 10), 10);
+        assert_eq!(due(0, 100, 0, 0), 100);
+    }
+}

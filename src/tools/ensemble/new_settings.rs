@@ -1,0 +1,179 @@
+//! The zoo.cfg of a new member, made from that of a running one, because many settings must agree across an ensemble.
+
+use std::collections::BTreeMap;
+
+use base::ids::ServerId;
+use config::properties;
+use datatree::auth::digest::{self, Algorithm};
+use proto::ErrorCode;
+use proto::admin::{AdminCommand, AdminError};
+use proto::membership::{ListenAddress, Membership, ServerLine};
+
+use super::change::{Ensemble, Failure};
+use super::enable_reconfig::SUPER_DIGEST;
+
+/// What the server shows in the place of a secret.
+const HIDDEN: &str = "<hidden>";
+/// The new member's own line stands for these, or they name the other member's address.
+const OWN_KEYS: [&str; 6] = [
+    "clientPort",
+    "clientPortAddress",
+    "secureClientPortAddress",
+    "peerType",
+    "dynamicConfigFile",
+    "version",
+];
+
+pub(super) struct Template {
+    /// The running member's line, with a client port.
+    pub model: ServerLine,
+    /// Empty for a Java member, and without the right to read them.
+    settings: Vec<(String, String)>,
+}
+
+impl Template {
+    /// Asks a serving member other than the new one, and prefers a Ferrokeeper voter.
+    pub(super) fn fetch(ensemble: &Ensemble<'_>, new: ServerId) -> Result<Template, Failure> {
+        let (_, membership) = ensemble.configuration()?;
+        let members = ensemble
+            .survey
+            .members
+            .iter()
+            .filter(|member| member.is_in_quorum());
+        let listed =
+            members.filter_map(|member| Some((member, membership.servers.get(&member.id?)?)));
+        let best = listed
+            .min_by_key(|(member, line)| (line.id == new, member.is_java(), !member.is_voter));
+        let (member, line) =
+            best.ok_or_else(|| Failure::Transient("no member serves".to_owned()))?;
+        let mut text = Vec::new();
+        if !member.is_java() {
+            let client = ensemble.session(|other| other.id == member.id)?;
+            match client.admin(AdminCommand::SETTINGS, &[]) {
+                Ok(response) => text = response,
+                Err(error @ AdminError::Code(ErrorCode::CONNECTION_LOSS)) => {
+                    return Err(Failure::Transient(error.to_string()));
+                }
+                // The reconfiguration fails too if a right is missing, and says what to do.
+                Err(_) => {}
+            }
+        }
+        let port = member.address.as_ref().map(|address| address.port);
+        Ok(Template::new(line.clone(), &text, port))
+    }
+
+    /// `reached_at`: the port at which the member has responded.
+    fn new(mut model: ServerLine, zoo_cfg: &[u8], reached_at: Option<u16>) -> Template {
+        let entries = properties::parse(zoo_cfg).unwrap_or_default();
+        // The last of several values counts.
+        let settings: BTreeMap<_, _> = entries
+            .into_iter()
+            .map(|entry| (entry.key, entry.value))
+            .collect();
+        if !model.has_client_ports() {
+            let listen = |port| ListenAddress::new(None, port);
+            let port = |key: &str| settings.get(key)?.parse().ok();
+            match (port("clientPort"), port("secureClientPort")) {
+                (None, Some(secure)) => model.secure_client = Some(listen(secure)),
+                (plain, _) => model.client = plain.or(reached_at).map(listen),
+            }
+        }
+        let is_shared = |(key, _): &(String, String)| {
+            let is_of_members = ["server.", "group.", "weight."]
+                .iter()
+                .any(|family| key.starts_with(family));
+            !is_of_members && !OWN_KEYS.contains(&key.as_str())
+        };
+        let settings = settings.into_iter().filter(is_shared).collect();
+        Template { model, settings }
+    }
+
+    /// `credentials`: the tool's own, as `user:password`.
+    pub(super) fn zoo_cfg<'a>(
+        &self,
+        id: ServerId,
+        membership: &Membership,
+        mut credentials: impl Iterator<Item = &'a str>,
+    ) -> String {
+        let from = self.model.id;
+        let mut text = format!(
+            "# zoo.cfg of server {id}. Write {id} to the file myid in an otherwise empty dataDir, and start it.\n\
+             # Give it the JVMFLAGS and the key stores that the other members have, if any. On a machine with another\n\
+             # member, change dataDir and the ports of the AdminServer and the metrics.\n"
+        );
+        if self.settings.is_empty() {
+            text += &format!(
+                "# Add all settings of server {from}, except for the server lines, clientPort and dynamicConfigFile.\n\
+                 reconfigEnabled=true\n"
+            );
+        }
+        let super_digest = credentials.find(|given| given.starts_with("super:"));
+        let super_digest =
+            super_digest.and_then(|given| Some(digest::id_of(self.algorithm()?, given)));
+        for (key, value) in &self.settings {
+            let known = if value == HIDDEN {
+                super_digest
+                    .as_ref()
+                    .filter(|_| key.ends_with(SUPER_DIGEST))
+            } else {
+                Some(value)
+            };
+            let line = properties::write([(key.as_str(), known.map_or("", String::as_str))]);
+            text += &match known {
+                Some(_) => line,
+                None => format!("# Secret, to be copied from server {from}: {line}"),
+            };
+        }
+        text + &membership.file_lines().join("\n") + "\n"
+    }
+
+    fn algorithm(&self) -> Option<Algorithm> {
+        let setting = self
+            .settings
+            .iter()
+            .find(|(key, _)| key.ends_with(".digestAlg"));
+        setting.map_or(Some(Algorithm::Sha1), |(_, name)| {
+            Algorithm::from_name(name)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::change::voters;
+    use super::*;
+
+    fn template(zoo_cfg: &str) -> Template {
+        let model = voters(1).servers[&ServerId(1)].clone();
+        Template::new(model, zoo_cfg.replace(' ', "\n").as_bytes(), Some(99))
+    }
+
+    #[test]
+    fn shared_settings_are_copied_and_secrets_are_named() {
+        let template = template(&format!(
+            "tickTime=1 tickTime=2 clientPort=5 server.1=old:1:2 dynamicConfigFile=/x peerType=observer \
+             {SUPER_DIGEST}={HIDDEN} ssl.keyStore.password={HIDDEN}"
+        ));
+        let text = template.zoo_cfg(ServerId(2), &voters(2), ["bob:x", "super:test"].into_iter());
+        let settings: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        let expected = [
+            "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
+            "tickTime=2",
+            "server.1=zk1:2888:3888:participant",
+            "server.2=zk2:2888:3888:participant",
+        ];
+        assert_eq!(settings, expected);
+        assert!(
+            text.contains("from server 1: ssl.keyStore.password=\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn model_gets_a_client_port() {
+        let ports = |zoo_cfg| template(zoo_cfg).model.to_string();
+        assert!(ports("clientPort=5 secureClientPort=6").ends_with("participant;0.0.0.0:5"));
+        assert!(ports("secureClientPort=6").ends_with("participant;;0.0.0.0:6"));
+        assert!(ports("").ends_with("participant;0.0.0.0:99"));
+    }
+}

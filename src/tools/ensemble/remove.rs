@@ -1,0 +1,126 @@
+//! `ferrokeeper ensemble remove`: takes a member out of the configuration.
+
+use base::ids::ServerId;
+use clap::Args;
+use client::reconfig::Change;
+use client::tls::Properties;
+use config::SystemProperties;
+use proto::membership::Membership;
+use zab::quorum::is_quorum;
+
+use super::change::{self, Ensemble, Failure};
+use crate::Stopped;
+use crate::progress::Progress;
+use crate::remote::RemoteArgs;
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(
+    after_help = "Example:\n  ferrokeeper ensemble remove 4 --server zk1:2181 --auth digest:super:PASSWORD\n\n\
+    Drain a running member first, and stop it afterwards.\n\
+    Exit codes: 0 removed, 1 refused or failed, 2 wrong arguments."
+)]
+pub struct RemoveArgs {
+    /// The member's id
+    #[arg(value_parser = change::server_id)]
+    id: ServerId,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(super) fn run(
+    arguments: &RemoveArgs,
+    properties: &SystemProperties,
+    client: &Properties,
+) -> Result<(), Stopped> {
+    let remote = &arguments.remote.open(properties, client)?;
+    let id = arguments.id;
+    let progress = Progress::new(format!("removing server {id}"), 0);
+    let mut ensemble = Ensemble::find(remote)?;
+    let was_running = ensemble
+        .survey
+        .member(id)
+        .is_some_and(|member| member.report.is_ok());
+    let mut was_sent = false;
+    let membership = ensemble.retry(|ensemble| {
+        let (client, current) = ensemble.configuration()?;
+        if was_sent && !current.servers.contains_key(&id) {
+            return Ok(current);
+        }
+        match check(&current, id, &|id| ensemble.is_available(id)) {
+            // The first attempt may have caused an election.
+            Err(why) if was_sent => return Err(Failure::Transient(why)),
+            checked => checked.map_err(Failure::refused)?,
+        }
+        ensemble.check_reconfig_enabled(Some(id))?;
+        was_sent = true;
+        // If the leader cannot hand over, as Java's cannot, the change itself moves leadership, with a longer pause.
+        if let Err(refusal @ Failure::Final(_)) = ensemble.move_leadership(id, &current) {
+            return Err(refusal);
+        }
+        let leaving = id.to_string();
+        let change = Change {
+            leaving: Some(&leaving),
+            ..Change::default()
+        };
+        let next = ensemble.reconfigure(&client, &current, change)?;
+        next.ok_or_else(|| Failure::Transient(change::NO_NEW_QUORUM.to_owned()))
+    })?;
+    drop(progress);
+    let advice = if was_running {
+        "stop it, because it still serves clients"
+    } else {
+        "do not start it again"
+    };
+    let text = format!(
+        "server {id} is removed: {advice}. {}",
+        change::describe_voters(&membership)
+    );
+    Ok(ensemble.print(&text, &change::result_json(id, &membership))?)
+}
+
+fn check(
+    current: &Membership,
+    id: ServerId,
+    is_available: &dyn Fn(ServerId) -> bool,
+) -> Result<(), String> {
+    change::check_member(current, id)?;
+    change::check_no_groups(current)?;
+    let mut next = current.clone();
+    next.servers.remove(&id);
+    let voters = || next.voters().map(|voter| voter.id);
+    if voters().next().is_none() {
+        return Err(format!(
+            "server {id} is the only voter: add another one first"
+        ));
+    }
+    if !is_quorum(&next, is_available) {
+        return Err(format!(
+            "removing server {id} would leave no quorum: of the remaining voters ({}), these are down or drained: {}. \
+             Bring them back, or remove them first",
+            change::list(voters()),
+            change::list(voters().filter(|id| !is_available(*id))),
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::change::voters;
+    use super::*;
+
+    #[test]
+    fn removal_must_leave_a_serving_quorum() {
+        let refusal = |count, id, down: &[i64]| {
+            let checked = check(&voters(count), ServerId(id), &|id| !down.contains(&id.0));
+            checked.err().unwrap_or_default()
+        };
+        assert_eq!(refusal(3, 1, &[]), "");
+        assert_eq!(refusal(3, 1, &[1]), "");
+        assert_eq!(refusal(5, 1, &[2]), "");
+        assert!(refusal(3, 1, &[2]).contains("voters (2, 3), these are down or drained: 2."));
+        assert!(refusal(5, 1, &[2, 3]).contains("no quorum"));
+        assert!(refusal(1, 1, &[]).contains("only voter"));
+        assert!(refusal(3, 4, &[]).ends_with("the members are 1, 2, 3"));
+    }
+}
