@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use base::events::{EventKind, Events};
 use base::ids::{Epoch, LinkId, ServerId};
 use proto::membership::Membership;
+use proto::membership::change::describe;
 use zab::{RoleEnd, Status};
 
 use crate::{Core, QuorumPeer};
@@ -70,15 +71,15 @@ impl Recorder {
     }
 
     pub fn configured(&mut self, committed: &Membership, events: &Events) {
-        let changes = changes(&self.committed, committed);
+        let change = describe(&self.committed, committed);
+        // The first leader gives the operator's configuration a version, and changes nothing else.
+        if change != describe(committed, committed) {
+            let text = format!("A reconfiguration {change}");
+            events.record(EventKind::Reconfiguration, text);
+        }
         self.committed = committed.clone();
         self.absent
             .retain(|id, _| committed.servers.contains_key(id));
-        if !changes.is_empty() {
-            let (version, changes) = (committed.version, changes.join(", "));
-            let text = format!("Configuration {version:x}: {changes}");
-            events.record(EventKind::Reconfiguration, text);
-        }
     }
 
     pub fn heard_from(&mut self, server: ServerId) {
@@ -108,35 +109,6 @@ impl Recorder {
             events.record(EventKind::Join, format!("Connected to server {id}"));
         }
     }
-}
-
-/// Empty if only the version differs, as when the first leader adopts the operator's configuration.
-fn changes(old: &Membership, new: &Membership) -> Vec<String> {
-    let role = |id: &ServerId| {
-        if new.is_voter(*id) {
-            "a voter"
-        } else {
-            "an observer"
-        }
-    };
-    let mut changes = Vec::new();
-    for (id, line) in &new.servers {
-        match old.servers.get(id) {
-            None => changes.push(format!("server {id} added as {}", role(id))),
-            Some(old) if old.role != line.role => {
-                changes.push(format!("server {id} is now {}", role(id)));
-            }
-            Some(old) if old != line => changes.push(format!("server {id} has new addresses")),
-            Some(_) => {}
-        }
-    }
-    let removed = old.servers.keys();
-    let removed = removed.filter(|id| !new.servers.contains_key(id));
-    changes.extend(removed.map(|id| format!("server {id} removed")));
-    if (&old.groups, &old.weights) != (&new.groups, &new.weights) {
-        changes.push("groups or weights changed".to_owned());
-    }
-    changes
 }
 
 impl QuorumPeer {
@@ -192,15 +164,15 @@ mod tests {
     }
 
     #[test]
-    fn reconfiguration_names_each_change() {
-        let mut same = membership(THREE);
-        same.version = 7;
-        assert!(changes(&membership(THREE), &same).is_empty());
-        let new = membership("server.1=a:1:2:observer\nserver.2=x:1:2\nserver.4=d:1:2");
-        assert_eq!(
-            changes(&same, &new).join(", "),
-            "server 1 is now an observer, server 2 has new addresses, server 4 added as a voter, server 3 removed"
-        );
+    fn new_version_alone_is_no_reconfiguration() {
+        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        let mut committed = membership(THREE);
+        committed.version = 7;
+        recorder.configured(&committed, &events);
+        assert!(events.list().is_empty());
+        committed.servers.remove(&ServerId(3));
+        recorder.configured(&committed, &events);
+        assert_eq!(kinds(&events), ["reconfiguration"]);
     }
 
     #[test]
