@@ -152,6 +152,8 @@ def test_dashboard_api_respects_acls(server):
     assert children["hidden"] == {"name": "hidden"}
     assert children["open"]["bytes"] == len("data of /open")
     assert api("node?path=/hidden", AS_ROOT)["data"] == "data of /hidden"
+    subtree = {"nodes": 2, "bytes": len("data of /hidden") + len("data of /hidden/below")}
+    assert api("node?path=/hidden", AS_ROOT)["subtree"] == subtree
     assert [child["name"] for child in api("children?path=/hidden", AS_ROOT)["children"]] == ["below"]
     for path in ("", "/nope", "open", "/open/", "//"):
         assert api(f"node?path={path}") == {"error": "no such node"}, path

@@ -24,23 +24,61 @@ async function overflow() {
 const text = (selector) => page.locator(selector).innerText();
 const shot = (name) => page.screenshot({ path: `${screenshots}/${scenario}-${name}.png` });
 const tab = (name) => page.getByRole("tab", { name }).click();
+const shows = (selector, pattern) => page.locator(selector).filter({ hasText: pattern }).first().waitFor();
+
+async function everyTabFitsAPhone() {
+  await page.setViewportSize(phone);
+  for (const name of ["Overview", "Events", "Sessions", "Tree", "Hot paths", "Transactions"]) {
+    await tab(name);
+    await page.waitForTimeout(300);
+    assert.ok((await overflow()) <= 0, `${name} is ${await overflow()} pixels too wide`);
+    await shot(`phone-${name.toLowerCase().replace(" ", "-")}`);
+  }
+  await page.setViewportSize({ width: 1200, height: 900 });
+}
 
 const scenarios = {
   standalone: {
     async "the charts show history when the page opens, and update"() {
       const taken = async () => (await (await page.request.get(url + "dashboard/api/history")).json()).taken;
       while ((await taken()) < 4) await page.waitForTimeout(100);
-      const points = () => page.evaluate(() => document.querySelector("#chart-txns polyline")?.getAttribute("points").split(" ").length ?? 0);
+      const points = () => page.evaluate(() => [...document.querySelectorAll("#chart-txns polyline")].flatMap((line) => [...line.points]).length);
       await page.goto(url);
-      await page.waitForFunction(() => document.querySelectorAll("#charts polyline").length === 9);
+      await page.waitForFunction(() => [...document.querySelectorAll(".plot")].every((plot) => plot.querySelector("polyline")));
       const first = await points();
       assert.ok(first >= 4, `${first} points`);
       while ((await points()) === first) await page.waitForTimeout(100);
       assert.equal(await text("#state"), "standalone");
       assert.match(await text("#facts"), /iB\nfree disk space[\s\S]*znodes/);
       assert.notEqual(await text("#now-txns"), "0");
-      assert.match(await text("#now-write"), /[µm]s p99\s+.*[µm]s median/);
+      await shows("#now-write", /s p99.*s median/);
+      assert.match(await text("#charts-title"), /^Load of this server/);
       await shot("overview");
+    },
+    async "charts have a time axis, and legends in the colours of their lines"() {
+      await shows("#chart-write .axis", /^(\d\d:\d\d(:\d\d)?)+$/);
+      const colours = await page.evaluate(() => [0, 1].map((series) => [
+        getComputedStyle(document.querySelector(`#chart-write polyline.series-${series}`)).stroke,
+        getComputedStyle(document.querySelector(`#now-write .series-${series} .legend`)).color,
+      ]));
+      colours.forEach(([line, legend]) => assert.equal(legend, line));
+      assert.notEqual(colours[0][0], colours[1][0]);
+    },
+    async "charts have gaps where samples or requests are missing"() {
+      const other = await context.newPage();
+      await other.route("**/api/history*", async (route) => {
+        const history = await (await route.fetch()).json();
+        // The server pauses after the third sample, and no read is measured in the fifth.
+        const sample = (seconds, at) => history.columns.map((column) => (column === "unix_ms" ? Date.now() - seconds * 1000 : column.startsWith("read") && at === 4 ? 0 : 5));
+        const isFirst = route.request().url().endsWith("after=0");
+        await route.fulfill({ json: { ...history, samples: isFirst ? [60, 57, 54, 12, 9, 6, 3].map(sample) : [] } });
+      });
+      await other.goto(url);
+      await other.locator("#chart-read polyline").first().waitFor({ state: "attached" });
+      const lines = (chart) => other.locator(`#chart-${chart} polyline.series-0`).count();
+      assert.deepEqual([await lines("requests"), await lines("read")], [2, 3]);
+      await other.unrouteAll({ behavior: "ignoreErrors" });
+      await other.close();
     },
     async "hovering over a chart shows the time and the values"() {
       const chart = await page.locator("#chart-write").boundingBox();
@@ -114,9 +152,18 @@ const scenarios = {
       assert.deepEqual([(await names())[0], await text("#kids-note")], ["child-07770", `10 of ${parameters.children.toLocaleString("en")}`]);
       await shot("search");
     },
+    async "subtrees show their size, and can be sorted by size"() {
+      await page.goto(url + "#/");
+      await shows(".kid", /^many10,001 znodes, 9.8 KiB$/);
+      await page.locator("#order").selectOption("nodes");
+      await shows(".kid:first-child", /^many/);
+      await shot("sizes");
+      await page.locator("#order").selectOption("name");
+      await shows(".kid:first-child", /^app/);
+    },
     async "data that an ACL protects needs credentials"() {
       await page.goto(url + "#/secret");
-      await page.waitForFunction(() => document.querySelector("#node")?.textContent.includes("not for this user"));
+      await page.waitForFunction(() => document.querySelector("#node")?.textContent.includes("No permission"));
       assert.doesNotMatch(await page.content(), /nobody may see this/);
       await page.locator("#auth").fill("root:wrong");
       await page.getByRole("button", { name: "Read as this user" }).click();
@@ -146,10 +193,11 @@ const scenarios = {
       await page.waitForFunction(() => document.querySelector("#node")?.textContent.includes("world:anyone:r") && !document.querySelector("#edit-acl"));
       assert.equal(await page.locator("#edit-data").count(), 0);
     },
-    async "hot paths are listed"() {
+    async "hot paths are listed with their rates"() {
       await tab("Hot paths");
-      await page.waitForFunction(() => Number(document.querySelector("#hot tbody tr td:nth-child(4)")?.textContent.replace(",", "")) > 10);
-      assert.match(await text("#hot tbody tr:first-child"), /^\/app\/config\s/);
+      await page.waitForFunction(() => Number(document.querySelector("#hot tbody tr td:nth-child(4)")?.textContent.replace(",", "")) > 0);
+      await shows("#hot tbody tr", /^\/app\/config\d/);
+      assert.deepEqual(await page.locator("#hot th:visible").allInnerTexts(), ["path", "requests/s", "reads/s", "writes/s"]);
       await shot("hot");
     },
     async "recent transactions are listed"() {
@@ -158,15 +206,13 @@ const scenarios = {
       assert.match(await text("#transactions tbody"), /setData\s+\/app\/config/);
       await shot("transactions");
     },
-    async "every tab fits a phone"() {
-      await page.setViewportSize(phone);
-      for (const name of ["Overview", "Sessions", "Tree", "Hot paths", "Transactions"]) {
-        await tab(name);
-        await page.waitForTimeout(300);
-        assert.ok((await overflow()) <= 0, `${name} is ${await overflow()} pixels too wide`);
-        await shot(`phone-${name.toLowerCase().replace(" ", "-")}`);
-      }
-      await page.setViewportSize({ width: 1200, height: 900 });
+    "every tab fits a phone": everyTabFitsAPhone,
+    async "a server that stops responding is not shown as healthy"() {
+      await page.route("**/api/overview*", (route) => route.fulfill({ body: "" }));
+      await shows("#error", /has not responded since \d\d:/);
+      assert.match(await page.evaluate(() => getComputedStyle(document.querySelector("#state")).filter), /grayscale/);
+      await page.unrouteAll();
+      await page.waitForFunction(() => !document.querySelector("#error").textContent);
     },
     async "the page is also served at /dashboard"() {
       for (const path of ["dashboard", "dashboard/"]) {
@@ -191,7 +237,10 @@ const scenarios = {
       await page.waitForFunction(() => [...document.querySelectorAll("#members .lag")].map((lag) => lag.textContent).join() === "none,none,none");
       const at = await page.locator("#members .zxid").allInnerTexts();
       assert.ok(at.length === 3 && at.every((zxid) => /^0x[0-9a-f]+$/.test(zxid) && zxid === at[0]), at.join());
-      await page.waitForFunction(() => document.querySelectorAll("#charts polyline").length >= 6);
+      await page.waitForFunction(() => document.querySelector("#chart-requests polyline"));
+      assert.match(await text("#charts-title"), new RegExp(`^Load of server ${parameters.sid}`));
+      const fills = await page.evaluate(() => [...document.querySelectorAll("#members .pill")].map((pill) => getComputedStyle(pill).backgroundColor));
+      assert.equal(fills.filter((fill) => fill === fills[parameters.leader - 1]).length, 1, "the leader looks like a follower");
       await shot("overview");
     },
     async "a member's card links to its dashboard"() {
@@ -209,6 +258,9 @@ const scenarios = {
       await page.waitForFunction(() => document.querySelector("#quorum").textContent.startsWith("Quorum: 2 of 3"));
       assert.equal(await text(`#member-${parameters.stopped} .pill`), "down");
       assert.deepEqual((await page.locator("#members .pill").allInnerTexts()).sort(), ["down", "follower", "leader"]);
+      await shows(`#member-${parameters.stopped} .since`, /\d\d:\d\d:\d\d, .* ago$/);
+      await shows(`#member-${parameters.stopped} .why`, /the process is not running/);
+      await shows("#members .alarms", /no_spare_voter/);
       await shot("overview");
     },
   },
@@ -217,18 +269,28 @@ const scenarios = {
       await page.goto(url);
       await page.waitForFunction(() => document.querySelector("#quorum.bad")?.textContent.startsWith("No quorum"));
       await page.waitForFunction(() => [...document.querySelectorAll("#members .pill")].filter((pill) => pill.textContent === "down").length === 2);
-      assert.match(await text("#quorum"), /1 of 3 voters answers/);
+      assert.match(await text("#quorum"), /1 of 3 voters responds/);
       await shot("overview");
     },
+    async "events are shown on a time line, the newest first"() {
+      await tab("Events");
+      await shows("#all-events .event-critical", /Alarm no_quorum/);
+      await shows("#all-events .event-election", /Lost the leader|Leadership moves/);
+      assert.match(await text("#all-events li:last-child"), /This server started/);
+      const [dots, rows] = await page.evaluate(() => ["#timeline .dot", "#all-events li"].map((all) => document.querySelectorAll(all).length));
+      assert.equal(dots, rows);
+      await shot("events");
+    },
+    "every tab fits a phone": everyTabFitsAPhone,
   },
   busy: {
     async "load and replication lag are shown"() {
       await page.goto(url);
-      await page.waitForFunction(() => (document.querySelector("#chart-txns polyline")?.getAttribute("points") ?? "").split(" ").length > 12, null, { timeout: 120_000 });
+      await page.waitForFunction(() => [...document.querySelectorAll("#chart-txns polyline")].flatMap((line) => [...line.points]).length > 12, null, { timeout: 120_000 });
       // A member that responds late has no lag value for a moment.
       await page.waitForFunction(() => {
         const lags = [...document.querySelectorAll("#members .lag")];
-        return lags.length === 3 && lags.every((lag) => /^none$|^[0-9.]+( k)? transactions?$/.test(lag.textContent));
+        return lags.length === 3 && lags.every((lag) => /^none$|^[0-9,.]+( M)? transactions?$/.test(lag.textContent));
       });
       assert.notEqual(await text("#now-txns"), "0");
       await shot("overview");

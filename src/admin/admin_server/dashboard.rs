@@ -16,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::alarms::Alarm;
+use base::events::Event;
 use base::ids::Zxid;
 use base::json::{Json, Object};
+use base::timestamp::wall_ms;
 use base::version;
 use base64::Engine;
 use config::{ClientAuth, Config};
@@ -47,6 +49,7 @@ const PAGE: &str = concat!(
     include_str!("dashboard/page/page.html"),
     "<script>\n",
     include_str!("dashboard/page/page.js"),
+    include_str!("dashboard/page/events.js"),
     include_str!("dashboard/page/charts.js"),
     include_str!("dashboard/page/overview.js"),
     include_str!("dashboard/page/tree.js"),
@@ -119,6 +122,7 @@ impl Dashboard {
         let ask: fn(&ViewRequest) -> Object = match rest {
             "overview" => overview,
             "history" => history,
+            "events" => events,
             "sessions" => sessions::sessions,
             "node" => node,
             "transactions" => transactions,
@@ -137,7 +141,7 @@ impl Dashboard {
             Err(denied) => return Some(json(denied.status(), &error(denied.text()))),
         };
         if rest == "overview" {
-            asked.answers = self.members.look(&self.status).await;
+            asked.members = self.members.look(&self.status).await;
         }
         let show = move || json(200, &ask(&asked));
         let pools = &self.status.pools;
@@ -169,7 +173,7 @@ impl Dashboard {
             is_served: self.serves(request, &ids),
             ids,
             arguments: request.head.arguments.clone(),
-            answers: Default::default(),
+            members: Default::default(),
             history: self.history.clone(),
             lately: self.lately.clone(),
             edits: self.edits,
@@ -241,6 +245,7 @@ fn overview(asked: &ViewRequest) -> Object {
         .with("state", state.map_or("not serving", ServerState::name))
         .with("serving", state.is_some())
         .with("zxid", hex(server.zxid))
+        .with("unix_ms", wall_ms())
         .with("uptime_ms", gauges.uptime_ms)
         .with("connections", server.connections)
         .with("nodes", server.nodes)
@@ -272,7 +277,7 @@ fn overview(asked: &ViewRequest) -> Object {
         out.put("disk_free", free);
         out.put("disk_total", total);
     }
-    members::show(status, server.zxid, &asked.answers, &mut out);
+    members::show(status, server.zxid, &asked.members, &mut out);
     out
 }
 
@@ -324,15 +329,30 @@ fn history(asked: &ViewRequest) -> Object {
         .show(asked.argument("after").parse().unwrap_or(0))
 }
 
+fn events(asked: &ViewRequest) -> Object {
+    let pipeline = &asked.status.pipeline;
+    let shown = |event: Event| {
+        Object::default()
+            .with("unix_ms", event.unix_ms)
+            .with("kind", event.kind.name())
+            .with("text", event.text)
+    };
+    let events = pipeline.alarms.events.list().into_iter().map(shown);
+    Object::default()
+        .with("started_unix_ms", wall_ms() - pipeline.now_ms())
+        .with("events", events.collect::<Vec<_>>())
+}
+
 fn node(asked: &ViewRequest) -> Object {
     let wanted = asked.argument("path");
     let tree = asked.status.pipeline.tree();
     if !path::is_valid(wanted) {
         return error("no such node");
     }
-    let Some(node) = tree.get(wanted) else {
+    let Some(id) = tree.find(wanted) else {
         return error("no such node");
     };
+    let node = tree.node(id);
     if !asked.may_read(&tree, node) {
         return Object::default().with("path", wanted).with("denied", true);
     }
@@ -351,6 +371,7 @@ fn node(asked: &ViewRequest) -> Object {
         .with("data_length", stat.data_length)
         .with("children", stat.num_children);
     let mut out = Object::default().with("path", wanted).with("stat", stat);
+    out.put("subtree", children::subtree(&tree, id));
     let (shown, left_out) = split_acl(tree.acl(node));
     let list = shown.iter().map(|entry| {
         // For digest identities, show only the user name.
@@ -477,8 +498,8 @@ mod tests {
         let (config, status, _backup) = parts(dir.path());
         let dashboard = Dashboard::new(status, &config);
         let pools = &dashboard.status.pools;
-        let cheap =
-            ["overview", "history", "sessions", "hot", "node"].map(|view| (view, &pools.cheap));
+        let cheap = ["overview", "history", "events", "sessions", "hot", "node"]
+            .map(|view| (view, &pools.cheap));
         let expensive = ["transactions", "children"].map(|view| (view, &pools.expensive));
         for (view, pool) in cheap.into_iter().chain(expensive) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");

@@ -137,12 +137,14 @@ fn look(
         let next = names.last().filter(|_| *has_more).cloned();
         let shown = names.iter().filter_map(|name| {
             let tree = pipeline.tree();
-            let child = tree.node(child_of(&tree, wanted, name)?);
+            let id = child_of(&tree, wanted, name)?;
+            let child = tree.node(id);
             let one = Object::default().with("name", name.as_str());
             // Only users who may read a child see more than its name.
             Some(if may_read(&tree, child) {
                 one.with("children", i64::from(child.child_count()))
                     .with("bytes", child.data_len())
+                    .with("subtree", subtree(&tree, id))
                     .with("ephemeral", tree.stat(child).ephemeral_owner != 0)
             } else {
                 one
@@ -156,6 +158,15 @@ fn look(
                 .with("next", next.map_or(Json::Null, Json::from)),
         ));
     }
+}
+
+/// The znodes and the data of a subtree, including its top. The tree maintains these totals, so nothing is traversed.
+/// Like `getAllChildrenNumber`, the totals need read permission only on the top.
+pub(super) fn subtree(tree: &Tree, top: NodeId) -> Object {
+    let below = tree.below(top);
+    Object::default()
+        .with("nodes", u64::from(below.nodes) + 1)
+        .with("bytes", below.bytes + tree.node(top).data_len() as u64)
 }
 
 /// Copies the names of one chunk, under one hold of the tree lock.

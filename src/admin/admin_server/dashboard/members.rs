@@ -5,12 +5,15 @@
 //! member delays the page only briefly.
 
 use std::collections::HashMap;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::alarms::AlarmKind;
 use base::ids::{ServerId, Zxid};
 use base::json::{Json, Object};
+use base::timestamp::wall_ms;
 use base::version;
 use quorum::{MemberView, QuorumPeer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,6 +32,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
 const QUESTION_AGAIN: Duration = Duration::from_secs(600);
+/// After a longer pause between polls, a member that is down again may have been up in between.
+const CONTINUITY: Duration = Duration::from_secs(120);
+/// Limit on the absent members in one report, so that the report fits into a response.
+const ABSENCES_MAX: usize = 16;
 
 /// The status that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +50,10 @@ pub(super) struct StatusReport {
     disk: Option<(i64, i64)>,
     /// The address of the member's dashboard, and whether the dashboard uses TLS.
     dashboard: Option<(SocketAddr, bool)>,
+    is_drained: bool,
+    alarms: Vec<AlarmKind>,
+    /// The members that this member has lost contact with, and when, by this server's clock.
+    absences: Vec<(ServerId, i64)>,
 }
 
 /// How a member was queried.
@@ -54,53 +65,109 @@ pub(super) enum QueryMethod {
     Neither(Instant),
 }
 
-/// A member without an entry is down.
-pub(super) type Responses = HashMap<ServerId, (QueryMethod, StatusReport)>;
+#[derive(Clone, Debug)]
+struct Failure {
+    why: String,
+    /// When the first of the consecutive failed queries was made.
+    noticed_unix_ms: i64,
+}
+
+/// The result of querying each of the other members.
+#[derive(Clone, Default)]
+pub(super) struct Poll(HashMap<ServerId, Result<(QueryMethod, StatusReport), Failure>>);
 
 #[derive(Default)]
-pub(super) struct Poller(Mutex<Option<(Instant, Responses)>>);
+pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
 
 impl Poller {
-    pub async fn look(&self, status: &Status) -> Responses {
+    pub async fn look(&self, status: &Status) -> Poll {
         let Some(own) = status.member() else {
-            return Responses::default();
+            return Poll::default();
         };
         let mut last = self.0.lock().await;
-        let before = match last.take() {
-            Some((at, answers)) if at.elapsed() < EVERY => {
-                *last = Some((at, answers.clone()));
-                return answers;
-            }
-            Some((_, answers)) => answers,
-            None => Responses::default(),
+        let (before, is_continuous) = match &*last {
+            Some((at, poll)) if at.elapsed() < EVERY => return poll.clone(),
+            Some((at, poll)) => (poll.clone(), at.elapsed() < CONTINUITY),
+            None => (Poll::default(), false),
         };
-        let mut asked = JoinSet::new();
+        let (mut asked, began_unix_ms) = (JoinSet::new(), wall_ms());
         for view in own.members().into_iter().filter(|view| !view.is_self) {
-            let way = before.get(&view.id).map(|(way, _)| *way);
+            let way = before.response(view.id).map(|(way, _)| *way);
             let own = own.clone();
-            asked.spawn(async move { Some((view.id, ask(&own, &view, way).await?)) });
+            asked.spawn(async move { (view.id, ask(&own, &view, way).await) });
         }
-        let mut answers = Responses::default();
-        while let Some(answered) = asked.join_next().await {
-            if let Ok(Some((id, (way, mut report)))) = answered {
-                let own = status.pipeline.tree().last_zxid();
-                let zxid = report
-                    .zxid
-                    .filter(|zxid| Zxid(*zxid).epoch() == own.epoch());
-                report.ahead = zxid.map(|zxid| zxid - own.0);
-                answers.insert(id, (way, report));
-            }
+        let mut poll = Poll::default();
+        while let Some(finished) = asked.join_next().await {
+            let Ok((id, result)) = finished else {
+                continue;
+            };
+            let result = match result {
+                Ok((way, mut report)) => {
+                    let own = status.pipeline.tree().last_zxid();
+                    let zxid = report
+                        .zxid
+                        .filter(|zxid| Zxid(*zxid).epoch() == own.epoch());
+                    report.ahead = zxid.map(|zxid| zxid - own.0);
+                    Ok((way, report))
+                }
+                Err(error) => {
+                    let earlier = before.failure(id).filter(|_| is_continuous);
+                    Err(Failure {
+                        why: diagnose(&error),
+                        noticed_unix_ms: earlier
+                            .map_or(began_unix_ms, |failure| failure.noticed_unix_ms),
+                    })
+                }
+            };
+            poll.0.insert(id, result);
         }
-        *last = Some((Instant::now(), answers.clone()));
-        answers
+        *last = Some((Instant::now(), poll.clone()));
+        poll
     }
+}
+
+impl Poll {
+    fn response(&self, id: ServerId) -> Option<&(QueryMethod, StatusReport)> {
+        self.0.get(&id)?.as_ref().ok()
+    }
+
+    fn failure(&self, id: ServerId) -> Option<&Failure> {
+        self.0.get(&id)?.as_ref().err()
+    }
+}
+
+/// What a failed query says about the member.
+fn diagnose(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => {
+            "Connection refused: the process is not running.".to_owned()
+        }
+        ErrorKind::TimedOut => {
+            "No response: the process is frozen, the machine is down, or the network is cut."
+                .to_owned()
+        }
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
+            "No route to the host: the machine is down, or the network is cut.".to_owned()
+        }
+        _ => format!("The election port cannot be queried: {error}"),
+    }
+}
+
+/// When contact with a member ended, according to the best witness. The leader exchanges heartbeats with the member,
+/// whereas another member may notice nothing for hours.
+fn absent_since<'a>(id: ServerId, reports: impl Iterator<Item = &'a StatusReport>) -> Option<i64> {
+    let testimonies = reports.filter_map(|report| {
+        let (_, since) = report.absences.iter().find(|(absent, _)| *absent == id)?;
+        Some((report.state == "leader", *since))
+    });
+    testimonies.max().map(|(_, since)| since)
 }
 
 async fn ask(
     own: &Arc<QuorumPeer>,
     view: &MemberView,
     before: Option<QueryMethod>,
-) -> Option<(QueryMethod, StatusReport)> {
+) -> io::Result<(QueryMethod, StatusReport)> {
     if before != Some(QueryMethod::ElectionPort) {
         let word = match &view.client {
             Some((host, port)) => timeout(WORD_LIMIT, word(host, *port)).await.ok().flatten(),
@@ -109,20 +176,17 @@ async fn ask(
         if let Some(report) = word
             && (before.is_some() || report.is_of_java())
         {
-            return Some((QueryMethod::Srvr, report));
+            return Ok((QueryMethod::Srvr, report));
         }
         if let Some(QueryMethod::Neither(since)) = before
             && since.elapsed() < QUESTION_AGAIN
             && own.is_connected(view.id)
         {
-            return Some((QueryMethod::Neither(since), StatusReport::of_silent(view)));
+            return Ok((QueryMethod::Neither(since), StatusReport::of_silent(view)));
         }
     }
-    let answer = timeout(RESPONSE_TIMEOUT, own.ask(view.id))
-        .await
-        .ok()?
-        .ok()?;
-    Some(match parse(&answer) {
+    let answer = timeout(RESPONSE_TIMEOUT, own.ask(view.id)).await??;
+    Ok(match parse(&answer) {
         Some(report) => (QueryMethod::ElectionPort, report),
         None => (
             QueryMethod::Neither(Instant::now()),
@@ -155,10 +219,27 @@ pub fn about(status: &Status) -> String {
     if let Some(address) = status.dashboard.get() {
         text += &format!("Dashboard: {address}\n");
     }
+    if status.pipeline.drain.is_on() {
+        text += "Drained: true\n";
+    }
+    for kind in alarm_kinds(status) {
+        text += &format!("Alarm: {}\n", kind.name());
+    }
     if let Some(member) = status.member() {
+        // Ages rather than times, because the members' clocks may differ.
+        for (id, age) in member.absences().iter().take(ABSENCES_MAX) {
+            text += &format!("Absent: {id} {}\n", age.as_millis());
+        }
         text += &member.history_report().to_string();
     }
     text
+}
+
+fn alarm_kinds(status: &Status) -> Vec<AlarmKind> {
+    let kinds = AlarmKind::ALL.iter().copied();
+    kinds
+        .filter(|kind| status.pipeline.alarms.is_raised(*kind))
+        .collect()
 }
 
 fn state(status: &Status) -> &'static str {
@@ -195,6 +276,14 @@ fn parse(text: &str) -> Option<StatusReport> {
         let at = rest.strip_suffix('/')?.parse().ok()?;
         Some((at, scheme == "https"))
     });
+    let lines = |name: &'static str| text.lines().filter_map(move |line| line.strip_prefix(name));
+    let alarms = AlarmKind::ALL.iter().copied();
+    let alarms = alarms.filter(|kind| lines("Alarm: ").any(|name| name == kind.name()));
+    let absences = lines("Absent: ").filter_map(|absence| {
+        let (id, age_ms) = absence.split_once(' ')?;
+        let since = wall_ms().checked_sub_unsigned(age_ms.parse().ok()?)?;
+        Some((ServerId(id.parse().ok()?), since))
+    });
     Some(StatusReport {
         state: state.to_owned(),
         zxid: Some(i64::from_str_radix(zxid, 16).ok()?),
@@ -202,6 +291,9 @@ fn parse(text: &str) -> Option<StatusReport> {
         version: line("Zookeeper version: ").map(named_version),
         disk: disk.and_then(|(free, total)| Some((free.parse().ok()?, total.parse().ok()?))),
         dashboard,
+        is_drained: line("Drained: ") == Some("true"),
+        alarms: alarms.collect(),
+        absences: absences.collect(),
     })
 }
 
@@ -228,6 +320,11 @@ impl StatusReport {
     }
 
     fn of_self(status: &Status, zxid: i64) -> StatusReport {
+        let absences = status
+            .member()
+            .into_iter()
+            .flat_map(|member| member.absences());
+        let absences = absences.map(|(id, age)| (id, wall_ms() - age.as_millis() as i64));
         StatusReport {
             state: state(status).to_owned(),
             zxid: Some(zxid),
@@ -237,12 +334,15 @@ impl StatusReport {
                 .disk_space()
                 .map(|(free, total)| (free as i64, total as i64)),
             dashboard: None,
+            is_drained: status.pipeline.drain.is_on(),
+            alarms: alarm_kinds(status),
+            absences: absences.collect(),
         }
     }
 }
 
 /// Adds the ensemble's status to the overview.
-pub(super) fn show(status: &Status, own_zxid: i64, answers: &Responses, out: &mut Object) {
+pub(super) fn show(status: &Status, own_zxid: i64, poll: &Poll, out: &mut Object) {
     let Some(member) = status.member() else {
         return;
     };
@@ -250,7 +350,7 @@ pub(super) fn show(status: &Status, own_zxid: i64, answers: &Responses, out: &mu
         if view.is_self {
             Some(StatusReport::of_self(status, own_zxid))
         } else {
-            answers.get(&view.id).map(|(_, report)| report.clone())
+            poll.response(view.id).map(|(_, report)| report.clone())
         }
     };
     let members: Vec<_> = member
@@ -284,19 +384,32 @@ pub(super) fn show(status: &Status, own_zxid: i64, answers: &Responses, out: &mu
         .with("up", up)
         .with("holds", leader.is_some() && member.are_quorum(&serving))
         .with("leader", leader.map(|(_, view)| view.id.0));
-    let shown = members.into_iter().map(|(report, view)| {
+    let shown = members.iter().map(|(report, view)| {
         let mut one = Object::default()
             .with("id", view.id.0)
             .with("self", view.is_self)
             .with("voter", view.is_voter)
             .with("host", &*view.host);
         let Some(report) = report else {
+            let reports = members.iter().filter_map(|(report, _)| report.as_ref());
+            one.put("down_since", absent_since(view.id, reports));
+            if let Some(failure) = poll.failure(view.id) {
+                one.put("down_noticed", failure.noticed_unix_ms);
+                one.put("why", &*failure.why);
+            }
             return one.with("state", "down");
         };
-        one.put("state", report.state);
+        one.put("state", &*report.state);
+        one.put("drained", report.is_drained);
         one.put("zxid", report.zxid.map(hex));
         one.put("behind", report.ahead.map(|ahead| first - ahead));
-        one.put("version", report.version);
+        one.put("version", report.version.as_deref());
+        let alarms = report.alarms.iter().map(|kind| {
+            Object::default()
+                .with("name", kind.name())
+                .with("severity", kind.severity().name())
+        });
+        one.put("alarms", alarms.collect::<Vec<_>>());
         if let Some((free, total)) = report.disk {
             one.put("disk_free", free);
             one.put("disk_total", total);
@@ -353,6 +466,26 @@ mod tests {
             "Zxid: 0x1\nMode: <b>\n",
         ] {
             assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn absence_is_dated_by_the_leader_or_else_by_the_latest_witness() {
+        let report = |mode: &str, absent: &str| {
+            parse(&format!("Zxid: 0x1\nMode: {mode}\nAbsent: {absent}\n")).expect("it is an answer")
+        };
+        let reports = [
+            report("follower", "1 86400000"),
+            report("follower", "1 1000"),
+            report("leader", "1 3600000"),
+        ];
+        let since = |witnesses: usize| absent_since(ServerId(1), reports[..witnesses].iter());
+        assert_eq!(since(0), None);
+        assert_eq!(since(2), Some(reports[1].absences[0].1));
+        assert_eq!(since(3), Some(reports[2].absences[0].1));
+        assert_eq!(absent_since(ServerId(2), reports.iter()), None);
+        for garbage in ["1", "x 1", "1 -1", "1 18446744073709551615"] {
+            assert_eq!(report("leader", garbage).absences, [], "{garbage}");
         }
     }
 

@@ -19,7 +19,7 @@ pub(super) struct ViewRequest {
     /// Whether this user could connect to a client port.
     pub is_served: bool,
     pub arguments: Arguments,
-    pub answers: members::Responses,
+    pub members: members::Poll,
     pub history: Arc<History>,
     pub lately: Arc<RecentRequests>,
     pub edits: bool,

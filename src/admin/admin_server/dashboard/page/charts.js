@@ -1,17 +1,16 @@
-// What the server kept of the last minutes, and what came since.
-const samples = [];
-let taken = 0, every = 3000, samplesMax = 200;
+// The server's samples of the last ten minutes. Samples from before a restart stay, so that the outage shows as a gap.
+let samples = [], taken = 0, every = 3000, samplesMax = 200;
 
-async function recall() {
+async function loadHistory() {
   const h = await ask("history", { after: taken });
-  // A server that started again counts from the beginning.
-  if (h.taken < taken) { samples.length = taken = 0; return recall(); }
+  // A restarted server counts from the beginning.
+  if (h.taken < taken) { taken = 0; return loadHistory(); }
   for (const values of h.samples) samples.push(Object.fromEntries(h.columns.map((column, i) => [column, values[i]])));
   [taken, every, samplesMax] = [h.taken, h.every_ms, h.samples_max];
-  samples.splice(0, samples.length - samplesMax);
-  if (h.samples.length) draw();
+  samples = samples.filter(sample => sample.unix_ms > serverNow() - every * samplesMax);
 }
 
+// A latency sample without a maximum means that no request was measured, not that requests took no time.
 const latency = (id, title) => ({ id, title, text: micro, lines: [[id + "_p99", "p99"], [id + "_p50", "median"]], most: id + "_max" });
 const charts = [
   { id: "requests", title: "Requests per second", text: number, lines: [["requests_per_s", ""]] },
@@ -19,22 +18,39 @@ const charts = [
   { id: "connections", title: "Connections", text: number, lines: [["connections", ""]] },
   { id: "txns", title: "Transactions per second", text: number, lines: [["txns_per_s", ""]] },
   latency("write", "Write latency"),
-  latency("sync", "Log sync"),
+  latency("sync", "Log fsync"),
 ];
 const WIDTH = 600, HEIGHT = 100;
-// A server that has just started has a minute to itself.
-const room = () => Math.max(samples.length, 20);
-// The sample that somebody points at, the same in all charts.
+// The time under the pointer, the same in all charts.
 let pointed = null;
+
+// At least a minute. The charts end at the last sample, unless samples have stopped coming.
+function chartPeriod() {
+  const now = serverNow(), last = samples.at(-1)?.unix_ms ?? now, to = isGap(last, now - every) ? now : last;
+  return [Math.max(Math.min(samples[0]?.unix_ms ?? to, to - 60e3), to - every * samplesMax), to];
+}
+const isGap = (earlier, later) => later - earlier > 2.5 * every;
+
+// The runs of consecutive samples that have data.
+function runs(hasData) {
+  const all = [];
+  samples.forEach((sample, i) => {
+    const before = samples[i - 1];
+    if (!hasData(sample)) return;
+    if (!before || !hasData(before) || isGap(before.unix_ms, sample.unix_ms)) all.push([]);
+    all.at(-1).push(sample);
+  });
+  return all;
+}
 
 for (const { id, title } of charts) {
   const plot = el("div", { className: "plot", id: "chart-" + id });
   plot.onpointermove = event => {
-    const box = plot.getBoundingClientRect(), back = (1 - (event.clientX - box.left) / box.width) * (room() - 1);
-    pointed = samples[Math.max(0, samples.length - 1 - Math.round(back))] || null;
-    draw();
+    const box = plot.getBoundingClientRect(), [from, to] = chartPeriod();
+    pointed = from + (to - from) * (event.clientX - box.left) / box.width;
+    drawCharts();
   };
-  plot.onpointerleave = () => { pointed = null; draw(); };
+  plot.onpointerleave = () => { pointed = null; drawCharts(); };
   $("charts").append(el("div", { className: "card" }, el("h2", { textContent: title }), el("div", { className: "now", id: "now-" + id, textContent: "–" }), plot));
 }
 
@@ -50,30 +66,37 @@ function roundUp(value) {
   return [1, 1.5, 2, 3, 4, 5, 6, 8, 10].find(times => times * power >= value) * power;
 }
 
-function draw() {
-  const shown = pointed || samples[samples.length - 1];
-  if (!shown) return;
-  const x = i => (room() - samples.length + i) * WIDTH / (room() - 1);
+function drawCharts() {
+  const [from, to] = chartPeriod(), x = ms => ((ms - from) * WIDTH / (to - from)).toFixed(1);
+  const distance = sample => Math.abs(sample.unix_ms - (pointed ?? to));
+  const shown = samples.filter(sample => distance(sample) <= every).sort((a, b) => distance(a) - distance(b))[0];
+  const vertical = (ms, name) => shape("line", { x1: x(ms), x2: x(ms), y1: 0, y2: HEIGHT, class: name });
+  const elections = events.filter(event => event.kind === "election" && event.unix_ms >= from);
   for (const { id, text, lines, most } of charts) {
-    const top = roundUp(Math.max(...samples.map(sample => sample[lines[0][0]])));
-    // Of latencies one wants to see the usual ones beside one that is a thousand times as long.
-    const usual = most && samples.map(sample => sample[lines.at(-1)[0]]).filter(Boolean);
-    const bottom = most && usual.length ? 10 ** Math.floor(Math.log10(Math.min(...usual, top / 10))) : 0;
+    const hasData = sample => !most || sample[most] > 0, known = samples.filter(hasData);
+    const top = roundUp(Math.max(most ? 10 : 0, ...known.map(sample => sample[lines[0][0]])));
+    // Latencies get a logarithmic scale, so that usual values stay visible beside a spike.
+    const medians = most ? known.map(sample => Math.max(sample[lines[1][0]], 1)) : [];
+    const bottom = medians.length ? 10 ** Math.floor(Math.log10(Math.min(...medians, top / 10))) : 0;
     const height = value => !bottom ? value / top : Math.log(Math.max(value, bottom) / bottom) / Math.log(top / bottom);
     const svg = shape("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" });
-    lines.forEach(([column], at) => {
-      const points = samples.map((sample, i) => x(i).toFixed(1) + "," + (HEIGHT - height(sample[column]) * (HEIGHT - 4)).toFixed(1)).join(" ");
-      svg.append(
-        shape("polygon", { points: `${x(0)},${HEIGHT} ${points} ${WIDTH},${HEIGHT}`, class: "area line-" + at }),
-        shape("polyline", { points, class: "line line-" + at }));
-    });
-    if (pointed) svg.append(shape("line", { x1: x(samples.indexOf(pointed)), x2: x(samples.indexOf(pointed)), y1: 0, y2: HEIGHT, class: "pointer" }));
-    // Without a longest one nothing was measured.
-    const isKnown = !most || shown[most] > 0;
-    const longest = most && isKnown ? "longest " + text(shown[most]) : "";
-    $("chart-" + id).replaceChildren(el("div", { className: "top dim" }, el("span", { textContent: text(top) }), longest), svg, el("div", { className: "dim", textContent: text(bottom) }));
-    const values = lines.map(([column, name], at) => el("span", { className: "value-" + at }, isKnown ? text(shown[column]) : "–", " ", el("span", { className: "dim", textContent: name })));
-    $("now-" + id).replaceChildren(...values);
+    svg.append(...ticks(from, to, 4).map(ms => vertical(ms, "grid")));
+    for (const run of runs(hasData)) {
+      lines.forEach(([column], at) => {
+        const points = run.map(sample => x(sample.unix_ms) + "," + (HEIGHT - 1 - height(sample[column]) * (HEIGHT - 4)).toFixed(1));
+        if (!most) svg.append(shape("polygon", { points: `${x(run[0].unix_ms)},${HEIGHT} ${points.join(" ")} ${x(run.at(-1).unix_ms)},${HEIGHT}`, class: "area" }));
+        // A single sample is drawn as a dot.
+        svg.append(shape("polyline", { points: run.length > 1 ? points.join(" ") : points[0] + " " + points[0], class: "line series-" + at }));
+      });
+    }
+    svg.append(...elections.map(event => vertical(event.unix_ms, "election")));
+    if (pointed) svg.append(vertical(pointed, "pointer"));
+    const isKnown = shown && hasData(shown);
+    $("chart-" + id).replaceChildren(
+      el("div", { className: "top dim" }, el("span", { textContent: !known.length ? "no data" : most ? `${text(bottom)} to ${text(top)}, log scale` : `0 to ${text(top)}` }), most && isKnown ? "max " + text(shown[most]) : ""),
+      svg, timeAxis(from, to, 4));
+    $("now-" + id).replaceChildren(...lines.map(([column, name], at) => el("span", { className: "series-" + at },
+      isKnown ? text(shown[column]) : "–", name && " ", name && el("span", { className: "legend", textContent: name }))));
   }
-  $("charts-note").textContent = pointed ? "at " + time(pointed.unix_ms) : `the last ${span(samples.length * every)}`;
+  $("charts-note").textContent = pointed ? "at " + time(pointed) : `the last ${Math.round((to - from) / 60e3)} min` + (elections.length ? "; dashed lines are elections" : "");
 }

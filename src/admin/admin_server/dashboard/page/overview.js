@@ -3,30 +3,35 @@ function quorum({ voters, up, serving, holds }, members) {
   const [tone, word, why] =
     holds && serving === voters ? ["good", `Quorum: ${serving} of ${voters}`, "All voters serve."]
     : holds ? ["warn", `Quorum: ${serving} of ${voters}`, `The ensemble works without ${missing.join(" and ")}.`]
-    : ["bad", "No quorum", `${up} of ${voters} voters ${up === 1 ? "answers" : "answer"}, and no leader has enough of them. Nothing can be written.`];
+    : ["bad", "No quorum", `${up} of ${voters} voters ${up === 1 ? "responds" : "respond"}, and no leader has a quorum. Nothing can be written.`];
   $("quorum").className = "banner " + tone;
   $("quorum").replaceChildren(el("b", { textContent: word }), why);
 }
 
+const alarmTone = severity => severity === "critical" ? "bad" : "warn";
 function alarm({ name, severity, since, text }) {
-  return el("p", { className: "alarm " + (severity === "critical" ? "bad" : "warn") },
-    el("b", { textContent: name }), `${severity} since ${new Date(since).toLocaleString()}: ${text}`);
+  return el("p", { className: "alarm " + alarmTone(severity) },
+    el("b", { textContent: name }), `${severity} since ${moment(since)}: ${text}`);
 }
 
 function member(m) {
-  const rows = [], note = (text, name) => el("span", { className: "dim " + (name || ""), textContent: text });
-  if (m.zxid) rows.push(["lag", m.behind === null ? "in another epoch" : m.behind ? number(m.behind) + (m.behind === 1 ? " transaction" : " transactions") : "none"]);
+  const rows = [], since = m.down_since ?? m.down_noticed;
+  // Without a witness, only the first failed query dates the outage.
+  if (since) rows.push(["since", m.down_since ? `${moment(since)}, ${ago(since)}` : `${moment(since)} or earlier`]);
+  if (m.why) rows.push(["why", m.why]);
+  if (m.zxid) rows.push(["lag", m.behind === null ? "in another epoch" : m.behind ? count(m.behind, "transaction") : "none"]);
   if (m.disk_total) {
-    const used = m.disk_total - m.disk_free, tone = m.disk_free < m.disk_total * .1 ? "bad" : m.disk_free < m.disk_total * .25 ? "warn" : "good";
+    const used = m.disk_total - m.disk_free, tone = m.alarms.some(a => a.name === "disk_low") ? "bad" : "good";
     const bar = el("span", { className: "bar " + tone });
     bar.style.setProperty("--part", 100 * used / m.disk_total + "%");
     rows.push(["disk", el("span", {}, `${bytes(m.disk_free)} free of ${bytes(m.disk_total)}`, bar)]);
   }
+  if (m.alarms?.length) rows.push(["alarms", el("span", {}, ...m.alarms.map(a => el("span", { className: "tag " + alarmTone(a.severity), textContent: a.name })))]);
   const place = m.self ? note("this server")
-    : m.dashboard ? el("a", { href: m.dashboard, textContent: "its dashboard" })
-    : m.dashboard === null ? note("dashboard on its machine only") : "";
+    : m.dashboard ? el("a", { href: m.dashboard, textContent: "open dashboard" })
+    : m.dashboard === null ? note("dashboard is local only") : "";
   return el("div", { className: "card member " + (tones[m.state] || ""), id: "member-" + m.id },
-    el("h2", {}, `Server ${m.id}`, pill(m.state), m.voter || m.state === "observer" ? "" : note("observer"), place),
+    el("h2", {}, `Server ${m.id}`, pill(m.state), m.drained ? pill("drained") : "", m.voter || m.state === "observer" ? "" : note("observer"), place),
     el("dl", {}, ...rows.flatMap(([name, value]) => [el("dt", { textContent: name }), el("dd", { className: name }, value)])),
     el("div", { className: "row" }, note(m.host), m.version ? note(m.version) : "", m.zxid ? note(m.zxid, "zxid") : ""));
 }
@@ -44,29 +49,31 @@ function facts(o) {
     ["connections", number(o.connections)],
     ["watches", number(o.watches)],
     ["watched paths", number(o.watched_paths)],
-    ["slow syncs", o.slow_syncs],
-    ["nodes nearly too long for clients", o.long_nodes],
+    ["slow fsyncs", o.slow_syncs],
+    ["znodes near the size limit", o.long_nodes],
     ["failed auth", o.auth_failed],
     ["digest mismatches", o.digest_mismatches],
     ["last checkpoint", o.checkpoint_zxid ? o.checkpoint_zxid + ", " + time(o.checkpoint_unix_s * 1000) : "none since start"],
   ];
 }
 
-// Of whoever has many tabs open: a dot in the colour of the state.
+// The browser tab's icon shows the health.
 function mark(tone) {
-  $("state").className = "pill " + tone;
-  const colour = getComputedStyle($("state")).backgroundColor;
+  const colour = getComputedStyle(document.body).getPropertyValue("--" + tone);
   const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 8 8"><circle cx="4" cy="4" r="4" fill="${colour}"/></svg>`;
   $("icon").href = "data:image/svg+xml," + encodeURIComponent(icon);
 }
 
 function overview(o) {
   edits = o.edits;
+  clockOffset = o.unix_ms - Date.now();
   const self = o.members && o.members.find(m => m.self), isWhole = !o.quorum || o.quorum.serving === o.quorum.voters;
   const isWell = o.serving && o.state !== "read-only" && isWhole && !o.alarms.length;
   mark(isWell ? "good" : o.serving && o.alarms.every(a => a.severity !== "critical") ? "warn" : "bad");
   $("alarms").replaceChildren(...o.alarms.map(alarm));
   $("state").textContent = o.state;
+  $("state").className = "pill " + (o.serving ? tones[o.state] : "bad");
+  for (const name of document.querySelectorAll(".whose")) name.textContent = self ? "server " + self.id : "this server";
   $("server").textContent = self ? "server " + self.id : "";
   $("zxid").textContent = "zxid " + o.zxid;
   document.title = (self ? `Server ${self.id} · ` : "") + "Ferrokeeper";

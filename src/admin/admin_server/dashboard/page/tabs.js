@@ -1,19 +1,20 @@
-const NOT_SHOWN = "Paths are for who has every right on /: give a user under Tree.";
+const NOT_SHOWN = "Paths are shown to users with all permissions on /. Sign in on the Tree tab.";
 const OPERATIONS = {
   1: "create", 2: "delete", 5: "setData", 7: "setACL", 14: "multi", 15: "create2", 16: "reconfig", 19: "createContainer",
   20: "deleteContainer", 21: "createTTL", "-10": "createSession", "-11": "closeSession", "-1": "error",
 };
 let from = 0, order = "requests";
 
-// How much of the most, behind the text.
+// A text on a bar that shows the value's share of the largest.
 function share(text, value, most) {
   const cell = el("span", { className: "share", textContent: text });
-  cell.style.setProperty("--part", 100 * value / Math.max(most, 1) + "%");
+  cell.style.setProperty("--part", 100 * value / (most || 1) + "%");
   return cell;
 }
 
-// What is asked for again and again while the tab is open.
+// Refreshes the open tab.
 const pages = {
+  events: drawEvents,
   async sessions() {
     const s = await ask("sessions", { offset: from, order });
     const all = s.sessions, perSecond = session => session.requests_lately / s.lately_s, most = Math.max(...all.map(perSecond));
@@ -21,20 +22,22 @@ const pages = {
     $("sessions-note").textContent = `${number(s.connected)} connected here, ${number(s.known)} in all`;
     const by = (name, text) => el("button", { className: "order", textContent: text, ariaPressed: order === name, onclick: () => { order = name; from = 0; tick(); } });
     table($("sessions").querySelector("table"),
-      ["client", ...hasUsers ? ["user"] : [], by("requests", "requests/s"), by("watches", "watches"), by("ephemerals", "ephemerals"), by("age", "connected for"), "waiting", "longest", "timeout", "TLS", "session"],
+      ["client", ...hasUsers ? ["user"] : [], by("requests", "requests/s"), by("watches", "watches"), by("ephemerals", "ephemerals"), by("age", "connected for"), "queued", "max latency", "timeout", "TLS", "session"],
       all.map(x => [x.address, ...hasUsers ? [(x.users || []).join(", ")] : [], share(number(perSecond(x)), perSecond(x), most), number(x.watches), number(x.ephemerals),
-        span(Date.now() - x.since_unix_ms), x.queued, x.latency_max_ms + " ms", span(x.timeout_ms), x.secure ? "yes" : "no", x.id]));
+        span(serverNow() - x.since_unix_ms), x.queued, x.latency_max_ms + " ms", span(x.timeout_ms), x.secure ? "yes" : "no", x.id]));
     $("sessions-back").hidden = from === 0;
     $("sessions-next").hidden = from + all.length >= s.connected;
   },
   async hot() {
-    const h = await ask("hot"), paths = h.paths || [], most = paths.length ? paths[0].reads + paths[0].writes : 0;
-    $("hot-note").textContent = h.shows_paths ? "What this server's clients asked for in the last minutes, by samples; what is older than a minute counts half." : NOT_SHOWN;
-    table($("hot").querySelector("table"), ["path", "requests", "reads", "writes"],
-      paths.map(x => [linkTo(x.path, x.path), share((x.excess ? "up to " : "") + number(x.reads + x.writes), x.reads + x.writes, most), number(x.reads), number(x.writes)]));
+    const total = x => x.reads_per_s + x.writes_per_s;
+    const h = await ask("hot"), paths = h.paths || [], most = paths.length ? total(paths[0]) : 0;
+    $("hot-note").textContent = !h.shows_paths ? NOT_SHOWN
+      : paths.length ? "Averages of the last minute, estimated from samples. /* stands for many children of one znode." : "No requests in the last minute.";
+    table($("hot").querySelector("table"), ["path", "requests/s", "reads/s", "writes/s"],
+      paths.map(x => [linkTo(x.path.replace(/\/\*$/, "") || "/", x.path), share(rate(total(x)), total(x), most), rate(x.reads_per_s), rate(x.writes_per_s)]));
     const long = h.long || [];
     $("long").hidden = !long.length;
-    table($("long").querySelector("table"), ["path", "long by its", "size"],
+    table($("long").querySelector("table"), ["path", "large part", "size"],
       long.map(x => [linkTo(x.path, x.path), x.children ? "children" : "data", bytes(x.bytes)]));
   },
   async transactions() {
@@ -47,7 +50,7 @@ const pages = {
 $("sessions-back").onclick = () => { from = Math.max(0, from - 100); tick(); };
 $("sessions-next").onclick = () => { from += 100; tick(); };
 
-const tabs = { overview: "Overview", sessions: "Sessions", tree: "Tree", hot: "Hot paths", transactions: "Transactions" };
+const tabs = { overview: "Overview", events: "Events", sessions: "Sessions", tree: "Tree", hot: "Hot paths", transactions: "Transactions" };
 let view = "overview";
 for (const id in tabs) {
   const open = () => location.hash = id === "tree" ? addressOf(path) : id;
@@ -65,21 +68,25 @@ function show() {
 }
 onhashchange = show;
 
-let ticking = false;
+let ticking = false, staleSince = null;
 async function tick() {
   if (ticking) return;
   ticking = true;
   try {
     overview(await ask("overview"));
-    await recall();
+    await Promise.all([loadHistory(), loadEvents()]);
     if (pages[view]) await pages[view]();
     $("error").textContent = "";
+    staleSince = null;
   } catch (e) {
-    $("error").textContent = "This server does not answer: " + e.message;
+    staleSince ??= serverNow();
+    $("error").textContent = `This server has not responded since ${moment(staleSince)} (${e.message}). The page shows the last known state.`;
     mark("bad");
   }
+  document.body.classList.toggle("stale", staleSince !== null);
+  drawCharts();
   ticking = false;
 }
 show();
-// What somebody is clicking on stays where it is.
+// A refresh in the middle of a click would replace the element under the pointer.
 setInterval(() => document.documentElement.matches(":active") || tick(), 2000);

@@ -1,5 +1,7 @@
 // The path that is shown, and the children of it that are loaded.
 let path = "/", next = null, edits = false;
+// The size of the subtree at `path`.
+let subtree = null;
 
 const parentOf = path => path.slice(0, path.lastIndexOf("/")) || "/";
 const join = (parent, name) => (parent === "/" ? "" : parent) + "/" + name;
@@ -19,8 +21,9 @@ async function go(to) {
     const n = await ask("node", { path: to });
     // Another one was asked for meanwhile.
     if (path !== to) return;
-    const nothing = n.error ? `There is no ${to}.` : n.denied ? "This node is not for this user." : "";
+    const nothing = n.error ? `There is no ${to}.` : n.denied ? "No permission to read this znode." : "";
     $("node").replaceChildren(...nothing ? [el("p", { className: "dim", textContent: nothing })] : node(n));
+    subtree = n.subtree;
     await list(null);
     $("error").textContent = "";
   } catch (e) {
@@ -30,22 +33,28 @@ async function go(to) {
 
 // The children behind the name `after`.
 async function list(after) {
-  const of = path, find = $("needle").value;
+  const of = path, find = $("needle").value, order = $("order").value, bySize = order !== "name";
   next = null;
-  const more = await ask("children", { path: of, after: after || "", find });
-  if (path !== of || $("needle").value !== find) return;
+  const more = await ask("children", { path: of, after: after || "", find, limit: bySize ? 2000 : 200 });
+  if (path !== of || $("needle").value !== find || $("order").value !== order) return;
   if (!after) { $("kids").replaceChildren(); $("kids").scrollTop = 0; }
   $("tree").classList.toggle("leaf", !more.count);
   $("kids-note").textContent = !more.count ? "" : find ? `${number(more.found)} of ${number(more.count)}` : number(more.count);
-  $("kids").append(...(more.children || []).map(kid => el("a", { className: "kid", href: addressOf(join(of, kid.name)) },
-    el("span", { textContent: kid.name }),
-    el("span", { className: "dim", textContent: aboutKid(kid) }))));
-  next = more.next;
+  const kids = more.children || [], measure = bySize ? order : "nodes", size = kid => kid.subtree?.[measure] ?? 0;
+  if (bySize) kids.sort((a, b) => size(b) - size(a));
+  $("kids-cut").textContent = bySize && more.next ? `Only the first ${number(kids.length)} names are sorted. To rank all children, run ferrokeeper tree du.` : "";
+  $("kids").append(...kids.map(kid => {
+    const row = el("a", { className: "kid", href: addressOf(join(of, kid.name)) }, el("span", { textContent: kid.name }), note(aboutKid(kid)));
+    row.style.setProperty("--part", 100 * size(kid) / (subtree?.[measure] || 1) + "%");
+    return row;
+  }));
+  next = bySize ? null : more.next;
   fill();
 }
+const aboutSubtree = ({ nodes, bytes: size }) => `${count(nodes, "znode")}, ${bytes(size)}`;
 function aboutKid(kid) {
-  if (kid.bytes === undefined) return "not for this user";
-  return [kid.ephemeral && "ephemeral", kid.children && number(kid.children) + (kid.children === 1 ? " child" : " children"), bytes(kid.bytes)].filter(Boolean).join(", ");
+  if (kid.bytes === undefined) return "no permission";
+  return kid.children ? aboutSubtree(kid.subtree) : (kid.ephemeral ? "ephemeral, " : "") + bytes(kid.bytes);
 }
 // More come as one scrolls to the end.
 function fill() {
@@ -54,10 +63,11 @@ function fill() {
 }
 
 function node(n) {
-  const s = n.stat, when = ms => new Date(ms).toLocaleString(), owner = s.ephemeral_owner !== "0x0";
+  const s = n.stat, when = ms => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }), owner = s.ephemeral_owner !== "0x0";
   const rows = [
-    ["changed", `${when(s.mtime)}, version ${s.version}`],
-    ["created", when(s.ctime)],
+    s.children && ["subtree", aboutSubtree(n.subtree) + " of data"],
+    s.mtime && ["changed", `${when(s.mtime)}, version ${s.version}`],
+    s.ctime && ["created", when(s.ctime)],
     owner && ["owner", "session " + s.ephemeral_owner],
     ["ACL", n.acl.join("  ")],
     ["zxids", `${s.mzxid} changed, ${s.czxid} created, ${s.pzxid} children`],
@@ -134,7 +144,7 @@ function editors(n) {
 }
 
 $("kids").onscroll = fill;
-$("needle").oninput = () => list(null).catch(e => $("error").textContent = e.message);
+$("needle").oninput = $("order").onchange = () => list(null).catch(e => $("error").textContent = e.message);
 $("find").onsubmit = event => event.preventDefault();
 $("to").onsubmit = event => {
   event.preventDefault();
@@ -144,6 +154,6 @@ $("up").onclick = () => location.hash = addressOf(parentOf(path));
 $("who").onsubmit = event => {
   event.preventDefault();
   credential = $("auth").value || null;
-  $("who-note").textContent = credential ? "reading as " + credential.split(":")[0] : "reading as anybody";
+  $("who-note").textContent = credential ? "reading as " + credential.split(":")[0] : "reading anonymously";
   go(path);
 };

@@ -1,0 +1,29 @@
+// This server's events, the oldest first.
+let events = [];
+
+// The lane of the time line, and the colour, for each kind of event.
+const eventKinds = {
+  start: ["Members", ""], join: ["Members", "good"], departure: ["Members", "bad"],
+  election: ["Elections", "warn"], leader: ["Elections", "leader"],
+  reconfiguration: ["Changes", "change"], maintenance: ["Changes", "change"],
+  critical: ["Alarms", "bad"], warning: ["Alarms", "warn"], resolved: ["Alarms", "good"],
+};
+
+async function loadEvents() {
+  const e = await ask("events");
+  events = [{ unix_ms: e.started_unix_ms, kind: "start", text: "This server started" }, ...e.events];
+  $("recent-events").replaceChildren(...events.slice(-3).reverse().map(eventRow));
+}
+
+function eventRow({ unix_ms, kind, text }) {
+  return el("li", { className: `${eventKinds[kind][1]} event-${kind}` },
+    el("time", { textContent: moment(unix_ms) }), el("span", { className: "text", textContent: text }), note(ago(unix_ms)));
+}
+
+function drawEvents() {
+  const to = serverNow(), length = Math.max(to - events[0].unix_ms, 60e3) * 1.02, from = to - length;
+  const dot = event => placed(el("span", { className: "dot " + eventKinds[event.kind][1], title: `${moment(event.unix_ms)} ${event.text}` }), event.unix_ms, from, to);
+  const lane = name => [note(name), el("div", { className: "lane" }, ...events.filter(event => eventKinds[event.kind][0] === name).map(dot))];
+  $("timeline").replaceChildren(...["Elections", "Members", "Changes", "Alarms"].flatMap(lane), el("span"), timeAxis(from, to, innerWidth < 600 ? 3 : 8));
+  $("all-events").replaceChildren(...events.map(eventRow).reverse());
+}
