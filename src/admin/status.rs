@@ -33,6 +33,7 @@ use crate::four_letter::{
     Whitelist, Word,
 };
 use crate::pools::Pools;
+use crate::requests::backup::RemoteBackups;
 use crate::stats::Sizes;
 
 /// The Java server's default trace mask.
@@ -61,6 +62,8 @@ pub struct Status {
     mismatches: AtomicU64,
     /// The dashboard's URL, if enabled.
     pub dashboard: OnceLock<String>,
+    /// Unset if `admin.snapshot.enabled` is off.
+    pub(crate) remote_backups: OnceLock<RemoteBackups>,
     /// Tells this process from another with the same server id.
     pub(crate) instance: u32,
     /// Set once the server has been told to stop.
@@ -179,6 +182,7 @@ impl Status {
             mismatches: AtomicU64::new(0),
             dashboard: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
+            remote_backups: OnceLock::new(),
             instance: UNIX_EPOCH.elapsed().map_or(0, |now| now.subsec_nanos()),
         }
     }

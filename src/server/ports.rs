@@ -44,6 +44,10 @@ pub(crate) fn open_admin(
         };
         member.respond_with(Arc::new(about));
     }
+    let backup = Arc::new(backup);
+    if config.admin.snapshot_enabled {
+        admin::requests::backup::enable(&status, backup.clone(), log.clone());
+    }
     admin::requests::serve(&status);
     if config.ensemble.listen_on_all_addresses {
         tokio::spawn(admin::duplicate::watch(status.clone()));

@@ -43,8 +43,8 @@ const WRONG: u8 = 2;
 pub enum Tool {
     /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
     Status(StatusArgs),
-    /// Back up the data of a server, whether it runs or not. The next backup into the same directory adds what is new
-    Backup(BackupArgs),
+    /// Back up a server, over the network or from its files. The next backup into the same directory adds what is new
+    Backup(backup::command::BackupArgs),
     /// Create the data of a new server from a backup
     Restore(RestoreArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
@@ -80,17 +80,6 @@ pub struct StatusArgs {
     server: String,
     #[arg(long, value_parser = ["text", "json"], default_value = "text")]
     output: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct BackupArgs {
-    /// The server's configuration file
-    file: PathBuf,
-    /// The backup's directory
-    to: PathBuf,
-    /// Save the whole tree again, so that a restore has less of the log to replay
-    #[arg(long)]
-    full: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -178,7 +167,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
             properties,
             client,
         ),
-        Tool::Backup(arguments) => save(arguments, properties),
+        Tool::Backup(arguments) => backup::command::run(arguments, properties, client),
         Tool::Restore(arguments) => run_restore(arguments, properties),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::Log(arguments) => tell(arguments, properties),
@@ -253,13 +242,6 @@ impl From<io::Error> for Stopped {
 
 fn is_json(output: &str) -> bool {
     output == "json"
-}
-
-fn save(arguments: &BackupArgs, properties: &SystemProperties) -> Result<(), Stopped> {
-    let (config, _) = Config::load(&arguments.file, properties)?;
-    let taken = backup::take(&config, &arguments.to, arguments.full)?;
-    writeln!(io::stdout(), "backed up: {taken}")?;
-    Ok(())
 }
 
 fn run_restore(arguments: &RestoreArgs, properties: &SystemProperties) -> Result<(), Stopped> {

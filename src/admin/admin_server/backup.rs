@@ -36,8 +36,9 @@ pub struct Backup {
     pub is_busy: AtomicBool,
 }
 
-pub(super) struct Taken {
+pub(crate) struct Taken {
     pub zxid: Zxid,
+    pub nodes: u64,
     pub bytes: u64,
     /// Positioned at the start. The file is already unlinked, so closing frees the space.
     pub file: Option<File>,
@@ -63,15 +64,18 @@ impl Backup {
     }
 
     /// Checkpoints the current tree. With `streaming`, also writes a snapshot in Java's format. Blocks.
-    pub(super) fn take(&self, streaming: bool) -> io::Result<Taken> {
+    pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _busy = self.begin()?;
         self.checkpoint()?;
         if streaming {
             return self.write_file();
         }
+        let zxid = Zxid(self.state.durable_zxid());
+        let tree = self.pipeline.tree();
         Ok(Taken {
-            zxid: Zxid(self.state.durable_zxid()),
-            bytes: self.pipeline.tree().data_bytes(),
+            zxid,
+            nodes: tree.node_count() as u64,
+            bytes: tree.data_bytes(),
             file: None,
         })
     }
@@ -96,12 +100,14 @@ impl Backup {
         let mut writer = StateWriter::new(BufWriter::with_capacity(PIECE_BYTES, file));
         let view = View::open(&self.storage).map_err(io::Error::other)?;
         view.restore(&mut writer).map_err(io::Error::other)?;
+        let nodes = writer.node_count();
         let (zxid, file) = writer.finish()?;
         let mut file = file.into_inner()?;
         let bytes = file.stream_position()?;
         file.seek(SeekFrom::Start(0))?;
         Ok(Taken {
             zxid,
+            nodes,
             bytes,
             file: Some(file),
         })

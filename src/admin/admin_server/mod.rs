@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use auth::Denied;
 pub use backup::Backup;
+pub(crate) use backup::Taken;
 use base::alarms::{Alarm, AlarmKind};
 use base::json::Object;
 use config::{Admin, Config};
@@ -61,7 +62,7 @@ impl AdminServer {
         config: &Config,
         context: Option<Arc<Context>>,
         status: Arc<Status>,
-        backup: Backup,
+        backup: Arc<Backup>,
     ) -> Result<Option<HttpPort>, OpenError> {
         let settings = config.admin.clone();
         let is_without_its_certificates = settings.tls.is_some() && context.is_none();
@@ -84,7 +85,7 @@ impl AdminServer {
             hosts: Hosts::new(config),
             settings,
             status,
-            backup: Arc::new(backup),
+            backup,
             // Java interprets this setting as microseconds, and existing backup jobs rely on that.
             snapshots: Limiter::new(interval / 1000),
             sent: ConnectionSlots::new(SNAPSHOTS_SENT_MAX),

@@ -47,7 +47,7 @@ pub(super) fn parts(dir: &std::path::Path) -> (Config, Arc<Status>, Backup) {
 /// Starts an AdminServer, and returns its status and address.
 fn start(dir: &std::path::Path) -> (Arc<Status>, SocketAddr) {
     let (config, status, backup) = parts(dir);
-    let port = AdminServer::open(&config, None, status.clone(), backup);
+    let port = AdminServer::open(&config, None, status.clone(), Arc::new(backup));
     let port = port.unwrap().unwrap();
     let address = port.local_addr().unwrap();
     tokio::spawn(port.run());

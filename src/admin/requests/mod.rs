@@ -4,6 +4,7 @@
 //! Every command needs all permissions on the root znode, like the AdminServer's protected commands, and runs in one of
 //! the `pools` with no lock held.
 
+pub mod backup;
 mod log_level;
 mod members;
 mod top;
@@ -72,6 +73,7 @@ fn execute(status: &Arc<Status>, request: &AdminRequest) -> Result<Vec<u8>, Admi
         return Err(AdminError::Code(ErrorCode::NO_AUTH));
     }
     match request.command {
+        AdminCommand::BACKUP => backup::execute(status, request),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
         AdminCommand::DRAIN => members::drain(&status.pipeline, request),
         AdminCommand::SETTINGS => members::settings(status, request),

@@ -68,9 +68,12 @@ impl Manifest {
 
     /// `None` if there is no backup in that directory.
     pub fn read(dir: &Path) -> Result<Option<Manifest>, String> {
-        let path = dir.join(FILE);
+        Manifest::read_file(&dir.join(FILE))
+    }
+
+    pub fn read_file(path: &Path) -> Result<Option<Manifest>, String> {
         let failed = |e: io::Error| format!("{}: {e}", path.display());
-        let file = match File::open(&path) {
+        let file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(failed)?,
         };
@@ -125,6 +128,11 @@ impl Manifest {
         let seal = hex(&Sha256::digest(text.as_bytes()));
         let _ = writeln!(text, "end {seal}");
         text
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &SealedFile> {
+        let bases = self.bases.iter().map(|base| &base.file);
+        bases.chain(self.segments.iter().map(|segment| &segment.file))
     }
 
     /// The last transaction in the backup.

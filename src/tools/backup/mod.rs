@@ -1,34 +1,34 @@
-//! Online and offline backups. The stores are read directly, and a running server is only asked for its zxid and mode.
-//! A backup is a directory of snapshots and logs in Java's formats, from which a Java server could also start, plus a
-//! manifest with their checksums.
+//! Online and offline backups. A backup is a directory of snapshots and logs in Java's formats, from which a Java server
+//! could also start, plus a manifest with their checksums. The data comes from a server's stores or its client port.
 //!
 //! The first backup into a directory writes a full snapshot and the log after it. Later backups are incremental and add
 //! only the new log entries, unless the server has purged some of them. `restore` creates a new server's data from a
 //! backup, as of any transaction in the backup. Java has no such tool: operators copy the files by hand.
 
+pub(crate) mod command;
+mod local;
 pub mod manifest;
+mod remote;
 pub mod restore;
+mod retention;
+mod source;
 
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
-use base::timestamp::wall_ms;
-use client::four_letter;
 use config::Config;
 use datatree::tree::Tree;
+use local::LocalServer;
 use manifest::{Base, Manifest, SealedFile, Segment};
-use pipeline::checkpoint::recovery::Restoring;
-use pipeline::checkpoint::stored_bytes;
 use proto::txn::TxnHeader;
 use server::ServerError;
+use source::{Extent, Source};
+use storage::LogHandle;
 use storage::java::{self, LogWriter};
-use storage::snapshot::Limits;
-use storage::view::View;
-use storage::{LogHandle, check_no_newer_java_data};
 
-use crate::migrate::{replay, replay_until_exact, storage_config};
+use crate::migrate::replay;
 use crate::progress::Progress;
 use crate::refused;
 use crate::staging::Staging;
@@ -54,7 +54,7 @@ pub struct BackupSummary {
 impl std::fmt::Display for BackupSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.gap {
-            f.write_str("the server has not kept the log since the last backup; ")?;
+            f.write_str("the server has not kept the log since the last backup (see autopurge.purgeInterval); ")?;
         }
         if let Some((zxid, nodes)) = self.base {
             write!(f, "{nodes} nodes at zxid {zxid}, and ")?;
@@ -73,28 +73,17 @@ impl std::fmt::Display for BackupSummary {
     }
 }
 
-/// Adds the changes since the last run to the backup in `dir`. With `whole`, also writes a full snapshot.
+/// Adds the changes since the last run to the backup in `dir`, from the stores of a server on this machine. With
+/// `whole`, also writes a full snapshot.
 pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, ServerError> {
-    check_place(config, dir)?;
-    // Query the server before opening the stores, so that the view includes everything applied by now.
-    let (asked_ms, served) = (wall_ms(), served(config));
-    let view = View::open(&storage_config(config))?;
-    // Otherwise stale data would be recorded as complete up to the present.
-    check_no_newer_java_data(&storage_config(config))?;
-    if config.is_distributed() && view.epochs.is_fuzzy() {
-        return Err(refused(
-            "this member received a snapshot from its leader and may still lack the transactions that complete it. \
-             Back up again once the member is serving, or back up another member",
-        ));
-    }
-    let opened_ms = wall_ms();
-    let end = if !config.is_distributed() {
-        view.log.last_zxid()
-    } else {
-        view.committed()
-            .max(served.map_or(0, |served| served.applied))
-            .min(view.log.last_zxid())
-    };
+    let server = LocalServer::open(config)?;
+    let mut summary = take_from(&server, dir, whole)?;
+    summary.left_out = server.left_out(summary.last)?;
+    Ok(summary)
+}
+
+fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSummary, ServerError> {
+    check_place(dir)?;
     // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
         .recursive(true)
@@ -102,57 +91,141 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, S
         .create(dir.join(FILES))
         .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
     let _lock = lock_directory(dir)?;
-    let mut manifest = Manifest::read(dir).map_err(refused)?.unwrap_or_default();
-    let staging = Staging::begin(dir)?;
-
-    let had = (!manifest.bases.is_empty()).then(|| manifest.last_zxid());
-    let gap = match had {
-        // A view is only known to be free of gaps after its marker.
-        Some(had) => had < view.log.purged_zxid() || view.log.hole_after(had)?.is_some(),
-        None => false,
+    let _progress = Progress::new("backing up", 0);
+    let manifest = Manifest::read(dir).map_err(refused)?.unwrap_or_default();
+    let mut run = Run {
+        source,
+        dir,
+        manifest,
+        txns: 0,
     };
+    let had = (!run.manifest.bases.is_empty()).then(|| run.manifest.last_zxid());
+    let mut gap = false;
     if let Some(had) = had {
-        check_same_history(config, &view, dir, &manifest, had)?;
+        check_same_history(source, dir, &run.manifest, had)?;
+        // The log comes first: a remote server takes a checkpoint for a snapshot, and may then purge its log.
+        gap = !(source.has_log_after(had)? && run.add_log(Staging::begin(dir)?, had)?);
     }
     let mut base = None;
-    let mut after = had.unwrap_or(0);
     if whole || gap || had.is_none() {
-        let (zxid, nodes) = write_base(config, &view, opened_ms, dir, &staging, &mut manifest)?;
+        let (staging, last) = (Staging::begin(dir)?, run.manifest.last_zxid());
+        let (zxid, nodes) = run.stage_snapshot(&staging)?;
         base = Some((zxid, nodes));
-        after = match had {
-            // The log continues without a gap.
-            Some(had) if !gap => had,
+        gap |= had.is_some() && !source.has_log_after(last)?;
+        let after = if had.is_some() && !gap {
+            last
+        } else if source.extent()?.purged < zxid.0 {
             // Include the snapshot's last transaction, which the next run uses to compare histories.
-            _ => (zxid.0 - 1).max(view.log.purged_zxid()),
+            zxid.0 - 1
+        } else {
+            zxid.0
         };
+        // Even without the rest of the log, the snapshot has all that was committed when this run began.
+        gap |= !run.add_log(staging, after)? && had.is_some();
     }
-    let txns = write_segment(&view, dir, &staging, &mut manifest, after, end)?;
-    staging.move_to(dir)?;
-    let last_ms = manifest.segments.last().map_or(0, |last| last.last_time_ms);
-    let until_ms = match served {
-        // A standalone server is never behind.
-        _ if !config.is_distributed() => asked_ms,
-        Some(served) if served.has_leader => asked_ms - lag_ms_max(config),
-        _ => 0,
-    };
-    // The clock may have been ahead during the last run.
-    let before_ms = manifest.until_ms.min(asked_ms);
-    manifest.until_ms = before_ms.max(until_ms).max(last_ms);
-    manifest
-        .write(dir)
-        .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
-    let left_out = if served.is_some_and(|served| served.has_leader) {
-        0
-    } else {
-        count_after(&view.log, manifest.last_zxid())?
-    };
     Ok(BackupSummary {
         base,
-        txns,
-        last: Zxid(manifest.last_zxid()),
+        txns: run.txns,
+        last: Zxid(run.manifest.last_zxid()),
         gap,
-        left_out,
+        left_out: 0,
     })
+}
+
+/// One run of `backup`, which holds the directory's lock.
+struct Run<'a> {
+    source: &'a dyn Source,
+    dir: &'a Path,
+    manifest: Manifest,
+    txns: u64,
+}
+
+impl Run<'_> {
+    /// Returns the snapshot's zxid and node count.
+    fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize), ServerError> {
+        // Keep an existing file: if this run replaced it and were then interrupted, the manifest would no longer match.
+        let has = |zxid: Zxid| {
+            let had = self.manifest.bases.iter().find(|base| base.zxid == zxid.0);
+            had.is_some_and(|base| base.file.verify(self.dir).is_ok())
+        };
+        let snapshot = self.source.write_snapshot(staging.dir(), &has)?;
+        let name = snapshot_name(snapshot.zxid);
+        if files(staging.dir()).join(&name).exists() {
+            self.manifest.put_base(Base {
+                zxid: snapshot.zxid.0,
+                taken_ms: snapshot.taken_ms,
+                file: seal(staging, &name)?,
+            });
+        }
+        Ok((snapshot.zxid, snapshot.nodes))
+    }
+
+    /// Stages the committed transactions after `after`, and makes all that is staged part of the backup. Returns false
+    /// if the server purged some of the transactions first.
+    fn add_log(&mut self, staging: Staging, after: i64) -> Result<bool, ServerError> {
+        let extent = self.source.extent()?;
+        let is_complete = self.stage_segment(&staging, after, extent.committed)?;
+        staging.move_to(self.dir)?;
+        let manifest = &mut self.manifest;
+        let last_ms = manifest.segments.last().map_or(0, |last| last.last_time_ms);
+        let until_ms = if is_complete { extent.until_ms } else { 0 };
+        // The clock may have been ahead during the last run.
+        let before_ms = manifest.until_ms.min(extent.asked_ms);
+        manifest.until_ms = before_ms.max(until_ms).max(last_ms);
+        let written = manifest.write(self.dir);
+        written.map_err(|e| refused(format!("{}: {e}", self.dir.display())))?;
+        Ok(is_complete)
+    }
+
+    fn stage_segment(
+        &mut self,
+        staging: &Staging,
+        after: i64,
+        end: i64,
+    ) -> Result<bool, ServerError> {
+        // Zxids count transactions only within an epoch.
+        let is_one_epoch = Zxid(after).epoch() == Zxid(end).epoch();
+        let total = if is_one_epoch {
+            (end - after).max(0)
+        } else {
+            0
+        };
+        let progress = Progress::new("copying transactions", total as u64);
+        let (mut writer, mut allowed) = (None, 0);
+        let (mut last, mut last_time_ms, mut last_crc) = (after, 0, 0);
+        let is_complete = self.source.read_log(after, end, &mut |zxid, txn| {
+            let (_, writer) = match &mut writer {
+                Some(writer) => writer,
+                None => writer.insert((
+                    zxid,
+                    LogWriter::create(staging.dir(), zxid).map_err(refused)?,
+                )),
+            };
+            let bytes = txn.len() as u64;
+            if bytes > allowed {
+                allowed = bytes.max(LOOK_BYTES);
+                check_space(self.source, self.dir, allowed, "a copy of the log")?;
+            }
+            allowed -= bytes;
+            writer.append(txn).map_err(refused)?;
+            let header: TxnHeader = jute::from_slice(txn).map_err(refused)?;
+            (last, last_time_ms, last_crc) = (zxid, header.time, crc32fast::hash(txn));
+            self.txns += 1;
+            progress.add(1);
+            Ok(())
+        })?;
+        if let Some((first, writer)) = writer {
+            writer.finish().map_err(refused)?;
+            self.manifest.segments.push(Segment {
+                after,
+                last,
+                last_time_ms,
+                last_crc,
+                file: seal(staging, &format!("log.{first:x}"))?,
+            });
+        }
+        Ok(is_complete)
+    }
 }
 
 /// The number of transactions in the log after `zxid`.
@@ -164,15 +237,13 @@ pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64, ServerError
     Ok(count)
 }
 
-/// Rejects the server's own data directory as a target. The server would mistake backup files there for those of a Java
+/// Rejects a server's data directory as a target. The server would mistake backup files there for those of a Java
 /// server that ran later, and would refuse to start.
-fn check_place(config: &Config, dir: &Path) -> Result<(), ServerError> {
-    let place = |dir: &Path| dir.canonicalize().ok();
-    let to = place(dir);
-    let own = [&config.data_dir, &config.data_log_dir];
-    if to.is_some() && own.into_iter().any(|own| place(own) == to) {
+fn check_place(dir: &Path) -> Result<(), ServerError> {
+    let stores = dir.join("ferrokeeper");
+    if stores.join("state").exists() || stores.join("log").exists() {
         Err(refused(format!(
-            "{} holds the server's own data: choose another directory for backups (a subdirectory is allowed)",
+            "{} holds a server's own data: choose another directory for backups (a subdirectory is allowed)",
             dir.display()
         )))
     } else {
@@ -208,8 +279,7 @@ fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
 /// server was restored to an earlier point. A member's known commit point may be lower than at the last backup, which
 /// only means that there is nothing new.
 fn check_same_history(
-    config: &Config,
-    view: &View,
+    source: &dyn Source,
     dir: &Path,
     manifest: &Manifest,
     had: i64,
@@ -219,10 +289,11 @@ fn check_same_history(
             "{why}: the backup does not match this server's data. Use another directory"
         ))
     };
-    let ends = view.log.last_zxid();
+    let extent = source.extent()?;
+    let ends = extent.logged;
     if had > ends {
         let why = format!("the backup ends at zxid 0x{had:x}, this server at 0x{ends:x}");
-        return Err(if config.is_distributed() {
+        return Err(if extent.is_member {
             refused(format!(
                 "{why}. Back up again when this server has caught up with its leader; if it was given older data, use \
                  another directory"
@@ -233,59 +304,56 @@ fn check_same_history(
     }
     // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
     // instead.
-    if had > 0 && had == view.log.purged_zxid() && leads_to_another_tree(config, view, dir, had)? {
+    if had > 0 && had == extent.purged && leads_to_another_tree(source, extent, dir, had)? {
         return Err(other(format!(
             "the tree at zxid 0x{had:x} is not the one in the backup"
         )));
     }
-    if had <= view.log.purged_zxid() {
+    if had <= extent.purged {
         return Ok(());
     }
     // If the backup ends with a snapshot, only the zxid can be compared.
     let last = manifest.segments.iter().find(|segment| segment.last == had);
-    let is_same = |txn: &[u8]| last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
-    let mut reader = view.log.read_from(had);
-    match reader.next()? {
-        Some((zxid, txn)) if zxid == had && is_same(txn) => Ok(()),
+    let mut is_same = false;
+    let is_readable = source.read_log(had - 1, had + 1, &mut |zxid, txn| {
+        is_same |= zxid == had && last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
         // A leader's snapshot from the start of its epoch corresponds to no transaction. This member has the same
         // epoch.
-        Some((zxid, _)) if Zxid(had).counter() == 0 && zxid == had + 1 => Ok(()),
-        _ => Err(other(format!(
+        is_same |= zxid == had + 1 && Zxid(had).counter() == 0 && last.is_none();
+        Ok(())
+    })?;
+    if is_same || !is_readable {
+        Ok(())
+    } else {
+        Err(other(format!(
             "transaction 0x{had:x} is not the one in the backup"
-        ))),
+        )))
     }
 }
 
-/// Whether the backup up to `had`, followed by the server's log, yields a different tree from the one the server has
-/// stored. Only one tree is in memory at a time.
+/// Whether the backup up to `had`, followed by the server's log, yields a different tree from the server's. Only one
+/// tree is in memory at a time.
 fn leads_to_another_tree(
-    config: &Config,
-    view: &View,
+    source: &dyn Source,
+    extent: Extent,
     dir: &Path,
     had: i64,
 ) -> Result<bool, ServerError> {
-    let (at, sum) =
-        stored_tree(config, view, true).map(|own| (own.last_zxid(), own.digest_sum()))?;
-    // Old files may have been moved to an archive.
-    let Some(mut tree) = backed_up_tree(config, dir, had) else {
+    let Some((at, sum)) = source.digest()? else {
         return Ok(false);
     };
-    let mut reader = view.log.read_from(had + 1);
-    while let Some((zxid, txn)) = reader.next()?
-        && zxid <= at.0
-    {
-        replay(&mut tree, zxid, txn)?;
-    }
-    Ok(tree.digest_sum() != sum)
+    // Old files may have been moved to an archive.
+    let Some(mut tree) = backed_up_tree(extent, dir, had) else {
+        return Ok(false);
+    };
+    let is_complete = source.read_log(had, at.0, &mut |zxid, txn| replay(&mut tree, zxid, txn))?;
+    Ok(is_complete && tree.digest_sum() != Some(sum))
 }
 
 /// The tree as of transaction `had`, or `None` if the files in `dir` do not reach that zxid.
-fn backed_up_tree(config: &Config, dir: &Path, had: i64) -> Option<Tree> {
-    let limits = Limits {
-        field_bytes_max: config.field_bytes_max(),
-    };
-    let bare = || Tree::bare(config.extended_types_enabled);
-    let mut backup = java::read(dir, dir, limits, bare).ok()?;
+fn backed_up_tree(extent: Extent, dir: &Path, had: i64) -> Option<Tree> {
+    let bare = || Tree::bare(extent.extended_types);
+    let mut backup = java::read(dir, dir, extent.limits, bare).ok()?;
     let (mut tree, mut last) = (backup.snapshot.tree, backup.zxid.0);
     while last < had {
         let (zxid, txn) = backup.log.next().ok()??;
@@ -295,47 +363,9 @@ fn backed_up_tree(config: &Config, dir: &Path, had: i64) -> Option<Tree> {
     (last == had).then_some(tree)
 }
 
-/// The earliest non-fuzzy tree that can be built from the server's stores.
-fn stored_tree(config: &Config, view: &View, has_digest: bool) -> Result<Tree, ServerError> {
-    let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
-    view.restore(&mut restoring)?;
-    let mut tree = restoring.finish();
-    replay_until_exact(&mut tree, &view.log, &view.epochs)?;
-    Ok(tree)
-}
-
-fn write_base(
-    config: &Config,
-    view: &View,
-    taken_ms: i64,
-    dir: &Path,
-    staging: &Staging,
-    manifest: &mut Manifest,
-) -> Result<(Zxid, usize), ServerError> {
-    let tree = stored_tree(config, view, config.tree_digest_enabled)?;
-    let zxid = tree.last_zxid();
-    let had = manifest.bases.iter().find(|base| base.zxid == zxid.0);
-    if had.is_some_and(|base| base.file.verify(dir).is_ok()) {
-        // Keep the existing file: if this run replaced it and were then interrupted, the manifest would no longer
-        // match.
-        return Ok((zxid, tree.node_count()));
-    }
-    check_space(view, dir, stored_bytes(&tree), "another tree")?;
-    let written = java::write_snapshot(staging.dir(), &tree).map_err(refused)?;
-    let name = written.file_name().unwrap_or_default().to_string_lossy();
-    let file = seal(staging, &name)?;
-    manifest.put_base(Base {
-        zxid: zxid.0,
-        // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
-        taken_ms: taken_ms.max(logged_ms(&view.log, zxid)?),
-        file,
-    });
-    Ok((zxid, tree.node_count()))
-}
-
 /// A backup must not use disk space that the server needs.
-fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
-    if view.has_spare_space(dir, bytes) {
+fn check_space(source: &dyn Source, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
+    if source.has_spare_space(dir, bytes) {
         Ok(())
     } else {
         Err(refused(format!(
@@ -356,89 +386,13 @@ pub(crate) fn logged_ms(log: &LogHandle, zxid: Zxid) -> Result<i64, ServerError>
     }
 }
 
-fn write_segment(
-    view: &View,
-    dir: &Path,
-    staging: &Staging,
-    manifest: &mut Manifest,
-    after: i64,
-    end: i64,
-) -> Result<u64, ServerError> {
-    let mut reader = view.log.read_from(after + 1);
-    let progress = Progress::new("transactions", end.saturating_sub(after).max(0) as u64);
-    let (mut writer, mut allowed) = (None, 0);
-    let (mut txns, mut last, mut last_time_ms, mut last_crc, mut first) = (0, after, 0, 0, 0);
-    while let Some((zxid, txn)) = reader.next()? {
-        if zxid > end {
-            break;
-        }
-        let writer = match &mut writer {
-            Some(writer) => writer,
-            None => {
-                first = zxid;
-                let log = LogWriter::create(staging.dir(), zxid).map_err(refused)?;
-                writer.insert(log)
-            }
-        };
-        let bytes = txn.len() as u64;
-        if bytes > allowed {
-            allowed = bytes.max(LOOK_BYTES);
-            check_space(view, dir, allowed, "a copy of the log")?;
-        }
-        allowed -= bytes;
-        writer.append(txn).map_err(refused)?;
-        let header: TxnHeader = jute::from_slice(txn).map_err(refused)?;
-        (last, last_time_ms, last_crc) = (zxid, header.time, crc32fast::hash(txn));
-        txns += 1;
-        progress.at(txns);
-    }
-    let Some(writer) = writer else {
-        return Ok(0);
-    };
-    writer.finish().map_err(refused)?;
-    let file = seal(staging, &format!("log.{first:x}"))?;
-    manifest.segments.push(Segment {
-        after,
-        last,
-        last_time_ms,
-        last_crc,
-        file,
-    });
-    Ok(txns)
-}
-
 /// The manifest entry for a file that this run has written.
 fn seal(staging: &Staging, name: &str) -> Result<SealedFile, ServerError> {
     SealedFile::of(staging.dir(), format!("{FILES}/{name}")).map_err(refused)
 }
 
-/// Status reported by a running server.
-#[derive(Clone, Copy)]
-struct Served {
-    applied: i64,
-    has_leader: bool,
-}
-
-/// Queries the configured server with `srvr`.
-fn served(config: &Config) -> Option<Served> {
-    let listeners = config.client_listeners();
-    let address = listeners.iter().find(|listener| !listener.is_secure)?;
-    let host = if address.address.is_wildcard() {
-        "localhost"
-    } else {
-        address.address.host.as_deref()?
-    };
-    let answer = four_letter::ask((host, address.address.port), "srvr").ok()?;
-    let value = |name| answer.lines().find_map(|line| line.strip_prefix(name));
-    Some(Served {
-        applied: i64::from_str_radix(value("Zxid: 0x")?.trim(), 16).ok()?,
-        has_leader: value("Mode: ").is_some_and(|mode| mode != "read-only"),
-    })
-}
-
-/// A member that lags by more than this is disconnected from its leader.
-fn lag_ms_max(config: &Config) -> i64 {
-    i64::from(config.tick_ms) * i64::from(config.ensemble.sync_limit_ticks)
+fn snapshot_name(zxid: Zxid) -> String {
+    format!("snapshot.{:x}", zxid.0)
 }
 
 /// The directory with the files of a backup.
@@ -450,14 +404,19 @@ pub(super) fn files(dir: &Path) -> PathBuf {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use base::child_process::in_mount_namespace;
+    use base::timestamp::wall_ms;
     use config::SystemProperties;
+    use pipeline::checkpoint::recovery::Restoring;
     use pipeline::checkpoint::write_aside;
     use storage::testing::SmallDisk;
     use storage::testing::golden_txns;
+    use storage::view::View;
     use storage::{CheckpointBatch, NodeRecord, group};
 
     use super::restore::{Target, restore};
+    use super::source::{EachTxn, Snapshot};
     use super::*;
+    use crate::migrate::storage_config;
     use crate::staging::STAGING;
 
     /// The data of a stopped server with these transactions.
@@ -792,6 +751,59 @@ mod tests {
         open(&later).log.handle().lose(txns[6].0);
         let taken = take(&later, to, false).unwrap();
         assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+    }
+
+    /// A server that purges its log up to `.1` while the first transactions are being copied.
+    struct Purging<'a>(LocalServer<'a>, i64);
+
+    impl Source for Purging<'_> {
+        fn extent(&self) -> Result<Extent, ServerError> {
+            self.0.extent()
+        }
+
+        fn has_log_after(&self, _: i64) -> Result<bool, ServerError> {
+            Ok(true)
+        }
+
+        fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError> {
+            let end = if after < self.1 {
+                up_to.min(after + 2)
+            } else {
+                up_to
+            };
+            Ok(self.0.read_log(after, end, each)? && end == up_to)
+        }
+
+        fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
+            self.0.digest()
+        }
+
+        fn write_snapshot(
+            &self,
+            to: &Path,
+            has: &dyn Fn(Zxid) -> bool,
+        ) -> Result<Snapshot, ServerError> {
+            self.0.write_snapshot(to, has)
+        }
+
+        fn has_spare_space(&self, _: &Path, _: u64) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn purge_during_a_run_forces_new_snapshot() {
+        let [to, old, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let (to, txns) = (to.path(), golden_txns());
+        take(&server(old.path(), &txns[..3]), to, false).unwrap();
+        let later = server(new.path(), &txns[..9]);
+        let purging = Purging(LocalServer::open(&later).unwrap(), txns[7].0);
+        let taken = take_from(&purging, to, false).unwrap();
+        assert!(taken.gap);
+        assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+        let manifest = Manifest::read(to).unwrap().unwrap();
+        assert_eq!(manifest.reached(txns[2].0).0, txns[4].0);
+        assert_eq!(take(&later, to, false).unwrap().txns, 0);
     }
 
     #[test]

@@ -196,10 +196,7 @@ fn read(dir: &Path) -> Result<Manifest, ServerError> {
 /// Verifies every file of a backup. Returns lines that describe what can be restored.
 pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
     let manifest = read(dir)?;
-    let files = || {
-        let bases = manifest.bases.iter().map(|base| &base.file);
-        bases.chain(manifest.segments.iter().map(|segment| &segment.file))
-    };
+    let files = || manifest.files();
     let progress = Progress::new("checking files", files().count() as u64);
     let mut bytes = 0;
     for (done, file) in files().enumerate() {

@@ -1,0 +1,39 @@
+"""Tools that take long report their progress on stderr, also to a file."""
+
+import os
+
+from harness.project import FERROKEEPER
+from harness.server import ferrokeeper
+from harness.waiting import eventually
+
+
+def block_on(file):
+    """Replaces a file by a pipe without a writer, so that a reader waits."""
+    file.unlink(missing_ok=True)
+    os.mkfifo(file)
+
+
+def test_slow_tools_report_progress(sandbox, start_server):
+    exported, imported, frozen = (start_server({}, "ferrokeeper", start=start) for start in (True, False, True))
+    exported.connect().create("/a")
+    exported.stop()
+    imported.configure()
+    ferrokeeper("export", exported.config, imported.data)
+    ferrokeeper("backup", exported.config, sandbox.path / "backup")
+    block_on(*imported.data.glob("version-2/snapshot.*"))
+    block_on(*sandbox.path.glob("backup/version-2/snapshot.*"))
+    block_on(exported.data / "ferrokeeper/state/acceptedEpoch")
+    frozen.pause()
+    commands = {
+        "import": [imported.config],
+        "export": [exported.config, "java"],
+        "restore": ["backup", "--verify"],
+        "backup": ["--server", frozen.connect_string, "remote"],
+    }
+    with open(sandbox.path / "stdout", "w") as stdout:
+        for name, arguments in commands.items():
+            sandbox.spawn([FERROKEEPER, name, *arguments], log=name, stdout=stdout)
+    for name in commands:
+        stderr = sandbox.path / f"{name}.log"
+        eventually(f"progress of {name}", lambda: stderr.read_text().startswith("progress: "))
+    assert (sandbox.path / "stdout").read_text() == ""

@@ -1,0 +1,191 @@
+"""`ferrokeeper backup --server`, which works through the client port, and `--keep`."""
+
+import contextlib
+import json
+import os
+import struct
+import time
+from pathlib import Path
+
+import pytest
+
+from harness.project import FERROKEEPER
+from harness.server import SUPER_DIGEST, SUPER_PASSWORD, ferrokeeper
+from harness.session import set_body
+from harness.waiting import eventually
+from harness.wire import DELETE, SET
+from operations.backup.test_backup import (
+    ENSEMBLE_SETTINGS,
+    SESSION_MS,
+    SETTINGS,
+    Writer,
+    fails,
+    restored_tree,
+    succeeds,
+)
+from security import calls
+
+AS_SUPER_USER = ("--auth", f"digest:{SUPER_PASSWORD}")
+KEEPS_LOG = {"autopurge.purgeInterval": 0}
+ADMIN, BACKUP, LOG, SNAPSHOT = 9003, 4, 2, 3
+
+
+@pytest.fixture
+def server(start_server):
+    settings = SETTINGS | KEEPS_LOG | {"DigestAuthenticationProvider.superDigest": SUPER_DIGEST}
+    return start_server(settings, "ferrokeeper")
+
+
+def back_up(source, directory, *options):
+    return json.loads(ferrokeeper("backup", "--server", source.connect_string, directory, "--output", "json", *options))
+
+
+def refusal(sandbox, server):
+    return fails(sandbox, "backup", "--server", server.connect_string, "backup")
+
+
+def request(connection, part, start, end=0):
+    """Sends a request as the tool does, and returns the reader of a successful response."""
+    error, reply = connection.call(ADMIN, struct.pack(">iiqq", BACKUP, part, start, end))
+    assert (error, reply.take("?")) == (0, True), reply.data
+    return reply
+
+
+def snapshot_files(server):
+    """The temporary snapshots that the server has open."""
+    found = []
+    for descriptor in Path(f"/proc/{server.process.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            found.append(os.readlink(descriptor))
+    return [name for name in found if "/snapshot-" in name]
+
+
+def test_members_take_turns_under_load(sandbox, start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=ENSEMBLE_SETTINGS | KEEPS_LOG)
+    directory, writer, runs = sandbox.path / "backup", Writer(ensemble[1]), []
+    with writer.running():
+        for member in (2, 3, 1, 2):
+            writer.write_for(0)
+            acknowledged = writer.writes[-1]
+            runs.append(back_up(ensemble[member], directory, *["--full"] * (member == 1)))
+            assert int(runs[-1]["last_zxid"], 16) >= acknowledged.zxid
+    # The same directory also takes a local backup.
+    ferrokeeper("backup", ensemble[3].config, directory)
+    ensemble.kill()
+    assert [run["snapshot"] is not None for run in runs] == [True, False, True, False]
+    assert not any(run["gap"] for run in runs)
+    moment, zxid = acknowledged.time, int(runs[1]["last_zxid"], 16)
+    assert restored_tree(sandbox, directory, "--time", moment) == writer.tree(lambda write: write.time <= moment)
+    assert restored_tree(sandbox, directory, "--zxid", hex(zxid)) == writer.tree(lambda write: write.zxid <= zxid)
+    assert f"zxid {acknowledged.zxid:#x} setData {acknowledged.path}" in succeeds(sandbox, "log", directory)
+
+
+def test_snapshot_and_log_of_several_chunks(sandbox, server):
+    directory, connection, tree = sandbox.path / "backup", server.connect(SESSION_MS), {}
+    for run in range(2):
+        for number in range(4):
+            path = f"/{run}-{number}"
+            tree[path] = os.urandom(700_000)
+            connection.create(path, tree[path])
+        ferrokeeper("backup", directory, env=os.environ | {"FERROKEEPER_SERVER": server.connect_string})
+    assert len(list(directory.glob("version-2/snapshot.*"))) == 1
+    assert restored_tree(sandbox, directory) == tree
+
+
+def test_uncommitted_transactions_are_not_sent(start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=ENSEMBLE_SETTINGS | {"syncLimit": 300})
+    leader = ensemble.leader()
+    reader, writer = leader.connect(SESSION_MS), leader.connect(SESSION_MS)
+    writer.create("/a", b"committed")
+    for follower in ensemble.followers():
+        follower.pause()
+    writer.send(SET, set_body("/a", b"only proposed", -1))
+    eventually("the proposal in the leader's log", lambda: leader.on_disk(b"only proposed"))
+    log = request(reader, LOG, 0, 2**63 - 1).blob()
+    assert b"committed" in log and b"only proposed" not in log
+
+
+def test_another_servers_backup_is_refused(sandbox, server, start_server):
+    back_up(server, sandbox.path / "backup")
+    other = start_server(SETTINGS, "ferrokeeper")
+    connection = other.connect(SESSION_MS)
+    for number in range(10):
+        connection.create(f"/{number}")
+    assert "does not match this server" in refusal(sandbox, other)
+
+
+def test_protected_znodes_need_the_super_user(sandbox, server):
+    """The root is open, so every client has all permissions on the root."""
+    directory, connection = sandbox.path / "backup", server.connect(SESSION_MS)
+    back_up(server, directory)
+    assert connection.call(calls.OP["multi"], calls.multi(("create", calls.create("/secret", calls.NOBODY))))[0] == 0
+    assert "ACLs protect znodes in the tree: add --auth" in refusal(sandbox, server)
+    assert connection.call(DELETE, calls.versioned("/secret"))[0] == 0
+    assert "ACLs protect znodes in the log: add --auth" in refusal(sandbox, server)
+    assert connection.call(calls.OP["setACL"], calls.set_acl("/", calls.NOBODY))[0] == 0
+    assert "all permissions on the root" in refusal(sandbox, server)
+    back_up(server, directory, *AS_SUPER_USER)
+    assert "create /secret" in succeeds(sandbox, "log", directory)
+
+
+def test_snapshot_ends_with_its_connection(sandbox, server):
+    first, second = server.connect(SESSION_MS), server.connect(SESSION_MS)
+    is_pending = lambda connection: request(connection, SNAPSHOT, 0).take("?")
+    eventually("the first snapshot", lambda: not is_pending(first))
+    assert is_pending(second)
+    assert len(snapshot_files(server)) == 1
+    first.drop()
+    eventually("the second snapshot", lambda: not is_pending(second))
+    second.drop()
+    eventually("the file to be closed", lambda: not snapshot_files(server))
+
+
+def test_disabled_snapshots_disable_remote_backups(sandbox, start_server):
+    server = start_server({"admin.snapshot.enabled": "false"}, "ferrokeeper")
+    assert "admin.snapshot.enabled is false" in refusal(sandbox, server)
+
+
+@pytest.mark.java
+def test_java_server_is_explained_and_passed_over(sandbox, server, start_server):
+    java = start_server(SETTINGS, "java")
+    assert "ferrokeeper tree dump" in refusal(sandbox, java)
+    both = f"{java.connect_string},{server.connect_string}"
+    assert "nodes at zxid" in ferrokeeper("backup", "--server", both, sandbox.path / "backup")
+
+
+def test_keep_deletes_only_what_is_older_than_the_period(sandbox, server):
+    directory, connection = sandbox.path / "backup", server.connect(SESSION_MS)
+    connection.create("/a", b"old")
+    back_up(server, directory)
+    (oldest,) = directory.glob("version-2/snapshot.*")
+    connection.call(SET, set_body("/a", b"new", -1))
+    run = back_up(server, directory, "--keep", "1d")
+    assert (run["snapshot"], run["deleted_files"]) == (None, 0)
+
+    def expired():
+        time.sleep(0.5)
+        return back_up(server, directory, "--keep", "1s")["deleted_files"]
+
+    eventually("a new snapshot to replace the oldest", expired)
+    assert not oldest.exists()
+    assert "all as they were written" in ferrokeeper("restore", directory, "--verify")
+    assert restored_tree(sandbox, directory) == {"/a": b"new"}
+
+
+def test_keep_applies_to_local_backups(sandbox, server):
+    directory = sandbox.path / "backup"
+    for path in ("/a", "/b"):
+        server.connect().create(path)
+        server.stop()
+        ferrokeeper("backup", server.config, directory, "--full")
+        server.start()
+    time.sleep(1.1)
+    assert "\ndeleted: " in ferrokeeper("backup", server.config, directory, "--keep", "1s")
+    assert restored_tree(sandbox, directory) == {"/a": b"", "/b": b""}
+
+
+@pytest.mark.parametrize("arguments", ["zoo.cfg", "zoo.cfg backup --server zk1:2181", "backup --keep 7"])
+def test_wrong_arguments(sandbox, arguments):
+    (sandbox.path / "zoo.cfg").write_text("dataDir=data\nclientPort=2181\n")
+    assert sandbox.run([FERROKEEPER, "backup", *arguments.split()], check=False).returncode == 2
+    assert not (sandbox.path / "backup").exists()

@@ -1,0 +1,374 @@
+//! The server's side of `ferrokeeper backup --server`: sends committed transactions and a snapshot in bounded chunks,
+//! which the tool pulls one at a time. Java has no counterpart.
+//!
+//! The log is read without state, so a tool that dies pins nothing. A snapshot is the AdminServer's: an unlinked file,
+//! written from the stores while the tree keeps changing. There is at most one, and it ends with its connection.
+
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use base::locks::Mutex;
+use datatree::auth::{Acl, Id, Providers, perm};
+use datatree::tree::acl;
+use jute::Buffer;
+use pipeline::admin::AdminRequest;
+use pipeline::connection::client::Client;
+use proto::admin::AdminError;
+use proto::txn::{MultiTxn, SetAclTxn, TxnHeader};
+use proto::{ErrorCode, OpCode};
+use serde::{Deserialize, Serialize};
+use storage::{LogHandle, group};
+
+use crate::admin_server::auth::is_super;
+use crate::admin_server::{Backup, Taken};
+use crate::status::Status;
+
+/// A chunk of the log exceeds this by at most one transaction.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Bounds the work of a request. A tree with more distinct ACLs needs the super user.
+const CHECKED_ACLS_MAX: usize = 1000;
+/// A tool that stops reading its snapshot must not keep other backups out.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Part(i32);
+
+impl Part {
+    /// The response is a [`Position`].
+    pub const POSITION: Part = Part(1);
+    /// The transactions after the zxid `from`, up to the zxid `to`. The response is a [`LogChunk`].
+    pub const LOG: Part = Part(2);
+    /// The bytes from the offset `from`. The first request begins the snapshot. The response is a [`SnapshotChunk`].
+    pub const SNAPSHOT: Part = Part(3);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    pub part: Part,
+    pub from: i64,
+    pub to: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The log begins after this zxid.
+    pub purged: i64,
+    /// The last transaction in the tree, which holds only committed transactions.
+    pub applied: i64,
+    pub has_digest: bool,
+    /// Of the tree at `applied`.
+    pub digest: i64,
+    pub is_member: bool,
+    pub extended_types: bool,
+    pub field_bytes_max: i64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LogChunk<'a> {
+    /// A [`group`], which is empty at the end of the range. Null if the log no longer begins that early.
+    #[serde(borrow)]
+    pub txns: Buffer<'a>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SnapshotChunk<'a> {
+    /// This snapshot, or another connection's, is still being written or sent: ask again.
+    pub is_pending: bool,
+    pub zxid: i64,
+    pub nodes: i64,
+    pub total_bytes: i64,
+    #[serde(borrow)]
+    pub bytes: Buffer<'a>,
+}
+
+pub(crate) struct RemoteBackups {
+    data: Arc<Backup>,
+    log: LogHandle,
+    /// Owned by its task.
+    download: Mutex<Weak<Download>>,
+}
+
+struct Download {
+    client: Arc<Client>,
+    snapshot: OnceLock<io::Result<Taken>>,
+    last_request: Mutex<Instant>,
+}
+
+/// Lets the server send its data to `ferrokeeper backup --server`.
+pub fn enable(status: &Status, data: Arc<Backup>, log: LogHandle) {
+    status.remote_backups.get_or_init(|| RemoteBackups {
+        data,
+        log,
+        download: Mutex::default(),
+    });
+}
+
+pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+    match status.remote_backups.get() {
+        Some(backups) => backups.respond(request),
+        None => Err(refused(
+            "admin.snapshot.enabled is false, so this server does not send its data: back up on its machine, with \
+             `ferrokeeper backup zoo.cfg DIR`",
+        )),
+    }
+}
+
+impl RemoteBackups {
+    fn respond(&self, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+        let reader = Reader {
+            providers: &self.data.pipeline.rules().providers,
+            ids: &request.ids,
+        };
+        self.check_tree(reader)?;
+        let Request { part, from, to } = jute::from_slice(&request.body)?;
+        match part {
+            Part::POSITION => Ok(jute::to_vec(&self.position())?),
+            Part::LOG => self.log_chunk(reader, from, to),
+            Part::SNAPSHOT => self.snapshot_chunk(request, from),
+            _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
+        }
+    }
+
+    /// A backup shows everything. Rights on the root do not justify that: the root is open by default, even where
+    /// applications protect their subtrees.
+    fn check_tree(&self, reader: Reader<'_>) -> Result<(), AdminError> {
+        if is_super(reader.ids) {
+            return Ok(());
+        }
+        let tree = self.data.pipeline.tree();
+        let lists = tree.acl_lists().map(|(_, list)| list.clone());
+        let lists: Vec<_> = lists.take(CHECKED_ACLS_MAX + 1).collect();
+        drop(tree);
+        if lists.len() <= CHECKED_ACLS_MAX && lists.iter().all(|list| reader.sees(list)) {
+            Ok(())
+        } else {
+            Err(needs_super_user("tree"))
+        }
+    }
+
+    fn position(&self) -> Position {
+        let tree = self.data.pipeline.tree();
+        let (applied, digest) = (tree.applied_zxid().0, tree.digest_sum());
+        drop(tree);
+        Position {
+            purged: self.log.purged_zxid(),
+            applied,
+            has_digest: digest.is_some(),
+            digest: digest.unwrap_or(0) as i64,
+            is_member: self.data.places.is_none(),
+            extended_types: self.data.extended_types,
+            field_bytes_max: self.data.limits.field_bytes_max as i64,
+        }
+    }
+
+    fn log_chunk(&self, reader: Reader<'_>, after: i64, up_to: i64) -> Result<Vec<u8>, AdminError> {
+        // Before the log is read: whatever is truncated or appended later lies beyond this zxid.
+        let up_to = up_to.min(self.data.pipeline.tree().applied_zxid().0);
+        let Some(mut log) = self.log.read_after(after.min(up_to)) else {
+            return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
+        };
+        let (mut txns, is_super) = (Vec::new(), is_super(reader.ids));
+        while txns.len() < CHUNK_BYTES
+            && let Some((zxid, txn)) = log.next().map_err(refused)?
+            && zxid <= up_to
+        {
+            if !is_super && !reader.sees_txn(txn)? {
+                return Err(needs_super_user("log"));
+            }
+            group::push(&mut txns, txn);
+        }
+        let txns = Buffer::from(&txns[..]);
+        Ok(jute::to_vec(&LogChunk { txns })?)
+    }
+
+    fn snapshot_chunk(&self, request: &AdminRequest, offset: i64) -> Result<Vec<u8>, AdminError> {
+        let mut chunk = SnapshotChunk {
+            is_pending: true,
+            zxid: 0,
+            nodes: 0,
+            total_bytes: 0,
+            bytes: Buffer::NULL,
+        };
+        let download = self.download_of(request, offset)?;
+        let Some(snapshot) = download.as_ref().and_then(|own| own.snapshot.get()) else {
+            return Ok(jute::to_vec(&chunk)?);
+        };
+        let snapshot = snapshot.as_ref().map_err(cannot_take)?;
+        let left = snapshot.bytes.checked_sub(offset as u64);
+        let (Some(file), Some(left)) = (&snapshot.file, left) else {
+            return Err(AdminError::Code(ErrorCode::BAD_ARGUMENTS));
+        };
+        let mut bytes = vec![0; left.min(CHUNK_BYTES as u64) as usize];
+        let read = file.read_exact_at(&mut bytes, offset as u64);
+        read.map_err(|e| cannot_take(&e))?;
+        chunk = SnapshotChunk {
+            is_pending: false,
+            zxid: snapshot.zxid.0,
+            nodes: snapshot.nodes as i64,
+            total_bytes: snapshot.bytes as i64,
+            bytes: Buffer::from(&bytes[..]),
+        };
+        Ok(jute::to_vec(&chunk)?)
+    }
+
+    /// The download of the request's connection, begun if necessary. `None` while another connection has one.
+    fn download_of(
+        &self,
+        request: &AdminRequest,
+        offset: i64,
+    ) -> Result<Option<Arc<Download>>, AdminError> {
+        let mut current = self.download.lock();
+        match current.upgrade() {
+            Some(own) if Arc::ptr_eq(&own.client, &request.client) => {
+                *own.last_request.lock() = Instant::now();
+                Ok(Some(own))
+            }
+            _ if offset != 0 => Err(refused(
+                "the download of the snapshot was interrupted: back up again",
+            )),
+            Some(_) => Ok(None),
+            None => {
+                tracing::info!("taking a snapshot for a backup by {}", super::who(request));
+                let download = Arc::new(Download {
+                    client: request.client.clone(),
+                    snapshot: OnceLock::new(),
+                    last_request: Mutex::new(Instant::now()),
+                });
+                *current = Arc::downgrade(&download);
+                tokio::spawn(download.clone().hold(self.data.clone()));
+                Ok(Some(download))
+            }
+        }
+    }
+}
+
+impl Download {
+    /// Writes the snapshot, and keeps the file for as long as the tool reads.
+    async fn hold(self: Arc<Self>, data: Arc<Backup>) {
+        let taken = tokio::task::spawn_blocking(move || data.take(true)).await;
+        let taken = taken.map_err(io::Error::other).flatten();
+        if let Err(e) = self.snapshot.get_or_init(|| taken) {
+            tracing::error!("cannot take a snapshot for a backup: {e}");
+        }
+        while self.client.open_session().is_some() && self.last_request.lock().elapsed() < IDLE_MAX
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The client that asks for a backup.
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    providers: &'a Providers,
+    ids: &'a [Id],
+}
+
+/// What the records of all kinds of create begin with.
+#[derive(Deserialize)]
+struct Created<'a> {
+    #[serde(borrow)]
+    _path: jute::Text<'a>,
+    #[serde(borrow)]
+    _data: Buffer<'a>,
+    #[serde(borrow)]
+    acl: Option<Vec<proto::Acl<'a>>>,
+}
+
+impl Reader<'_> {
+    /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of passwords.
+    fn sees(self, list: &Acl) -> bool {
+        let visible = self.providers.visible_acl(list, self.ids);
+        self.providers.check(list, perm::READ, self.ids) && visible.as_deref() == Some(list)
+    }
+
+    /// The log also has znodes that the tree no longer has.
+    fn sees_txn(self, mut txn: &[u8]) -> Result<bool, jute::Error> {
+        let header: TxnHeader = jute::read(&mut txn)?;
+        if header.op != OpCode::MULTI {
+            return self.sees_record(header.op, txn);
+        }
+        for part in jute::read::<MultiTxn<'_>>(&mut txn)?.txns {
+            if !self.sees_record(part.op, part.data.or_empty())? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn sees_record(self, op: OpCode, mut record: &[u8]) -> Result<bool, jute::Error> {
+        let list = match op {
+            OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
+                jute::read::<Created<'_>>(&mut record)?.acl
+            }
+            OpCode::SET_ACL => jute::read::<SetAclTxn<'_>>(&mut record)?.acl,
+            _ => return Ok(true),
+        };
+        let list: Vec<_> = list.iter().flatten().map(acl::from_wire).collect();
+        Ok(self.sees(&list))
+    }
+}
+
+fn needs_super_user(place: &str) -> AdminError {
+    refused(format!(
+        "a backup shows all data, and ACLs protect znodes in the {place}: add --auth digest:super:PASSWORD, and see \
+         `ferrokeeper help security administrator-access`"
+    ))
+}
+
+fn cannot_take(error: &io::Error) -> AdminError {
+    if error.kind() == io::ErrorKind::StorageFull {
+        refused("the server's disk has no space for a temporary snapshot: back up another member")
+    } else {
+        refused(format!("the server cannot take a snapshot: {error}"))
+    }
+}
+
+fn refused(why: impl ToString) -> AdminError {
+    AdminError::Refused(why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use datatree::auth::{AclEntry, AuthSettings};
+    use storage::testing::golden_txns;
+
+    use super::*;
+
+    #[test]
+    fn reader_must_see_the_data_and_the_unmasked_acl() {
+        let providers = &Providers::new(AuthSettings::default()).unwrap();
+        let alice = |perms| AclEntry::new(perms, "digest", "alice:hash");
+        let (stranger, as_alice) = ([], [Id::new("digest", "alice:hash")]);
+        for (list, seen) in [
+            (vec![AclEntry::world(perm::READ)], [true, true]),
+            (vec![alice(perm::ALL)], [false, true]),
+            (
+                vec![alice(perm::ALL), AclEntry::world(perm::READ)],
+                [false, true],
+            ),
+            (vec![alice(perm::READ)], [false, false]),
+            (vec![alice(perm::ADMIN)], [false, false]),
+        ] {
+            let sees = |ids| Reader { providers, ids }.sees(&list);
+            assert_eq!([sees(&stranger[..]), sees(&as_alice[..])], seen, "{list:?}");
+        }
+    }
+
+    #[test]
+    fn every_kind_of_transaction_can_be_checked() {
+        let providers = &Providers::new(AuthSettings::default()).unwrap();
+        let ids = &[Id::new("super", "")];
+        for (zxid, txn) in golden_txns() {
+            assert!(
+                Reader { providers, ids }.sees_txn(&txn).unwrap(),
+                "{zxid:x}"
+            );
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The command line of `ferrokeeper backup`.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base::json::Json;
+use base::timestamp::wall_ms;
+use clap::Args;
+use client::tls::Properties;
+use config::{Config, SystemProperties};
+
+use super::BackupSummary;
+use super::manifest::Manifest;
+use super::remote::RemoteServer;
+use super::retention::{Deleted, Retention};
+use crate::remote::RemoteArgs;
+use crate::{Stopped, text, time};
+
+const EXAMPLES: &str = "\
+Examples:
+  ferrokeeper backup --server zk1:2181 /backups/zk --keep 7d   from any machine; where ACLs are in use, as super user
+  ferrokeeper backup zoo.cfg /backups/zk                       on the server's machine, whether the server runs or not
+
+Exit codes: 0 backed up, 1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(
+    override_usage = "ferrokeeper backup [OPTIONS] --server <HOST:PORT> <DIR>\n       \
+                      ferrokeeper backup [OPTIONS] <FILE> <DIR>",
+    after_help = EXAMPLES
+)]
+pub struct BackupArgs {
+    /// The backup's directory. To read the files of a server on this machine, put its configuration file first
+    #[arg(value_name = "DIR", required = true, num_args = 1..=2)]
+    paths: Vec<PathBuf>,
+    /// Keep every time of this period restorable, and delete older files: 7d, 12h. By default nothing is deleted
+    #[arg(long, value_name = "PERIOD", value_parser = time::duration)]
+    keep: Option<Duration>,
+    /// Save the whole tree again, so that a restore has less of the log to replay
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(crate) fn run(
+    arguments: &BackupArgs,
+    properties: &SystemProperties,
+    client: &Properties,
+) -> Result<(), Stopped> {
+    let (file, dir) = match &arguments.paths[..] {
+        [dir] => (None, dir),
+        [file, dir] => (Some(file), dir),
+        _ => return Err(Stopped::wrong("name one directory for the backup")),
+    };
+    if dir.is_file() {
+        let dir = dir.display();
+        return Err(Stopped::wrong(format!(
+            "{dir} is a file: name the backup's directory last"
+        )));
+    }
+    // The variable may be set for other commands, and a configuration file overrides it.
+    let by_variable = std::env::var("FERROKEEPER_SERVER").ok();
+    if file.is_some() && arguments.remote.server != by_variable {
+        return Err(Stopped::wrong(
+            "name either a configuration file or --server, not both",
+        ));
+    }
+    let retention = || {
+        arguments.keep.map(|period| Retention {
+            period_ms: i64::try_from(period.as_millis()).unwrap_or(i64::MAX),
+            now_ms: wall_ms(),
+        })
+    };
+    let manifest = Manifest::read(dir)
+        .map_err(Stopped::failed)?
+        .unwrap_or_default();
+    let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
+    let summary = match file {
+        Some(file) => super::take(&Config::load(file, properties)?.0, dir, whole)?,
+        None => {
+            let server = RemoteServer::connect(&arguments.remote.open(properties, client)?)?;
+            super::take_from(&server, dir, whole)?
+        }
+    };
+    let deleted = retention().map(|keep| keep.prune(dir)).transpose()?;
+    let deleted = deleted.unwrap_or_default();
+    let mut out = io::stdout();
+    if arguments.remote.is_json() {
+        return Ok(writeln!(out, "{}", json(&summary, deleted))?);
+    }
+    writeln!(out, "backed up: {summary}")?;
+    if deleted.files > 0 {
+        let (files, size) = (deleted.files, text::bytes(deleted.bytes));
+        writeln!(
+            out,
+            "deleted: {files} files ({size}) that --keep no longer needs"
+        )?;
+    }
+    Ok(())
+}
+
+fn json(summary: &BackupSummary, deleted: Deleted) -> Json {
+    let snapshot = summary.base.map(|(zxid, nodes)| {
+        Json::object([("zxid", zxid.to_string().into()), ("nodes", nodes.into())])
+    });
+    Json::object([
+        ("snapshot", snapshot.into()),
+        ("transactions", summary.txns.into()),
+        ("last_zxid", summary.last.to_string().into()),
+        ("gap", summary.gap.into()),
+        ("left_out", summary.left_out.into()),
+        ("deleted_files", deleted.files.into()),
+        ("deleted_bytes", deleted.bytes.into()),
+    ])
+}

@@ -1,0 +1,178 @@
+//! A server's stores as the source of a backup, whether the server runs or not. The stores are read directly, and a
+//! running server is only asked for its zxid and mode.
+
+use std::path::Path;
+
+use base::ids::Zxid;
+use base::timestamp::wall_ms;
+use client::four_letter;
+use config::Config;
+use datatree::tree::Tree;
+use pipeline::checkpoint::recovery::Restoring;
+use pipeline::checkpoint::stored_bytes;
+use server::ServerError;
+use storage::snapshot::Limits;
+use storage::view::View;
+use storage::{check_no_newer_java_data, java};
+
+use super::source::{EachTxn, Extent, Snapshot, Source};
+use super::{check_space, count_after, logged_ms};
+use crate::migrate::{replay_until_exact, storage_config};
+use crate::progress::Progress;
+use crate::refused;
+
+pub(super) struct LocalServer<'a> {
+    config: &'a Config,
+    view: View,
+    served: Option<Served>,
+    /// Just before and after the view was opened.
+    asked_ms: i64,
+    opened_ms: i64,
+}
+
+impl LocalServer<'_> {
+    pub fn open(config: &Config) -> Result<LocalServer<'_>, ServerError> {
+        let _progress = Progress::new("opening the stores", 0);
+        // Query the server before opening the stores, so that the view includes everything applied by now.
+        let (asked_ms, served) = (wall_ms(), served(config));
+        let view = View::open(&storage_config(config))?;
+        // Otherwise stale data would be recorded as complete up to the present.
+        check_no_newer_java_data(&storage_config(config))?;
+        if config.is_distributed() && view.epochs.is_fuzzy() {
+            return Err(refused(
+                "this member received a snapshot from its leader and may still lack the transactions that complete \
+                 it. Back up again once the member is serving, or back up another member",
+            ));
+        }
+        Ok(LocalServer {
+            config,
+            view,
+            served,
+            asked_ms,
+            opened_ms: wall_ms(),
+        })
+    }
+
+    /// See [`super::BackupSummary::left_out`].
+    pub fn left_out(&self, last: Zxid) -> Result<u64, ServerError> {
+        if self.served.is_some_and(|served| served.has_leader) {
+            Ok(0)
+        } else {
+            count_after(&self.view.log, last.0)
+        }
+    }
+
+    /// The earliest non-fuzzy tree that can be built from the stores.
+    fn stored_tree(&self, has_digest: bool) -> Result<Tree, ServerError> {
+        let _progress = Progress::new("reading the tree", 0);
+        let mut restoring = Restoring::new(self.config.extended_types_enabled, has_digest);
+        self.view.restore(&mut restoring)?;
+        let mut tree = restoring.finish();
+        replay_until_exact(&mut tree, &self.view.log, &self.view.epochs)?;
+        Ok(tree)
+    }
+}
+
+impl Source for LocalServer<'_> {
+    fn extent(&self) -> Result<Extent, ServerError> {
+        let (config, logged) = (self.config, self.view.log.last_zxid());
+        let (committed, until_ms) = match self.served {
+            // A standalone server is never behind.
+            _ if !config.is_distributed() => (logged, self.asked_ms),
+            Some(served) if served.has_leader => {
+                (served.applied, self.asked_ms - lag_ms_max(config))
+            }
+            Some(served) => (served.applied, 0),
+            None => (0, 0),
+        };
+        Ok(Extent {
+            purged: self.view.log.purged_zxid(),
+            logged,
+            committed: committed.max(self.view.committed()).min(logged),
+            until_ms,
+            asked_ms: self.asked_ms,
+            is_member: config.is_distributed(),
+            extended_types: config.extended_types_enabled,
+            limits: Limits {
+                field_bytes_max: config.field_bytes_max(),
+            },
+        })
+    }
+
+    fn has_log_after(&self, zxid: i64) -> Result<bool, ServerError> {
+        // A view is only known to be free of gaps after its marker.
+        let log = &self.view.log;
+        Ok(log.purged_zxid() <= zxid && log.hole_after(zxid)?.is_none())
+    }
+
+    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError> {
+        let Some(mut reader) = self.view.log.read_after(after) else {
+            return Ok(false);
+        };
+        while let Some((zxid, txn)) = reader.next()?
+            && zxid <= up_to
+        {
+            each(zxid, txn)?;
+        }
+        Ok(true)
+    }
+
+    fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
+        let tree = self.stored_tree(true)?;
+        Ok(tree.digest_sum().map(|sum| (tree.last_zxid(), sum)))
+    }
+
+    fn write_snapshot(
+        &self,
+        to: &Path,
+        has: &dyn Fn(Zxid) -> bool,
+    ) -> Result<Snapshot, ServerError> {
+        let tree = self.stored_tree(self.config.tree_digest_enabled)?;
+        let zxid = tree.last_zxid();
+        if !has(zxid) {
+            let _progress = Progress::new("writing the snapshot", 0);
+            let dir = java::version_dir(to).map_err(refused)?;
+            check_space(self, &dir, stored_bytes(&tree), "another tree")?;
+            java::write_snapshot(to, &tree).map_err(refused)?;
+        }
+        Ok(Snapshot {
+            zxid,
+            nodes: tree.node_count(),
+            // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
+            taken_ms: self.opened_ms.max(logged_ms(&self.view.log, zxid)?),
+        })
+    }
+
+    fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
+        self.view.has_spare_space(dir, bytes)
+    }
+}
+
+/// Status reported by a running server.
+#[derive(Clone, Copy)]
+struct Served {
+    applied: i64,
+    has_leader: bool,
+}
+
+/// Queries the configured server with `srvr`.
+fn served(config: &Config) -> Option<Served> {
+    let listeners = config.client_listeners();
+    let address = listeners.iter().find(|listener| !listener.is_secure)?;
+    let host = if address.address.is_wildcard() {
+        "localhost"
+    } else {
+        address.address.host.as_deref()?
+    };
+    let answer = four_letter::ask((host, address.address.port), "srvr").ok()?;
+    let value = |name| answer.lines().find_map(|line| line.strip_prefix(name));
+    Some(Served {
+        applied: i64::from_str_radix(value("Zxid: 0x")?.trim(), 16).ok()?,
+        has_leader: value("Mode: ").is_some_and(|mode| mode != "read-only"),
+    })
+}
+
+/// A member that lags by more than this is disconnected from its leader.
+fn lag_ms_max(config: &Config) -> i64 {
+    i64::from(config.tick_ms) * i64::from(config.ensemble.sync_limit_ticks)
+}

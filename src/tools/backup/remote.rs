@@ -1,0 +1,213 @@
+//! A running server as the source of a backup, through its client port. Nothing is held in memory but one chunk.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use admin::requests::backup::{LogChunk, Part, Position, Request, SnapshotChunk};
+use base::ids::Zxid;
+use base::timestamp::wall_ms;
+use client::{AdminError, CallError, Client};
+use proto::ErrorCode;
+use proto::admin::AdminCommand;
+use proto::txn::TxnHeader;
+use serde::Deserialize;
+use server::ServerError;
+use storage::group::Txns;
+use storage::java;
+use storage::snapshot::Limits;
+
+use super::source::{EachTxn, Extent, Snapshot, Source};
+use crate::progress::Progress;
+use crate::remote::{Address, Remote};
+use crate::{Stopped, refused};
+
+/// For a checkpoint and a snapshot of a large tree, after another backup's download.
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct RemoteServer {
+    address: Address,
+    client: Client,
+}
+
+impl RemoteServer {
+    /// The first of the given servers that can be backed up. Others may be down, or be Java servers.
+    pub fn connect(remote: &Remote) -> Result<RemoteServer, Stopped> {
+        let mut failures = Vec::new();
+        for address in remote.addresses() {
+            let _progress = Progress::new(format!("connecting to {address}"), 0);
+            let opened = remote.session_at(std::slice::from_ref(&address));
+            let checked = opened.and_then(|client| {
+                let server = RemoteServer { address, client };
+                server.position()?;
+                Ok(server)
+            });
+            match checked {
+                Ok(server) => return Ok(server),
+                Err(stopped) => failures.push(stopped.text),
+            }
+        }
+        Err(Stopped::failed(failures.join("\n")))
+    }
+
+    fn position(&self) -> Result<Position, ServerError> {
+        self.decode(&self.ask(Part::POSITION, 0, 0)?)
+    }
+
+    fn ask(&self, part: Part, from: i64, to: i64) -> Result<Vec<u8>, ServerError> {
+        let request = jute::to_vec(&Request { part, from, to }).map_err(refused)?;
+        let response = self.client.admin(AdminCommand::BACKUP, &request);
+        response.map_err(|error| self.explain(error))
+    }
+
+    fn explain(&self, error: AdminError) -> ServerError {
+        match error {
+            AdminError::Code(ErrorCode::UNIMPLEMENTED) => self.failed(
+                "a Java server, or an older Ferrokeeper, cannot send a backup. Name a Ferrokeeper member of the \
+                 ensemble, or save the znodes with `ferrokeeper tree dump /`, or copy the server's version-2 \
+                 directories",
+            ),
+            AdminError::Code(ErrorCode::CONNECTION_LOSS) => {
+                self.failed(format!("{error}: back up again"))
+            }
+            error => self.failed(error),
+        }
+    }
+
+    fn decode<'a, T: Deserialize<'a>>(&self, response: &'a [u8]) -> Result<T, ServerError> {
+        jute::from_slice(response).map_err(|_| self.malformed())
+    }
+
+    fn malformed(&self) -> ServerError {
+        self.failed("the response is malformed")
+    }
+
+    fn failed(&self, why: impl std::fmt::Display) -> ServerError {
+        refused(format!("{}: {why}", self.address))
+    }
+
+    /// Returns the snapshot's zxid, node count and size.
+    fn await_snapshot(&self) -> Result<(Zxid, usize, u64), ServerError> {
+        let _progress = Progress::new("waiting for the server's snapshot", 0);
+        let began = Instant::now();
+        while began.elapsed() < SNAPSHOT_WAIT_MAX {
+            let response = self.ask(Part::SNAPSHOT, 0, 0)?;
+            let chunk: SnapshotChunk<'_> = self.decode(&response)?;
+            if !chunk.is_pending {
+                return Ok((
+                    Zxid(chunk.zxid),
+                    chunk.nodes as usize,
+                    chunk.total_bytes as u64,
+                ));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Err(self.failed(
+            "timed out waiting for a snapshot: see the server's log, or back up another member",
+        ))
+    }
+
+    fn download(&self, path: &Path, total_bytes: u64) -> Result<(), ServerError> {
+        let failed = |e: std::io::Error| refused(format!("{}: {e}", path.display()));
+        let mut file = File::create(path).map_err(failed)?;
+        let (progress, mut offset) = (Progress::bytes("copying the snapshot", total_bytes), 0);
+        while offset < total_bytes {
+            let response = self.ask(Part::SNAPSHOT, offset as i64, 0)?;
+            let chunk: SnapshotChunk<'_> = self.decode(&response)?;
+            let bytes = chunk.bytes.or_empty();
+            if bytes.is_empty() {
+                return Err(self.malformed());
+            }
+            file.write_all(bytes).map_err(failed)?;
+            offset += bytes.len() as u64;
+            progress.at(offset);
+        }
+        file.sync_all().map_err(failed)
+    }
+}
+
+impl Source for RemoteServer {
+    fn extent(&self) -> Result<Extent, ServerError> {
+        // After a sync the member has applied all that was committed before, however far it lagged.
+        let asked_ms = wall_ms();
+        if let Err(CallError::Server(failure)) = self.client.sync("/") {
+            return Err(self.explain(AdminError::Code(failure.code)));
+        }
+        let position = self.position()?;
+        Ok(Extent {
+            purged: position.purged,
+            logged: position.applied,
+            committed: position.applied,
+            until_ms: asked_ms,
+            asked_ms,
+            is_member: position.is_member,
+            extended_types: position.extended_types,
+            limits: Limits {
+                field_bytes_max: position.field_bytes_max as usize,
+            },
+        })
+    }
+
+    fn has_log_after(&self, zxid: i64) -> Result<bool, ServerError> {
+        Ok(self.position()?.purged <= zxid)
+    }
+
+    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError> {
+        let mut last = after;
+        while last < up_to {
+            let response = self.ask(Part::LOG, last, up_to)?;
+            let chunk: LogChunk<'_> = self.decode(&response)?;
+            let mut txns = match chunk.txns.as_bytes() {
+                None => return Ok(false),
+                Some([]) => break,
+                Some(group) => Txns::new(group),
+            };
+            while let Some((zxid, txn)) = txns.next().map_err(|_| self.malformed())? {
+                if !Zxid(zxid).follows(Zxid(last)) {
+                    return Err(self.failed(format!(
+                        "the log lacks transactions between 0x{last:x} and 0x{zxid:x}: back up another member"
+                    )));
+                }
+                each(zxid, txn)?;
+                last = zxid;
+            }
+        }
+        Ok(true)
+    }
+
+    fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
+        let position = self.position()?;
+        let digest = (Zxid(position.applied), position.digest as u64);
+        Ok(position.has_digest.then_some(digest))
+    }
+
+    fn write_snapshot(
+        &self,
+        to: &Path,
+        has: &dyn Fn(Zxid) -> bool,
+    ) -> Result<Snapshot, ServerError> {
+        let (zxid, nodes, total_bytes) = self.await_snapshot()?;
+        // This machine's clock may be behind. The time must not precede the snapshot's last transaction.
+        let mut taken_ms = wall_ms();
+        self.read_log(zxid.0 - 1, zxid.0, &mut |_, txn| {
+            taken_ms = taken_ms.max(TxnHeader::time_of(txn).unwrap_or(0));
+            Ok(())
+        })?;
+        if !has(zxid) {
+            let dir = java::version_dir(to).map_err(refused)?;
+            self.download(&dir.join(super::snapshot_name(zxid)), total_bytes)?;
+        }
+        Ok(Snapshot {
+            zxid,
+            nodes,
+            taken_ms,
+        })
+    }
+
+    /// The server's directories are unknown here.
+    fn has_spare_space(&self, _dir: &Path, _bytes: u64) -> bool {
+        true
+    }
+}
