@@ -443,6 +443,8 @@ mod tests {
             "status a:1 --output json",
             "backup z.cfg to --full",
             "ensemble recover z.cfg --keep 3,4 --yes",
+            "ensemble",
+            "ensemble --wait 5m --server a:1 --cacert ca.pem --output json",
             "ensemble leader",
             "ensemble leader --to 2 --server a:1 --auth digest:super:x",
             "restore from --verify",
@@ -455,6 +457,8 @@ mod tests {
         for line in [
             "backup z.cfg",
             "ensemble recover z.cfg --keep all",
+            "ensemble --wait 5",
+            "ensemble --wait 5m leader",
             "ensemble leader --to=-1",
             "ensemble leader --auth password",
             "restore from",

@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 
 /// The start of the TLS alert that a TLS-only port sends in response to plaintext.
-const TLS_ALERT: [u8; 2] = [0x15, 0x03];
+pub const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 /// Java's response while a server has no leader or is still loading its data.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 

@@ -351,12 +351,20 @@ impl Remote {
         // Detached, because a lookup cannot be cancelled. The socket's own timeouts end the thread.
         thread::Builder::new().spawn(move || {
             let address = (address.host.as_str(), address.port);
-            let response = four_letter::ask_with(address, tls.as_deref(), &word);
-            let _ = sender.send(response.map_err(|e| explain(&e, address, tls.is_some())));
+            let response = match four_letter::ask_with(address, tls.as_deref(), &word) {
+                // A TLS alert happens to be valid UTF-8.
+                Ok(text) if text.as_bytes().starts_with(&four_letter::TLS_ALERT) => {
+                    Err(io::ErrorKind::InvalidData.into())
+                }
+                response => response,
+            };
+            let explained = |e| io::Error::other(explain(&e, address, tls.is_some()));
+            let _ = sender.send(response.map_err(explained));
         })?;
-        let response = receiver.recv_timeout(limit);
-        let response = response.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
-        response.map_err(io::Error::other)
+        receiver.recv_timeout(limit).unwrap_or_else(|_| {
+            let text = format!("no response within {limit:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, text))
+        })
     }
 
     fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {

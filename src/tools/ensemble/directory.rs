@@ -1,4 +1,4 @@
-//! Who the members are, and where their client ports are. Collects what the servers tell, and knows no network.
+//! The members and their client addresses. Collects what the servers tell, and knows no network.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -4,6 +4,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use base::ids::ServerId;
 use base::json::{Json, Object};
 
 use super::report::{Report, State};
@@ -217,7 +218,7 @@ fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
         .ok()
         .filter(|report| report.state == State::Syncing)?;
     // The leader itself is syncing until a quorum has its data.
-    let leader = survey.member(base::ids::ServerId(report.leader?))?;
+    let leader = survey.member(ServerId(report.leader?))?;
     let nodes = leader.report.as_ref().ok()?.nodes;
     percent(report.snapshot_nodes?, nodes?).map(|percent| percent.min(99))
 }
@@ -285,8 +286,6 @@ fn notes(survey: &Survey) -> Vec<Note> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use base::ids::ServerId;
-
     use super::*;
 
     #[test]

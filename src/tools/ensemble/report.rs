@@ -1,9 +1,10 @@
 //! What one server says about itself: in response to `rprt`, or to `srvr` if the server is Java.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use base::ids::{ServerId, Zxid};
-use client::four_letter::{self, NOT_SERVING};
+use client::four_letter::NOT_SERVING;
 use proto::membership::address::listen_address;
 use proto::membership::{ListenAddress, Membership};
 use serde::de::Error;
@@ -148,21 +149,14 @@ pub fn fetch(remote: &Remote, address: &Address) -> Result<Report, String> {
     let ask = |word| remote.ask_within(address, word, TIMEOUT);
     // `srvr` goes first, because Java logs a warning about a command that it does not know.
     let srvr = ask("srvr").map_err(|e| e.to_string())?;
-    let brief = of_srvr(&srvr).ok_or_else(|| {
-        // A TLS alert is not text, but may happen to be valid UTF-8.
-        let why = four_letter::diagnose((&address.host, address.port), remote.uses_tls());
-        why.unwrap_or_else(|| "the response is not that of a ZooKeeper server".to_owned())
-    })?;
-    let report = if brief.is_java {
-        brief
-    } else {
-        let full = ask("rprt").map_err(|e| e.to_string());
-        match full.and_then(|text| serde_json::from_str(&text).map_err(|e| e.to_string())) {
-            Ok(report) => report,
-            // Without a quorum, Java does not even tell its version.
-            Err(_) if brief.version.is_empty() => brief,
-            Err(why) => return Err(format!("the server gives no report: {why}")),
+    let brief = of_srvr(&srvr).ok_or("the response is not that of a ZooKeeper server")?;
+    let report = match (!brief.is_java).then(|| ask("rprt")) {
+        Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(e.to_string()),
+        Some(Ok(text)) if !text.is_empty() => {
+            serde_json::from_str(&text).map_err(|e| format!("the report is invalid: {e}"))?
         }
+        // Java, which without a quorum does not even tell its version, or a release that lacks the command.
+        _ => brief,
     };
     Ok(Report {
         received_at: Some(Instant::now()),
@@ -177,6 +171,7 @@ fn of_srvr(text: &str) -> Option<Report> {
     let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
     let number = |name| value(name).and_then(|text| text.parse::<u64>().ok());
     let version = value("Zookeeper version: ")?;
+    let own_version = version.split_once("-ferrokeeper-").map(|(_, own)| own);
     let mode = value("Mode: ")?;
     let roles = [
         Role::Leader,
@@ -198,8 +193,12 @@ fn of_srvr(text: &str) -> Option<Report> {
         // Not the connection that asks.
         clients: number("Connections: ").map(|count| count.saturating_sub(1)),
         requests: number("Received: "),
-        version: version.split(['-', ',']).next()?.to_owned(),
-        is_java: !version.contains("-ferrokeeper-"),
+        version: own_version
+            .unwrap_or(version)
+            .split(['-', ','])
+            .next()?
+            .to_owned(),
+        is_java: own_version.is_none(),
         ..Report::default()
     })
 }

@@ -146,7 +146,7 @@ impl Survey {
             let wave = in_parallel(new, |address| {
                 let report = report::fetch(remote, &address);
                 let is_java_member = report.as_ref().is_ok_and(|report| {
-                    report.is_java && report.role.is_some_and(|role| role != Role::Standalone)
+                    report.id.is_none() && report.role.is_some_and(|role| role != Role::Standalone)
                 });
                 let is_unknown = is_java_member
                     && given.contains(&address)

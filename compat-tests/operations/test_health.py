@@ -1,0 +1,204 @@
+"""`ferrokeeper ensemble`: discovery from any one member, the verdict, `--wait`, and the options of remote commands."""
+
+import json
+import signal
+
+import pytest
+
+from harness.ensemble import Ensemble, Member
+from harness.ports import free_port
+from harness.project import FERROKEEPER, ROOT
+from harness.server import SUPER_PASSWORD
+from harness.waiting import PATIENCE, eventually
+
+OURS = ["ferrokeeper"] * 3
+EXIT_CODES = {"healthy": 0, "degraded": 1, "unavailable": 3}
+CERTIFICATES = ROOT / "src/security/tls/testdata"
+
+
+class UsualMember(Member):
+    """As in the usual zoo.cfg: the server.N lines have no client port, and only `srvr` is whitelisted."""
+
+    @property
+    def line(self):
+        return super().line.partition(";")[0]
+
+    def default_settings(self):
+        return super().default_settings() | {"clientPort": self.port, "4lw.commands.whitelist": None}
+
+
+class UsualEnsemble(Ensemble):
+    member = UsualMember
+
+
+class MemberOnOwnHost(UsualMember):
+    def __init__(self, ensemble, sid, *arguments, **options):
+        super().__init__(ensemble, sid, *arguments, **options)
+        self.host = f"127.0.0.{sid + 1}"
+
+    @property
+    def line(self):
+        return super().line.replace("127.0.0.1", self.host)
+
+    @property
+    def address(self):
+        return self.host, self.port
+
+    def default_settings(self):
+        return super().default_settings() | {"clientPortAddress": self.host}
+
+
+class EnsembleOnOwnHosts(Ensemble):
+    member = MemberOnOwnHost
+
+
+def run(sandbox, *arguments, **options):
+    return sandbox.run([FERROKEEPER, "ensemble", *arguments], check=False, **options)
+
+
+def shown(sandbox, server, health, states, *arguments):
+    """Repeats the command until it shows this verdict and these states, and returns the JSON."""
+    results = []
+
+    def matches():
+        done = run(sandbox, "--server", server, "--output", "json", *arguments)
+        results.append(result := json.loads(done.stdout))
+        assert done.returncode == EXIT_CODES[result["health"]]
+        return result["health"] == health and [member["state"] for member in result["members"]] == states
+
+    eventually(lambda: f"{health} with {states}, and not {results[-1]}", matches)
+    return results[-1]
+
+
+def wait(sandbox, member):
+    done = run(sandbox, "--server", member.connect_string, "--wait", f"{PATIENCE}s")
+    assert done.returncode == 0 and done.stdout.startswith("HEALTHY"), done
+    return done.stdout
+
+
+def test_any_member_or_its_file_leads_to_all_members(sandbox):
+    ensemble = sandbox.ensemble(OURS, ["ferrokeeper"], cls=UsualEnsemble)
+    client = ensemble[2].session()
+    client.create("/secret")
+    for server in (ensemble[4].connect_string, ensemble[1].config):
+        result = shown(sandbox, server, "healthy", ["serving"] * 4)
+        members = result["members"]
+        assert [member["address"] for member in members] == [member.connect_string for member in ensemble]
+        assert [member["role"] for member in members] == [member.mode() for member in ensemble]
+        assert (result["leader"], result["voters"], result["voters_serving"]) == (ensemble.leader().sid, 3, 3)
+        assert members[0]["clients"] == 0 and members[0]["disk_free_bytes"] > 0
+        assert 0 < members[0]["memory_used_bytes"] < members[0]["memory_limit_bytes"]
+
+    command = [FERROKEEPER, "ensemble", "--output", "json"]
+    environment = {"FERROKEEPER_SERVER": ensemble[3].connect_string}
+
+    def shows_the_client():
+        with open(sandbox.path / "output", "w+") as output:
+            tool = sandbox.spawn(command, stdout=output, env=environment)
+            while tool.poll() is None:
+                client.exists("/")
+            output.seek(0)
+            member = json.load(output)["members"][1]
+        return member["clients"] == 1 and (member["requests_per_second"] or 0) > 2
+
+    eventually("the client and its requests", shows_the_client)
+    # Anybody may read the report.
+    report = ensemble[2].four_letter("rprt")
+    assert json.loads(report)["id"] == 2 and "secret" not in report and str(sandbox.path) not in report
+
+
+def test_exit_code_follows_the_quorum(sandbox):
+    ensemble = sandbox.ensemble(OURS, ["ferrokeeper"], cls=UsualEnsemble)
+    given = ensemble[2].connect_string
+    ensemble[1].kill()
+    result = shown(sandbox, given, "degraded", ["unreachable", "serving", "serving", "serving"])
+    assert result["summary"] == "2 of 3 voters and 1 of 1 observers serve. One more failure stops the ensemble."
+    assert "refused" in result["members"][0]["error"]
+
+    ensemble[3].kill()
+    result = shown(sandbox, given, "unavailable", ["unreachable", "looking", "unreachable", "looking"])
+    assert result["members"][3]["address"] == ensemble[4].connect_string
+    ensemble.kill()
+    done = run(sandbox, "--server", given, "--wait", "1s")
+    assert done.returncode == 3 and done.stdout.startswith("UNAVAILABLE  No server responds.\n")
+    assert "gave up after 1s" in done.stderr
+
+
+def test_wait_is_the_only_step_between_restarts(sandbox):
+    ensemble = sandbox.ensemble(OURS, cls=UsualEnsemble)
+    for member in (ensemble[1], ensemble[3]):
+        member.stop()
+        member.spawn()
+        output = wait(sandbox, member)
+        assert member.mode() in ("follower", "leader")
+    verdict, headings, *rows = output.splitlines()
+    assert verdict == "HEALTHY  3 of 3 voters serve."
+    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S MEMORY DISK FREE VERSION"
+    assert [row.split()[:2] for row in rows[:3]] == [[str(member.sid), member.connect_string] for member in ensemble]
+
+    leader = ensemble.leader()
+    leader.process.send_signal(signal.SIGTERM)
+    assert run(sandbox, "--server", leader.connect_string, "--wait", "2s").returncode in (1, 3)
+
+
+def test_frozen_members_neither_hang_the_tool_nor_pass_for_a_quorum(sandbox):
+    ensemble = sandbox.ensemble(OURS, settings={"syncLimit": 1000})
+    ensemble[1].pause()
+    ensemble[2].pause()
+    result = shown(sandbox, ensemble[3].connect_string, "unavailable", ["unreachable", "unreachable", "no contact"])
+    assert "no response within" in result["members"][0]["error"]
+
+
+def test_lagging_member_is_not_healthy(sandbox):
+    ensemble = sandbox.ensemble(OURS, settings={"syncLimit": 1000}, start=False)
+    ensemble[1].set_disk_faults()
+    ensemble.start()
+    client = ensemble[3].session()
+    client.create("/before")
+    ensemble.wait_equal_zxid()
+    ensemble[1].set_disk_faults(slow_ms=10 * PATIENCE * 1000)
+    client.create("/after")
+    result = shown(sandbox, ensemble[3].connect_string, "degraded", ["lagging", "serving", "serving"])
+    assert result["members"][0]["lag"] >= 1
+
+
+@pytest.mark.java
+def test_java_member_is_found_by_a_guess_and_leads_to_the_others(sandbox):
+    ensemble = sandbox.ensemble(["java", *OURS[1:]], cls=EnsembleOnOwnHosts, port=free_port())
+    for member in (ensemble[1], ensemble[3]):
+        result = shown(sandbox, member.connect_string, "healthy", ["serving"] * 3)
+        assert [member["address"] for member in result["members"]] == [member.connect_string for member in ensemble]
+        java = result["members"][2]
+        assert java["version"].startswith("Java 3.") and java["memory_percent"] is None
+        assert java["address_guessed"] == (member.kind != "java")
+
+
+@pytest.mark.openssl
+def test_tls_options_and_an_expiring_certificate(sandbox):
+    key, certificate, key_store = (sandbox.path / f"{name}.pem" for name in ("key", "certificate", "store"))
+    request = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=localhost -addext subjectAltName=IP:127.0.0.1"
+    sandbox.run(["openssl", *request.split(), "-keyout", key, "-out", certificate])
+    key_store.write_text(key.read_text() + certificate.read_text())
+    settings = {"secureClientPort": free_port(), "ssl.keyStore.location": key_store}
+    server = sandbox.server(settings | {"ssl.trustStore.location": certificate}, "ferrokeeper")
+    address = f"127.0.0.1:{server.settings['secureClientPort']}"
+    options = ["--cacert", certificate, "--cert", certificate, "--key", key]
+    for given in (address, server.config):
+        assert shown(sandbox, given, "healthy", ["serving"], *options)["members"][0]["role"] == "standalone"
+    eventually("advice about TLS", lambda: "--cacert" in run(sandbox, "--server", address).stdout)
+
+    key_store.write_bytes((CERTIFICATES / "expired.pem").read_bytes())
+    server.process.send_signal(signal.SIGHUP)
+    server.wait_alarm("certificate_expiring")
+    assert f"warning  {server.connect_string}: a certificate in the key store" in wait(sandbox, server)
+
+
+def test_credentials_come_from_the_environment_and_are_never_shown(sandbox):
+    ensemble = sandbox.ensemble(OURS)
+    environment = {"FERROKEEPER_AUTH": f"digest:other:x\ndigest:{SUPER_PASSWORD}\n"}
+    arguments = ["leader", "--to", 1, "--server", ensemble[2].config, "--output", "json"]
+    output = eventually("a hand-over", lambda: run(sandbox, *arguments, env=environment).stdout)
+    assert json.loads(output) == {"leader": 1}
+    assert SUPER_PASSWORD not in run(sandbox, "--help", env=environment).stdout
+    done = run(sandbox, env={"FERROKEEPER_AUTH": "hush"})
+    assert done.returncode == 2 and "hush" not in done.stderr
