@@ -437,7 +437,7 @@ impl Client {
     }
 }
 
-fn has_failed<T>(call: &Call<T>, code: ErrorCode) -> bool {
+pub(super) fn has_failed<T>(call: &Call<T>, code: ErrorCode) -> bool {
     matches!(call, Err(CallError::Server(failure)) if failure.code == code)
 }
 

@@ -14,6 +14,8 @@ from operations.cli.shells import Shell, shell_command
 pytestmark = pytest.mark.xdist_group("cli-shell")
 
 EMPTY_ROOT = ("[zookeeper]\n", 0)
+OWN_OPTIONS = re.compile(r" \[(--limit n|--after name|-f file)\]|(?<=\[-t ttl\]) \[-p\]")
+OWN_LINES = re.compile(r"\thelp \[command\]$| -f <file>  Read | -p +Create missing ")
 
 
 @pytest.fixture
@@ -40,9 +42,9 @@ def normalize(output):
 
 
 def assert_same(ours, javas):
-    """Compares two results of a `Shell`. Our usage text has one more command, and more options for ls."""
+    """Compares two results of a `Shell`. Our usage text has one more command, and more options."""
     lines, events = normalize(ours[0])
-    lines = [line.replace(" [--limit n] [--after name]", "") for line in lines if line != "\thelp [command]"]
+    lines = [OWN_OPTIONS.sub("", line) for line in lines if not OWN_LINES.match(line)]
     java_lines, java_events = normalize(javas[0])
     assert lines == java_lines
     assert events == java_events
@@ -96,6 +98,35 @@ def test_json_output(cli):
     assert (page["children"], page["next"]) == (["c"], None)
     assert result("getAcl", "/j")["acl"] == [{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]
     assert result("deleteall", "/j") == {"deleted": 4}
+
+
+def test_create_with_parents(cli, server):
+    session = server.session()
+    assert cli("--quiet", "create", "/p/a/b", "x")[1] == 1
+    assert cli("--quiet", "create", "-p", "/p/a/b", "x", "world:anyone:r")[1] == 0
+    assert [session.get(path)[0] for path in ("/p", "/p/a", "/p/a/b")] == [b"", b"", b"x"]
+    assert "Node already exists: /p/a/b" in cli("create", "-p", "/p/a/b")[0]
+    # Needs no right at the ancestors that exist. Only the last znode is sequential.
+    assert cli("setAcl", "/p", "world:anyone:rd")[1] == 0
+    assert "Created /p/a/c/d/0000000000" in cli("create", "-p", "-s", "/p/a/c/d/")[0]
+    assert "Insufficient permission : /p/x" in cli("create", "-p", "/p/x/y/z")[0]
+    assert cli("deleteall", "/p")[1] == 0
+
+
+def test_data_from_a_file_or_stdin(cli, sandbox, server):
+    session, file = server.session(), sandbox.path / "data"
+    file.write_bytes(bytes(range(256)))
+    assert cli("create", "-f", file, "/f", "world:anyone:rwd")[1] == 0
+    assert session.get("/f")[0] == bytes(range(256))
+    assert ": drw" in cli("getAcl", "/f")[0]
+    assert cli("set", "-b", "-f", "-", "/f", input="/w\n==\n")[1] == 0
+    assert session.get("/f")[0] == b"\xff"
+    assert cli("set", "-f", "-", "/f", input="two\nlines\n")[1] == 0
+    assert cli("set", "-f", file, "/f", "also data")[1] == 1
+    assert "missing: No such file" in cli("set", "-f", "missing", "/f")[0]
+    assert "the commands come from stdin" in cli(input="set -f - /f\nls /\n")[0]
+    assert session.get("/f")[0] == b"two\nlines\n"
+    session.delete("/f")
 
 
 def test_json_errors(cli):

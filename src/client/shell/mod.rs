@@ -7,7 +7,7 @@ pub mod arguments;
 mod commands;
 mod editor;
 mod options;
-mod pager;
+pub mod pager;
 pub mod print;
 mod printer;
 
@@ -145,6 +145,8 @@ pub struct Shell {
     history: Vec<String>,
     /// Whether a user types the commands at a terminal.
     is_interactive: bool,
+    /// Whether the command came from the command line.
+    is_stdin_free: bool,
     exit_code: u8,
     is_done: bool,
 }
@@ -177,11 +179,13 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
         client: None,
         history: Vec::new(),
         is_interactive: false,
+        is_stdin_free: false,
         exit_code: 0,
         is_done: false,
     };
     let command = std::mem::take(&mut shell.arguments.command);
     shell.is_interactive = command.is_empty() && editor::is_wanted();
+    shell.is_stdin_free = !command.is_empty();
     if command.first().map(String::as_str) == Some("help") {
         shell.help(&command[1..]);
         return ExitCode::SUCCESS;
@@ -380,7 +384,9 @@ impl Shell {
                 self.client = None;
                 Ok(Some(Json::Null))
             }
-            (Some(command), _) => command.run(&client, &self.printer, rest).map(Some),
+            (Some(command), _) => command
+                .run(&client, &self.printer, rest, self.is_stdin_free)
+                .map(Some),
             (None, "redo") => Ok(None),
             (None, _) => Ok(Some(Json::Null)),
         }

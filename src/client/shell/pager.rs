@@ -12,13 +12,13 @@ const SIZE: Size = Size {
 };
 
 #[derive(Clone, Copy)]
-pub(super) struct Size {
+pub struct Size {
     pub columns: usize,
     pub rows: usize,
 }
 
 /// The size of the terminal at stdout.
-pub(super) fn size() -> Size {
+pub fn size() -> Size {
     // SAFETY: the structure may be all zeros, and the call writes only to it.
     let told = unsafe {
         let mut told: libc::winsize = std::mem::zeroed();

@@ -32,6 +32,8 @@ pub(super) struct Call<'a> {
     out: &'a Printer,
     given: Parsed,
     command: &'static Command,
+    /// False if the commands themselves come from stdin.
+    is_stdin_free: bool,
 }
 
 impl Call<'_> {
@@ -76,6 +78,7 @@ impl Command {
         client: &Client,
         out: &Printer,
         words: &[String],
+        is_stdin_free: bool,
     ) -> Result<Json, Failed> {
         let given = options::parse(self.specs, words).map_err(Failed::new)?;
         let mut call = Call {
@@ -83,6 +86,7 @@ impl Command {
             out,
             given,
             command: self,
+            is_stdin_free,
         };
         if call.given.arguments.len() < self.arguments_min {
             return Err(call.wrong());
@@ -152,13 +156,23 @@ pub const ALL: &[Command] = &[
         0,
         cluster::config,
     ),
-    command(
-        "create",
-        "[-s] [-e] [-c] [-t ttl] path [data] [acl]",
-        &[flag("e"), flag("s"), flag("c"), value("t")],
-        1,
-        nodes::create,
-    ),
+    Command {
+        help: nodes::CREATE_HELP,
+        ..command(
+            "create",
+            "[-s] [-e] [-c] [-t ttl] [-p] [-f file] path [data] [acl]",
+            &[
+                flag("e"),
+                flag("s"),
+                flag("c"),
+                value("t"),
+                flag("p"),
+                value("f"),
+            ],
+            1,
+            nodes::create,
+        )
+    },
     command(
         "delete",
         "[-v version] path",
@@ -241,8 +255,8 @@ pub const ALL: &[Command] = &[
         ..command(
             "set",
             nodes::SET_SYNTAX,
-            &[flag("s"), value("v"), flag("b")],
-            2,
+            &[flag("s"), value("v"), flag("b"), value("f")],
+            1,
             nodes::set,
         )
     },

@@ -1,21 +1,27 @@
 //! Commands that create, read, update, delete and list znodes.
 
 use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::io::{self, Read};
 
 use base::json::Json;
 use proto::{Acl, ErrorCode, Id};
 
 use super::Call;
+use crate::calls::has_failed;
 use crate::shell::Failed;
 use crate::shell::print;
 use crate::{CallError, Client, CreateKind, Failure, path};
 
+pub(super) const CREATE_HELP: &str = "\n -f <file>  Read the data from a file, or from stdin if it is -\n \
+                                      -p         Create missing parents, empty and open to everybody";
 pub(super) const GET_SYNTAX: &str = "[-s] [-w] [-b] [-x] path";
 /// The help text that Java prints after invalid arguments.
 pub(super) const GET_HELP: &str = "\n -b   Output data in base64 format\n -s   Print znode stats additionally\n \
                                    -w   Watch for changes on the znode\n -x   Output data in hexdump format\n";
-pub(super) const SET_SYNTAX: &str = "path data [-s] [-v version] [-b]";
+pub(super) const SET_SYNTAX: &str = "path data [-s] [-v version] [-b] [-f file]";
 pub(super) const SET_HELP: &str = "\n -b         Supply data in base64 format\n \
+                                   -f <file>  Read the data from a file, or from stdin if it is -\n \
                                    -s         Print znode stats additionally\n \
                                    -v <arg>   Set with an expected version\n";
 
@@ -23,6 +29,8 @@ pub(super) const SET_HELP: &str = "\n -b         Supply data in base64 format\n 
 const BATCH: i32 = 1000;
 const BATCHES_IN_FLIGHT_MAX: usize = 10;
 const TTL_MAX: i64 = 0xff_ffff_ffff;
+/// Above any `jute.maxbuffer` used in practice.
+const FILE_BYTES_MAX: u64 = 128 << 20;
 
 pub(in crate::shell) fn open_acl() -> Vec<Acl<'static>> {
     vec![Acl {
@@ -65,12 +73,18 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
         container,
         ttl_ms,
     };
-    let acl = match given.argument(2) {
+    // A file takes the place of the argument for the data.
+    let acl = match given.argument(if given.has("f") { 1 } else { 2 }) {
         None => open_acl(),
         Some(text) => print::parse_acl(text, |complaint| call.out.stderr_line(complaint)),
     };
-    let data = given.argument(1).map(str::as_bytes);
-    let created = call.client.create(call.path(), data, &acl, kind);
+    let data = data(call)?;
+    let create = || call.client.create(call.path(), data.as_deref(), &acl, kind);
+    let mut created = create();
+    if given.has("p") && has_failed(&created, ErrorCode::NO_NODE) {
+        create_parents(call.client, call.path())?;
+        created = create();
+    }
     let created = created.inspect_err(|error| {
         if let CallError::Server(Failure { code, path }) = error {
             match *code {
@@ -88,6 +102,54 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
     })?;
     call.out.stderr_line(format!("Created {}", created.path));
     Ok(Json::object(vec![("created", created.path.into())]))
+}
+
+/// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
+fn create_parents(client: &Client, path: &str) -> Result<(), CallError> {
+    let kind = CreateKind {
+        ephemeral: false,
+        sequential: false,
+        container: false,
+        ttl_ms: None,
+    };
+    let create = |end: usize| match client.create(&path[..end], Some(&[]), &open_acl(), kind) {
+        created if has_failed(&created, ErrorCode::NODE_EXISTS) => Ok(()),
+        created => created.map(drop),
+    };
+    let ends = path.rmatch_indices('/').map(|(end, _)| end);
+    let mut missing = Vec::new();
+    for end in ends.filter(|end| *end > 0) {
+        let created = create(end);
+        if !has_failed(&created, ErrorCode::NO_NODE) {
+            created?;
+            break;
+        }
+        missing.push(end);
+    }
+    missing.into_iter().rev().try_for_each(create)
+}
+
+/// The contents of the file of `-f`, or else the argument after the path.
+fn data(call: &Call<'_>) -> Result<Option<Vec<u8>>, Failed> {
+    let Some(file) = call.given.value("f") else {
+        return Ok(call.given.argument(1).map(Vec::from));
+    };
+    let failed = |e: io::Error| Failed::new(format!("{file}: {e}"));
+    let source: Box<dyn Read> = match file {
+        "-" if call.is_stdin_free => Box::new(io::stdin()),
+        "-" => {
+            return Err(Failed::new(
+                "the commands come from stdin, so the data cannot: name a file, or put the command on the command line",
+            ));
+        }
+        _ => Box::new(File::open(file).map_err(failed)?),
+    };
+    let mut data = Vec::new();
+    let read = source.take(FILE_BYTES_MAX + 1).read_to_end(&mut data);
+    if read.map_err(failed)? as u64 > FILE_BYTES_MAX {
+        return Err(Failed::new(format!("{file}: too large for a znode")));
+    }
+    Ok(Some(data))
 }
 
 pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
@@ -243,12 +305,16 @@ pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
 }
 
 pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
-    let text = call.argument(1);
-    let data = if call.given.has("b") {
-        print::from_base64(text).ok_or_else(|| Failed::new("the data is not in base 64"))?
-    } else {
-        text.as_bytes().to_vec()
-    };
+    if call.given.has("f") && call.given.argument(1).is_some() {
+        return Err(call.wrong());
+    }
+    let mut data = data(call)?.ok_or_else(|| call.wrong())?;
+    if call.given.has("b") {
+        // `base64` breaks its lines.
+        data.retain(|byte| *byte != b'\n');
+        let decoded = print::from_base64(&String::from_utf8_lossy(&data));
+        data = decoded.ok_or_else(|| Failed::new("the data is not in base 64"))?;
+    }
     let version = call.number("v", -1)?;
     let stat = call.client.set_data(call.path(), &data, version)?;
     if call.given.has("s") {
