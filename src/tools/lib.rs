@@ -9,6 +9,7 @@ mod digest;
 pub mod ensemble;
 mod history;
 mod leader;
+mod log_level;
 pub mod migrate;
 pub mod progress;
 pub mod recover;
@@ -17,6 +18,7 @@ mod staging;
 mod status;
 pub mod text;
 pub mod time;
+mod top;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -51,6 +53,10 @@ pub enum Tool {
     Log(LogArgs),
     /// Make the digest of a password, for superDigest or an ACL
     Digest(digest::DigestArgs),
+    /// Show the busiest clients, hosts and paths of all members
+    Top(Box<top::TopArgs>),
+    /// Show the log level of the members, or raise it for a limited time
+    LogLevel(Box<log_level::LogLevelArgs>),
     /// Show the health of an ensemble and its members, wait until it is healthy, or change it
     Ensemble(Box<ensemble::EnsembleArgs>),
 }
@@ -171,6 +177,8 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         Tool::Restore(arguments) => run_restore(arguments, properties),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::Log(arguments) => tell(arguments, properties),
+        Tool::Top(arguments) => top::run(arguments, properties, client),
+        Tool::LogLevel(arguments) => log_level::run(arguments, properties, client),
         Tool::Ensemble(arguments) => ensemble::run(arguments, properties, client),
     };
     match done {

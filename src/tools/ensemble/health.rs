@@ -60,7 +60,7 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped
 fn obstacle(survey: &Survey) -> String {
     let states = survey.members.iter().filter_map(|member| {
         let state = state_with_progress(survey, member);
-        (state != State::Serving.name()).then(|| format!("{}: {state}", name(member)))
+        (state != State::Serving.name()).then(|| format!("{}: {state}", member.name()))
     });
     let (states, verdict) = (Vec::from_iter(states), survey.verdict());
     if !states.is_empty() {
@@ -182,13 +182,6 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Json {
     ])
 }
 
-fn name(member: &Member) -> String {
-    match (member.id, &member.address) {
-        (None, Some(address)) => address.to_string(),
-        (id, _) => id.map_or("a server".to_owned(), |id| format!("server {id}")),
-    }
-}
-
 fn role(member: &Member, report: &Report) -> Option<&'static str> {
     let configured = (!member.is_voter).then_some("observer");
     report.role.map(|role| role.name()).or(configured)
@@ -259,21 +252,21 @@ fn notes(survey: &Survey) -> Vec<Note> {
     };
     for member in &survey.members {
         match &member.report {
-            Err(why) => add("warning", name(member), why.clone()),
+            Err(why) => add("warning", member.name(), why.clone()),
             Ok(report) => {
                 for alarm in &report.alarms {
                     let text = format!("{} (`ferrokeeper help alarms {}`)", alarm.text, alarm.name);
-                    add(&alarm.severity, name(member), text);
+                    add(&alarm.severity, member.name(), text);
                 }
                 // An outage becomes an alarm only after some seconds.
                 if let Some(outage) = report.outage.as_ref().filter(|_| report.alarms.is_empty()) {
-                    add("note", name(member), outage.clone());
+                    add("note", member.name(), outage.clone());
                 }
             }
         }
         if member.is_guessed {
             let text = "the client port is a guess, because the server.N line has none and the member has not told";
-            add("note", name(member), text.to_owned());
+            add("note", member.name(), text.to_owned());
         }
     }
     for (address, why) in &survey.strays {

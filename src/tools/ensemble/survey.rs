@@ -78,6 +78,21 @@ impl Member {
         !self.is_stale && self.report.as_ref().is_ok_and(Report::is_in_quorum)
     }
 
+    /// For messages: `server 2`, or the address of a server without an id.
+    pub fn name(&self) -> String {
+        match (self.id, &self.address) {
+            (None, Some(address)) => address.to_string(),
+            (id, _) => id.map_or("a server".to_owned(), |id| format!("server {id}")),
+        }
+    }
+
+    /// Where the member grants a session, or why the member does not.
+    pub fn serving_address(&self) -> Result<&Address, String> {
+        let report = self.report.as_ref().map_err(String::clone)?;
+        let address = self.address.as_ref().filter(|_| report.is_in_quorum());
+        address.ok_or_else(|| format!("does not serve clients ({})", report.state.name()))
+    }
+
     pub fn is_java(&self) -> bool {
         self.report.as_ref().is_ok_and(|report| report.is_java)
     }

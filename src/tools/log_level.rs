@@ -1,0 +1,142 @@
+//! `ferrokeeper log-level`: shows the log level of the members, or raises the level for a limited time.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use base::ids::ServerId;
+use base::json::{Json, Object};
+use base::logging::level::RAISED_MAX;
+use clap::Args;
+use client::tls::Properties;
+use client::{AdminError, Client};
+use config::SystemProperties;
+use proto::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
+
+use crate::ensemble::survey::{Member, Survey};
+use crate::remote::{Remote, RemoteArgs, in_parallel};
+use crate::text::escaped;
+use crate::{Stopped, time};
+
+const RESET: &str = "reset";
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(
+    after_help = "Example: ferrokeeper log-level debug --for 15m --member 2\n\n\
+    Needs all permissions on the root znode, which everybody has by default, and members that serve. A member never \
+    logs less than it was started with (RUST_LOG), and returns to that level at a restart.\n\n\
+    Exit codes: 0 done; 1 failed for at least one member; 2 wrong arguments."
+)]
+pub struct LogLevelArgs {
+    /// The new level, or `reset` for the configured one. Without this, shows the level
+    #[arg(value_parser = ["info", "debug", "trace", RESET])]
+    level: Option<String>,
+    /// How long the level applies, at most 24h
+    #[arg(long = "for", value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "level")]
+    duration: Duration,
+    /// Only this member, instead of all
+    #[arg(long, value_name = "ID")]
+    member: Option<i64>,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let duration = time::duration(text)?;
+    if duration.is_zero() || duration > RAISED_MAX {
+        return Err("the time is between 1s and 24h".to_owned());
+    }
+    Ok(duration)
+}
+
+pub(crate) fn run(
+    arguments: &LogLevelArgs,
+    properties: &SystemProperties,
+    client: &Properties,
+) -> Result<(), Stopped> {
+    let remote = arguments.remote.open(properties, client)?;
+    let survey = Survey::take(&remote);
+    let members = select(&survey, arguments.member.map(ServerId))?;
+    let (level, duration) = match arguments.level.as_deref() {
+        None => ("", Duration::ZERO),
+        Some(RESET) => ("info", Duration::ZERO),
+        Some(level) => (level, arguments.duration),
+    };
+    let request = LogLevelRequest {
+        level: level.to_owned(),
+        for_ms: duration.as_millis() as i64,
+    };
+    let results = in_parallel(members, |member| (member, ask(&remote, member, &request)));
+    let (mut text, mut failures) = (String::new(), Vec::new());
+    for (member, result) in &results {
+        match result {
+            Ok(state) => {
+                text += &(escaped(&format!("{}: {}", member.name(), describe(state))) + "\n")
+            }
+            Err(why) => failures.push(escaped(&format!("{}: {why}", member.name()))),
+        }
+    }
+    if remote.is_json() {
+        let members = Vec::from_iter(results.iter().map(|(member, result)| json(member, result)));
+        text = format!("{}\n", Json::object([("members", members.into())]));
+    }
+    let written = io::stdout().write_all(text.as_bytes());
+    if !failures.is_empty() {
+        return Err(Stopped::failed(failures.join("\n")));
+    }
+    Ok(written?)
+}
+
+fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>, Stopped> {
+    let all = Vec::from_iter(&survey.members);
+    // If nobody responds, the reasons say more than that the id is unknown.
+    let Some(id) = id.filter(|_| all.iter().any(|member| member.report.is_ok())) else {
+        return Ok(all);
+    };
+    let unknown = format!(
+        "there is no server {}: `ferrokeeper ensemble` lists the members",
+        id.0
+    );
+    let member = survey.member(id).ok_or_else(|| Stopped::failed(unknown))?;
+    Ok(vec![member])
+}
+
+fn ask(
+    remote: &Remote,
+    member: &Member,
+    request: &LogLevelRequest,
+) -> Result<LogLevelResponse, String> {
+    if member.is_java() {
+        return Err("a Java server takes its log level from logback.xml".to_owned());
+    }
+    let session = remote.session_at(std::slice::from_ref(member.serving_address()?));
+    let client = session.map_err(|stopped| stopped.text)?;
+    send(&client, request).map_err(|e| e.to_string())
+}
+
+fn send(client: &Client, request: &LogLevelRequest) -> Result<LogLevelResponse, AdminError> {
+    let response = client.admin(AdminCommand::LOG_LEVEL, &jute::to_vec(request)?)?;
+    Ok(jute::from_slice(&response)?)
+}
+
+fn describe(state: &LogLevelResponse) -> String {
+    let (level, configured) = (&state.level, &state.configured);
+    if state.left_ms <= 0 || level == configured {
+        return level.clone();
+    }
+    let left = match (state.left_ms as u64).div_ceil(1000) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds.div_ceil(60)),
+    };
+    format!("{level} for {left}, then {configured}")
+}
+
+fn json(member: &Member, result: &Result<LogLevelResponse, String>) -> Object {
+    let object = Object::default().with("id", member.id.map(|id| id.0));
+    match result {
+        Ok(state) => object
+            .with("level", state.level.as_str())
+            .with("configured_level", state.configured.as_str())
+            .with("seconds_left", state.left_ms as f64 / 1000.0),
+        Err(why) => object.with("error", why.as_str()),
+    }
+}

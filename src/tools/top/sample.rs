@@ -1,0 +1,140 @@
+//! Reads the counters of one member's connections: by an administrative request, or by `cons` from Java.
+
+use std::time::{Duration, Instant};
+
+use base::ids::ServerId;
+use client::{AdminError, Client};
+use proto::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
+
+use crate::remote::{Address, Remote};
+
+pub(super) struct Sample {
+    pub server: Option<ServerId>,
+    pub at: Instant,
+    pub connections: Vec<TopConnection>,
+    /// False if the list of connections was cut off.
+    pub is_complete: bool,
+    /// Java reports no paths, users, watches or ephemerals.
+    pub is_java: bool,
+    pub paths: Vec<TopPath>,
+}
+
+impl Sample {
+    pub fn omission(&self) -> Option<&'static str> {
+        if !self.is_complete {
+            Some("the response to `cons` is too long, so some clients are missing, and all paths")
+        } else if self.is_java {
+            Some("Java reports no paths, users, watches or ephemerals")
+        } else {
+            None
+        }
+    }
+}
+
+/// Keeps the session at one member between samples.
+#[derive(Default)]
+pub(super) struct Sampler(Option<Client>);
+
+impl Sampler {
+    pub fn sample(
+        &mut self,
+        remote: &Remote,
+        server: Option<ServerId>,
+        address: &Address,
+        window: Duration,
+    ) -> Result<Sample, String> {
+        let client = match self.0.take() {
+            Some(client) => client,
+            None => {
+                let session = remote.session_at(std::slice::from_ref(address));
+                session.map_err(|stopped| stopped.text)?
+            }
+        };
+        let sample = ask(&client, server, window).map_err(|e| e.to_string())?;
+        self.0 = Some(client);
+        Ok(sample)
+    }
+}
+
+fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sample, AdminError> {
+    let (mut connections, mut paths) = (Vec::new(), Vec::new());
+    let (mut from, window_ms) = (0, window.as_millis() as i64);
+    loop {
+        let request = jute::to_vec(&TopRequest { from, window_ms })?;
+        let page: TopResponse = jute::from_slice(&client.admin(AdminCommand::TOP, &request)?)?;
+        connections.extend(page.connections);
+        paths.extend(page.paths);
+        if page.next <= from {
+            break;
+        }
+        from = page.next;
+    }
+    connections.retain(|connection| connection.session != client.session_id());
+    Ok(Sample {
+        server,
+        at: Instant::now(),
+        connections,
+        is_complete: true,
+        is_java: false,
+        paths,
+    })
+}
+
+pub(super) fn of_java(
+    remote: &Remote,
+    server: Option<ServerId>,
+    address: &Address,
+) -> Result<Sample, String> {
+    let response = remote.ask(address, "cons").map_err(|e| e.to_string())?;
+    if response.contains("not in the whitelist") {
+        return Err("add cons to 4lw.commands.whitelist to see the clients of Java".to_owned());
+    }
+    if response.starts_with(client::four_letter::NOT_SERVING) {
+        return Err("does not serve clients".to_owned());
+    }
+    Ok(Sample {
+        server,
+        at: Instant::now(),
+        connections: response.lines().filter_map(parse_cons).collect(),
+        is_complete: response.lines().last().is_none_or(str::is_empty),
+        is_java: true,
+        paths: Vec::new(),
+    })
+}
+
+/// Parses ` /10.0.0.1:5000[1](queued=0,recved=7,sent=7,sid=0x1,...)`. `None` for a connection without a session.
+fn parse_cons(line: &str) -> Option<TopConnection> {
+    let (head, fields) = line.strip_suffix(')')?.split_once("](")?;
+    let (_, address) = head.rsplit_once('[')?.0.split_once('/')?;
+    let field = |name: &str| fields.split(',').find_map(|pair| pair.strip_prefix(name));
+    Some(TopConnection {
+        address: address.to_owned(),
+        session: crate::hex(field("sid=")?)?,
+        received: field("recved=")?.parse().ok()?,
+        queued: field("queued=")?.parse().ok()?,
+        ..TopConnection::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_lines_with_a_session_are_clients() {
+        let line =
+            " /[0:0:0:0:0:0:0:1]:5000[1](queued=2,recved=7,sent=5,sid=0xff00000000000001,lop=PING)";
+        let expected = TopConnection {
+            address: "[0:0:0:0:0:0:0:1]:5000".to_owned(),
+            session: 0xff00_0000_0000_0001_u64 as i64,
+            received: 7,
+            queued: 2,
+            ..TopConnection::default()
+        };
+        assert_eq!(parse_cons(line), Some(expected));
+        let without_session = " /127.0.0.1:5000[0](queued=0,recved=1,sent=0)";
+        for other in [without_session, &line[..70], ""] {
+            assert_eq!(parse_cons(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! Merges the samples of all members into rates of clients, hosts and paths, and formats them. No I/O.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::net::IpAddr;
+
+use base::ids::ServerId;
+use base::json::{Json, Object};
+use clap::ValueEnum;
+use proto::admin::TopConnection;
+
+use super::sample::Sample;
+use crate::text::{Table, escaped};
+
+/// A client chooses the length of its names.
+const USERS_CHARS_MAX: usize = 40;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Order {
+    Requests,
+    Watches,
+    Ephemerals,
+}
+
+#[derive(Default)]
+pub(super) struct View {
+    members: usize,
+    measured_members: usize,
+    total: Load,
+    clients: Vec<ClientRow>,
+    hosts: Vec<(String, Load)>,
+    paths: Vec<PathRow>,
+    warnings: Vec<String>,
+}
+
+struct ClientRow {
+    server: Option<ServerId>,
+    connection: TopConnection,
+    load: Load,
+}
+
+struct PathRow {
+    path: String,
+    reads_per_s: f64,
+    writes_per_s: f64,
+}
+
+/// The load of one connection or of several.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    connections: usize,
+    requests_per_s: f64,
+    /// `None` if only Java members have these connections.
+    watches: Option<i64>,
+    ephemerals: Option<i64>,
+}
+
+impl Load {
+    fn add(&mut self, other: Load) {
+        let sum = |a: Option<i64>, b| a.into_iter().chain(b).reduce(i64::saturating_add);
+        self.connections += other.connections;
+        self.requests_per_s += other.requests_per_s;
+        self.watches = sum(self.watches, other.watches);
+        self.ephemerals = sum(self.ephemerals, other.ephemerals);
+    }
+
+    fn by(&self, order: Order) -> f64 {
+        match order {
+            Order::Requests => self.requests_per_s,
+            Order::Watches => self.watches.unwrap_or(0) as f64,
+            Order::Ephemerals => self.ephemerals.unwrap_or(0) as f64,
+        }
+    }
+
+    fn json(&self, object: Object) -> Object {
+        object
+            .with("requests_per_second", rounded(self.requests_per_s))
+            .with("watches", self.watches)
+            .with("ephemerals", self.ephemerals)
+    }
+}
+
+impl View {
+    pub fn new(members: usize, warnings: Vec<String>) -> View {
+        View {
+            members,
+            warnings,
+            ..View::default()
+        }
+    }
+
+    pub fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
+    /// Adds what happened at one member between two samples.
+    pub fn add(&mut self, before: &Sample, now: &Sample) {
+        let seconds = (now.at - before.at).as_secs_f64();
+        let earlier = before.connections.iter();
+        let earlier: HashMap<_, _> = earlier
+            .map(|known| ((&known.address, known.session), known.received))
+            .collect();
+        for connection in &now.connections {
+            let requests = match earlier.get(&(&connection.address, connection.session)) {
+                Some(&earlier) if earlier <= connection.received => connection.received - earlier,
+                // The connection may be old, and would seem to have sent all its requests just now.
+                None if !before.is_complete => continue,
+                // The connection is new, or `crst` has reset its counter.
+                _ => connection.received,
+            };
+            let load = Load {
+                connections: 1,
+                requests_per_s: requests as f64 / seconds,
+                watches: (!now.is_java).then_some(connection.watches),
+                ephemerals: (!now.is_java).then_some(connection.ephemerals),
+            };
+            self.total.add(load);
+            self.clients.push(ClientRow {
+                server: now.server,
+                connection: connection.clone(),
+                load,
+            });
+        }
+        for path in &now.paths {
+            let reads_per_s = path.reads_per_minute as f64 / 60.0;
+            let writes_per_s = path.writes_per_minute as f64 / 60.0;
+            if let Some(known) = self.paths.iter_mut().find(|row| row.path == path.path) {
+                known.reads_per_s += reads_per_s;
+                known.writes_per_s += writes_per_s;
+            } else {
+                self.paths.push(PathRow {
+                    path: path.path.clone(),
+                    reads_per_s,
+                    writes_per_s,
+                });
+            }
+        }
+        self.measured_members += 1;
+    }
+
+    /// Sums the clients up by host, and keeps the first rows of each table. Call once, after the last `add`.
+    pub fn rank(&mut self, order: Order, rows: usize) {
+        let mut hosts = BTreeMap::<String, Load>::new();
+        for client in &self.clients {
+            let host = host_of(&client.connection.address);
+            hosts.entry(host).or_default().add(client.load);
+        }
+        self.hosts = hosts.into_iter().collect();
+        keep_largest(&mut self.clients, rows, |client| client.load.by(order));
+        keep_largest(&mut self.hosts, rows, |(_, load)| load.by(order));
+        keep_largest(&mut self.paths, rows, |path| {
+            path.reads_per_s + path.writes_per_s
+        });
+    }
+
+    /// Whole lines, for a terminal.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let warnings = self.warnings.iter();
+        warnings.map(|text| format!("warning  {}\n", escaped(text)))
+    }
+
+    pub fn json(&self) -> Json {
+        let clients = self.clients.iter().map(|client| {
+            let connection = &client.connection;
+            let object = Object::default()
+                .with("address", connection.address.as_str())
+                .with("server", client.server.map(|id| id.0))
+                .with("session", format!("{:#x}", connection.session))
+                .with("users", connection.users.clone())
+                .with("queued", connection.queued);
+            client.load.json(object)
+        });
+        let hosts = self.hosts.iter().map(|(host, load)| {
+            let object = Object::default().with("host", host.as_str());
+            load.json(object.with("connections", load.connections))
+        });
+        let paths = self.paths.iter().map(|path| {
+            Object::default()
+                .with("path", path.path.as_str())
+                .with("reads_per_second", rounded(path.reads_per_s))
+                .with("writes_per_second", rounded(path.writes_per_s))
+        });
+        let totals = Object::default()
+            .with("members", self.members)
+            .with("measured_members", self.measured_members)
+            .with("connections", self.total.connections);
+        let all = self.total.json(totals);
+        all.with("clients", Vec::from_iter(clients))
+            .with("hosts", Vec::from_iter(hosts))
+            .with("paths", Vec::from_iter(paths))
+            .with("warnings", self.warnings.clone())
+            .into()
+    }
+
+    fn client_table(&self) -> Table {
+        let mut table = Table::new(&[
+            ">REQ/S",
+            "CLIENT",
+            "SERVER",
+            "SESSION",
+            ">QUEUED",
+            ">WATCHES",
+            ">EPHEMERALS",
+            "USER",
+        ]);
+        for client in &self.clients {
+            let (connection, load) = (&client.connection, client.load);
+            table.row(vec![
+                rate(load.requests_per_s),
+                connection.address.clone(),
+                count(client.server.map(|id| id.0)),
+                format!("{:#x}", connection.session),
+                connection.queued.to_string(),
+                count(load.watches),
+                count(load.ephemerals),
+                users(&connection.users),
+            ]);
+        }
+        table
+    }
+
+    fn host_table(&self) -> Table {
+        let mut table = Table::new(&[">REQ/S", "HOST", ">CLIENTS", ">WATCHES", ">EPHEMERALS"]);
+        for (host, load) in &self.hosts {
+            table.row(vec![
+                rate(load.requests_per_s),
+                host.clone(),
+                load.connections.to_string(),
+                count(load.watches),
+                count(load.ephemerals),
+            ]);
+        }
+        table
+    }
+
+    fn path_table(&self) -> Table {
+        let mut table = Table::new(&[">READS/S", ">WRITES/S", "PATH"]);
+        for path in &self.paths {
+            let (reads, writes) = (rate(path.reads_per_s), rate(path.writes_per_s));
+            table.row(vec![reads, writes, path.path.clone()]);
+        }
+        table
+    }
+}
+
+impl fmt::Display for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "Requests/s: {}  Clients: {}  Members: {} of {}",
+            rate(self.total.requests_per_s),
+            self.total.connections,
+            self.measured_members,
+            self.members
+        )?;
+        let tables = [self.client_table(), self.host_table(), self.path_table()];
+        tables.iter().try_for_each(|table| write!(f, "\n{table}"))
+    }
+}
+
+fn keep_largest<T>(rows: &mut Vec<T>, count: usize, key: impl Fn(&T) -> f64) {
+    rows.sort_by(|a, b| key(b).total_cmp(&key(a)));
+    rows.truncate(count);
+}
+
+/// The address without the port, in one spelling for Java and Ferrokeeper, and for IPv4 and IPv6 sockets.
+fn host_of(address: &str) -> String {
+    let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
+    let host = host.trim_matches(['[', ']']);
+    let canonical = |ip: IpAddr| ip.to_canonical().to_string();
+    host.parse().map_or_else(|_| host.to_owned(), canonical)
+}
+
+fn rounded(per_s: f64) -> f64 {
+    (per_s * 100.0).round() / 100.0
+}
+
+fn rate(per_s: f64) -> String {
+    let decimals = usize::from(per_s > 0.0 && per_s < 9.95);
+    format!("{per_s:.decimals$}")
+}
+
+fn count(known: Option<i64>) -> String {
+    known.map_or("-".to_owned(), |count| count.to_string())
+}
+
+fn users(names: &[String]) -> String {
+    let all = names.join(",");
+    match all.char_indices().nth(USERS_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &all[..end]),
+        None if all.is_empty() => "-".to_owned(),
+        None => all,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use proto::admin::TopPath;
+
+    use super::*;
+
+    /// Two samples of a member, two seconds apart. A connection is its address and its counter of requests.
+    fn samples(server: i64, connections: [&[(&str, i64)]; 2]) -> [Sample; 2] {
+        let mut at = Instant::now();
+        connections.map(|connections| {
+            at += Duration::from_secs(2);
+            let connection = |(address, received): &(&str, i64)| TopConnection {
+                address: (*address).to_owned(),
+                session: server,
+                received: *received,
+                watches: 5,
+                ..TopConnection::default()
+            };
+            Sample {
+                server: Some(ServerId(server)),
+                at,
+                connections: connections.iter().map(connection).collect(),
+                is_complete: true,
+                is_java: false,
+                paths: vec![TopPath {
+                    path: "/a\u{1b}".to_owned(),
+                    reads_per_minute: 600,
+                    writes_per_minute: 15,
+                }],
+            }
+        })
+    }
+
+    #[test]
+    fn members_are_merged_and_hosts_count_all_their_clients() {
+        let mut view = View::new(3, Vec::new());
+        let [before, now] = samples(
+            1,
+            [
+                &[("10.0.0.1:1", 1000), ("10.0.0.2:1", 0)],
+                &[("10.0.0.1:1", 1060), ("10.0.0.2:1", 100)],
+            ],
+        );
+        view.add(&before, &now);
+        let [before, mut now] = samples(2, [&[], &[("[::ffff:10.0.0.1]:2", 50)]]);
+        now.is_java = true;
+        view.add(&before, &now);
+        view.rank(Order::Requests, 2);
+        let expected = "\
+Requests/s: 105  Clients: 3  Members: 2 of 3
+
+REQ/S  CLIENT      SERVER  SESSION  QUEUED  WATCHES  EPHEMERALS  USER
+   50  10.0.0.2:1  1       0x1           0        5           0  -
+   30  10.0.0.1:1  1       0x1           0        5           0  -
+
+REQ/S  HOST      CLIENTS  WATCHES  EPHEMERALS
+   55  10.0.0.1        2        5           0
+   50  10.0.0.2        1        5           0
+
+READS/S  WRITES/S  PATH
+     20       0.5  /a\\u{1b}
+";
+        assert_eq!(view.to_string(), expected);
+    }
+
+    #[test]
+    fn reset_counter_and_incomplete_list_give_no_false_rate() {
+        let [mut before, now] = samples(1, [&[("a:1", 900)], &[("a:1", 4), ("b:1", 7000)]]);
+        before.is_complete = false;
+        let mut view = View::default();
+        view.add(&before, &now);
+        assert_eq!(view.total.requests_per_s, 2.0);
+    }
+}
