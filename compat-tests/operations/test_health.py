@@ -99,7 +99,7 @@ def test_any_member_or_its_file_leads_to_all_members(sandbox):
                 client.exists("/")
             output.seek(0)
             member = json.load(output)["members"][1]
-        return member["clients"] == 1 and (member["requests_per_second"] or 0) > 2
+        return member["clients"] == 1 and (member["requests_per_second"] or 0) > 0
 
     eventually("the client and its requests", shows_the_client)
     # Anybody may read the report.

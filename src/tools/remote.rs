@@ -378,6 +378,9 @@ impl Remote {
 }
 
 fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {
+    if error.kind() == io::ErrorKind::ConnectionRefused {
+        return format!("{error}: the server is not running, or is still loading its data");
+    }
     let remedy = four_letter::remedy(error).map(str::to_owned);
     let diagnosis = || {
         let is_reached = four_letter::reached_server(error);

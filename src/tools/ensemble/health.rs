@@ -22,13 +22,13 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped
     let progress = wait.map(|_| Progress::new("waiting until the ensemble is healthy", 0));
     let mut earlier = Survey::take(remote);
     let (survey, timed_out) = loop {
+        if let Some(progress) = &progress {
+            progress.set_label(text::escaped(&format!("waiting: {}", obstacle(&earlier))));
+        }
         let survey = earlier.again(remote);
         let limit = wait.filter(|_| !survey.has_settled_since(&earlier));
         if limit.is_none_or(|limit| began.elapsed() >= limit) {
             break (survey, limit);
-        }
-        if let Some(progress) = &progress {
-            progress.set_label(text::escaped(&format!("waiting: {}", obstacle(&survey))));
         }
         earlier = survey;
     };
@@ -66,7 +66,7 @@ fn obstacle(survey: &Survey) -> String {
     if !states.is_empty() {
         states.join(", ")
     } else if verdict.health == Health::Healthy {
-        "the ensemble has only just become healthy".to_owned()
+        "the ensemble is healthy, but must stay so for a second".to_owned()
     } else {
         verdict.summary
     }

@@ -359,7 +359,10 @@ fn lag(leader: Zxid, own: Zxid) -> u64 {
 }
 
 fn rate(before: &Report, now: &Report) -> Option<f64> {
+    // Servers count the commands of `report::fetch` too.
+    let own = if now.is_java { 1 } else { 2 };
     let requests = now.requests?.checked_sub(before.requests?)?;
+    let requests = requests.saturating_sub(own);
     let seconds = now
         .received_at?
         .duration_since(before.received_at?)
