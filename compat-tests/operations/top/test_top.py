@@ -13,6 +13,7 @@ import pytest
 
 from harness.project import FERROKEEPER
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
+from harness.session import EPHEMERAL
 from harness.waiting import PATIENCE, eventually
 from harness.wire import PING
 from security import calls
@@ -72,27 +73,26 @@ def paths_of(view):
 
 
 def busiest(view):
-    return next((row["session"] for row in view["clients"]), None)
+    return next((row["session"] for row in view["clients"] if row["requests_per_second"]), None)
 
 
 def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, tool):
     ensemble = start_ensemble(["ferrokeeper"] * 3)
-    owner = ensemble[3].session(60_000)
-    owner.ensure("/owned", flags=1)
-    owner.sync()
-    owner.exists("/owned", watch=True)
+    owner = calls.Caller(ensemble[3].port)
+    owner.do("create", calls.create("/owned", flags=EPHEMERAL))
+    owner.do("exists", calls.watched("/owned", watch=True))
     with hammering(ensemble[2], "/hot", auth="alice:secret") as session:
         view = top(ensemble[1], lambda v: not v["warnings"] and busiest(v) == session and "/hot" in paths_of(v))
-        client, host, path = view["clients"][0], view["hosts"][0], view["paths"][0]
+        client, host, path = view["clients"][0], view["hosts"][0], view["paths"][paths_of(view).index("/hot")]
         assert (client["server"], client["users"], view["measured_members"]) == (2, ["alice"], 3)
         assert host["host"] == "127.0.0.1"
         assert host["requests_per_second"] >= client["requests_per_second"] > 0
-        assert (path["path"], path["writes_per_second"]) == ("/hot", 0)
+        assert path["reads_per_second"] > path["writes_per_second"] == 0
 
-        owner.ping()
+        owner.do("ping")
         view = top(ensemble[1], lambda v: not v["warnings"], "--sort", "watches", "--limit", "1")
         assert [(row["session"], row["watches"], row["ephemerals"]) for row in view["clients"]] == [
-            (hex(owner.id), 1, 1)
+            (hex(owner.session.id), 1, 1)
         ]
 
         ensemble[1].kill()
@@ -172,7 +172,7 @@ def test_live_top_redraws_a_terminal_and_ends_with_its_pipe(start_server, sandbo
 def test_top_shows_the_clients_of_java(start_server, top):
     server = start_server(kind="java")
     with hammering(server, "/hot") as session:
-        view = top(server, lambda view: busiest(view) == session and view["requests_per_second"] > 0)
+        view = top(server, lambda view: busiest(view) == session)
     assert (view["clients"][0]["watches"], view["paths"]) == (None, [])
     assert "Java reports no paths" in view["warnings"][0]
 
