@@ -30,7 +30,7 @@ pub struct CreateKind {
 }
 
 impl CreateKind {
-    fn flags(self) -> i32 {
+    pub(super) fn flags(self) -> i32 {
         match (self.ttl_ms, self.container) {
             (Some(_), _) => 5 + i32::from(self.sequential),
             (None, true) => 4,
@@ -74,7 +74,8 @@ impl Client {
         Ok(self.prepend_chroot(path))
     }
 
-    fn prepend_chroot(&self, path: &str) -> String {
+    /// The path as the server sees it.
+    pub fn prepend_chroot(&self, path: &str) -> String {
         match (&self.chroot, path) {
             (None, path) => path.to_owned(),
             (Some(chroot), "/") => chroot.clone(),

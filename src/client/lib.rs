@@ -8,6 +8,7 @@ pub mod connect_string;
 mod connection;
 pub mod four_letter;
 pub mod path;
+pub mod pipelined;
 pub mod reconfig;
 pub mod sasl;
 mod session;

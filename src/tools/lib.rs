@@ -19,6 +19,7 @@ mod status;
 pub mod text;
 pub mod time;
 mod top;
+mod tree;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -57,6 +58,9 @@ pub enum Tool {
     Top(Box<top::TopArgs>),
     /// Show the log level of the members, or raise it for a limited time
     LogLevel(Box<log_level::LogLevelArgs>),
+    /// Measure, search, dump and load subtrees, of a server or of a backup
+    #[command(subcommand)]
+    Tree(Box<tree::TreeTool>),
     /// Show the health of an ensemble and its members, wait until it is healthy, or change it
     Ensemble(Box<ensemble::EnsembleArgs>),
 }
@@ -179,6 +183,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         Tool::Log(arguments) => tell(arguments, properties),
         Tool::Top(arguments) => top::run(arguments, properties, client),
         Tool::LogLevel(arguments) => log_level::run(arguments, properties, client),
+        Tool::Tree(tool) => tree::run(tool, properties, client),
         Tool::Ensemble(arguments) => ensemble::run(arguments, properties, client),
     };
     match done {
@@ -260,11 +265,7 @@ fn run_restore(arguments: &RestoreArgs, properties: &SystemProperties) -> Result
         return Ok(());
     };
     let (config, _) = Config::load(file, properties)?;
-    let target = match (arguments.zxid, arguments.time) {
-        (Some(zxid), _) => restore::Target::Zxid(zxid),
-        (None, Some(ms)) => restore::Target::Time(ms),
-        (None, None) => restore::Target::End,
-    };
+    let target = restore::Target::of(arguments.zxid, arguments.time);
     let restored = restore::restore(&config, &arguments.from, target)?;
     writeln!(io::stdout(), "restored: {restored}")?;
     Ok(())

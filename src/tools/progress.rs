@@ -58,6 +58,17 @@ pub fn enable() {
     let _ = thread.spawn(report);
 }
 
+/// Prints a line to stderr during a phase, in place of the bar.
+pub fn print_line(line: &str) {
+    let mut screen = SCREEN.lock();
+    let erase = if std::mem::take(&mut screen.has_bar) {
+        ERASE
+    } else {
+        ""
+    };
+    print(&format!("{erase}{line}\n"));
+}
+
 impl Progress {
     /// `total` is zero if unknown.
     pub fn new(label: impl Into<String>, total: u64) -> Progress {

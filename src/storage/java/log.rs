@@ -79,7 +79,12 @@ impl LogFiles {
             .skip(first.unwrap_or(0))
             .map(|(_, path)| path)
             .collect();
-        Ok(LogFiles {
+        Ok(LogFiles::of(files, zxid, entry_bytes_max))
+    }
+
+    /// The transactions after `zxid` in exactly these files, which are in order.
+    pub fn of(files: Vec<PathBuf>, zxid: i64, entry_bytes_max: usize) -> Self {
+        LogFiles {
             files: files.into_iter(),
             current: None,
             last: zxid,
@@ -87,7 +92,7 @@ impl LogFiles {
             torn: None,
             end: None,
             unconfirmed: Vec::new(),
-        })
+        }
     }
 
     /// Returns the next zxid and its transaction as logged: header, record and digest.

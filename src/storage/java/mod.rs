@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 pub use imported::{ImportedFiles, files, writer};
 pub use log::{LogEnd, LogFiles};
-pub use read::{JavaData, all_logs, logs_after, read};
+pub use read::{JavaData, all_logs, logs_after, read, read_snapshot};
 pub use write::{
     LogWriter, check_unused, remove_current_epoch, version_dir, write_epochs, write_snapshot,
 };

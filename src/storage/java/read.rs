@@ -130,7 +130,7 @@ fn check_places(state: &Path, logs: &Path) -> Result<(), JavaError> {
     Ok(())
 }
 
-fn read_snapshot(
+pub fn read_snapshot(
     path: &Path,
     zxid: Zxid,
     limits: Limits,

@@ -8,17 +8,18 @@ use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::timestamp::iso_date;
 use config::Config;
+use datatree::tree::Tree;
 use proto::txn::TxnHeader;
 use server::ServerError;
 use storage::Importing;
-use storage::java::{self, JavaError};
+use storage::java::{self, JavaError, LogFiles};
 use storage::snapshot::Limits;
 
 use super::manifest::{Base, Manifest, Segment};
 use crate::migrate::{self, Migrated};
 use crate::progress::Progress;
-use crate::refused;
 use crate::staging::clear;
+use crate::{FIELD_BYTES_MAX, refused};
 
 /// The point to restore to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,13 @@ pub enum Target {
     Zxid(i64),
     /// All changes up to this time, in milliseconds since the Unix epoch.
     Time(i64),
+}
+
+impl Target {
+    pub(crate) fn of(zxid: Option<i64>, time_ms: Option<i64>) -> Target {
+        let target = zxid.map(Target::Zxid).or(time_ms.map(Target::Time));
+        target.unwrap_or(Target::End)
+    }
 }
 
 /// The files needed to reach a target.
@@ -166,6 +174,49 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, 
     restored
 }
 
+/// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.
+pub(crate) fn in_memory(dir: &Path, target: Target) -> Result<(Tree, Zxid), ServerError> {
+    let manifest = read(dir)?;
+    let Plan { base, segments } = plan(&manifest, target).map_err(refused)?;
+    let progress = Progress::new("reading the backup", 0);
+    let snapshot = base.file.verify(dir).map_err(refused)?;
+    let logs = segments.iter().map(|segment| segment.file.verify(dir));
+    let logs: Vec<_> = logs.collect::<Result<_, _>>().map_err(refused)?;
+    let log = || LogFiles::of(logs.clone(), base.zxid, FIELD_BYTES_MAX);
+    let up_to = match target {
+        Target::End => Zxid(manifest.last_zxid()),
+        Target::Zxid(zxid) => Zxid(zxid),
+        Target::Time(ms) => last_in(log(), Zxid(base.zxid), ms)?,
+    };
+    let limits = Limits {
+        field_bytes_max: FIELD_BYTES_MAX,
+    };
+    let bare = Tree::bare(false).without_digest();
+    let snapshot = java::read_snapshot(&snapshot, Zxid(base.zxid), limits, bare);
+    let mut tree = snapshot.map_err(refused)?.tree;
+    let (mut log, mut last) = (log(), Zxid(base.zxid));
+    while let Some((zxid, txn)) = log.next().map_err(refused)?
+        && Zxid(zxid) <= up_to
+    {
+        migrate::replay(&mut tree, zxid, &txn)?;
+        last = Zxid(zxid);
+        progress.add(1);
+    }
+    if last != up_to {
+        return Err(refused(format!(
+            "there is no transaction {up_to}: the last one before it is {last}"
+        )));
+    }
+    if last < tree.exact_from() {
+        return Err(refused(format!(
+            "the snapshot at zxid {} is fuzzy: it can only be read as of zxid {} or later",
+            Zxid(base.zxid),
+            tree.exact_from()
+        )));
+    }
+    Ok((tree, last))
+}
+
 /// The last transaction with a timestamp up to `ms`. All earlier transactions are included, even with later timestamps,
 /// which come from a clock that was ahead and then corrected.
 fn last_by(files: &Path, base: Zxid, ms: i64, config: &Config) -> Result<Zxid, ServerError> {
@@ -173,12 +224,15 @@ fn last_by(files: &Path, base: Zxid, ms: i64, config: &Config) -> Result<Zxid, S
         field_bytes_max: config.field_bytes_max(),
     };
     let _progress = Progress::new("finding the time in the log", 0);
-    let mut last = base;
-    let (_, mut log) = match java::all_logs(files, limits) {
+    match java::all_logs(files, limits) {
         // The backup has a snapshot but no log.
-        Err(JavaError::Nothing { .. }) => return Ok(last),
-        logs => logs.map_err(refused)?,
-    };
+        Err(JavaError::Nothing { .. }) => Ok(base),
+        logs => last_in(logs.map_err(refused)?.1, base, ms),
+    }
+}
+
+fn last_in(mut log: LogFiles, base: Zxid, ms: i64) -> Result<Zxid, ServerError> {
+    let mut last = base;
     while let Some((zxid, txn)) = log.next().map_err(refused)? {
         let header: TxnHeader = jute::from_slice(&txn).map_err(refused)?;
         if header.time <= ms {

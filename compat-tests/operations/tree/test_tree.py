@@ -1,0 +1,237 @@
+"""`ferrokeeper tree du | find | dump | load`, against servers and backups."""
+
+import json
+import struct
+import subprocess
+import time
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
+
+from harness import trees
+from harness.project import FERROKEEPER
+from harness.server import SUPER_DIGEST, SUPER_PASSWORD
+from harness.waiting import PATIENCE, eventually
+from harness.wire import CREATE, create_body
+
+SETTINGS = {
+    "DigestAuthenticationProvider.superDigest": SUPER_DIGEST,
+    "extendedTypesEnabled": "true",
+    "maxSessionTimeout": 600_000,
+}
+SUPER = ("--auth", f"digest:{SUPER_PASSWORD}")
+BOB = make_digest_acl("bob", "secret", all=True)
+READABLE = make_acl("world", "anyone", read=True)
+CREATE_CONTAINER, CREATE_TTL = 19, 21
+FAILED, WRONG, INCOMPLETE = 1, 2, 3
+
+
+class Site:
+    """A server, a super user's client, and the tool."""
+
+    def __init__(self, sandbox, kind="ferrokeeper", settings=None):
+        self.sandbox = sandbox
+        self.server = sandbox.server(SETTINGS | (settings or {}), kind)
+        self.zk = KazooClient(self.server.connect_string, timeout=600, auth_data=[("digest", SUPER_PASSWORD)])
+        self.zk.start(PATIENCE)
+        sandbox.on_close(self.zk.close)
+        sandbox.on_close(self.zk.stop)
+
+    def tree(self, *arguments, status=0, input=None):
+        env = {"FERROKEEPER_SERVER": self.server.connect_string}
+        done = self.sandbox.run([FERROKEEPER, "tree", *arguments], check=False, input=input, env=env)
+        assert done.returncode == status, done
+        return done
+
+    def load(self, dump, *arguments, status=0):
+        """Returns the totals, and stderr."""
+        done = self.tree("load", "--output", "json", *arguments, status=status, input=dump)
+        return json.loads(done.stdout.splitlines()[-1]), done.stderr
+
+    def back_up(self):
+        self.sandbox.run([FERROKEEPER, "backup", self.server.config, self.sandbox.path / "backup"])
+        return self.sandbox.path / "backup"
+
+    def create_many(self, paths):
+        connection = self.server.connect(600_000)
+        replies = trees.pipelined(connection, [(CREATE, create_body(path, b"x", 0)) for path in paths])
+        assert not any(error for error, _ in replies)
+
+    def contents(self, top, below=""):
+        """{path below top: (data, ACL)}, read without the tool."""
+        found = {below: (self.zk.get(top + below)[0], self.zk.get_acls(top + below)[0])}
+        for name in self.zk.get_children(top + below):
+            found |= self.contents(top, f"{below}/{name}")
+        return found
+
+
+@pytest.fixture
+def site(sandbox):
+    return Site(sandbox)
+
+
+def znodes(dump):
+    return {line["path"]: line for line in map(json.loads, dump.splitlines()) if "path" in line}
+
+
+def fill(zk):
+    zk.create("/kafka", "tëxt\n".encode())
+    zk.create("/kafka/binary", bytes(range(256)))
+    zk.create("/kafka/null", None)
+    zk.create("/kafka/large", b"\xff" * 1_000_000)
+    zk.create("/kafka/users", b"protected", [BOB])
+    zk.create("/kafka/users/alice", b"", [BOB, READABLE])
+    zk.create("/kafka/users/alice/key", b"key", [BOB])
+
+
+def test_deleteall_is_undone_from_a_backup_without_turning_others_back(site):
+    site.back_up()
+    fill(site.zk)
+    before = site.contents("/kafka")
+    site.zk.create("/kafka/controller", ephemeral=True)
+    stat = site.zk.create("/solr", b"old", include_data=True)[1]
+    eventually("the next millisecond", lambda: time.time() * 1000 > stat.mtime + 2)
+    site.zk.delete("/kafka", recursive=True)
+    site.zk.set("/solr", b"new")
+    backup = site.back_up()
+
+    assert "does not exist in the backup" in site.tree("dump", "/kafka", "--from", backup, status=FAILED).stderr
+    dump = [FERROKEEPER, "tree", "dump", "/kafka", "--from", backup, "--time", stat.mtime]
+    pipe = site.sandbox.spawn(dump, stdout=subprocess.PIPE)
+    with pipe.stdout:
+        load = [FERROKEEPER, "tree", "load", "--server", site.server.connect_string]
+        done = site.sandbox.run(load, stdin=pipe.stdout)
+    assert done.stdout.startswith("created 7 znodes")
+    assert "cannot restore versions, zxids, times, sequence counters" in done.stderr
+    assert site.contents("/kafka") == before
+    assert site.zk.get("/solr")[0] == b"new"
+
+    by_zxid = site.tree("dump", "/solr", "--from", backup, "--zxid", hex(stat.mzxid)).stdout
+    assert znodes(by_zxid)["/solr"]["data"] == "old"
+    assert site.tree("find", "--from", backup, "--zxid", hex(stat.mzxid), "--ephemeral").stdout == "/kafka/controller\n"
+    site.tree("dump", "--time", "15m", status=WRONG)
+
+
+def test_backup_keeps_containers_and_ttls(site):
+    connection = site.server.connect(600_000)
+    connection.create("/a")
+    assert connection.call(CREATE_CONTAINER, create_body("/a/container", b"", 4))[0] == 0
+    assert connection.call(CREATE_TTL, create_body("/a/ttl", b"", 5) + struct.pack(">q", 3_600_000))[0] == 0
+    connection.create("/a/ttl/child")
+    site.load(site.tree("dump", "/a", "--from", site.back_up()).stdout, "--to", "/b")
+    copy = znodes(site.tree("dump", "/b", "--from", site.back_up()).stdout)
+    assert list(copy) == ["/b", "/b/container", "/b/ttl", "/b/ttl/child"]
+    assert (copy["/b/container"]["container"], copy["/b/ttl"]["ttlMs"]) == (True, 3_600_000)
+
+
+@pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+def test_subtree_is_copied_with_data_and_acls(sandbox, kind):
+    site = Site(sandbox, kind)
+    fill(site.zk)
+    dump = site.tree("dump", "/kafka", *SUPER).stdout
+    assert site.load(dump, "--to", "/new/parent/copy")[0]["created"] == 9
+    assert site.contents("/new/parent/copy") == site.contents("/kafka")
+    assert site.zk.get_acls("/new/parent")[0] == OPEN_ACL_UNSAFE
+    totals, _ = site.load(dump, "--to", "/new/parent/copy", *SUPER)
+    assert (totals["created"], totals["kept"], totals["differing"]) == (0, 7, 0)
+
+
+def test_wide_and_narrow_trees_are_walked_in_order_and_fit_a_small_maxbuffer(sandbox):
+    site = Site(sandbox, settings={"jute.maxbuffer": 8192})
+    paths = ["/t", "/t/wide", *(f"/t/wide/{number}" for number in range(1500)), "/t/wide-narrow"]
+    paths += [f"/t/wide-narrow/{number}{below}" for number in range(300) for below in ("", "/p", "/p/state")]
+    site.create_many(paths)
+    dump = site.tree("dump", "/t").stdout
+    assert list(znodes(dump)) == sorted(paths, key=lambda path: path.split("/"))
+    assert site.tree("dump", "/t", "--from", site.back_up()).stdout.splitlines()[1:] == dump.splitlines()[1:]
+    site.load(dump, "--to", "/u")
+    assert site.tree("find", "/u").stdout.split() == [f"/u{path[2:]}" for path in znodes(dump)]
+
+    too_large = dump.replace('"data":"x"', f'"data":"{"x" * 9000}"', 1)
+    assert "jute.maxbuffer" in site.load(too_large, "--to", "/v", status=FAILED)[1]
+
+
+def test_du_and_find_show_what_fills_the_tree(site):
+    site.create_many(["/many", *(f"/many/n{number}" for number in range(30))])
+    site.zk.create("/big/value", b"x" * 5000, makepath=True)
+    site.zk.create("/big/lock", ephemeral=True)
+
+    def du(*arguments):
+        return json.loads(site.tree("du", "--output", "json", *arguments).stdout)["subtrees"]
+
+    size = 5000 + len("/big/big/value/big/lock")
+    assert du()[1] == {"path": "/big", "bytes": size, "data_bytes": 5000, "znodes": 3, "ephemerals": 1}
+    assert [row["path"] for row in du("--sort", "znodes", "--limit", "2")] == ["/", "/many"]
+    assert [row["path"] for row in du("--depth", "2", "--limit", "3")] == ["/", "/big", "/big/value"]
+    assert du("/big", "--from", site.back_up()) == du("/big")
+    assert site.tree("du").stdout.splitlines()[2].split()[-3:] == ["3", "1", "/big"]
+
+    def find(*arguments):
+        return site.tree("find", *arguments).stdout.split()
+
+    assert find("--min-size", "4k") == ["/big/value"]
+    assert find("--min-children", "30") == ["/many"]
+    assert find("--name", "n?9") == ["/many/n19", "/many/n29"]
+    assert find("--owner", hex(site.zk.client_id[0] % 2**64)) == ["/big/lock"]
+    assert find("--depth", "1", "--newer", "1d") == ["/big", "/many"]
+    assert find("/big", "--older", "1d") == []
+    assert json.loads(site.tree("find", "/big/value", "--output", "json").stdout)["stat"]["dataLength"] == 5000
+    assert "/none does not exist" in site.tree("du", "/none", status=FAILED).stderr
+
+
+def test_what_acls_hide_is_reported(site):
+    fill(site.zk)
+    for command in ("du", "find", "dump"):
+        done = site.tree(command, "/kafka", status=INCOMPLETE)
+        assert "no permission to read /kafka/users" in done.stderr
+        assert "alice" not in done.stdout
+    assert "the dump lacks /kafka/users" in site.load(done.stdout, "--to", "/copy", status=INCOMPLETE)[1]
+
+    site.zk.create("/masked", b"", [BOB, READABLE])
+    masked = site.tree("dump", "/masked", status=INCOMPLETE).stdout
+    assert "--no-acls" in site.load(masked, "--to", "/open", status=FAILED)[1]
+    site.load(masked, "--to", "/open", "--no-acls")
+    assert site.zk.get_acls("/open")[0] == OPEN_ACL_UNSAFE
+
+
+def test_existing_znodes_change_only_with_overwrite(site):
+    for path in ("/a", "/a/changed", "/a/deleted"):
+        site.zk.create(path, b"old")
+    before, dump = site.contents("/a"), site.tree("dump").stdout
+    site.zk.set("/a/changed", b"new")
+    site.zk.set_acls("/a/changed", [BOB, *OPEN_ACL_UNSAFE])
+    site.zk.delete("/a/deleted")
+    changed = site.contents("/a")
+
+    planned = site.tree("load", "--dry-run", "--overwrite", input=dump).stdout.splitlines()
+    assert planned[:-1] == ["overwrite /a/changed", "create /a/deleted"]
+    assert site.contents("/a") == changed
+    assert site.load(dump)[0]["differing"] == 1
+    assert site.contents("/a") == before | changed
+    assert site.load(dump, "--overwrite")[0]["overwritten"] == 1
+    assert site.contents("/a") == before
+
+
+def test_load_of_a_truncated_dump_fails_and_the_next_load_finishes(site):
+    site.create_many(["/a", *(f"/a/{number}" for number in range(400))])
+    site.zk.set_acls("/a", [BOB])
+    dump = site.tree("dump", "/a", *SUPER).stdout
+    options = ("--to", "/b", "--auth", "digest:operator:password")
+    totals, errors = site.load("".join(dump.splitlines(keepends=True)[:-50]), *options, status=FAILED)
+    assert "truncated" in errors
+    assert 0 < totals["created"] < 401
+    assert {entry.id.scheme for entry in site.zk.get_acls("/b")[0]} == {"digest"}
+
+    site.load(dump, *options)
+    acl, stat = site.zk.get_acls("/b")
+    assert (acl, stat.numChildren) == ([BOB], 400)
+
+
+def test_load_warns_of_a_sequence_counter_that_falls_back(site):
+    names = [site.zk.create("/queue/item-", sequence=True, makepath=True) for _ in range(3)]
+    assert site.load(site.tree("dump", "/queue").stdout, "--to", "/whole")[0]["stale_sequence_counters"] == 0
+    site.zk.delete(names[0])
+    _, errors = site.load(site.tree("dump", "/queue").stdout, "--to", "/gap")
+    assert "the next sequential child of /gap gets the number 2" in errors
+    assert site.zk.create("/gap/other-", sequence=True) == "/gap/other-0000000002"

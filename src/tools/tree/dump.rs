@@ -1,0 +1,60 @@
+//! `ferrokeeper tree dump`: writes a subtree in the [`format`] that `tree load` reads.
+
+use std::io::{self, Write};
+
+use datatree::tree::Kind;
+
+use super::source::{Entry, Scope, Source};
+use super::{Warnings, format, incomplete, note};
+use crate::Stopped;
+use crate::progress::Progress;
+
+pub(super) fn run(source: Source) -> Result<(), Stopped> {
+    let mut out = io::BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    // Written with the first znode, so that a dump of a missing path is empty.
+    let mut header = Some(format::header(&source.top, source.zxid()));
+    let (mut znodes, mut ephemerals, mut masked) = (0, 0, Warnings::default());
+    let scope = Scope {
+        depth_max: usize::MAX,
+        with_data: true,
+    };
+    let progress = Progress::beside_output("dumping znodes", 0);
+    let walked = source.walk(scope, progress, |entry| {
+        if let Some(header) = header.take() {
+            writeln!(out, "{header}")?;
+        }
+        match entry {
+            Entry::Unreadable(path) => writeln!(out, "{}", format::unreadable(&path))?,
+            Entry::Znode(znode) if matches!(znode.kind, Kind::Ephemeral(_)) => ephemerals += 1,
+            Entry::Znode(znode) => {
+                if znode.acl.iter().any(format::is_masked) {
+                    masked.add(format_args!(
+                        "the server hides the digests in the ACL of {}",
+                        znode.path
+                    ));
+                }
+                znodes += 1;
+                writeln!(out, "{}", format::znode(&znode))?;
+            }
+        }
+        Ok(())
+    })?;
+    writeln!(out, "{}", format::end(znodes, ephemerals))?;
+    out.flush()?;
+    let summary = format!("dumped {znodes} znodes, without {ephemerals} ephemerals");
+    note(match source.zxid() {
+        Some(zxid) => format!("{summary}, as of zxid {zxid}"),
+        None => format!(
+            "{summary}. A dump of a server is no snapshot, and shows containers and TTL znodes as persistent; a dump \
+             --from a backup is exact"
+        ),
+    });
+    walked.check_complete()?;
+    match masked.count {
+        0 => Ok(()),
+        count => Err(incomplete(format!(
+            "incomplete: the ACLs of {count} znodes lack their digests. Add --auth with the ADMIN permission, or \
+             read a backup with --from"
+        ))),
+    }
+}

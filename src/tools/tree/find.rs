@@ -1,0 +1,183 @@
+//! `ferrokeeper tree find`: the znodes that meet some conditions.
+
+use std::io::{self, Write};
+
+use base::json::Json;
+use base::timestamp::iso_date;
+use clap::Args;
+use client::shell::print::stat_json;
+
+use super::source::{Entry, Scope, Source, SourceArgs, Znode};
+use crate::progress::Progress;
+use crate::{Stopped, text, time};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct FindArgs {
+    #[command(flatten)]
+    filter: Filter,
+    /// Search only this many levels below PATH
+    #[arg(long, value_name = "LEVELS")]
+    depth: Option<usize>,
+    /// Also show the bytes of data, the number of children, the time of the last change, and the owning session
+    #[arg(long, short)]
+    long: bool,
+    #[command(flatten)]
+    pub(super) source: SourceArgs,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+struct Filter {
+    /// The last part of the path matches this pattern, with * and ?
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    name: Option<String>,
+    /// The data has at least this size: 500, 100k, 1m
+    #[arg(long, value_name = "BYTES", value_parser = size)]
+    min_size: Option<u64>,
+    /// The znode has at least this many children
+    #[arg(long, value_name = "COUNT")]
+    min_children: Option<u32>,
+    /// The data was last written before this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    older: Option<i64>,
+    /// The data was last written at or after this time
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    newer: Option<i64>,
+    /// The znode is ephemeral
+    #[arg(long)]
+    ephemeral: bool,
+    /// The znode is an ephemeral of this session: 0x100000abcdef0000
+    #[arg(long, value_name = "SESSION", value_parser = crate::session)]
+    owner: Option<i64>,
+}
+
+fn pattern(text: &str) -> Result<String, &'static str> {
+    if text.contains('/') {
+        return Err("a name contains no slash: give the parent as PATH");
+    }
+    Ok(text.to_owned())
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    config::values::size_bytes(text).ok_or("write a size as 500, 100k or 1m")
+}
+
+pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<(), Stopped> {
+    let scope = Scope {
+        depth_max: arguments.depth.unwrap_or(usize::MAX),
+        with_data: false,
+    };
+    let is_json = arguments.source.remote.is_json();
+    // Line-buffered, because matches may be minutes apart.
+    let mut out = io::stdout().lock();
+    let progress = Progress::beside_output("reading znodes", 0);
+    let walked = source.walk(scope, progress, |entry| match entry {
+        Entry::Znode(znode) if arguments.filter.matches(&znode) => {
+            Ok(writeln!(out, "{}", line(&znode, is_json, arguments.long))?)
+        }
+        _ => Ok(()),
+    })?;
+    walked.check_complete()
+}
+
+fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> String {
+    if is_json {
+        return Json::object([("path", path.as_str().into()), ("stat", stat_json(stat))])
+            .to_string();
+    }
+    let path = text::escaped(path);
+    if !is_long {
+        return path;
+    }
+    let owner = match stat.ephemeral_owner {
+        0 => "-".to_owned(),
+        session => format!("0x{session:x}"),
+    };
+    let (bytes, children, time) = (stat.data_length, stat.num_children, iso_date(stat.mtime));
+    format!("{bytes:>8} B  {children:>7} children  {time}  {owner:<18}  {path}")
+}
+
+impl Filter {
+    fn matches(&self, Znode { path, stat, .. }: &Znode) -> bool {
+        self.name
+            .as_ref()
+            .is_none_or(|pattern| glob_matches(pattern, super::name(path)))
+            && self
+                .min_size
+                .is_none_or(|min| stat.data_length as u64 >= min)
+            && self
+                .min_children
+                .is_none_or(|min| stat.num_children as u32 >= min)
+            && self.older.is_none_or(|ms| stat.mtime < ms)
+            && self.newer.is_none_or(|ms| stat.mtime >= ms)
+            && (!self.ephemeral || stat.ephemeral_owner != 0)
+            && self
+                .owner
+                .is_none_or(|session| stat.ephemeral_owner == session)
+    }
+}
+
+/// Backtracks only to the last `*`, so the time is at most the product of the lengths.
+fn glob_matches(pattern: &str, name: &str) -> bool {
+    let (mut pattern, mut name) = (pattern.chars(), name.chars());
+    let mut last_star = None;
+    loop {
+        let wanted = pattern.next();
+        if wanted == Some('*') {
+            last_star = Some((pattern.clone(), name.clone()));
+            continue;
+        }
+        match (wanted, name.next()) {
+            (None, None) => return true,
+            (Some(wanted), Some(found)) if wanted == '?' || wanted == found => {}
+            _ => {
+                let Some((after_star, rest)) = &mut last_star else {
+                    return false;
+                };
+                if rest.next().is_none() {
+                    return false;
+                }
+                (pattern, name) = (after_star.clone(), rest.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_whole_names() {
+        for (pattern, name) in [
+            ("*", ""),
+            ("a*", "a"),
+            ("*-?", "x-y-ä"),
+            ("a*b*c", "abbcbc"),
+        ] {
+            assert!(glob_matches(pattern, name), "{pattern} {name}");
+        }
+        for (pattern, name) in [
+            ("a", "ab"),
+            ("b", "ab"),
+            ("?", ""),
+            ("a*b", "abc"),
+            ("", "a"),
+        ] {
+            assert!(!glob_matches(pattern, name), "{pattern} {name}");
+        }
+    }
+
+    #[test]
+    fn all_conditions_must_hold() {
+        let mut znode = Znode::example("/locks/lock-1", 10);
+        znode.stat.mtime = 500;
+        let filter = |older| Filter {
+            name: Some("lock-*".to_owned()),
+            min_size: Some(10),
+            older: Some(older),
+            ..Filter::default()
+        };
+        assert!(filter(501).matches(&znode));
+        assert!(!filter(500).matches(&znode));
+    }
+}

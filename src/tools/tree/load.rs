@@ -1,0 +1,527 @@
+//! `ferrokeeper tree load`: creates the znodes of a dump, in batches.
+//!
+//! Each batch is compared with the server's tree, and what is missing is written in one multi. After a lost connection
+//! or a race with another client, the batch is compared again. The same comparison makes a second run harmless.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write as _};
+use std::path::PathBuf;
+
+use base::json::Json;
+use clap::Args;
+use client::pipelined::{Write, WriteError};
+use client::shell::print;
+use client::{Client, CreateKind, State};
+use datatree::tree::Kind;
+use proto::ErrorCode;
+
+use super::format::{self, Line, Reader, Record};
+use super::live::Found;
+use super::plan::{self, Action, Ancestors, Item, LOAD_USER, Parent, Step};
+use super::{Warnings, incomplete, is_within, note, retry, sync};
+use crate::progress::Progress;
+use crate::remote::{Remote, RemoteArgs};
+use crate::{Stopped, text};
+
+/// A multi of this size delays other clients by about a millisecond, and is far below the default `jute.maxbuffer`.
+const BATCH_ZNODES: usize = 250;
+const BATCH_BYTES: usize = 128 << 10;
+/// How often a batch of one znode is tried.
+const ATTEMPTS_MAX: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct LoadArgs {
+    /// The output of `tree dump`. By default, or with -, stdin
+    file: Option<PathBuf>,
+    /// Load the subtree to this path instead of the path that was dumped
+    #[arg(long, value_name = "PATH", value_parser = crate::path)]
+    to: Option<String>,
+    /// Also give existing znodes the data and the ACL of the dump
+    #[arg(long)]
+    overwrite: bool,
+    /// Ignore the ACLs of the dump: new znodes are open to everybody, and existing znodes keep their ACLs
+    #[arg(long)]
+    no_acls: bool,
+    /// Only list the znodes that would be created or overwritten, and those that differ from the dump
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub(super) remote: RemoteArgs,
+}
+
+pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<(), Stopped> {
+    let mut reader = Reader::new(open(arguments)?).map_err(failed)?;
+    let mut loader = Loader {
+        arguments,
+        client: connect(remote)?,
+        queue: VecDeque::new(),
+        queued_bytes: 0,
+        last_queued: String::new(),
+        batch_bytes: BATCH_BYTES,
+        ancestors: Ancestors::default(),
+        totals: Totals::default(),
+    };
+    let loaded = loader.load(&mut reader);
+    let totals = &loader.totals;
+    let printed = if remote.is_json() {
+        writeln!(
+            io::stdout(),
+            "{}",
+            totals.json(arguments.dry_run, loaded.is_ok())
+        )
+    } else {
+        writeln!(io::stdout(), "{}", totals.summary(arguments.dry_run))
+    };
+    if loaded.is_err() && !arguments.dry_run && loader.ancestors.has_temporary_acls() {
+        note(format_args!(
+            "warning: the ACLs of the unfinished parents still have entries for {LOAD_USER} and for your --auth. The \
+             next load with the same --auth, or with a super user's, removes those entries"
+        ));
+    }
+    loaded?;
+    totals.explain();
+    printed?;
+    match totals.unreadable.count {
+        0 => Ok(()),
+        count => Err(incomplete(format!(
+            "incomplete: the dump lacks {count} znodes and their descendants, which could not be read. Dump again \
+             with --auth"
+        ))),
+    }
+}
+
+fn failed(text: String) -> Stopped {
+    Stopped::failed(text::escaped(&text))
+}
+
+fn open(arguments: &LoadArgs) -> Result<Box<dyn BufRead>, Stopped> {
+    match arguments
+        .file
+        .as_ref()
+        .filter(|file| file.as_os_str() != "-")
+    {
+        Some(file) => match File::open(file) {
+            Ok(file) => Ok(Box::new(BufReader::new(file))),
+            Err(e) => Err(failed(format!(
+                "cannot open the dump {}: {e}",
+                file.display()
+            ))),
+        },
+        None if io::stdin().is_terminal() => Err(Stopped::wrong(
+            "name a file, or pipe `ferrokeeper tree dump` into this command".to_owned(),
+        )),
+        None => Ok(Box::new(io::stdin().lock())),
+    }
+}
+
+/// Opens a session that also has the identity [`LOAD_USER`], unless the server has disabled digests.
+fn connect(remote: &Remote) -> Result<Client, Stopped> {
+    let mut password = [0; 18];
+    File::open("/dev/urandom")?.read_exact(&mut password)?;
+    let mut client = remote.session()?;
+    client.add_auth(
+        "digest",
+        format!("{LOAD_USER}:{}", print::base64(&password)).as_bytes(),
+    );
+    let mut synced = sync(&client);
+    if client.state() == State::AuthFailed {
+        client = remote.session()?;
+        synced = sync(&client);
+    }
+    synced.map(|()| client)
+}
+
+struct Loader<'a> {
+    arguments: &'a LoadArgs,
+    client: Client,
+    queue: VecDeque<Item>,
+    queued_bytes: usize,
+    last_queued: String,
+    /// Halved when a batch fails, in case the server's `jute.maxbuffer` is small. Grows back slowly.
+    batch_bytes: usize,
+    ancestors: Ancestors,
+    totals: Totals,
+}
+
+impl Loader<'_> {
+    fn load(&mut self, reader: &mut Reader<impl BufRead>) -> Result<(), Stopped> {
+        let progress = if self.arguments.dry_run {
+            Progress::beside_output("comparing znodes", 0)
+        } else {
+            Progress::new("loading znodes", 0)
+        };
+        let mut records = 0;
+        let dumped = loop {
+            match reader.read().map_err(failed)? {
+                Line::End { znodes } => break znodes,
+                Line::Unreadable(path) => self
+                    .totals
+                    .unreadable
+                    .add(format_args!("the dump lacks {path}")),
+                Line::Znode(mut record) => {
+                    if let Some(to) = &self.arguments.to {
+                        record.path = plan::relocate(&record.path, &reader.top, to);
+                    }
+                    self.enqueue(record)?;
+                    records += 1;
+                }
+            }
+            while self.queue.len() >= BATCH_ZNODES || self.queued_bytes >= BATCH_BYTES {
+                self.load_batch()?;
+            }
+            progress.at(records);
+        };
+        while !self.queue.is_empty() {
+            self.load_batch()?;
+        }
+        let finished = self.ancestors.finish();
+        self.finish_parents(&finished)?;
+        if records != dumped {
+            note(format_args!(
+                "warning: the dump was edited: it has {records} znodes instead of {dumped}"
+            ));
+        }
+        Ok(())
+    }
+
+    fn enqueue(&mut self, mut record: Record) -> Result<(), Stopped> {
+        if is_within(&self.client.prepend_chroot(&record.path), "/zookeeper") {
+            self.totals.reserved += 1;
+            return Ok(());
+        }
+        if self.arguments.no_acls {
+            record.acl = format::open_acl();
+        } else if record.acl.iter().any(format::is_masked) {
+            return Err(failed(format!(
+                "the dump lacks the digests in the ACL of {}, so its users would be locked out. Dump again with the \
+                 ADMIN permission or from a backup, or load with --no-acls",
+                record.path
+            )));
+        }
+        let previous = std::mem::replace(&mut self.last_queued, record.path.clone());
+        let implied = plan::new_ancestors(&self.last_queued, &previous).map(Item::implied);
+        for item in implied.chain([Item {
+            record,
+            is_implied: false,
+        }]) {
+            self.queued_bytes += request_bytes(&item);
+            self.queue.push_back(item);
+        }
+        Ok(())
+    }
+
+    /// Loads some znodes from the front of the queue.
+    fn load_batch(&mut self) -> Result<(), Stopped> {
+        let (mut is_retry, mut attempts) = (false, 0);
+        let steps = loop {
+            let batch = self.batch();
+            let steps = retry(&self.client, || self.compare(&batch, is_retry))?;
+            let Err((error, path)) = self.write(&batch, &steps) else {
+                break steps;
+            };
+            attempts += usize::from(batch.len() == 1);
+            if !may_pass(error) || attempts == ATTEMPTS_MAX {
+                return Err(failed(format!(
+                    "cannot load {path}: {}",
+                    advice(error.code)
+                )));
+            }
+            self.batch_bytes = batch.into_iter().map(request_bytes).sum::<usize>() / 2;
+            is_retry = true;
+        };
+        self.batch_bytes = BATCH_BYTES.min(self.batch_bytes + self.batch_bytes / 64 + 1);
+        let mut finished = Vec::new();
+        let lists = self.arguments.dry_run;
+        for (item, step) in self.queue.drain(..steps.len()).zip(steps) {
+            self.queued_bytes -= request_bytes(&item);
+            self.totals.count(&item, step.action);
+            if lists {
+                list(
+                    &item.record.path,
+                    step.action,
+                    self.arguments.remote.is_json(),
+                )?;
+            }
+            self.ancestors.push(item.record, step, &mut finished);
+        }
+        self.finish_parents(&finished)
+    }
+
+    fn batch(&self) -> Vec<&Item> {
+        let mut bytes = 0;
+        let fits = |item: &&Item| {
+            let is_first = bytes == 0;
+            bytes += request_bytes(item);
+            is_first || bytes <= self.batch_bytes
+        };
+        self.queue
+            .iter()
+            .take(BATCH_ZNODES)
+            .take_while(fits)
+            .collect()
+    }
+
+    fn compare(&self, batch: &[&Item], is_retry: bool) -> Result<Vec<Step>, ErrorCode> {
+        let begin = |item: &&Item| {
+            let path = &item.record.path;
+            let may_exist = is_retry || !self.ancestors.is_below_new(path);
+            may_exist.then(|| {
+                (
+                    self.client.begin_get_data(path),
+                    self.client.begin_get_acl(path),
+                )
+            })
+        };
+        let pending: Vec<_> = batch.iter().map(begin).collect();
+        let (overwrite, mut steps) = (self.arguments.overwrite, Vec::new());
+        for (item, responses) in batch.iter().zip(pending) {
+            let found = match responses {
+                None => Found::Missing,
+                Some((data, acl)) => {
+                    Found::of(data.wait().and_then(|data| Ok((data, acl.wait()?.0))))?
+                }
+            };
+            steps.push(match found {
+                Found::Missing => Step::missing(item),
+                Found::Unreadable => {
+                    let step = Step::unreadable(item, overwrite);
+                    Step {
+                        sets_acl: step.sets_acl && !self.arguments.no_acls,
+                        ..step
+                    }
+                }
+                Found::Readable(((data, stat), acl)) => {
+                    let acl = if self.arguments.no_acls {
+                        &item.record.acl
+                    } else {
+                        &acl
+                    };
+                    Step::existing(item, &data.unwrap_or_default(), acl, &stat, overwrite)
+                }
+            });
+        }
+        Ok(steps)
+    }
+
+    /// The error has the path of the znode that failed, or else of the first one.
+    fn write<'a>(&self, batch: &[&'a Item], steps: &[Step]) -> Result<(), (WriteError, &'a str)> {
+        let (mut writes, mut paths) = (Vec::new(), Vec::new());
+        for (Item { record, .. }, step) in batch.iter().copied().zip(steps) {
+            let (path, data) = (record.path.as_str(), record.data.as_deref());
+            if step.action == Action::Create {
+                let (acl, kind) = (step.initial_acl(record), create_kind(record.kind));
+                writes.push(Write::Create {
+                    path,
+                    data,
+                    acl,
+                    kind,
+                });
+            } else if step.sets_data {
+                writes.push(Write::SetData { path, data });
+            } else {
+                continue;
+            }
+            paths.push(path);
+        }
+        if self.arguments.dry_run || writes.is_empty() {
+            return Ok(());
+        }
+        self.client.write_all(&writes).map_err(|error| {
+            let path = paths.get(error.index.unwrap_or(0));
+            (error, path.copied().unwrap_or_default())
+        })
+    }
+
+    fn finish_parents(&mut self, parents: &[Parent]) -> Result<(), Stopped> {
+        for parent in parents {
+            if let Some((next, highest)) = parent.stale_counter() {
+                self.totals.stale_counters.add(format_args!(
+                    "the next sequential child of {} gets the number {next}, but loaded children have numbers up to \
+                     {highest}: new names will sort before those, and may collide with them",
+                    parent.path
+                ));
+            }
+        }
+        if self.arguments.dry_run {
+            return Ok(());
+        }
+        let mut is_retry = false;
+        let refused = retry(&self.client, || {
+            // The lost attempt may have set the ACL, and thereby ended the permission to set the ACL.
+            let may_be_set = std::mem::replace(&mut is_retry, true);
+            let begin = |parent: &Parent| {
+                Some(
+                    self.client
+                        .begin_set_acl(&parent.path, parent.final_acl.as_ref()?),
+                )
+            };
+            let pending: Vec<_> = parents.iter().map(begin).collect();
+            for (parent, response) in parents.iter().zip(pending) {
+                match response.map_or(Ok(()), |response| response.wait()) {
+                    Ok(()) | Err(ErrorCode::NO_NODE) => {}
+                    Err(ErrorCode::NO_AUTH) if may_be_set => {}
+                    Err(ErrorCode::CONNECTION_LOSS) => return Err(ErrorCode::CONNECTION_LOSS),
+                    Err(code) => return Ok(Some((&parent.path, code))),
+                }
+            }
+            Ok(None)
+        })?;
+        refused.map_or(Ok(()), |(path, code)| {
+            Err(failed(format!(
+                "cannot set the ACL of {path}: {}",
+                advice(code)
+            )))
+        })
+    }
+}
+
+/// The approximate size of the znode's part of a multi.
+fn request_bytes(Item { record, .. }: &Item) -> usize {
+    const OVERHEAD: usize = 32;
+    let acl = record
+        .acl
+        .iter()
+        .map(|entry| OVERHEAD + entry.id.id.or_empty().len());
+    OVERHEAD + record.path.len() + record.data.as_ref().map_or(0, Vec::len) + acl.sum::<usize>()
+}
+
+fn create_kind(kind: Kind) -> CreateKind {
+    CreateKind {
+        ephemeral: false,
+        sequential: false,
+        container: kind == Kind::Container,
+        ttl_ms: match kind {
+            Kind::Ttl(ms) => Some(ms),
+            _ => None,
+        },
+    }
+}
+
+/// Whether a new comparison or a smaller batch may avoid the error.
+fn may_pass(error: WriteError) -> bool {
+    error.index.is_none()
+        || matches!(
+            error.code,
+            ErrorCode::CONNECTION_LOSS | ErrorCode::NODE_EXISTS | ErrorCode::NO_NODE
+        )
+}
+
+fn advice(code: ErrorCode) -> String {
+    let advice = match code {
+        ErrorCode::NO_AUTH => "An existing ACL forbids the write: add --auth, and load again",
+        ErrorCode::INVALID_ACL => "Enable the ACL's scheme on the server, or load with --no-acls",
+        ErrorCode::UNIMPLEMENTED => "A TTL znode needs extendedTypesEnabled=true on the server",
+        ErrorCode::CONNECTION_LOSS | ErrorCode::MARSHALLING_ERROR | ErrorCode::BAD_ARGUMENTS => {
+            "If the znode is large, raise the server's jute.maxbuffer. Then load again"
+        }
+        ErrorCode::NO_NODE => "Another client deletes the parent, or the chroot does not exist",
+        ErrorCode::QUOTA_EXCEEDED => "The server's log names the quota or the limit",
+        _ => "Load again once the cause is removed",
+    };
+    format!("{code}. {advice}")
+}
+
+fn list(path: &str, action: Action, is_json: bool) -> io::Result<()> {
+    let action = match action {
+        Action::Create => "create",
+        Action::Overwrite => "overwrite",
+        Action::KeepDiffering => "differs",
+        Action::Keep => return Ok(()),
+    };
+    if is_json {
+        let json = Json::object([("action", action.into()), ("path", path.into())]);
+        writeln!(io::stdout(), "{json}")
+    } else {
+        writeln!(io::stdout(), "{action} {}", text::escaped(path))
+    }
+}
+
+#[derive(Default)]
+struct Totals {
+    created: u64,
+    /// Those of the created znodes that the dump lacks.
+    parents: u64,
+    overwritten: u64,
+    kept: u64,
+    /// Those of the kept znodes that differ from the dump.
+    differing: u64,
+    /// Znodes that belong to the server.
+    reserved: u64,
+    unreadable: Warnings,
+    stale_counters: Warnings,
+}
+
+impl Totals {
+    fn count(&mut self, item: &Item, action: Action) {
+        match action {
+            Action::Create => {
+                self.created += 1;
+                self.parents += u64::from(item.is_implied);
+            }
+            Action::Overwrite => self.overwritten += 1,
+            Action::Keep => self.kept += u64::from(!item.is_implied),
+            Action::KeepDiffering => {
+                self.kept += 1;
+                self.differing += 1;
+            }
+        }
+    }
+
+    fn summary(&self, is_dry_run: bool) -> String {
+        let Totals {
+            created,
+            overwritten,
+            kept,
+            differing,
+            ..
+        } = self;
+        let (create, overwrite, keep) = if is_dry_run {
+            ("would create", "overwrite", "keep")
+        } else {
+            ("created", "overwrote", "kept")
+        };
+        format!(
+            "{create} {created} znodes, {overwrite} {overwritten}, {keep} {kept} that exist ({differing} of them \
+             differ from the dump)"
+        )
+    }
+
+    fn json(&self, is_dry_run: bool, is_finished: bool) -> Json {
+        Json::object([
+            ("dry_run", is_dry_run.into()),
+            ("finished", is_finished.into()),
+            ("created", self.created.into()),
+            ("overwritten", self.overwritten.into()),
+            ("kept", self.kept.into()),
+            ("differing", self.differing.into()),
+            ("unreadable", self.unreadable.count.into()),
+            ("stale_sequence_counters", self.stale_counters.count.into()),
+        ])
+    }
+
+    fn explain(&self) {
+        if self.differing > 0 {
+            note(
+                "note: --dry-run lists the znodes that differ, and --overwrite replaces them, except for ephemerals",
+            );
+        }
+        if self.parents > 0 {
+            note(format_args!(
+                "note: {} parents are not in the dump, and get no data and an open ACL",
+                self.parents
+            ));
+        }
+        if self.reserved > 0 {
+            note(
+                "note: /zookeeper belongs to the server, so the configuration and quotas are not loaded",
+            );
+        }
+        if self.created + self.overwritten > 0 {
+            note(
+                "note: a load cannot restore versions, zxids, times, sequence counters or ephemerals. Restart the \
+                 clients that rely on those",
+            );
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! `ferrokeeper tree`: measures, searches, dumps and loads subtrees. Only ordinary requests are used, so a Java server
+//! works too, and ACLs hold.
+//!
+//! `du`, `find` and `dump` consume one stream of znodes ([`source`]), which comes from a server or from a backup.
+
+mod du;
+mod dump;
+mod find;
+mod format;
+mod live;
+mod load;
+mod plan;
+mod source;
+
+use std::fmt::Display;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use client::tls::Properties;
+use client::{CallError, Client, State};
+use config::SystemProperties;
+use proto::ErrorCode;
+
+use crate::{Stopped, progress, text};
+
+/// The exit code of a command that did what it could, but left out znodes.
+const INCOMPLETE: u8 = 3;
+/// How long a request is repeated after lost connections. Covers an election.
+const RETRY_LIMIT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The same kind of warning is printed for this many znodes, and then only counted.
+const WARNINGS_MAX: u64 = 20;
+
+const EXIT_CODES: &str =
+    "Exit codes: 0 done, 1 failed, 2 wrong arguments, 3 incomplete, because ACLs hide some znodes";
+
+fn epilogue(examples: &str) -> String {
+    format!("Examples:\n{examples}\n\n{EXIT_CODES}")
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum TreeTool {
+    /// Show the largest subtrees. SIZE counts paths and data
+    #[command(after_help = epilogue(
+        "  ferrokeeper tree du\n  ferrokeeper tree du /kafka --depth 2 --sort znodes"
+    ))]
+    Du(du::DuArgs),
+    /// List the znodes that meet all given conditions
+    #[command(after_help = epilogue(
+        "  ferrokeeper tree find --min-size 500k --long\n  ferrokeeper tree find /locks --name 'lock-*' --older 1d"
+    ))]
+    Find(find::FindArgs),
+    /// Write a subtree to stdout, with data and ACLs, without ephemerals. The output is always JSON lines
+    #[command(after_help = epilogue(
+        "  ferrokeeper tree dump /kafka > kafka.jsonl\n  \
+         ferrokeeper tree dump /kafka --from backup --time 15m | ferrokeeper tree load"
+    ))]
+    Dump(source::SourceArgs),
+    /// Create the znodes of a dump that do not exist. Deletes nothing, and can be run again
+    #[command(after_help = epilogue(
+        "  ferrokeeper tree load kafka.jsonl --dry-run\n  ferrokeeper tree load kafka.jsonl --to /kafka-copy"
+    ))]
+    Load(load::LoadArgs),
+}
+
+pub(crate) fn run(
+    tool: &TreeTool,
+    properties: &SystemProperties,
+    client: &Properties,
+) -> Result<(), Stopped> {
+    match tool {
+        TreeTool::Du(arguments) => du::run(arguments, arguments.source.open(properties, client)?),
+        TreeTool::Find(arguments) => {
+            find::run(arguments, arguments.source.open(properties, client)?)
+        }
+        TreeTool::Dump(arguments) => dump::run(arguments.open(properties, client)?),
+        TreeTool::Load(arguments) => {
+            load::run(arguments, &arguments.remote.open(properties, client)?)
+        }
+    }
+}
+
+fn incomplete(text: String) -> Stopped {
+    Stopped {
+        text,
+        exit_code: INCOMPLETE,
+    }
+}
+
+fn note(line: impl Display) {
+    progress::print_line(&text::escaped(&line.to_string()));
+}
+
+/// Counts the warnings of one kind, and prints the first ones.
+#[derive(Default)]
+struct Warnings {
+    count: u64,
+}
+
+impl Warnings {
+    fn add(&mut self, warning: impl Display) {
+        self.count += 1;
+        if self.count <= WARNINGS_MAX {
+            note(format_args!("warning: {warning}"));
+        } else if self.count == WARNINGS_MAX + 1 {
+            note("warning: further warnings of this kind are only counted");
+        }
+    }
+}
+
+/// Repeats idempotent requests while the client reconnects.
+fn retry<T>(
+    client: &Client,
+    mut attempt: impl FnMut() -> Result<T, ErrorCode>,
+) -> Result<T, Stopped> {
+    let mut first_loss = None;
+    loop {
+        let code = match attempt() {
+            Ok(value) => return Ok(value),
+            Err(code) => code,
+        };
+        let lost_for = first_loss.get_or_insert_with(Instant::now).elapsed();
+        if code != ErrorCode::CONNECTION_LOSS || lost_for > RETRY_LIMIT {
+            let why = match client.state() {
+                State::Connecting => client.last_failure(),
+                _ => None,
+            };
+            let why = text::escaped(&why.unwrap_or_else(|| code.to_string()));
+            return Err(Stopped::failed(format!(
+                "a request failed ({why}): check the server with `ferrokeeper ensemble`, and run the command again"
+            )));
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+/// Lets a follower catch up with what the operator may just have seen elsewhere.
+fn sync(client: &Client) -> Result<(), Stopped> {
+    retry(client, || match client.sync("/") {
+        Err(CallError::Server(failure)) => Err(failure.code),
+        _ => Ok(()),
+    })
+}
+
+/// Whether `path` is `top` or one of its descendants.
+fn is_within(path: &str, top: &str) -> bool {
+    let rest = path.strip_prefix(top);
+    rest.is_some_and(|rest| top == "/" || rest.is_empty() || rest.starts_with('/'))
+}
+
+fn name(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sibling_with_a_longer_name_is_not_within() {
+        assert!(is_within("/a", "/a") && is_within("/a/b", "/a") && is_within("/a", "/"));
+        assert!(!is_within("/ab", "/a") && !is_within("/", "/a"));
+    }
+}

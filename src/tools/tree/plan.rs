@@ -1,0 +1,333 @@
+//! The decisions of a load: what to do with each znode, and what remains to be done once its descendants are loaded.
+//! Knows no server.
+//!
+//! A znode's ACL may forbid the load to create the znode's children. Such a znode is created with one more entry, for
+//! the load's own identities, and gets its final ACL after its last descendant. So no znode is ever open to others.
+
+use datatree::auth::perm;
+use datatree::tree::Kind;
+use proto::{Acl, Stat};
+
+use super::format::{self, Record};
+use super::{is_within, name};
+
+/// The digest user that a load adds to its session, with a random password. This user lets a load work without
+/// credentials, and marks the ACLs that an interrupted load has not finished.
+pub(super) const LOAD_USER: &str = "ferrokeeper-load";
+
+const SEQUENCE_DIGITS: usize = 10;
+
+pub(super) struct Item {
+    pub record: Record,
+    /// An ancestor that the dump lacks. Created if missing, and never changed.
+    pub is_implied: bool,
+}
+
+impl Item {
+    pub fn implied(path: &str) -> Item {
+        let record = Record {
+            path: path.to_owned(),
+            data: Some(Vec::new()),
+            acl: format::open_acl(),
+            kind: Kind::Persistent,
+            may_have_children: true,
+        };
+        Item {
+            record,
+            is_implied: true,
+        }
+    }
+}
+
+/// The ancestors of `path`, from the top down, that do not also lead to the previous path.
+pub(super) fn new_ancestors<'a>(path: &'a str, previous: &'a str) -> impl Iterator<Item = &'a str> {
+    let ancestors = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
+    ancestors.filter(move |ancestor| *ancestor != path && !is_within(previous, ancestor))
+}
+
+/// Moves a path from below `top` to below `to`.
+pub(super) fn relocate(path: &str, top: &str, to: &str) -> String {
+    match path[top.len()..].trim_start_matches('/') {
+        "" => to.to_owned(),
+        below => client::path::child(to, below),
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Create,
+    Overwrite,
+    Keep,
+    /// The znode is kept, although it differs from the dump or cannot be compared.
+    KeepDiffering,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Step {
+    pub action: Action,
+    pub sets_data: bool,
+    /// Whether the ACL is set after the znode's descendants.
+    pub sets_acl: bool,
+    /// The number that the znode's next sequential child would get, if known.
+    pub counter: Option<i64>,
+}
+
+impl Step {
+    pub fn missing(Item { record, .. }: &Item) -> Step {
+        let lets_anybody_create = |entry: &Acl<'_>| {
+            entry.id.scheme.or_empty() == "world" && entry.perms & perm::CREATE != 0
+        };
+        Step {
+            action: Action::Create,
+            sets_data: false,
+            sets_acl: record.may_have_children && !record.acl.iter().any(lets_anybody_create),
+            counter: Some(0),
+        }
+    }
+
+    pub fn unreadable(item: &Item, overwrite: bool) -> Step {
+        let action = match (item.is_implied, overwrite) {
+            (true, _) => Action::Keep,
+            (false, true) => Action::Overwrite,
+            (false, false) => Action::KeepDiffering,
+        };
+        let writes = action == Action::Overwrite;
+        Step {
+            action,
+            sets_data: writes,
+            sets_acl: writes,
+            counter: None,
+        }
+    }
+
+    pub fn existing(
+        item: &Item,
+        data: &[u8],
+        acl: &[Acl<'_>],
+        stat: &Stat,
+        overwrite: bool,
+    ) -> Step {
+        let is_unfinished = !item.is_implied && acl.iter().any(is_of_load);
+        let data_differs = data != item.record.data.as_deref().unwrap_or_default();
+        let acl_differs = !is_unfinished && !is_same_acl(acl, &item.record.acl);
+        let action = if item.is_implied || !(data_differs || acl_differs) {
+            Action::Keep
+        } else if overwrite && stat.ephemeral_owner == 0 {
+            Action::Overwrite
+        } else {
+            Action::KeepDiffering
+        };
+        let writes = action == Action::Overwrite;
+        Step {
+            action,
+            sets_data: writes && data_differs,
+            sets_acl: writes && acl_differs || is_unfinished,
+            // The stat's cversion counts creations and deletions, and the counter only creations.
+            counter: Some((i64::from(stat.cversion as u32) + i64::from(stat.num_children)) / 2),
+        }
+    }
+
+    pub fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
+        let temporary = || format::acl_entry("auth", "", perm::READ | perm::CREATE | perm::ADMIN);
+        let acl = record.acl.iter().cloned();
+        acl.chain(self.sets_acl.then(temporary)).collect()
+    }
+}
+
+fn is_of_load(entry: &Acl<'_>) -> bool {
+    entry.id.scheme.or_empty() == "digest" && user(entry) == LOAD_USER
+}
+
+fn user<'a>(entry: &'a Acl<'_>) -> &'a str {
+    let id = entry.id.id.or_empty();
+    id.split_once(':').map_or(id, |(user, _)| user)
+}
+
+/// A masked digest is compared by its user.
+fn is_same_acl(found: &[Acl<'_>], wanted: &[Acl<'_>]) -> bool {
+    let is_same = |(found, wanted): (&Acl<'_>, &Acl<'_>)| {
+        found.perms == wanted.perms
+            && found.id.scheme.or_empty() == wanted.id.scheme.or_empty()
+            && (found.id.id.or_empty() == wanted.id.id.or_empty()
+                || format::is_masked(found) && user(found) == user(wanted))
+    };
+    found.len() == wanted.len() && found.iter().zip(wanted).all(is_same)
+}
+
+/// A loaded znode, and what is known of its children.
+pub(super) struct Parent {
+    pub path: String,
+    /// The ACL that is yet to be set.
+    pub final_acl: Option<Vec<Acl<'static>>>,
+    is_new: bool,
+    counter: Option<i64>,
+    /// The highest sequence number in the children's names.
+    sequence_max: Option<i64>,
+}
+
+impl Parent {
+    /// The next sequence number and the highest loaded one, if the next is not higher.
+    pub fn stale_counter(&self) -> Option<(i64, i64)> {
+        self.counter
+            .zip(self.sequence_max)
+            .filter(|(next, highest)| next <= highest)
+    }
+}
+
+/// The last loaded znode and its ancestors, from the root down.
+#[derive(Default)]
+pub(super) struct Ancestors(Vec<Parent>);
+
+impl Ancestors {
+    /// Whether the load has created an ancestor of `path`, so that `path` cannot exist yet.
+    pub fn is_below_new(&self, path: &str) -> bool {
+        self.0
+            .iter()
+            .any(|parent| parent.is_new && is_within(path, &parent.path))
+    }
+
+    /// Records a completed step. Appends the znodes whose descendants are now all loaded to `finished`.
+    pub fn push(&mut self, record: Record, step: Step, finished: &mut Vec<Parent>) {
+        let is_finished = |parent: &mut Parent| {
+            parent.path == record.path || !is_within(&record.path, &parent.path)
+        };
+        finished.extend(std::iter::from_fn(|| self.0.pop_if(is_finished)));
+        let is_new = step.action == Action::Create;
+        if let Some(parent) = self.0.last_mut() {
+            parent.counter = parent.counter.map(|counter| counter + i64::from(is_new));
+            parent.sequence_max = parent.sequence_max.max(sequence_number(name(&record.path)));
+        }
+        self.0.push(Parent {
+            path: record.path,
+            final_acl: step.sets_acl.then_some(record.acl),
+            is_new,
+            counter: step.counter,
+            sequence_max: None,
+        });
+    }
+
+    pub fn finish(&mut self) -> Vec<Parent> {
+        self.0.drain(..).rev().collect()
+    }
+
+    pub fn has_temporary_acls(&self) -> bool {
+        self.0
+            .iter()
+            .any(|parent| parent.is_new && parent.final_acl.is_some())
+    }
+}
+
+/// A name that ends with ten digits may as well end with a timestamp. A leading zero tells the two apart.
+fn sequence_number(name: &str) -> Option<i64> {
+    let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;
+    let is_sequence = digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
+    digits.parse().ok().filter(|_| is_sequence)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn item(path: &str, acl: &[Acl<'static>]) -> Item {
+        let record = Record {
+            acl: acl.to_vec(),
+            ..Item::implied(path).record
+        };
+        Item {
+            record,
+            is_implied: false,
+        }
+    }
+
+    fn digest(id: &str) -> Acl<'static> {
+        format::acl_entry("digest", id, perm::ALL)
+    }
+
+    #[test]
+    fn paths_are_relocated() {
+        assert_eq!(relocate("/a/b/c", "/a", "/x/y"), "/x/y/b/c");
+        assert_eq!(relocate("/a/b", "/a", "/"), "/b");
+        assert_eq!(relocate("/a", "/a", "/"), "/");
+        assert_eq!(relocate("/a", "/", "/x"), "/x/a");
+        assert_eq!(relocate("/", "/", "/x"), "/x");
+    }
+
+    #[test]
+    fn each_ancestor_is_implied_once() {
+        let implied = |path, previous| Vec::from_iter(new_ancestors(path, previous));
+        assert_eq!(implied("/a/b/c", ""), ["/", "/a", "/a/b"]);
+        assert_eq!(implied("/a/b/c", "/a/bb"), ["/a/b"]);
+        assert!(implied("/a/b/c", "/a/b").is_empty() && implied("/", "").is_empty());
+    }
+
+    #[test]
+    fn only_protected_parents_get_a_temporary_entry() {
+        let entries = |item: &Item| Step::missing(item).initial_acl(&item.record).len();
+        let mut protected = item("/a", &[digest("bob:hash")]);
+        assert_eq!(entries(&protected), 2);
+        protected.record.may_have_children = false;
+        assert_eq!(entries(&protected), 1);
+        assert_eq!(entries(&item("/a", &format::open_acl())), 1);
+    }
+
+    #[test]
+    fn existing_znodes_change_only_on_request() {
+        let bob = item("/a", &[digest("bob:hash")]);
+        let step = |item, data: &[u8], ids: &[&str], ephemeral_owner, overwrite| {
+            let acl = Vec::from_iter(ids.iter().map(|id| digest(id)));
+            let stat = Stat {
+                ephemeral_owner,
+                ..Stat::default()
+            };
+            let step = Step::existing(item, data, &acl, &stat, overwrite);
+            (step.action, step.sets_data, step.sets_acl)
+        };
+        let (same, differing) = (
+            (Action::Keep, false, false),
+            (Action::KeepDiffering, false, false),
+        );
+        assert_eq!(step(&bob, b"", &["bob:hash"], 0, true), same);
+        assert_eq!(step(&bob, b"", &["bob:x"], 0, true), same);
+        assert_eq!(step(&bob, b"new", &["eve:hash"], 0, false), differing);
+        assert_eq!(step(&bob, b"new", &["bob:hash"], 7, true), differing);
+        assert_eq!(
+            step(&bob, b"new", &["bob:hash"], 0, true),
+            (Action::Overwrite, true, false)
+        );
+        assert_eq!(
+            step(&bob, b"", &["bob:other"], 0, true),
+            (Action::Overwrite, false, true)
+        );
+        let unfinished = ["bob:hash", "ferrokeeper-load:hash"];
+        assert_eq!(
+            step(&bob, b"", &unfinished, 0, false),
+            (Action::Keep, false, true)
+        );
+        let implied = Item::implied("/a");
+        assert_eq!(step(&implied, b"new", &unfinished, 0, true), same);
+    }
+
+    #[test]
+    fn counter_is_stale_only_after_a_gap() {
+        let (mut ancestors, mut finished) = (Ancestors::default(), Vec::new());
+        for path in [
+            "/",
+            "/a",
+            "/a/n0000000000",
+            "/a/n0000000001",
+            "/b",
+            "/b/n0000000001",
+            "/c",
+            "/c/1795235426",
+        ] {
+            let item = Item::implied(path);
+            let step = Step::missing(&item);
+            ancestors.push(item.record, step, &mut finished);
+        }
+        finished.extend(ancestors.finish());
+        let stale = finished
+            .iter()
+            .filter_map(|parent| Some((&*parent.path, parent.stale_counter()?)));
+        assert_eq!(Vec::from_iter(stale), [("/b", (1, 1))]);
+    }
+}

@@ -1,0 +1,204 @@
+//! The znodes of a subtree as a stream, from a server or from a backup: in pre-order, siblings sorted by name.
+
+use std::path::PathBuf;
+
+use base::ids::Zxid;
+use clap::Args;
+use client::Client;
+use client::tls::Properties;
+use config::SystemProperties;
+use datatree::tree::{Kind, Tree, acl};
+use proto::{Acl, Stat};
+
+use super::{Warnings, incomplete, live};
+use crate::backup::restore::{self, Target};
+use crate::progress::Progress;
+use crate::remote::RemoteArgs;
+use crate::{Stopped, time};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct SourceArgs {
+    /// The top of the subtree
+    #[arg(default_value = "/", value_parser = crate::path)]
+    path: String,
+    /// Read the backup in this directory instead of a server. Needs memory for the backup's whole tree
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+    /// Read the backup as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, as of its end
+    #[arg(long, value_parser = time::parse, requires = "from", conflicts_with = "zxid")]
+    time: Option<i64>,
+    /// Read the backup as of this transaction, and including it: 0x100000007
+    #[arg(long, value_parser = crate::zxid, requires = "from")]
+    zxid: Option<i64>,
+    #[command(flatten)]
+    pub(super) remote: RemoteArgs,
+}
+
+impl SourceArgs {
+    pub(super) fn open(
+        &self,
+        properties: &SystemProperties,
+        client: &Properties,
+    ) -> Result<Source, Stopped> {
+        let origin = match &self.from {
+            None => Origin::Server(self.remote.open(properties, client)?.session()?),
+            Some(dir) => {
+                let (tree, zxid) = restore::in_memory(dir, Target::of(self.zxid, self.time))?;
+                Origin::Backup(Box::new(tree), zxid)
+            }
+        };
+        Ok(Source {
+            top: self.path.clone(),
+            origin,
+        })
+    }
+}
+
+pub(super) struct Source {
+    pub top: String,
+    origin: Origin,
+}
+
+enum Origin {
+    Server(Client),
+    Backup(Box<Tree>, Zxid),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Znode {
+    pub path: String,
+    /// 0 for the top of the subtree.
+    pub depth: usize,
+    pub stat: Stat,
+    /// A server shows containers and TTL znodes as persistent.
+    pub kind: Kind,
+    pub acl: Vec<Acl<'static>>,
+    /// `None` for null data, and without [`Scope::with_data`].
+    pub data: Option<Vec<u8>>,
+}
+
+pub(super) enum Entry {
+    Znode(Box<Znode>),
+    /// The path of a znode whose ACL hides the znode and its descendants.
+    Unreadable(String),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Scope {
+    pub depth_max: usize,
+    pub with_data: bool,
+}
+
+pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Stopped>;
+
+/// The result of a walk that reached its end.
+#[must_use]
+pub(super) struct Walked {
+    pub unreadable: u64,
+}
+
+impl Walked {
+    pub fn check_complete(&self) -> Result<(), Stopped> {
+        match self.unreadable {
+            0 => Ok(()),
+            count => Err(incomplete(format!(
+                "incomplete: {count} znodes and their descendants may not be read. Add --auth, or read a backup \
+                 with --from"
+            ))),
+        }
+    }
+}
+
+impl Source {
+    /// The zxid at which the stream is exact. A server's tree may change during the walk.
+    pub fn zxid(&self) -> Option<Zxid> {
+        match self.origin {
+            Origin::Server(_) => None,
+            Origin::Backup(_, zxid) => Some(zxid),
+        }
+    }
+
+    pub fn walk(
+        &self,
+        scope: Scope,
+        progress: Progress,
+        mut visit: impl FnMut(Entry) -> Result<(), Stopped>,
+    ) -> Result<Walked, Stopped> {
+        let (mut unreadable, mut exists) = (Warnings::default(), false);
+        let mut visit = |entry: Entry| {
+            exists = true;
+            progress.add(1);
+            if let Entry::Unreadable(path) = &entry {
+                unreadable.add(format_args!("no permission to read {path}"));
+            }
+            visit(entry)
+        };
+        match &self.origin {
+            Origin::Server(client) => live::walk(client, &self.top, scope, &mut visit)?,
+            Origin::Backup(tree, _) => walk_tree(tree, &self.top, scope, &mut visit)?,
+        }
+        if !exists {
+            let top = &self.top;
+            return Err(Stopped::failed(match self.zxid() {
+                None => format!("{top} does not exist"),
+                Some(zxid) => format!(
+                    "{top} does not exist in the backup at zxid {zxid}. Choose another --time or --zxid: \
+                     `ferrokeeper log DIR --path {top}` shows when the znode was created and deleted"
+                ),
+            }));
+        }
+        Ok(Walked {
+            unreadable: unreadable.count,
+        })
+    }
+}
+
+fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(), Stopped> {
+    let mut stack = Vec::from_iter(tree.find(top).map(|id| (id, 0)));
+    while let Some((id, depth)) = stack.pop() {
+        let node = tree.node(id);
+        // A backup does not say whether its server had TTL znodes enabled.
+        let kind = Kind::of(node.owner, Kind::is_ttl(node.owner));
+        let mut stat = tree.stat(node);
+        if let Kind::Ttl(_) = kind {
+            stat.ephemeral_owner = 0;
+        }
+        let acl = tree.acl(node).iter();
+        visit(Entry::Znode(Box::new(Znode {
+            path: if depth == 0 {
+                top.to_owned()
+            } else {
+                tree.path_of(id)
+            },
+            depth,
+            stat,
+            kind,
+            acl: acl.map(|entry| acl::to_wire(entry).into_owned()).collect(),
+            data: node.data().filter(|_| scope.with_data).map(<[u8]>::to_vec),
+        })))?;
+        if depth < scope.depth_max {
+            let first = stack.len();
+            stack.extend(tree.children(id).map(|(child, _)| (child, depth + 1)));
+            stack[first..].sort_unstable_by_key(|(id, _)| std::cmp::Reverse(tree.node(*id).name()));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+impl Znode {
+    /// A persistent znode in a walk from the root.
+    pub fn example(path: &str, data_length: i32) -> Znode {
+        Znode {
+            path: path.to_owned(),
+            depth: path.trim_end_matches('/').matches('/').count(),
+            stat: Stat {
+                data_length,
+                ..Stat::default()
+            },
+            kind: Kind::Persistent,
+            acl: super::format::open_acl(),
+            data: None,
+        }
+    }
+}
