@@ -82,7 +82,7 @@ def test_java_leader_is_replaced(sandbox):
     tool = Tool(sandbox, ensemble[1])
     new = ensemble.add("ferrokeeper")
     printed = tool.succeeds(*add_arguments(new), "--wait", "0").stdout
-    assert "# Add all settings of server " in printed
+    assert "# Add all settings of server " in printed and SUPER_DIGEST in printed
     start_with(new, printed + "initLimit=40\nsyncLimit=10\nadmin.enableServer=false\n")
     tool.succeeds(*add_arguments(new))
     assert json.loads(tool.succeeds("remove", 3, "--output", "json").stdout)["voters"] == [1, 2, 4]

@@ -1,5 +1,7 @@
 """Runs `ferrokeeper ensemble` against a member."""
 
+import re
+
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
 from harness.waiting import eventually
@@ -28,7 +30,12 @@ class Tool:
         return runs[-1]
 
     def succeeds(self, *arguments):
-        return self.until(arguments, lambda done: done.returncode == 0)
+        def is_done(done):
+            # No timeout explains these, so another attempt would only hide a bug.
+            assert done.returncode in (0, 1) and not re.search("the right to|refuses the change", done.stderr), done
+            return done.returncode == 0
+
+        return self.until(arguments, is_done)
 
     def refuses(self, why, *arguments):
         def is_refused(done):

@@ -115,12 +115,19 @@ impl<'a> Ensemble<'a> {
             .map_err(Failure::transient)
     }
 
+    /// Prefers the members that the operator has named, and then voters: a new member may lack the super user's digest.
     fn addresses(&self, matches: impl Fn(&Member) -> bool) -> Vec<Address> {
+        let given = self.remote.addresses();
         let members = self.survey.members.iter();
         let members = members.filter(|member| member.is_in_quorum() && matches(member));
-        members
-            .filter_map(|member| member.address.clone())
-            .collect()
+        let ranked = members.filter_map(|member| {
+            let address = member.address.clone()?;
+            Some(((given.contains(&address), member.is_voter), address))
+        });
+        let mut ranked: Vec<_> = ranked.collect();
+        let best = ranked.iter().map(|(rank, _)| *rank).max();
+        ranked.retain(|(rank, _)| Some(*rank) == best);
+        ranked.into_iter().map(|(_, address)| address).collect()
     }
 
     /// A session, and the committed configuration. A survey may be older.
@@ -148,6 +155,11 @@ impl<'a> Ensemble<'a> {
         let no_leader = || Failure::Transient("the ensemble has no leader".to_owned());
         if self.leader().ok_or_else(no_leader)? != from {
             return Ok(None);
+        }
+        if self.survey.leader().is_some_and(Member::is_java) {
+            return Err(Failure::Transient(
+                "a Java leader cannot hand over".to_owned(),
+            ));
         }
         // Left to itself, the leader may choose a drained member. A Java voter accepts no named successor.
         let quorum = Quorum::new(membership);

@@ -101,15 +101,20 @@ impl Template {
              # Give it the JVMFLAGS and the key stores that the other members have, if any. On a machine with another\n\
              # member, change dataDir and the ports of the AdminServer and the metrics.\n"
         );
+        let super_digest = credentials.find(|given| given.starts_with("super:"));
+        let super_digest =
+            super_digest.and_then(|given| Some(digest::id_of(self.algorithm()?, given)));
         if self.settings.is_empty() {
             text += &format!(
                 "# Add all settings of server {from}, except for the server lines, clientPort and dynamicConfigFile.\n\
                  reconfigEnabled=true\n"
             );
+            text.extend(
+                super_digest
+                    .iter()
+                    .map(|digest| format!("{SUPER_DIGEST}={digest}\n")),
+            );
         }
-        let super_digest = credentials.find(|given| given.starts_with("super:"));
-        let super_digest =
-            super_digest.and_then(|given| Some(digest::id_of(self.algorithm()?, given)));
         for (key, value) in &self.settings {
             let known = if value == HIDDEN {
                 super_digest
