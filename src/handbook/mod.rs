@@ -15,6 +15,8 @@ pub const PAGES: &[Page] = pages!(
     compatibility settings performance
 );
 
+const TABLE_WIDTH_MAX: usize = 118;
+
 pub struct Page {
     pub name: &'static str,
     markdown: &'static str,
@@ -82,13 +84,21 @@ impl Page {
         })
     }
 
-    /// Code keeps the indentation of the source, because more would break a pasted here-document.
     fn render(&self, lines: impl Iterator<Item = (Line, &'static str)>) -> String {
         let lines = lines.map(|(kind, text)| match kind {
+            Line::Heading { .. } => text.to_owned(),
             Line::Prose => self.spell_out_links(text),
-            Line::Heading { .. } | Line::Code => text.to_owned(),
+            Line::Code => format!("    {text}"),
         });
-        lines.collect::<Vec<_>>().join("\n").trim_end().to_owned()
+        let lines: Vec<String> = lines.collect();
+        let mut text = String::new();
+        for block in lines.chunk_by(|a, b| a.ends_with('|') && b.ends_with('|')) {
+            match block {
+                [header, _rule, rows @ ..] => text += &table(header, rows),
+                _ => text.extend(block.iter().flat_map(|line| [line, "\n"])),
+            }
+        }
+        text.trim_end().to_owned()
     }
 
     /// Turns `[text](recovery.md#lost-quorum)` into `text (help recovery lost-quorum)`.
@@ -114,6 +124,40 @@ impl Page {
     }
 }
 
+/// Aligns the columns of a Markdown table. A table that is too wide for that gets a paragraph per row.
+fn table(header: &str, rows: &[String]) -> String {
+    fn cells(row: &str) -> Vec<&str> {
+        let row = row.trim().trim_matches('|');
+        row.split(" | ").map(str::trim).collect()
+    }
+    let (header, rows) = (
+        cells(header),
+        Vec::from_iter(rows.iter().map(|row| cells(row))),
+    );
+    let all = || std::iter::once(&header).chain(&rows);
+    let mut widths = vec![0; header.len()];
+    for row in all() {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (cell.chars().count() + 2).max(*width);
+        }
+    }
+    let mut lines = Vec::new();
+    if widths.iter().sum::<usize>() <= TABLE_WIDTH_MAX {
+        lines.extend(all().map(|row| {
+            let padded = row.iter().zip(&widths);
+            String::from_iter(padded.map(|(cell, width)| format!("{cell:width$}")))
+        }));
+    } else {
+        for row in &rows {
+            lines.extend(row.first().map(|first| format!("* {first}")));
+            let rest = header.iter().zip(row).skip(1);
+            let rest = rest.filter(|(_, cell)| !cell.is_empty());
+            lines.extend(rest.map(|(name, cell)| format!("    {name}: {cell}")));
+        }
+    }
+    String::from_iter(lines.iter().flat_map(|line| ["  ", line.trim_end(), "\n"]))
+}
+
 /// The anchor that GitHub gives a heading.
 fn anchor_of(heading: &str) -> String {
     let mut anchor = heading.trim().to_lowercase().replace(' ', "-");
@@ -136,7 +180,7 @@ mod tests {
 
     #[test]
     fn section_has_its_code_and_subsections() {
-        let expected = "## Is it up?\n# a comment [a](b)\n### Details\nmore";
+        let expected = "## Is it up?\n    # a comment [a](b)\n### Details\nmore";
         assert_eq!(PAGE.section("is-it-up").unwrap(), expected);
         assert_eq!(PAGE.section("Is it up?").unwrap(), expected);
         assert_eq!(PAGE.section("a comment"), None);
@@ -149,6 +193,21 @@ mod tests {
         assert_eq!(
             PAGE.section("links").unwrap(),
             "## Links\n[x] a (help sample is-it-up), b (help alarms), c (help recovery lost-quorum), d (README.md)."
+        );
+    }
+
+    #[test]
+    fn tables_are_aligned_unless_too_wide() {
+        let header = "| Name | Default | Meaning |";
+        let row = |meaning: &str| [format!("| tickTime |  | {meaning} |")];
+        assert_eq!(
+            table(header, &row("a tick")),
+            "  Name      Default  Meaning\n  tickTime           a tick\n"
+        );
+        let long = "x".repeat(TABLE_WIDTH_MAX);
+        assert_eq!(
+            table(header, &row(&long)),
+            format!("  * tickTime\n      Meaning: {long}\n")
         );
     }
 
