@@ -235,3 +235,33 @@ def test_load_warns_of_a_sequence_counter_that_falls_back(site):
     _, errors = site.load(site.tree("dump", "/queue").stdout, "--to", "/gap")
     assert "the next sequential child of /gap gets the number 2" in errors
     assert site.zk.create("/gap/other-", sequence=True) == "/gap/other-0000000002"
+
+
+def test_load_continues_after_a_restart_of_the_server(site):
+    site.create_many(["/a", *(f"/a/{number}" for number in range(400))])
+    site.zk.set_acls("/a", [BOB, READABLE])
+    lines = site.tree("dump", "/a", *SUPER).stdout.encode().splitlines(keepends=True)
+    command = [FERROKEEPER, "tree", "load", "--to", "/b", "--server", site.server.connect_string]
+    load = site.sandbox.spawn(command, stdin=subprocess.PIPE)
+    with load.stdin:
+        load.stdin.writelines(lines[:300])
+        load.stdin.flush()
+        eventually("the first batch", lambda: site.zk.exists("/b"))
+        site.server.kill()
+        site.server.start()
+        load.stdin.writelines(lines[300:])
+    assert load.wait() == 0
+    eventually("the client's reconnection", lambda: site.zk.connected)
+    acl, stat = site.zk.retry(site.zk.get_acls, "/b")
+    assert (acl, stat.numChildren) == ([BOB, READABLE], 400)
+
+
+def test_load_works_in_a_chroot_and_without_the_digest_scheme(sandbox):
+    server = sandbox.server({"DigestAuthenticationProvider.enabled": "false"}, "ferrokeeper")
+    connection = server.connect(600_000)
+    for path in ("/a", "/a/zookeeper", "/b"):
+        connection.create(path, b"data")
+    dump = sandbox.run([FERROKEEPER, "tree", "dump", "--server", f"{server.connect_string}/a"]).stdout
+    assert list(znodes(dump)) == ["/", "/zookeeper"]
+    sandbox.run([FERROKEEPER, "tree", "load", "--server", f"{server.connect_string}/b"], input=dump)
+    assert connection.exists("/b/zookeeper")

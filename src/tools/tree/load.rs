@@ -508,7 +508,7 @@ impl Totals {
         }
         if self.parents > 0 {
             note(format_args!(
-                "note: {} parents are not in the dump, and get no data and an open ACL",
+                "note: missing parents ({}) are not in the dump, and get no data and an open ACL",
                 self.parents
             ));
         }

@@ -123,7 +123,9 @@ impl Step {
             sets_data: writes && data_differs,
             sets_acl: writes && acl_differs || is_unfinished,
             // The stat's cversion counts creations and deletions, and the counter only creations.
-            counter: Some((i64::from(stat.cversion as u32) + i64::from(stat.num_children)) / 2),
+            counter: Some(i64::from(
+                stat.cversion.wrapping_add(stat.num_children) as u32 / 2,
+            )),
         }
     }
 
