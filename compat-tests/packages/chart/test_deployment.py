@@ -128,8 +128,7 @@ class Release:
 
     def voters(self):
         """According to the first server."""
-        first = self.kubelet.container("zk-0")
-        lines = first.four_letter("conf").splitlines() if first else []
+        lines = self.kubelet.container("zk-0").four_letter("conf").splitlines()
         return [line for line in lines if line.startswith("server.") and ":participant" in line]
 
 
@@ -240,6 +239,8 @@ def test_syncs_as_under_argo_cd(release, subtests):
         "# A comment.\nmaxClientCnxns = 77",
     }
     release.sync(2)
+    eventually("the pods", lambda: all(release.kubelet.container(f"zk-{i}") for i in (0, 1)))
+    wait_modes(release.containers(), ["follower", "leader"])
     release.wait_size(2)
     first = release.kubelet.container("zk-0")
     first.exec("ensemble.sh", "admin", "ensemble", "--wait=3m")
