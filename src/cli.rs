@@ -455,7 +455,7 @@ mod tests {
             assert!(matches!(parse(line), Ok(Command::Tool { .. })), "{line}");
         }
         for line in [
-            "backup z.cfg",
+            "backup",
             "ensemble recover z.cfg --keep all",
             "ensemble --wait 5",
             "ensemble --wait 5m leader",

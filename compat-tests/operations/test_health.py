@@ -79,7 +79,7 @@ def wait(sandbox, member):
 def test_any_member_or_its_file_leads_to_all_members(sandbox):
     ensemble = sandbox.ensemble(OURS, ["ferrokeeper"], cls=UsualEnsemble)
     client = ensemble[2].session()
-    client.create("/secret")
+    client.ensure("/secret")
     for server in (ensemble[4].connect_string, ensemble[1].config):
         result = shown(sandbox, server, "healthy", ["serving"] * 4)
         members = result["members"]
@@ -154,10 +154,10 @@ def test_lagging_member_is_not_healthy(sandbox):
     ensemble[1].set_disk_faults()
     ensemble.start()
     client = ensemble[3].session()
-    client.create("/before")
+    client.ensure("/before")
     ensemble.wait_equal_zxid()
     ensemble[1].set_disk_faults(slow_ms=10 * PATIENCE * 1000)
-    client.create("/after")
+    client.ensure("/after")
     result = shown(sandbox, ensemble[3].connect_string, "degraded", ["lagging", "serving", "serving"])
     assert result["members"][0]["lag"] >= 1
 

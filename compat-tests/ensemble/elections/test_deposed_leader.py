@@ -6,6 +6,7 @@ import pytest
 
 from ensemble.elections.relay import Relay
 from harness.session import SYNC, set_body
+from harness.waiting import PATIENCE
 from harness.wire import GET, SET, Lost, text
 
 HOUR_MS = 3_600_000
@@ -28,7 +29,9 @@ def client_of_deposed_leader(sandbox, start_ensemble, kind):
     for member in others:
         member.spawn()
     ensemble.wait_serving(*others)
-    assert others[0].session().write(SET, set_body("/key", b"new", -1))[0] == 0
+    writer = others[0].session()
+    writer.read_timeout_s = PATIENCE
+    assert writer.write(SET, set_body("/key", b"new", -1))[0] == 0
     assert client.read("/key")[0] == b"old"
     return client, relay
 

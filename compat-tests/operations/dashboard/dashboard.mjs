@@ -10,6 +10,8 @@ const url = `http://127.0.0.1:${port}/`;
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox", "--disable-gpu"] });
 // The Content-Security-Policy forbids eval, which waitForFunction needs. operations/admin tests the policy.
 const context = await browser.newContext({ bypassCSP: true, viewport: { width: 1200, height: 900 } });
+// Never an expectation, like PATIENCE in the harness.
+context.setDefaultTimeout(120_000);
 const page = await context.newPage();
 const pageErrors = [];
 const foreignRequests = [];

@@ -77,11 +77,11 @@ systemctl() {
 apt-get() { systemctl restart; }
 export -f sudo systemctl apt-get
 
-# The handbook tells the operator to repeat these commands if they fail, as they may on a starved machine.
+# On a starved machine a member may miss the timeout of these commands, which are safe to repeat.
 ferrokeeper() {
   local output
   case "$1 ${2-}" in
-    "ensemble drain" | "ensemble leader" | "ensemble add" | "ensemble remove")
+    "ensemble drain" | "ensemble leader" | "ensemble add" | "ensemble remove" | "log-level "*)
       for _ in 1 2; do
         output=$(command ferrokeeper "$@") && echo "$output" && return
         command ferrokeeper ensemble --wait 10s >&2 || true

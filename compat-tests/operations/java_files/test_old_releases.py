@@ -8,6 +8,7 @@ from harness import java
 from harness.ensemble import Ensemble, Member
 from harness.project import FERROKEEPER
 from harness.session import EPHEMERAL, GET_ACL, SEQUENTIAL, multi_body, set_body
+from harness.waiting import PATIENCE
 from harness.wire import DELETE, SET, create_body, text
 
 pytestmark = pytest.mark.java
@@ -22,6 +23,7 @@ SETTINGS = {"maxSessionTimeout": SESSION_MS}
 def fill(server):
     """Writes some 250 transactions of all kinds, and leaves a session with an ephemeral znode open."""
     session, brief = server.session(SESSION_MS), server.session(SESSION_MS)
+    session.read_timeout_s = brief.read_timeout_s = PATIENCE
 
     def create(by, path, flags=0):
         assert by.write(CREATE, create_body(path, path.encode(), flags))[0] == 0

@@ -6,7 +6,7 @@ import pytest
 
 from harness.server import SUPER_PASSWORD
 from harness.session import EPHEMERAL, Session
-from harness.waiting import eventually
+from harness.waiting import PATIENCE, eventually
 from harness.wire import Lost
 from operations.members.tool import Tool
 
@@ -18,6 +18,7 @@ def readiness(server):
 
 def accepts_sessions(server):
     session = server.session()
+    session.read_timeout_s = PATIENCE
     try:
         session.connect_to(server.port)
     except Lost:
@@ -35,6 +36,7 @@ def test_leadership_and_clients_move_away(sandbox):
     movable = [Session(lambda: ports, 600_000) for _ in range(4)]
     tied = drained.session(600_000)
     for number, session in enumerate([*movable, tied]):
+        session.read_timeout_s = PATIENCE
         session.connect_to(drained.port)
         session.create(f"/owned{number}", flags=EPHEMERAL)
 

@@ -12,6 +12,7 @@ follow operations downgrade
 [ "$(sort -u pids zk{1,2,3}/pid | wc -l)" = 12 ]
 
 follow operations change-the-leader
+ferrokeeper ensemble --wait 5m
 ferrokeeper status zk2:2181 | grep leader
 follow operations drain-a-member
 ferrokeeper status zk2:2181 | grep follower

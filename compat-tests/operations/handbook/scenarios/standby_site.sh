@@ -6,6 +6,10 @@ cli zk1 create /app data
 settle zk{1..6}
 
 crash zk1 zk2 zk3
+# `recover` refuses while an observer has yet to notice.
+for host in zk4 zk5 zk6; do
+  while ferrokeeper status $host:2181; do sleep 0.05; done
+done
 follow recovery fail-over-to-the-standby-site
 expect_voters 4 5 6
 expect_value /app data zk4 zk5 zk6
