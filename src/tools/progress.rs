@@ -1,5 +1,5 @@
-//! Reports the progress of a tool on stderr, from one second after the tool began: as a bar on a terminal, and otherwise
-//! as an occasional line that starts with [`PREFIX`].
+//! Reports the progress of a tool on stderr, from one second after the tool began: as a bar on a terminal, and
+//! otherwise as an occasional line that starts with [`PREFIX`].
 //!
 //! A thread of its own reports the innermost phase, so a phase that blocks or cannot count is visible too. Nothing is
 //! reported, and no thread runs, until [`enable`] is called: the simulator and the tests call the tools as a library.
@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
+
+use crate::text;
 
 /// Lets scripts tell progress from warnings and errors.
 const PREFIX: &str = "progress: ";
@@ -161,7 +163,7 @@ impl Phase {
         let amount = match (self.total, self.unit) {
             (0, _) if done == 0 => String::new(),
             (0, Unit::Items) => format!(": {done}"),
-            (0, Unit::Bytes) => format!(": {} MiB", done >> 20),
+            (0, Unit::Bytes) => format!(": {}", text::bytes(done)),
             (total, unit) => {
                 let part = |of: usize| (done.min(total) as f64 * of as f64 / total as f64) as usize;
                 let bar = if has_bar {
@@ -172,14 +174,13 @@ impl Phase {
                 match unit {
                     Unit::Items => format!(": {bar}{} % of {total}", part(100)),
                     Unit::Bytes => {
-                        format!(": {bar}{} % of {} MiB", part(100), total.div_ceil(1 << 20))
+                        format!(": {bar}{} % of {}", part(100), text::bytes(total))
                     }
                 }
             }
         };
         // A label may quote a server.
-        let mut label = String::new();
-        let _ = base::logging::one_line(&mut label, &self.label);
+        let label = text::escaped(&self.label);
         format!("{label}{amount} ({} s)", took.as_secs())
     }
 }
@@ -193,7 +194,7 @@ mod tests {
         for (unit, done, total, has_bar, text) in [
             (Unit::Items, 0, 0, true, ""),
             (Unit::Items, 7, 0, true, ": 7"),
-            (Unit::Bytes, 7 << 20, 0, true, ": 7 MiB"),
+            (Unit::Bytes, 70 << 20, 0, true, ": 70 MiB"),
             (
                 Unit::Items,
                 50,
@@ -208,7 +209,7 @@ mod tests {
                 true,
                 ": [####################] 100 % of 100",
             ),
-            (Unit::Bytes, 1 << 20, 4 << 20, false, ": 25 % of 4 MiB"),
+            (Unit::Bytes, 10 << 20, 40 << 20, false, ": 25 % of 40 MiB"),
         ] {
             let phase = Phase {
                 label: "a\nb".to_owned(),

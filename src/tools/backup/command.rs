@@ -35,7 +35,7 @@ pub struct BackupArgs {
     #[arg(value_name = "DIR", required = true, num_args = 1..=2)]
     paths: Vec<PathBuf>,
     /// Keep every time of this period restorable, and delete older files: 7d, 12h. By default nothing is deleted
-    #[arg(long, value_name = "PERIOD", value_parser = time::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     keep: Option<Duration>,
     /// Save the whole tree again, so that a restore has less of the log to replay
     #[arg(long)]
@@ -103,7 +103,7 @@ pub(crate) fn run(
 
 fn json(summary: &BackupSummary, deleted: Deleted) -> Json {
     let snapshot = summary.base.map(|(zxid, nodes)| {
-        Json::object([("zxid", zxid.to_string().into()), ("nodes", nodes.into())])
+        Json::object([("zxid", zxid.to_string().into()), ("znodes", nodes.into())])
     });
     Json::object([
         ("snapshot", snapshot.into()),

@@ -1,5 +1,5 @@
-//! Online and offline backups. A backup is a directory of snapshots and logs in Java's formats, from which a Java server
-//! could also start, plus a manifest with their checksums. The data comes from a server's stores or its client port.
+//! Online and offline backups. A backup is a directory of snapshots and logs in Java's formats, from which a Java
+//! server could also start, plus a manifest with their checksums. The data comes from a server's stores or client port.
 //!
 //! The first backup into a directory writes a full snapshot and the log after it. Later backups are incremental and add
 //! only the new log entries, unless the server has purged some of them. `restore` creates a new server's data from a
