@@ -95,17 +95,20 @@ impl Recorder {
 
     fn connections_are(&mut self, connected: BTreeSet<ServerId>, events: &Events) {
         let before = std::mem::replace(&mut self.connected, connected.clone());
-        // A leader records the same from its links, sooner.
-        let leads = self.serving == Some(Status::Leading);
+        // A leader knows better from its links: a learner may follow without an election connection.
+        if self.serving == Some(Status::Leading) {
+            return;
+        }
         for id in before.difference(&connected) {
             let is_news = self.committed.servers.contains_key(id) && !self.absent.contains_key(id);
-            if is_news && !leads {
+            if is_news {
                 let text = format!("Lost the connection to server {id}");
                 events.record(EventKind::Departure, text);
             }
             self.note_absence(*id);
         }
-        for id in connected.difference(&before).filter(|_| !leads) {
+        for id in connected.difference(&before) {
+            self.heard_from(*id);
             events.record(EventKind::Join, format!("Connected to server {id}"));
         }
     }
@@ -188,6 +191,20 @@ mod tests {
         assert_eq!(events.list()[2].text, "Lost the leader, server 3: silence");
         assert!(recorder.absent.contains_key(&leader));
         recorder.heard_from(leader);
+        assert!(recorder.absent.is_empty());
+    }
+
+    #[test]
+    fn dropped_election_connection_does_not_date_a_later_outage() {
+        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        let other = ServerId(2);
+        recorder.connections_are([other].into(), &events);
+        recorder.connections_are([].into(), &events);
+        assert!(recorder.absent.contains_key(&other));
+        recorder.connections_are([other].into(), &events);
+        assert!(recorder.absent.is_empty());
+        recorder.serves(Status::Leading, Epoch(1), &events);
+        recorder.connections_are([].into(), &events);
         assert!(recorder.absent.is_empty());
     }
 
