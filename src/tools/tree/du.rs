@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<(), Stopped> {
         ]);
         writeln!(io::stdout(), "{json}")?;
     } else {
-        let mut table = text::Table::new(&[">SIZE", ">ZNODES", ">EPHEMERAL", "PATH"]);
+        let mut table = text::Table::new(&[">SIZE", ">ZNODES", ">EPHEMERALS", "PATH"]);
         for subtree in usage.largest {
             let (znodes, ephemerals) = (subtree.znodes.to_string(), subtree.ephemerals.to_string());
             table.row(vec![

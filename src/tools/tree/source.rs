@@ -102,7 +102,7 @@ impl Walked {
         match self.unreadable {
             0 => Ok(()),
             count => Err(incomplete(format!(
-                "incomplete: {count} znodes and their descendants may not be read. Add --auth, or read a backup \
+                "incomplete: {count} znodes and their descendants could not be read. Add --auth, or read a backup \
                  with --from"
             ))),
         }
