@@ -45,7 +45,7 @@ ssh() {
 
 sudo() { "$@"; }
 
-# The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the client port.
+# The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the ports.
 systemctl() {
   local pid_file=$SITE/$MACHINE/pid
   case $1 in
@@ -57,7 +57,7 @@ systemctl() {
         ferrokeeper server /etc/ferrokeeper/zoo.cfg < /dev/null >> "$SITE/$MACHINE.log" 2>&1 &
       echo $! >&9
       exec 9>&-
-      until (: < "/dev/tcp/$MACHINE/2181") 2> /dev/null; do
+      until (: < "/dev/tcp/$MACHINE/2181" 3< "/dev/tcp/$MACHINE/3888") 2> /dev/null; do
         kill -0 $!
         sleep 0.05
       done

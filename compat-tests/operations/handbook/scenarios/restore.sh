@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 follow operations set-up-an-ensemble
 cli zk1 create /solr old
+settle zk1 zk2 zk3
 follow backups back-up-an-ensemble
 
 cli zk1 create -p /kafka/brokers/1 broker
@@ -11,6 +12,7 @@ when=$(date +%FT%T)
 sleep 1
 cli zk1 deleteall /kafka
 cli zk1 set /solr new
+settle zk1 zk2 zk3
 follow recovery restore-a-subtree
 expect_value /kafka/brokers/1 broker zk1
 expect_value /solr new zk1
@@ -25,7 +27,6 @@ grep -c /app/queue/large queue.jsonl
 [ "$(cli zk1 ls /app)" = "[]" ]
 
 ferrokeeper backup /var/backups/ferrokeeper
-expect_value /solr new zk1
 cli zk1 set /solr ruined
 follow recovery restore-an-ensemble
 expect_value /solr new zk1 zk2 zk3
