@@ -85,11 +85,13 @@ def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, too
         view = top(ensemble[1], lambda v: not v["warnings"] and busiest(v) == session and "/hot" in paths_of(v))
         client, host, path = view["clients"][0], view["hosts"][0], view["paths"][paths_of(view).index("/hot")]
         assert (client["server"], client["users"], view["measured_members"]) == (2, ["alice"], 3)
+        assert view["known_members"] == 3
         assert host["host"] == "127.0.0.1"
         assert host["requests_per_second"] >= client["requests_per_second"] > 0
         assert path["reads_per_second"] > path["writes_per_second"] == 0
 
         owner.do("ping")
+        assert len(top(ensemble[1], lambda v: not v["warnings"], "--limit", "0")["clients"]) >= 2
         view = top(ensemble[1], lambda v: not v["warnings"], "--sort", "watches", "--limit", "1")
         assert [(row["session"], row["watches"], row["ephemerals"]) for row in view["clients"]] == [
             (hex(owner.session.id), 1, 1)
@@ -103,7 +105,7 @@ def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, too
 
         done = eventually("a view of two members", text_without_server_1)
         assert (done.returncode, session in done.stdout, "secret" in done.stdout) == (0, True, False)
-        assert "warning  server 1: " in done.stderr
+        assert "warning: server 1: " in done.stderr
 
 
 def test_rights(start_server, top, tool):

@@ -290,8 +290,12 @@ mod tests {
                 r#"{{"state":"serving","role":"follower","zxid":"0x3","clients":212,"memory_used_bytes":31,
                     "memory_limit_bytes":100,"disk_free_bytes":2048,"version":"0.1.0",{alarms}}}"#
             ),
-            format!(r#"{{"state":"syncing","role":"follower","leader":3,"snapshot_nodes":410,{alarms}}}"#),
-            r#"{"state":"serving","role":"leader","zxid":"0x5","nodes":1000,"version":"3.10.0","is_java":true}"#.to_owned(),
+            format!(
+                r#"{{"state":"syncing","role":"follower","leader":3,"snapshot_nodes":410,{alarms}}}"#
+            ),
+            r#"{"state":"serving","role":"leader","zxid":"0x5","nodes":1000,
+                "version":"3.10.0","is_java":true}"#
+                .to_owned(),
         ];
         let member = |(report, id): (&String, i64)| {
             Member::new(

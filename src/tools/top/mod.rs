@@ -41,7 +41,7 @@ pub struct TopArgs {
     /// The period over which rates are measured
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = interval)]
     interval: Duration,
-    /// The rows of each table [default: 10, or what fits the screen]
+    /// The rows of each table; 0 for all [default: 10, or what fits the screen]
     #[arg(long, value_name = "ROWS")]
     limit: Option<usize>,
     /// The order of clients and hosts
@@ -156,7 +156,11 @@ fn show(arguments: &TopArgs, mut view: View) -> io::Result<()> {
     } else {
         ROWS_DEFAULT
     };
-    view.rank(arguments.sort, arguments.limit.unwrap_or(rows));
+    let rows = match arguments.limit {
+        Some(0) => usize::MAX,
+        limit => limit.unwrap_or(rows),
+    };
+    view.rank(arguments.sort, rows);
     let warnings: String = view.warnings().collect();
     let text = if is_json {
         format!("{}\n", view.json())

@@ -156,7 +156,7 @@ impl View {
     /// Whole lines, for a terminal.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let warnings = self.warnings.iter();
-        warnings.map(|text| format!("warning  {}\n", escaped(text)))
+        warnings.map(|text| format!("warning: {}\n", escaped(text)))
     }
 
     pub fn json(&self) -> Json {
@@ -181,7 +181,7 @@ impl View {
                 .with("writes_per_second", rounded(path.writes_per_s))
         });
         let totals = Object::default()
-            .with("members", self.members)
+            .with("known_members", self.members)
             .with("measured_members", self.measured_members)
             .with("connections", self.total.connections);
         let all = self.total.json(totals);
