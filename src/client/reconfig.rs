@@ -9,6 +9,11 @@ use proto::membership::{Membership, ServerLine};
 
 use crate::four_letter;
 
+/// What NO_AUTH means for a reconfiguration, a hand-over or a drain.
+pub const NO_RIGHT: &str = "this command needs the right to write /zookeeper/config, which by default only a super \
+    user has: authenticate as that user (tools: --auth digest:super:PASSWORD), and see `ferrokeeper help security \
+    administrator-access`";
+
 /// The lists of a reconfig request.
 #[derive(Clone, Copy, Default)]
 pub struct Change<'a> {
@@ -33,14 +38,15 @@ impl Change<'_> {
     /// Why the leader has responded with this code. `None` if the code says all that is known.
     pub fn explain(&self, code: ErrorCode, current: &Membership) -> Option<String> {
         Some(match code {
-            ErrorCode::BAD_ARGUMENTS | ErrorCode::MARSHALLING_ERROR => match self.apply_to(current) {
+            ErrorCode::BAD_ARGUMENTS | ErrorCode::MARSHALLING_ERROR => match self.apply_to(current)
+            {
                 Err(error) => error.to_string(),
                 Ok(next) => refused_by_settings(current, &next).to_owned(),
             },
-            ErrorCode::BAD_VERSION => format!("the configuration has the version {:x}", current.version),
-            ErrorCode::NO_AUTH => "a reconfiguration needs the right to write /zookeeper/config, which by default \
-                                   only a super user has: see `ferrokeeper help security administrator-access`"
-                .to_owned(),
+            ErrorCode::BAD_VERSION => {
+                format!("the configuration has the version {:x}", current.version)
+            }
+            ErrorCode::NO_AUTH => NO_RIGHT.to_owned(),
             _ => return None,
         })
     }

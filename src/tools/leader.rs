@@ -95,14 +95,15 @@ fn result(
 
 fn explain(code: ErrorCode) -> Stopped {
     Stopped::failed(match code {
-        ErrorCode::NO_AUTH => "a hand-over needs the right to write /zookeeper/config, like a reconfiguration: \
-                               add --auth digest:super:PASSWORD, and see `ferrokeeper help security`"
-            .to_owned(),
+        ErrorCode::NO_AUTH => client::reconfig::NO_RIGHT.to_owned(),
         ErrorCode::AUTH_FAILED => "the server rejected the credentials".to_owned(),
         ErrorCode::UNIMPLEMENTED => {
-            "the server is standalone, or is a Java server: ask a Ferrokeeper member of an ensemble".to_owned()
+            "the server is standalone, or is a Java server: ask a Ferrokeeper member of an ensemble"
+                .to_owned()
         }
-        code => format!("the result is unknown ({code}): `ferrokeeper ensemble` shows which server leads"),
+        code => format!(
+            "the result is unknown ({code}): `ferrokeeper ensemble` shows which server leads"
+        ),
     })
 }
 

@@ -157,7 +157,7 @@ def test_plain_reconfig_is_logged_and_explained(sandbox):
     for request, is_super, expected in [
         ("-add server.4=zk4:1:2", True, "Arguments are not valid : server.4 has no client port\n"),
         ("-remove 1 -v 7", True, "version No is not valid : the configuration has the version "),
-        ("-remove 1", False, "Insufficient permission : a reconfiguration needs the right to write"),
+        ("-remove 1", False, "Insufficient permission : this command needs the right to write"),
         ("-add server.4=127.0.0.2:1:2;3", True, "warning: server 4 has a vote, and cannot be reached"),
     ]:
         eventually(expected, lambda: expected in shell(request, is_super))  # noqa: B023

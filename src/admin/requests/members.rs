@@ -6,6 +6,7 @@ use datatree::auth::perm;
 use datatree::tree::path;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
+use proto::ErrorCode;
 use proto::admin::AdminError;
 use proto::drain::{DrainRequest, DrainResponse};
 
@@ -48,9 +49,5 @@ fn authorize(pipeline: &Pipeline, request: &AdminRequest) -> Result<(), AdminErr
     if tree.find(path::CONFIG).is_some_and(may_write) {
         return Ok(());
     }
-    Err(AdminError::Refused(
-        "this command needs the right to write /zookeeper/config, which by default only a super user has: add --auth \
-         digest:super:PASSWORD, and see `ferrokeeper help security administrator-access`"
-            .to_owned(),
-    ))
+    Err(AdminError::Code(ErrorCode::NO_AUTH))
 }

@@ -40,7 +40,7 @@ pub struct AddArgs {
     #[arg(long)]
     observer: bool,
     /// How long to wait for the member to start and catch up. 0 only adds the observer and prints its settings
-    #[arg(long, value_name = "TIME", value_parser = time::duration, default_value = "10m")]
+    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "10m")]
     wait: Duration,
     #[command(flatten)]
     remote: RemoteArgs,

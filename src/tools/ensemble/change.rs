@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use base::json::Json;
-use client::reconfig::Change;
+use client::reconfig::{Change, NO_RIGHT};
 use client::{CallError, Client};
 use proto::ErrorCode;
 use proto::hand_over::{ANY_SERVER, HandOverRequest};
@@ -231,9 +231,6 @@ impl<'a> Ensemble<'a> {
         }
     }
 }
-
-pub(super) const NO_RIGHT: &str = "this command needs the right to write /zookeeper/config, which by default only a \
-    super user has: add --auth digest:super:PASSWORD, and see `ferrokeeper help security administrator-access`";
 
 pub(super) const NO_NEW_QUORUM: &str = "too few voters of the new configuration follow the leader";
 

@@ -38,7 +38,7 @@ pub struct DrainArgs {
     #[arg(value_parser = change::server_id)]
     id: ServerId,
     /// Spread the disconnects over this time
-    #[arg(long, value_name = "TIME", value_parser = time::duration, default_value = "10s")]
+    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "10s")]
     over: Duration,
     /// Let the member accept clients again
     #[arg(long, conflicts_with = "over")]
@@ -128,6 +128,7 @@ fn ask(client: &Client, is_drained: bool, close_max: i32) -> Result<DrainRespons
         AdminError::Code(ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED) => {
             Failure::Transient(error.to_string())
         }
+        AdminError::Code(ErrorCode::NO_AUTH) => Failure::refused(client::reconfig::NO_RIGHT),
         _ => Failure::refused(error.to_string()),
     })
 }

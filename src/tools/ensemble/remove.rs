@@ -1,5 +1,7 @@
 //! `ferrokeeper ensemble remove`: takes a member out of the configuration.
 
+use std::time::{Duration, Instant};
+
 use base::ids::ServerId;
 use clap::Args;
 use client::reconfig::Change;
@@ -9,9 +11,13 @@ use proto::membership::Membership;
 use zab::quorum::is_quorum;
 
 use super::change::{self, Ensemble, Failure};
+use super::survey::Member;
 use crate::Stopped;
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
+
+/// How long a refused hand-over is repeated.
+const HAND_OVER_PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
@@ -40,6 +46,7 @@ pub(super) fn run(
         .survey
         .member(id)
         .is_some_and(|member| member.report.is_ok());
+    let began = Instant::now();
     let mut was_sent = false;
     let membership = ensemble.retry(|ensemble| {
         let (client, current) = ensemble.configuration()?;
@@ -53,9 +60,12 @@ pub(super) fn run(
         }
         ensemble.check_reconfig_enabled(Some(id))?;
         was_sent = true;
-        // If the leader cannot hand over, as Java's cannot, the change itself moves leadership, with a longer pause.
-        if let Err(refusal @ Failure::Final(_)) = ensemble.move_leadership(id, &current) {
-            return Err(refusal);
+        // Without a hand-over, which Java members may prevent, the change itself moves leadership, with a longer pause.
+        let has_java = ensemble.survey.members.iter().any(Member::is_java);
+        match ensemble.move_leadership(id, &current) {
+            Err(Failure::Transient(_)) if has_java || began.elapsed() > HAND_OVER_PATIENCE => {}
+            Err(failure) => return Err(failure),
+            Ok(_) => {}
         }
         let leaving = id.to_string();
         let change = Change {
