@@ -114,7 +114,7 @@ def test_mistakes_change_nothing(sandbox):
     anonymous.refuses("right to write /zookeeper/config", "remove", leader.sid)
     assert sandbox.run(tool.command("add", 4, "zk4:2181"), check=False).returncode == 2
     dead.kill()
-    tool.refuses(f"these are down or drained: {dead.sid}.", "remove", alive.sid)
+    tool.refuses(f"these are down, lagging or drained: {dead.sid}.", "remove", alive.sid)
     assert lines(leader) == {server.line for server in ensemble}
     alive.kill()
     eventually("the quorum to end", lambda: leader.mode() is None)

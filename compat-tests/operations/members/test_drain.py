@@ -63,7 +63,7 @@ def test_leadership_and_clients_move_away(sandbox):
     assert "1 of the clients found no other server" in tool.succeeds("drain", drained.sid).stderr
 
     # The quorum needs the others now, and the drained member still votes.
-    tool.refuses(f"down or drained ({drained.sid})", "drain", others[0].sid)
+    tool.refuses(f"down, lagging or drained ({drained.sid})", "drain", others[0].sid)
     next(server for server in ensemble.followers() if server is not drained).kill()
     tool.refuses(f"the quorum needs server {drained.sid}", "drain", drained.sid)
     ensemble.leader().session().ensure("/committed")
@@ -81,6 +81,24 @@ def test_restart_ends_a_drain(sandbox):
     drained.stop()
     drained.start()
     eventually("a session", lambda: accepts_sessions(drained))
+
+
+def test_lagging_voter_does_not_count(sandbox):
+    ensemble = sandbox.ensemble(settings={"syncLimit": 600}, start=False)
+    ensemble[1].set_disk_faults()
+    ensemble.start()
+    ensemble[1].set_disk_faults(slow_ms=3_600_000)
+    tool = Tool(sandbox, ensemble[3])
+    tool.refuses("lagging or drained (1)", "drain", 2)
+    tool.refuses("lagging or drained: 1.", "remove", 2)
+
+
+def test_concurrent_drains_leave_a_quorum(sandbox):
+    ensemble = sandbox.ensemble()
+    tool = Tool(sandbox, ensemble.leader())
+    drains = [sandbox.spawn(tool.command("drain", server.sid)) for server in ensemble.followers()]
+    assert sorted(drain.wait() for drain in drains) in ([0, 1], [1, 1])
+    eventually("an undrained quorum", lambda: sum(map(accepts_sessions, ensemble)) >= 2)
 
 
 def test_standalone_server_is_refused(sandbox):

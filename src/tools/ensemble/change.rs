@@ -99,9 +99,23 @@ impl<'a> Ensemble<'a> {
         self.survey.member(id).is_some_and(Member::is_in_quorum)
     }
 
-    /// Serves, and is not about to be stopped.
+    /// Makes lag visible, which takes two surveys. Even an idle ensemble has a recent transaction for that: the session
+    /// that [`Ensemble::find`] has opened.
+    pub(super) fn measure_lag(&mut self) {
+        let newer = Survey::take(self.remote);
+        // Lag is measured against the leader of the earlier survey.
+        if newer.leader().is_some() {
+            self.survey = newer;
+        }
+        self.refresh();
+    }
+
+    /// Serves, keeps up, and is not about to be stopped. Alarms do not count: a member that refuses writes still votes,
+    /// and all members may share that alarm.
     pub(super) fn is_available(&self, id: ServerId) -> bool {
-        self.serves(id) && !self.survey.member(id).is_some_and(is_drained)
+        let is_fit =
+            |member: &Member| member.is_in_quorum() && !member.is_lagging && !is_drained(member);
+        self.survey.member(id).is_some_and(is_fit)
     }
 
     pub(super) fn leader(&self) -> Option<ServerId> {

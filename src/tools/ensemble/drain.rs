@@ -74,8 +74,10 @@ pub(super) fn run(
         let json = Json::object([("id", id.0.into()), ("drained", false.into())]);
         return Ok(ensemble.print(&format!("server {id} accepts clients again"), &json)?);
     }
+    ensemble.measure_lag();
     check_spare(&membership, id, &|id| ensemble.is_available(id)).map_err(Stopped::failed)?;
     let leader = ensemble.retry(|ensemble| ensemble.move_leadership(id, &membership))?;
+    claim(&mut ensemble, id, &membership)?;
     let mut shedding = Shedding {
         began: Instant::now(),
         over: arguments.over,
@@ -84,6 +86,43 @@ pub(super) fn run(
     ensemble.retry(|ensemble| shedding.run(&session(ensemble, id)?, &progress))?;
     drop(progress);
     report(&ensemble, id, leader, shedding.counts)
+}
+
+/// Marks the member as drained, and only then checks the quorum again. So of two concurrent drains at least one sees
+/// the other, and withdraws before it has closed a connection.
+fn claim(
+    ensemble: &mut Ensemble<'_>,
+    id: ServerId,
+    membership: &Membership,
+) -> Result<(), Stopped> {
+    let drained = |ensemble: &Ensemble<'_>| -> Vec<ServerId> {
+        let members = ensemble
+            .survey
+            .members
+            .iter()
+            .filter(|member| change::is_drained(member));
+        members.filter_map(|member| member.id).collect()
+    };
+    let before = drained(ensemble);
+    ensemble.retry(|ensemble| ask(&session(ensemble, id)?, true, 0))?;
+    ensemble.refresh();
+    let checked = ensemble.retry(|ensemble| {
+        let has_rival = drained(ensemble)
+            .iter()
+            .any(|other| *other != id && !before.contains(other));
+        check_spare(membership, id, &|id| ensemble.is_available(id)).map_err(|why| {
+            // Otherwise the members may still be joining a new leader.
+            if has_rival {
+                Failure::refused(why)
+            } else {
+                Failure::Transient(why)
+            }
+        })
+    });
+    if checked.is_err() && !before.contains(&id) {
+        ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
+    }
+    checked
 }
 
 /// A drained member is about to be stopped, so the quorum must not need that member, nor one that is drained already.
@@ -105,7 +144,8 @@ fn check_spare(
         )
     } else {
         format!(
-            "the quorum needs server {id}, because other voters are down or drained ({missing}): bring them back first"
+            "the quorum needs server {id}, because other voters are down, lagging or drained ({missing}): bring them \
+             back first"
         )
     })
 }
@@ -247,7 +287,7 @@ mod tests {
         assert_eq!(refusal(&voters(3), 1, &[]), "");
         assert_eq!(refusal(&voters(3), 1, &[1]), "");
         assert_eq!(refusal(&voters(5), 1, &[2]), "");
-        assert!(refusal(&voters(3), 1, &[2]).contains("down or drained (2)"));
+        assert!(refusal(&voters(3), 1, &[2]).contains("down, lagging or drained (2)"));
         assert!(refusal(&voters(2), 1, &[]).contains("no spare voter"));
 
         let weighted = "server.1=a:1:2 server.2=b:1:2 server.3=c:1:2 server.4=d:1:2:observer group.1=1:2:3 weight.1=3";

@@ -42,6 +42,7 @@ pub(super) fn run(
     let id = arguments.id;
     let progress = Progress::new(format!("removing server {id}"), 0);
     let mut ensemble = Ensemble::find(remote)?;
+    ensemble.measure_lag();
     let was_running = ensemble
         .survey
         .member(id)
@@ -105,8 +106,8 @@ fn check(
     }
     if !is_quorum(&next, is_available) {
         return Err(format!(
-            "removing server {id} would leave no quorum: of the remaining voters ({}), these are down or drained: {}. \
-             Bring them back, or remove them first",
+            "removing server {id} would leave no quorum: of the remaining voters ({}), these are down, lagging or \
+             drained: {}. Bring them back, or remove them first",
             change::list(voters()),
             change::list(voters().filter(|id| !is_available(*id))),
         ));
@@ -128,7 +129,9 @@ mod tests {
         assert_eq!(refusal(3, 1, &[]), "");
         assert_eq!(refusal(3, 1, &[1]), "");
         assert_eq!(refusal(5, 1, &[2]), "");
-        assert!(refusal(3, 1, &[2]).contains("voters (2, 3), these are down or drained: 2."));
+        assert!(
+            refusal(3, 1, &[2]).contains("voters (2, 3), these are down, lagging or drained: 2.")
+        );
         assert!(refusal(5, 1, &[2, 3]).contains("no quorum"));
         assert!(refusal(1, 1, &[]).contains("only voter"));
         assert!(refusal(3, 4, &[]).ends_with("the members are 1, 2, 3"));
