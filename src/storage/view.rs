@@ -8,12 +8,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use proto::identity::EnsembleId;
+
 use crate::disk_budget::{self, DiskBudget};
 use crate::epochs::Epochs;
 use crate::layout;
 use crate::log::LogHandle;
 use crate::state::StateView;
-use crate::{Restore, StorageConfig, StorageError, install};
+use crate::{Restore, StorageConfig, StorageError, identity, install};
 
 /// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
 const ATTEMPTS: usize = 20;
@@ -78,6 +80,14 @@ impl View {
     pub fn committed(&self) -> i64 {
         self.epochs.committed().unwrap_or(0).max(self.marker())
     }
+}
+
+/// The identity of the ensemble or standalone server whose history the stores hold, if that is settled.
+pub fn data_identity(config: &StorageConfig) -> Result<Option<EnsembleId>, StorageError> {
+    let record = identity::read(&layout::find(config)?.1)?;
+    let confirmed = record.identity.filter(|identity| identity.is_confirmed);
+    let of_standalone = record.standalone.map(|run| run.id);
+    Ok(of_standalone.or(confirmed.map(|identity| identity.id)))
 }
 
 fn attempt(config: &StorageConfig) -> Result<View, StorageError> {

@@ -114,14 +114,34 @@ def test_another_servers_backup_is_refused(sandbox, server, start_server):
     assert "does not match this server" in refusal(sandbox, other)
 
 
+def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start_server):
+    back_up(server, sandbox.path / "backup")
+    # The log of an imported server begins after the snapshot.
+    busy, other = start_server(SETTINGS, "ferrokeeper"), start_server(SETTINGS, "ferrokeeper", start=False)
+    connection = busy.connect(SESSION_MS)
+    for number in range(30):
+        connection.create(f"/{number}")
+    busy.stop()
+    other.configure()
+    ferrokeeper("export", busy.config, other.data)
+    ferrokeeper("import", other.config)
+    assert "the backup is of ensemble" in refusal(sandbox, other.start())
+
+
 def test_protected_znodes_need_the_super_user(sandbox, server):
     """The root is open, so every client has all permissions on the root."""
     directory, connection = sandbox.path / "backup", server.connect(SESSION_MS)
     back_up(server, directory)
     assert connection.call(calls.OP["multi"], calls.multi(("create", calls.create("/secret", calls.NOBODY))))[0] == 0
-    assert "ACLs protect znodes in the tree: add --auth" in refusal(sandbox, server)
+    assert "ACLs protect znodes here" in refusal(sandbox, server)
     assert connection.call(DELETE, calls.versioned("/secret"))[0] == 0
-    assert "ACLs protect znodes in the log: add --auth" in refusal(sandbox, server)
+    # Also for a part of the log that does not show the ACL.
+    zxid = connection.last_zxid
+    _, reply = connection.call(ADMIN, struct.pack(">iiqq", BACKUP, LOG, zxid - 1, zxid))
+    assert b"ACLs protect znodes here" in reply.data
+    server.stop()
+    connection = server.start().connect(SESSION_MS)
+    assert "ACLs protect znodes here" in refusal(sandbox, server)
     assert connection.call(calls.OP["setACL"], calls.set_acl("/", calls.NOBODY))[0] == 0
     assert "all permissions on the root" in refusal(sandbox, server)
     back_up(server, directory, *AS_SUPER_USER)

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
-use datatree::auth::{Acl, Id, Providers, perm};
+use datatree::auth::{Acl, AclEntry, Id, Providers, perm};
 use datatree::tree::acl;
 use jute::Buffer;
 use pipeline::admin::AdminRequest;
@@ -19,9 +19,9 @@ use proto::admin::AdminError;
 use proto::txn::{MultiTxn, SetAclTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
 use serde::{Deserialize, Serialize};
+use storage::view::data_identity;
 use storage::{LogHandle, group};
 
-use crate::admin_server::auth::is_super;
 use crate::admin_server::{Backup, Taken};
 use crate::status::Status;
 
@@ -62,6 +62,8 @@ pub struct Position {
     pub has_digest: bool,
     /// Of the tree at `applied`.
     pub digest: i64,
+    /// See [`data_identity`]. Zero if there is none.
+    pub identity: i64,
     pub is_member: bool,
     pub extended_types: bool,
     pub field_bytes_max: i64,
@@ -123,11 +125,11 @@ impl RemoteBackups {
             providers: &self.data.pipeline.rules().providers,
             ids: &request.ids,
         };
-        self.check_tree(reader)?;
+        let applied = self.check_tree(reader)?;
         let Request { part, from, to } = jute::from_slice(&request.body)?;
         match part {
-            Part::POSITION => Ok(jute::to_vec(&self.position())?),
-            Part::LOG => self.log_chunk(reader, from, to),
+            Part::POSITION => Ok(jute::to_vec(&self.position()?)?),
+            Part::LOG => self.log_chunk(reader, from, to.min(applied)),
             Part::SNAPSHOT => self.snapshot_chunk(request, from),
             _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
         }
@@ -135,26 +137,35 @@ impl RemoteBackups {
 
     /// A backup shows everything. Rights on the root do not justify that: the root is open by default, even where
     /// applications protect their subtrees.
-    fn check_tree(&self, reader: Reader<'_>) -> Result<(), AdminError> {
-        if is_super(reader.ids) {
-            return Ok(());
-        }
+    ///
+    /// Returns the applied zxid, up to which the check holds. Whatever the log truncates or appends later lies beyond.
+    fn check_tree(&self, reader: Reader<'_>) -> Result<i64, AdminError> {
         let tree = self.data.pipeline.tree();
+        let applied = tree.applied_zxid().0;
+        if reader.sees_all() {
+            return Ok(applied);
+        }
+        // Deleting a znode needs no right on that znode, and must not make its past values public.
+        if tree.had_protected_nodes() {
+            return Err(needs_super_user());
+        }
         let lists = tree.acl_lists().map(|(_, list)| list.clone());
         let lists: Vec<_> = lists.take(CHECKED_ACLS_MAX + 1).collect();
         drop(tree);
         if lists.len() <= CHECKED_ACLS_MAX && lists.iter().all(|list| reader.sees(list)) {
-            Ok(())
+            Ok(applied)
         } else {
-            Err(needs_super_user("tree"))
+            Err(needs_super_user())
         }
     }
 
-    fn position(&self) -> Position {
+    fn position(&self) -> Result<Position, AdminError> {
+        let identity = data_identity(&self.data.storage).map_err(refused)?;
         let tree = self.data.pipeline.tree();
         let (applied, digest) = (tree.applied_zxid().0, tree.digest_sum());
         drop(tree);
-        Position {
+        Ok(Position {
+            identity: identity.map_or(0, |id| id.0 as i64),
             purged: self.log.purged_zxid(),
             applied,
             has_digest: digest.is_some(),
@@ -162,22 +173,20 @@ impl RemoteBackups {
             is_member: self.data.places.is_none(),
             extended_types: self.data.extended_types,
             field_bytes_max: self.data.limits.field_bytes_max as i64,
-        }
+        })
     }
 
     fn log_chunk(&self, reader: Reader<'_>, after: i64, up_to: i64) -> Result<Vec<u8>, AdminError> {
-        // Before the log is read: whatever is truncated or appended later lies beyond this zxid.
-        let up_to = up_to.min(self.data.pipeline.tree().applied_zxid().0);
         let Some(mut log) = self.log.read_after(after.min(up_to)) else {
             return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
         };
-        let (mut txns, is_super) = (Vec::new(), is_super(reader.ids));
+        let (mut txns, sees_all) = (Vec::new(), reader.sees_all());
         while txns.len() < CHUNK_BYTES
             && let Some((zxid, txn)) = log.next().map_err(refused)?
             && zxid <= up_to
         {
-            if !is_super && !reader.sees_txn(txn)? {
-                return Err(needs_super_user("log"));
+            if !sees_all && !reader.sees_txn(txn)? {
+                return Err(needs_super_user());
             }
             group::push(&mut txns, txn);
         }
@@ -280,13 +289,18 @@ struct Created<'a> {
 }
 
 impl Reader<'_> {
+    /// True of a super user, and of every client under `skipACL`.
+    fn sees_all(self) -> bool {
+        self.sees(&[AclEntry::world(0)])
+    }
+
     /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of passwords.
     fn sees(self, list: &Acl) -> bool {
         let visible = self.providers.visible_acl(list, self.ids);
         self.providers.check(list, perm::READ, self.ids) && visible.as_deref() == Some(list)
     }
 
-    /// The log also has znodes that the tree no longer has.
+    /// The log also has znodes that were gone before this process loaded the tree.
     fn sees_txn(self, mut txn: &[u8]) -> Result<bool, jute::Error> {
         let header: TxnHeader = jute::read(&mut txn)?;
         if header.op != OpCode::MULTI {
@@ -313,11 +327,11 @@ impl Reader<'_> {
     }
 }
 
-fn needs_super_user(place: &str) -> AdminError {
-    refused(format!(
-        "a backup shows all data, and ACLs protect znodes in the {place}: add --auth digest:super:PASSWORD, and see \
-         `ferrokeeper help security administrator-access`"
-    ))
+fn needs_super_user() -> AdminError {
+    refused(
+        "a backup shows all data, and ACLs protect znodes here, or did so recently: add --auth \
+         digest:super:PASSWORD, and see `ferrokeeper help security administrator-access`",
+    )
 }
 
 fn cannot_take(error: &io::Error) -> AdminError {
@@ -335,7 +349,7 @@ fn refused(why: impl ToString) -> AdminError {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use datatree::auth::{AclEntry, AuthSettings};
+    use datatree::auth::AuthSettings;
     use storage::testing::golden_txns;
 
     use super::*;

@@ -10,7 +10,7 @@ use jute::Text;
 use proto::{Acl, Id};
 
 use super::size_class::allocated;
-use crate::auth::AclEntry;
+use crate::auth::{AclEntry, perm};
 
 pub type AclList = Arc<[AclEntry]>;
 
@@ -59,13 +59,15 @@ pub struct AclTable {
     pub(super) heaviest: usize,
     /// Ids whose ACL changed since the last checkpoint.
     pub(super) dirty: Vec<u32>,
+    /// See `Tree::had_protected_nodes`.
+    pub(super) has_released_protected: bool,
 }
 
 pub const OPEN: u32 = 0;
 
 impl Default for AclTable {
     fn default() -> Self {
-        let open: AclList = Arc::from([AclEntry::world(crate::auth::perm::ALL)]);
+        let open: AclList = Arc::from([AclEntry::world(perm::ALL)]);
         let mut table = AclTable {
             slots: vec![None],
             free: Vec::new(),
@@ -75,6 +77,7 @@ impl Default for AclTable {
             memory_bytes: 0,
             heaviest: 0,
             dirty: Vec::new(),
+            has_released_protected: false,
         };
         table.put(OPEN, open, 1);
         table
@@ -166,6 +169,8 @@ impl AclTable {
         assert!(slot.nodes > 0, "ACL {id} is released more often than taken");
         slot.nodes -= 1;
         if slot.nodes == 0 {
+            let is_public = |entry: &AclEntry| entry.perms & perm::READ != 0 && entry.is_world();
+            self.has_released_protected |= !slot.list.iter().any(is_public);
             self.drop_list(id);
             self.free.push(id);
         }

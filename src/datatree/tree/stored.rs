@@ -61,6 +61,12 @@ impl Tree {
         self.acls.lists()
     }
 
+    /// Whether, since this tree was loaded, an ACL that kept some clients from reading has lost its last node. The log
+    /// may still have the data of such nodes.
+    pub fn had_protected_nodes(&self) -> bool {
+        self.acls.has_released_protected
+    }
+
     pub fn restore_acl(&mut self, id: u32, list: AclList) {
         self.acls.restore(id, list);
     }

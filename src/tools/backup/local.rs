@@ -12,7 +12,7 @@ use pipeline::checkpoint::recovery::Restoring;
 use pipeline::checkpoint::stored_bytes;
 use server::ServerError;
 use storage::snapshot::Limits;
-use storage::view::View;
+use storage::view::{View, data_identity};
 use storage::{check_no_newer_java_data, java};
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
@@ -91,6 +91,7 @@ impl Source for LocalServer<'_> {
             committed: committed.max(self.view.committed()).min(logged),
             until_ms,
             asked_ms: self.asked_ms,
+            identity: data_identity(&storage_config(config))?,
             is_member: config.is_distributed(),
             extended_types: config.extended_types_enabled,
             limits: Limits {

@@ -17,11 +17,13 @@ use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use base::atomic_file;
 use base::ids::Zxid;
 use config::Config;
 use datatree::tree::Tree;
 use local::LocalServer;
 use manifest::{Base, Manifest, SealedFile, Segment};
+use proto::identity::EnsembleId;
 use proto::txn::TxnHeader;
 use server::ServerError;
 use source::{Extent, Source};
@@ -34,6 +36,8 @@ use crate::refused;
 use crate::staging::Staging;
 
 const FILES: &str = "version-2";
+/// The identity of the ensemble at the last run. Not in the manifest, which older versions must be able to read.
+const IDENTITY: &str = "ENSEMBLE";
 /// Log bytes copied between two checks of free disk space.
 const LOOK_BYTES: u64 = 1 << 20;
 
@@ -100,9 +104,16 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
         txns: 0,
     };
     let had = (!run.manifest.bases.is_empty()).then(|| run.manifest.last_zxid());
+    let extent = source.extent()?;
+    if let Some(had) = had {
+        check_same_history(source, extent, dir, &run.manifest, had)?;
+    }
+    if let Some(identity) = extent.identity {
+        let written = atomic_file::replace(&dir.join(IDENTITY), format!("{identity}\n").as_bytes());
+        written.map_err(|e| refused(format!("{}: {e}", dir.display())))?;
+    }
     let mut gap = false;
     if let Some(had) = had {
-        check_same_history(source, dir, &run.manifest, had)?;
         // The log comes first: a remote server takes a checkpoint for a snapshot, and may then purge its log.
         gap = !(source.has_log_after(had)? && run.add_log(Staging::begin(dir)?, had)?);
     }
@@ -280,6 +291,7 @@ fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
 /// only means that there is nothing new.
 fn check_same_history(
     source: &dyn Source,
+    extent: Extent,
     dir: &Path,
     manifest: &Manifest,
     had: i64,
@@ -289,7 +301,6 @@ fn check_same_history(
             "{why}: the backup does not match this server's data. Use another directory"
         ))
     };
-    let extent = source.extent()?;
     let ends = extent.logged;
     if had > ends {
         let why = format!("the backup ends at zxid 0x{had:x}, this server at 0x{ends:x}");
@@ -307,6 +318,15 @@ fn check_same_history(
     if had > 0 && had == extent.purged && leads_to_another_tree(source, extent, dir, had)? {
         return Err(other(format!(
             "the tree at zxid 0x{had:x} is not the one in the backup"
+        )));
+    }
+    // Only the identity is left to compare. Otherwise the history decides, which may continue under a new identity.
+    if had < extent.purged
+        && let Some((ours, theirs)) = read_identity(dir)?.zip(extent.identity)
+        && ours != theirs
+    {
+        return Err(other(format!(
+            "the backup is of ensemble {ours}, and this server belongs to {theirs}"
         )));
     }
     if had <= extent.purged {
@@ -329,6 +349,18 @@ fn check_same_history(
             "transaction 0x{had:x} is not the one in the backup"
         )))
     }
+}
+
+fn read_identity(dir: &Path) -> Result<Option<EnsembleId>, ServerError> {
+    let path = dir.join(IDENTITY);
+    let failed = |why: String| refused(format!("{}: {why}", path.display()));
+    let content = atomic_file::read(&path).map_err(|e| failed(e.to_string()))?;
+    let parsed = content.map(|content| {
+        String::from_utf8_lossy(&content)
+            .trim()
+            .parse::<EnsembleId>()
+    });
+    parsed.transpose().map_err(|e| failed(e.to_string()))
 }
 
 /// Whether the backup up to `had`, followed by the server's log, yields a different tree from the server's. Only one
@@ -408,6 +440,7 @@ mod tests {
     use config::SystemProperties;
     use pipeline::checkpoint::recovery::Restoring;
     use pipeline::checkpoint::write_aside;
+    use proto::identity::{MemberRecord, StandaloneRun};
     use storage::testing::SmallDisk;
     use storage::testing::golden_txns;
     use storage::view::View;
@@ -493,6 +526,34 @@ mod tests {
             let taken = take(&installed(same.path(), &txns[..8], 5), to, false).unwrap();
             assert_eq!((taken.base, taken.txns), (None, 3));
         }
+    }
+
+    #[test]
+    fn purged_log_requires_same_identity() {
+        let txns = golden_txns();
+        let dirs = [(); 5].map(|()| tempfile::tempdir().unwrap());
+        let back_up = |dir: usize, id, logged, purged| {
+            let config = installed(dirs[dir].path(), &txns[..logged], purged);
+            let run = StandaloneRun {
+                id: EnsembleId(id),
+                began_at: Zxid::ZERO,
+            };
+            let record = MemberRecord {
+                standalone: Some(run),
+                ..MemberRecord::default()
+            };
+            open(&config).epochs.set_record(record).unwrap();
+            take(&config, dirs[0].path(), false)
+        };
+        back_up(1, 1, 3, 2).unwrap();
+        assert_eq!(
+            back_up(2, 2, 5, 2).unwrap().txns,
+            2,
+            "the history continues"
+        );
+        let refused = back_up(3, 1, 9, 8).unwrap_err().to_string();
+        assert!(refused.contains("the backup is of ensemble"), "{refused}");
+        assert!(back_up(4, 2, 9, 8).unwrap().gap);
     }
 
     /// After a restart, a member does not know how much of the log is committed until there is a leader.

@@ -11,6 +11,7 @@ use base::timestamp::wall_ms;
 use client::{AdminError, CallError, Client};
 use proto::ErrorCode;
 use proto::admin::AdminCommand;
+use proto::identity::EnsembleId;
 use proto::txn::TxnHeader;
 use serde::Deserialize;
 use server::ServerError;
@@ -142,6 +143,7 @@ impl Source for RemoteServer {
             committed: position.applied,
             until_ms: asked_ms,
             asked_ms,
+            identity: (position.identity != 0).then_some(EnsembleId(position.identity as u64)),
             is_member: position.is_member,
             extended_types: position.extended_types,
             limits: Limits {

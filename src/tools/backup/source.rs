@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use base::ids::Zxid;
+use proto::identity::EnsembleId;
 use server::ServerError;
 use storage::snapshot::Limits;
 
@@ -45,6 +46,7 @@ pub(super) struct Extent {
     pub until_ms: i64,
     /// When the server was asked, by this machine's clock.
     pub asked_ms: i64,
+    pub identity: Option<EnsembleId>,
     pub is_member: bool,
     pub extended_types: bool,
     pub limits: Limits,
