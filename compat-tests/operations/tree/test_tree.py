@@ -228,6 +228,24 @@ def test_load_of_a_truncated_dump_fails_and_the_next_load_finishes(site):
     assert (acl, stat.numChildren) == ([BOB], 400)
 
 
+def test_overwrite_never_puts_protected_data_under_the_old_acl(site):
+    site.create_many(["/a", *(f"/a/{number}" for number in range(400))])
+    site.zk.set("/a", b"secret")
+    site.zk.set_acls("/a", [BOB])
+    dump = site.tree("dump", "/a", *SUPER).stdout
+    site.zk.create("/b", b"public")
+    options = ("--to", "/b", "--overwrite", "--auth", "digest:operator:password")
+    _, errors = site.load("".join(dump.splitlines(keepends=True)[:-50]), *options, status=FAILED)
+    assert "do not have their final ACL" in errors
+    assert site.zk.get("/b")[0] == b"secret"
+    assert {entry.id.scheme for entry in site.zk.get_acls("/b")[0]} == {"digest"}
+    log = site.sandbox.run([FERROKEEPER, "log", site.server.config, "--path", "/b", "--output", "json"]).stdout
+    assert [json.loads(line)["op"] for line in log.splitlines()][1:3] == ["setAcl", "setData"]
+
+    site.load(dump, *options)
+    assert site.zk.get_acls("/b")[0] == [BOB]
+
+
 def test_load_warns_of_a_sequence_counter_that_falls_back(site):
     names = [site.zk.create("/queue/item-", sequence=True, makepath=True) for _ in range(3)]
     assert site.load(site.tree("dump", "/queue").stdout, "--to", "/whole")[0]["stale_sequence_counters"] == 0

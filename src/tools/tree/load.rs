@@ -14,7 +14,7 @@ use client::pipelined::{Write, WriteError};
 use client::shell::print;
 use client::{Client, CreateKind, State};
 use datatree::tree::Kind;
-use proto::ErrorCode;
+use proto::{Acl, ErrorCode};
 
 use super::format::{self, Line, Reader, Record};
 use super::live::Found;
@@ -73,10 +73,10 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<(), Stopped> 
     } else {
         writeln!(io::stdout(), "{}", totals.summary(arguments.dry_run))
     };
-    if loaded.is_err() && !arguments.dry_run && loader.ancestors.has_temporary_acls() {
+    if loaded.is_err() && !arguments.dry_run && loader.ancestors.has_unfinished_acls() {
         note(format_args!(
-            "warning: the ACLs of the unfinished parents still have entries for {LOAD_USER} and for your --auth. The \
-             next load with the same --auth, or with a super user's, removes those entries"
+            "warning: some parents do not have their final ACL yet, and may have entries for {LOAD_USER} and for your \
+             --auth. The next load with the same options, or with a super user's --auth, finishes those ACLs"
         ));
     }
     loaded?;
@@ -217,7 +217,16 @@ impl Loader<'_> {
         let steps = loop {
             let batch = self.batch();
             let steps = retry(&self.client, || self.compare(&batch, is_retry))?;
+            let replaced = || {
+                let pairs = batch.iter().map(|item| &item.record).zip(&steps);
+                pairs.filter(|(_, step)| step.replaces_data_and_acl())
+            };
+            let closed = replaced().map(|(record, _)| (&*record.path, plan::exclusive_acl()));
+            self.set_acls(&Vec::from_iter(closed), false)?;
             let Err((error, path)) = self.write(&batch, &steps) else {
+                let opened =
+                    replaced().map(|(record, step)| (&*record.path, step.initial_acl(record)));
+                self.set_acls(&Vec::from_iter(opened), false)?;
                 break steps;
             };
             attempts += usize::from(batch.len() == 1);
@@ -343,26 +352,29 @@ impl Loader<'_> {
                 ));
             }
         }
+        let acls = parents
+            .iter()
+            .filter_map(|parent| Some((&*parent.path, parent.final_acl.clone()?)));
+        self.set_acls(&Vec::from_iter(acls), true)
+    }
+
+    /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response means success.
+    fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], are_final: bool) -> Result<(), Stopped> {
         if self.arguments.dry_run {
             return Ok(());
         }
         let mut is_retry = false;
         let refused = retry(&self.client, || {
-            // The lost attempt may have set the ACL, and thereby ended the permission to set the ACL.
-            let may_be_set = std::mem::replace(&mut is_retry, true);
-            let begin = |parent: &Parent| {
-                Some(
-                    self.client
-                        .begin_set_acl(&parent.path, parent.final_acl.as_ref()?),
-                )
-            };
-            let pending: Vec<_> = parents.iter().map(begin).collect();
-            for (parent, response) in parents.iter().zip(pending) {
-                match response.map_or(Ok(()), |response| response.wait()) {
+            let may_be_set = std::mem::replace(&mut is_retry, true) && are_final;
+            let pending = acls
+                .iter()
+                .map(|(path, acl)| (path, self.client.begin_set_acl(path, acl)));
+            for (path, response) in Vec::from_iter(pending) {
+                match response.wait() {
                     Ok(()) | Err(ErrorCode::NO_NODE) => {}
                     Err(ErrorCode::NO_AUTH) if may_be_set => {}
                     Err(ErrorCode::CONNECTION_LOSS) => return Err(ErrorCode::CONNECTION_LOSS),
-                    Err(code) => return Ok(Some((&parent.path, code))),
+                    Err(code) => return Ok(Some((path, code))),
                 }
             }
             Ok(None)

@@ -3,6 +3,9 @@
 //!
 //! A znode's ACL may forbid the load to create the znode's children. Such a znode is created with one more entry, for
 //! the load's own identities, and gets its final ACL after its last descendant. So no znode is ever open to others.
+//!
+//! No request sets both data and ACL. While a load replaces both, only the load has access: the old ACL must not show
+//! the new data, nor the new ACL the old data.
 
 use datatree::auth::perm;
 use datatree::tree::Kind;
@@ -121,7 +124,7 @@ impl Step {
         Step {
             action,
             sets_data: writes && data_differs,
-            sets_acl: writes && acl_differs || is_unfinished,
+            sets_acl: writes && acl_differs || is_unfinished && action != Action::KeepDiffering,
             // The stat's cversion counts creations and deletions, and the counter only creations.
             counter: Some(i64::from(
                 stat.cversion.wrapping_add(stat.num_children) as u32 / 2,
@@ -129,11 +132,19 @@ impl Step {
         }
     }
 
+    pub fn replaces_data_and_acl(&self) -> bool {
+        self.sets_data && self.sets_acl
+    }
+
     pub fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
         let temporary = || format::acl_entry("auth", "", perm::READ | perm::CREATE | perm::ADMIN);
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
     }
+}
+
+pub(super) fn exclusive_acl() -> Vec<Acl<'static>> {
+    vec![format::acl_entry("auth", "", perm::ALL)]
 }
 
 fn is_of_load(entry: &Acl<'_>) -> bool {
@@ -212,10 +223,8 @@ impl Ancestors {
         self.0.drain(..).rev().collect()
     }
 
-    pub fn has_temporary_acls(&self) -> bool {
-        self.0
-            .iter()
-            .any(|parent| parent.is_new && parent.final_acl.is_some())
+    pub fn has_unfinished_acls(&self) -> bool {
+        self.0.iter().any(|parent| parent.final_acl.is_some())
     }
 }
 
@@ -305,6 +314,7 @@ mod tests {
             step(&bob, b"", &unfinished, 0, false),
             (Action::Keep, false, true)
         );
+        assert_eq!(step(&bob, b"new", &unfinished, 0, false), differing);
         let implied = Item::implied("/a");
         assert_eq!(step(&implied, b"new", &unfinished, 0, true), same);
     }
