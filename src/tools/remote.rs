@@ -331,8 +331,14 @@ impl Remote {
             }
         };
         let names: Vec<String> = addresses.iter().map(Address::to_string).collect();
+        // `why` is about the last member only.
+        let hint = if names.len() > 1 && client.state() == State::Connecting {
+            ". `ferrokeeper ensemble` shows the other members, and whether they have a quorum"
+        } else {
+            ""
+        };
         Err(Stopped::failed(escaped(&format!(
-            "cannot connect to {}: {}",
+            "cannot connect to {}: {}{hint}",
             names.join(","),
             naming_tls_options(why)
         ))))

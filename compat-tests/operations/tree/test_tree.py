@@ -171,6 +171,8 @@ def test_du_and_find_show_what_fills_the_tree(site):
         return site.tree("find", *arguments).stdout.split()
 
     assert find("--min-size", "4k") == ["/big/value"]
+    heading, row = map(str.split, site.tree("find", "/big/value/", "--long").stdout.splitlines())
+    assert (heading[:2], row[:3], row[-1]) == (["DATA", "CHILDREN"], ["4.9", "KiB", "0"], "/big/value")
     assert find("--min-children", "30") == ["/many"]
     assert find("--name", "n?9") == ["/many/n19", "/many/n29"]
     assert find("--owner", hex(site.zk.client_id[0] % 2**64)) == ["/big/lock"]

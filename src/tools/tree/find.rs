@@ -18,7 +18,7 @@ pub struct FindArgs {
     /// Search only this many levels below PATH
     #[arg(long, value_name = "LEVELS")]
     depth: Option<usize>,
-    /// Also show the bytes of data, the number of children, the time of the last change, and the owning session
+    /// Also show the size of the data, the number of children, the time of the last change, and the owning session
     #[arg(long, short)]
     long: bool,
     #[command(flatten)]
@@ -69,6 +69,13 @@ pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<(), Stopped> {
     let is_json = arguments.source.remote.is_json();
     // Line-buffered, because matches may be minutes apart.
     let mut out = io::stdout().lock();
+    if arguments.long && !is_json {
+        writeln!(
+            out,
+            "{}",
+            row(["DATA", "CHILDREN", "MODIFIED", "EPHEMERAL OWNER", "PATH"])
+        )?;
+    }
     let progress = Progress::beside_output("reading znodes", 0);
     let walked = source.walk(scope, progress, |entry| match entry {
         Entry::Znode(znode) if arguments.filter.matches(&znode) => {
@@ -92,8 +99,14 @@ fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> Strin
         0 => "-".to_owned(),
         session => format!("0x{session:x}"),
     };
-    let (bytes, children, time) = (stat.data_length, stat.num_children, iso_date(stat.mtime));
-    format!("{bytes:>8} B  {children:>7} children  {time}  {owner:<18}  {path}")
+    let size = text::bytes(stat.data_length as u64);
+    let (children, time) = (stat.num_children.to_string(), iso_date(stat.mtime));
+    row([&size, &children, &time, &owner, &path])
+}
+
+/// The widths are fixed, because rows are printed as they are found.
+fn row([size, children, time, owner, path]: [&str; 5]) -> String {
+    format!("{size:>8}  {children:>8}  {time:<28}  {owner:<18}  {path}")
 }
 
 impl Filter {

@@ -35,7 +35,7 @@ pub struct LoadArgs {
     /// The output of `tree dump`. By default, or with -, stdin
     file: Option<PathBuf>,
     /// Load the subtree to this path instead of the path that was dumped
-    #[arg(long, value_name = "PATH", value_parser = crate::path)]
+    #[arg(long, value_name = "PATH", value_parser = super::path)]
     to: Option<String>,
     /// Also give existing znodes the data and the ACL of the dump
     #[arg(long)]

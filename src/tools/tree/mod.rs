@@ -81,6 +81,15 @@ pub(crate) fn run(
     }
 }
 
+/// Accepts the trailing slash that a directory would have.
+fn path(text: &str) -> Result<String, String> {
+    crate::path(
+        text.strip_suffix('/')
+            .filter(|path| !path.is_empty())
+            .unwrap_or(text),
+    )
+}
+
 fn incomplete(text: String) -> Stopped {
     Stopped {
         text,

@@ -19,7 +19,7 @@ use crate::{Stopped, time};
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct SourceArgs {
     /// The top of the subtree
-    #[arg(default_value = "/", value_parser = crate::path)]
+    #[arg(default_value = "/", value_parser = super::path)]
     path: String,
     /// Read the backup in this directory instead of a server. Needs memory for the backup's whole tree
     #[arg(long, value_name = "DIR")]
