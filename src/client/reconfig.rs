@@ -11,8 +11,8 @@ use crate::four_letter;
 
 /// What NO_AUTH means for a reconfiguration, a hand-over or a drain.
 pub const NO_RIGHT: &str = "this command needs the right to write /zookeeper/config, which by default only a super \
-    user has: authenticate as that user (tools: --auth digest:super:PASSWORD), and see `ferrokeeper help security \
-    administrator-access`";
+    user has (tools: --auth digest:super:PASSWORD). If you gave a password, it is wrong, or the member runs without \
+    its superDigest. To set up a super user, see `ferrokeeper help security administrator-access`";
 
 /// The lists of a reconfig request.
 #[derive(Clone, Copy, Default)]

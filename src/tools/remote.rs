@@ -319,7 +319,10 @@ impl Remote {
                 _ => return Ok(client),
             };
             match client.state() {
-                State::AuthFailed => break "the server rejected the credentials".to_owned(),
+                State::AuthFailed => {
+                    break "the server rejected the credentials (--auth takes digest:USER:PASSWORD)"
+                        .to_owned();
+                }
                 _ if code == ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH => {
                     break "the server requires authentication: see `ferrokeeper help security`"
                         .to_owned();

@@ -124,16 +124,18 @@ def test_mistakes_change_nothing(sandbox):
 def test_one_rolling_restart_turns_reconfiguration_on(sandbox):
     ensemble = sandbox.ensemble(settings={"DigestAuthenticationProvider.superDigest": None})
     new = ensemble.add("ferrokeeper")
-    with_password = Tool(sandbox, ensemble[1]).refuses("reconfiguration is off", "remove", 1).stdout
+    with_password = Tool(sandbox, ensemble[1]).refuses("reconfiguration is off", "remove", 1).stderr
     assert f"superDigest={SUPER_DIGEST}\n" in with_password and SUPER_PASSWORD not in with_password
 
-    printed = Tool(sandbox, ensemble[1], auth=None).refuses("reconfiguration is off", *add_arguments(new)).stdout
+    done = Tool(sandbox, ensemble[1], auth=None).refuses("reconfiguration is off", *add_arguments(new))
+    assert not done.stdout
+    printed = done.stderr[done.stderr.index("# 1.") :]
     tool = Tool(sandbox, ensemble[1], auth=re.search(r"FERROKEEPER_AUTH=(\S+)", printed)[1])
     order = [ensemble[int(sid)] for sid in re.search(r"in the order ([\d, ]+)", printed)[1].split(",")]
     for server in order:
         if server is order[-1]:
             # The last member would ignore a change.
-            tool.refuses("reconfiguration is off", *add_arguments(new))
+            tool.refuses(f"at these members: {server.sid}\n", *add_arguments(new))
         server.stop()
         server.config.write_text(server.config.read_text() + printed)
         server.spawn()

@@ -83,6 +83,7 @@ pub(super) fn run(
         over: arguments.over,
         counts: DrainResponse::default(),
     };
+    progress.set_label(format!("clients disconnected from server {id}"));
     ensemble.retry(|ensemble| shedding.run(&session(ensemble, id)?, &progress))?;
     drop(progress);
     report(&ensemble, id, leader, shedding.counts)

@@ -3,27 +3,42 @@
 use std::fs::File;
 use std::io::{self, Read};
 
+use base::ids::ServerId;
 use base::json::Json;
 use datatree::auth::digest::{self, Algorithm};
 
 use super::change::{Ensemble, list, may_reconfigure};
+use super::survey::Member;
 use crate::Stopped;
 
 pub(super) const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
 
-/// Prints the instructions, and returns the command's error.
+/// The command's error, with the steps. They do not go to stdout, which may be the new member's zoo.cfg.
 pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Stopped {
-    match print(ensemble) {
-        Ok(()) => Stopped::failed(
-            "nothing was changed, because reconfiguration is off: follow the printed steps",
-        ),
-        Err(error) => Stopped::failed(format!(
-            "reconfiguration is off, and the instructions cannot be printed: {error}"
-        )),
-    }
+    // Java members may not tell the setting.
+    let is_enabled = |member: &Member| {
+        member
+            .report
+            .as_ref()
+            .is_ok_and(|report| report.reconfig_enabled == Some(true))
+    };
+    let members = ensemble
+        .survey
+        .members
+        .iter()
+        .filter(|member| !is_enabled(member));
+    let mut order: Vec<ServerId> = members.filter_map(|member| member.id).collect();
+    order.sort_by_key(|id| Some(*id) == ensemble.leader());
+    let steps =
+        steps(ensemble, &order).unwrap_or_else(|error| format!("cannot show the steps: {error}"));
+    Stopped::failed(format!(
+        "nothing was changed, because reconfiguration is off, or not known to be on, at these members: {}\n{steps}",
+        list(order.into_iter())
+    ))
 }
 
-fn print(ensemble: &Ensemble<'_>) -> io::Result<()> {
+/// With `--output json` the steps are data, and are printed here.
+fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> io::Result<String> {
     let mut settings = "reconfigEnabled=true\nstandaloneEnabled=false\n".to_owned();
     let mut notes = String::new();
     let mut new_credentials = None;
@@ -54,20 +69,16 @@ fn print(ensemble: &Ensemble<'_>) -> io::Result<()> {
         notes += "# Leave the digest out if the members have one whose password you know. With a digestAlg other than \
                   SHA1,\n# use `ferrokeeper digest --algorithm`.\n";
     }
-    let mut order: Vec<_> = ensemble
-        .survey
-        .members
-        .iter()
-        .filter_map(|member| member.id)
-        .collect();
-    order.sort_by_key(|id| Some(*id) == ensemble.leader());
     let text = format!(
-        "# 1. Add these lines to zoo.cfg on every member, and let the server write to that file's directory:\n\
+        "# 1. Add these lines to zoo.cfg on those members, and let the server write to that file's directory:\n\
          {settings}{notes}\
          # 2. Restart the members one at a time, in the order {}. After each, run `ferrokeeper ensemble --wait 5m`.\n\
          # 3. Run this command again.",
         list(order.iter().copied())
     );
+    if !ensemble.remote.is_json() {
+        return Ok(text);
+    }
     let order: Vec<Json> = order.iter().map(|id| id.0.into()).collect();
     let json = Json::object([
         ("reconfig_enabled", false.into()),
@@ -78,7 +89,8 @@ fn print(ensemble: &Ensemble<'_>) -> io::Result<()> {
         ),
         ("restart_order", order.into()),
     ]);
-    ensemble.print(&text, &json)
+    ensemble.print(&text, &json)?;
+    Ok("the settings and the order of restarts are on standard output".to_owned())
 }
 
 fn random_password() -> io::Result<String> {

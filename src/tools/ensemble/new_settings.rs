@@ -14,14 +14,19 @@ use super::enable_reconfig::SUPER_DIGEST;
 
 /// What the server shows in the place of a secret.
 const HIDDEN: &str = "<hidden>";
-/// The new member's own line stands for these, or they name the other member's address.
-const OWN_KEYS: [&str; 6] = [
+/// The new member's own line stands for these.
+const OWN_KEYS: [&str; 5] = [
     "clientPort",
     "clientPortAddress",
-    "secureClientPortAddress",
     "peerType",
     "dynamicConfigFile",
     "version",
+];
+/// Where these name the running member's own address, the new member gets its own.
+const ADDRESS_KEYS: [&str; 3] = [
+    "secureClientPortAddress",
+    "admin.serverAddress",
+    "metricsProvider.httpHost",
 ];
 
 pub(super) struct Template {
@@ -71,11 +76,18 @@ impl Template {
             .map(|entry| (entry.key, entry.value))
             .collect();
         if !model.has_client_ports() {
-            let listen = |port| ListenAddress::new(None, port);
+            let listen =
+                |key: &str, port| ListenAddress::new(settings.get(key).map(String::as_str), port);
             let port = |key: &str| settings.get(key)?.parse().ok();
             match (port("clientPort"), port("secureClientPort")) {
-                (None, Some(secure)) => model.secure_client = Some(listen(secure)),
-                (plain, _) => model.client = plain.or(reached_at).map(listen),
+                (None, Some(secure)) => {
+                    model.secure_client = Some(listen("secureClientPortAddress", secure))
+                }
+                (plain, _) => {
+                    model.client = plain
+                        .or(reached_at)
+                        .map(|port| listen("clientPortAddress", port))
+                }
             }
         }
         let is_shared = |(key, _): &(String, String)| {
@@ -115,11 +127,20 @@ impl Template {
                     .map(|digest| format!("{SUPER_DIGEST}={digest}\n")),
             );
         }
+        let new_host = membership
+            .servers
+            .get(&id)
+            .and_then(|line| line.addresses.first());
+        let new_host = new_host.map(|address| &address.host);
         for (key, value) in &self.settings {
             let known = if value == HIDDEN {
                 super_digest
                     .as_ref()
                     .filter(|_| key.ends_with(SUPER_DIGEST))
+            } else if ADDRESS_KEYS.iter().any(|name| key.ends_with(name))
+                && Self::is_own_address(value)
+            {
+                new_host.or(Some(value))
             } else {
                 Some(value)
             };
@@ -130,6 +151,12 @@ impl Template {
             };
         }
         text + &membership.file_lines().join("\n") + "\n"
+    }
+
+    /// Whether the address belongs to the running member alone. The wildcard and 127.0.0.1 work on every machine.
+    fn is_own_address(host: &str) -> bool {
+        let is_local = ["localhost", "127.0.0.1", "::1"].contains(&host);
+        !is_local && !ListenAddress::new(Some(host), 0).is_wildcard()
     }
 
     fn algorithm(&self) -> Option<Algorithm> {
@@ -170,6 +197,19 @@ mod tests {
         assert_eq!(settings, expected);
         assert!(
             text.contains("from server 1: ssl.keyStore.password=\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn addresses_of_the_running_member_are_replaced() {
+        let template = template(
+            "clientPort=5 clientPortAddress=10.0.0.1 admin.serverAddress=10.0.0.1 metricsProvider.httpHost=127.0.0.1",
+        );
+        assert!(template.model.to_string().ends_with(";10.0.0.1:5"));
+        let text = template.zoo_cfg(ServerId(2), &voters(2), std::iter::empty());
+        assert!(
+            text.contains("admin.serverAddress=zk2\nmetricsProvider.httpHost=127.0.0.1\n"),
             "{text}"
         );
     }
