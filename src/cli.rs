@@ -161,7 +161,7 @@ impl Command {
         let (rest, definitions) = take_definitions(arguments.into_iter());
         let parsed = Arguments::command()
             .version(version)
-            .try_get_matches_from(rest)
+            .try_get_matches_from(with_server_option(rest))
             .and_then(|matches| Arguments::from_arg_matches(&matches))
             .map_err(|error| Stop {
                 text: error.to_string().trim_end().to_owned(),
@@ -268,6 +268,27 @@ fn take_definitions(arguments: impl Iterator<Item = OsString>) -> (Vec<OsString>
         }
     }
     (rest, definitions)
+}
+
+/// Lets the habits from `cli` and `status` carry over to the other tools: `-server HOST`, `ensemble status`, and
+/// `ensemble zoo.cfg`. Clap's own positional arguments would swallow misspelled subcommands.
+fn with_server_option(mut words: Vec<OsString>) -> Vec<OsString> {
+    for word in words.iter_mut().skip(2).filter(|word| *word == "-server") {
+        *word = "--server".into();
+    }
+    if words.get(1).is_some_and(|word| word == "ensemble") {
+        if words
+            .get(2)
+            .is_some_and(|word| word == "status" || word == "health")
+        {
+            words.remove(2);
+        }
+        let first = words.get(2).and_then(|word| word.to_str());
+        if first.is_some_and(|word| !word.starts_with('-') && word.contains([':', '.', '/'])) {
+            words.insert(2, "--server".into());
+        }
+    }
+    words
 }
 
 /// Suggests a command for a misspelled word.
@@ -468,6 +489,26 @@ mod tests {
         ] {
             assert_eq!(parse(line).unwrap_err().exit_code, 2, "{line}");
         }
+    }
+
+    #[test]
+    fn server_may_be_named_as_for_the_older_tools() {
+        let expected = parse("ensemble --server z.cfg").unwrap();
+        for line in [
+            "ensemble z.cfg",
+            "ensemble status z.cfg",
+            "ensemble -server z.cfg",
+        ] {
+            assert_eq!(parse(line).unwrap(), expected, "{line}");
+        }
+        assert!(
+            parse("ensemble leder")
+                .unwrap_err()
+                .text
+                .contains("'leader'")
+        );
+        assert!(parse("status --server a:1").is_ok());
+        assert!(parse("status --server a:1 b:1").is_err());
     }
 
     #[test]

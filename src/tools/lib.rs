@@ -88,6 +88,9 @@ pub struct StatusArgs {
     /// host:port, or several separated by commas, or the server's configuration file
     #[arg(default_value = "localhost:2181")]
     server: String,
+    /// The same as SERVER
+    #[arg(long = "server", value_name = "SERVER", conflicts_with = "server")]
+    server_option: Option<String>,
     #[arg(long, value_parser = ["text", "json"], default_value = "text")]
     output: String,
 }
@@ -172,7 +175,10 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
     progress::enable();
     let done = match tool {
         Tool::Status(arguments) => status::run(
-            &arguments.server,
+            arguments
+                .server_option
+                .as_ref()
+                .unwrap_or(&arguments.server),
             is_json(&arguments.output),
             properties,
             client,
