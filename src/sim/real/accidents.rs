@@ -210,7 +210,8 @@ impl World {
         let Some(survivor) = survivor.filter(|at| self.has_spare_copies(*at)) else {
             return;
         };
-        if !self.all_know_their_ensemble() {
+        // Before the first transaction there is nothing to recover, and the command refuses.
+        if last == Zxid::ZERO || !self.all_know_their_ensemble() {
             return;
         }
         reached("accident: lost quorum");
