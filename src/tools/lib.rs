@@ -304,7 +304,8 @@ fn run_recover(arguments: &RecoverArgs, properties: &SystemProperties) -> Result
         }
     }
     plan.execute()?;
-    writeln!(out, "recovered: now start this server")?;
+    let next = "now start this server, and go on with `ferrokeeper help recovery lost-quorum`";
+    writeln!(out, "recovered: {next}")?;
     Ok(())
 }
 
