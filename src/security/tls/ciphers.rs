@@ -1,6 +1,6 @@
 //! Cipher suites by their Java names.
 
-use rustls::crypto::ring::cipher_suite;
+use rustls::crypto::aws_lc_rs::cipher_suite;
 use rustls::{CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite};
 
 /// All supported suites, in Java's order of preference.

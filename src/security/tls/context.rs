@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::locks::{Mutex, RwLock};
 use config::{ClientAuth, Tls, TlsProtocols, TlsStore};
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -331,7 +331,7 @@ fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         cipher_suites: ciphers::by_name(cipher_suites),
         signature_verification_algorithms: *p521::ALGORITHMS,
-        ..ring::default_provider()
+        ..aws_lc_rs::default_provider()
     })
 }
 

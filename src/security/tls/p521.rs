@@ -6,7 +6,7 @@ use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{DerSignature, SigningKey, VerifyingKey};
 use p521::pkcs8::DecodePrivateKey;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
     SubjectPublicKeyInfoDer, alg_id,
@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 
 /// The algorithms of `ring`, plus P-521 signatures. Built once per process.
 pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let known = ring::default_provider().signature_verification_algorithms;
+    let known = aws_lc_rs::default_provider().signature_verification_algorithms;
     // In TLS 1.2 a scheme names only the hash, and openssl uses the first offered scheme with any curve.
     let with_curve = |(scheme, algorithms): &(SignatureScheme, Verifiers)| {
         let own: Verifiers = match *scheme {

@@ -8,7 +8,7 @@ use std::thread::{self, ThreadId};
 
 use base::locks::Mutex;
 use net::peer_stream::PeerStream;
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig};
