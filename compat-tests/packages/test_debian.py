@@ -92,6 +92,8 @@ def test_contents(sandbox, package):
         "./lib/systemd/system/ferrokeeper.service",
         "./etc/ferrokeeper/zoo.cfg",
         "./etc/default/ferrokeeper",
+        "./usr/share/doc/ferrokeeper/NOTICES.txt",
+        "./usr/share/doc/ferrokeeper/sbom.cdx.json",
         "./usr/share/ferrokeeper/alerts.yml",
         "./usr/share/man/man1/ferrokeeper.1.gz",
         "./usr/share/man/man1/ferrokeeper-backup.1.gz",

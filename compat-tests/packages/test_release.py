@@ -54,6 +54,12 @@ def unpack_archive(sandbox, release, root):
     sandbox.run(["tar", "--extract", "--file", archive, "--strip-components=1", "--directory", root])
 
 
+def assert_has_notices(directory):
+    for name in ("NOTICES.txt", "sbom.cdx.json"):
+        assert "RocksDB" in (directory / name).read_text()
+    assert (directory / "NOTICES-rust.html").exists()
+
+
 def assert_serves(sandbox, root, program, config):
     """Both the server and the client run inside the root directory."""
     (root / "var/lib/ferrokeeper").mkdir(parents=True, exist_ok=True)
@@ -88,12 +94,14 @@ class TestRelease:
     @pytest.mark.root
     def test_archive_serves(self, sandbox, release, root):
         unpack_archive(sandbox, release, root)
+        assert_has_notices(root)
         shutil.copy(ROOT / "docker/debian/zoo.cfg", root)
         assert_serves(sandbox, root, "/ferrokeeper", "zoo.cfg")
 
     @pytest.mark.root
     def test_debian_package_serves(self, sandbox, release, root):
         sandbox.run(["dpkg-deb", "--extract", release.file("ferrokeeper_*.deb"), root])
+        assert_has_notices(root / "usr/share/doc/ferrokeeper")
         assert_serves(sandbox, root, "/usr/bin/ferrokeeper", "etc/ferrokeeper/zoo.cfg")
 
     def test_image_serves(self, docker, release):
@@ -102,3 +110,4 @@ class TestRelease:
         container = docker.start(release.image, "--network=none")
         eventually("the container to serve", container.mode, interval=POLL_INTERVAL)
         assert_reads_its_write(container.exec, "ferrokeeper", "cli")
+        assert "apt-get source busybox=" in container.exec("cat", "/usr/share/doc/ferrokeeper/NOTICES.txt")
