@@ -115,6 +115,6 @@ def test_a_plain_build_has_no_test_hooks(run):
     assert {crate for crate in listed if crate.startswith("base:")} == {"base:"}
 
 
-@pytest.mark.parametrize("target", ["records", "frames"])
+@pytest.mark.parametrize("target", ["records", "frames", "quorum", "election"])
 def test_fuzz(run, target):
     run(ROOT / "jute/fuzz/run.sh", os.environ.get("FUZZ_SECONDS", 20), target)

@@ -9,7 +9,7 @@ root=$(cd "$here/../.." && pwd)
 seconds=${1:-20}
 shift || true
 targets=("$@")
-[ ${#targets[@]} -gt 0 ] || targets=(records frames)
+[ ${#targets[@]} -gt 0 ] || targets=(records frames quorum election)
 
 work=${CARGO_TARGET_DIR:-$root/target}/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')
@@ -24,16 +24,30 @@ RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-
 python3 - "$root/compat-tests/protocol/golden/records/golden.txt" "$work/corpus" <<'PY'
 import os, struct, sys
 golden, corpus = sys.argv[1:]
-for target in ("records", "frames"):
+for target in ("records", "frames", "quorum", "election"):
     os.makedirs(f"{corpus}/{target}", exist_ok=True)
+def save(target, name, seed):
+    with open(f"{corpus}/{target}/{name}", "wb") as file:
+        file.write(seed)
+def sized(data):
+    return struct.pack(">i", len(data)) + data
 for line in open(golden):
     kind, name, variant, *value = line.split()
     if kind != "record":
         continue
     data = bytes.fromhex(value[0])
-    for target, seed in (("records", data), ("frames", b"\3" + struct.pack(">i", len(data)) + data)):
-        with open(f"{corpus}/{target}/{name}-{variant}", "wb") as file:
-            file.write(seed)
+    save("records", f"{name}-{variant}", data)
+    save("frames", f"{name}-{variant}", b"\3" + sized(data))
+    save("quorum", f"{name}-{variant}", b"\3" + struct.pack(">iq", 1, 1) + sized(data) + struct.pack(">i", -1))
+members = b"""server.1=a:2888:3888:participant;0.0.0.0:2181
+server.2=[::1]:2888:3888|b:2889:3889;2181
+server.3=c:2888:3888:observer
+"""
+save("election", "members", members + b"version=100000000")
+save("election", "groups", members + b"group.1=1:2\nweight.1=2\nweight.2=1\nversion=1")
+save("election", "trailer", b"empty=true\ncounts-lost=true\nrefusal=true\nfenced-since=1\nclient=a:2181\n")
+save("election", "greeting", struct.pack(">qq", -65535, 1) + sized(b"a:3888|[::1]:3888"))
+save("election", "notification", struct.pack(">iqqqqi", 0, 1, 1, 1, 1, 2) + sized(members))
 PY
 
 for target in "${targets[@]}"; do

@@ -1,0 +1,47 @@
+//! However a stream is chunked, it yields the same quorum packets, and no payload makes a decoder panic.
+
+#![no_main]
+
+use bytes::BytesMut;
+use libfuzzer_sys::fuzz_target;
+use proto::quorum::{ForwardedRequest, LearnerInfo, Progress, QuorumPacket, Revalidated, Touch};
+
+const LENGTH_MAX: usize = 1024;
+
+/// The packets of `stream` if it arrives in pieces of `piece_len` bytes, and whether an error ended them.
+fn receive(stream: &[u8], piece_len: usize) -> (Vec<QuorumPacket>, bool) {
+    let mut received = BytesMut::new();
+    let mut progress = Progress::default();
+    let mut packets = Vec::new();
+    for piece in stream.chunks(piece_len.max(1)) {
+        received.extend_from_slice(piece);
+        loop {
+            match QuorumPacket::decode_resuming(&mut received, LENGTH_MAX, &mut progress) {
+                Ok(Some(packet)) => packets.push(packet),
+                Ok(None) => break,
+                Err(_) => return (packets, true),
+            }
+        }
+    }
+    (packets, false)
+}
+
+fuzz_target!(|input: &[u8]| {
+    let Some((&piece_len, stream)) = input.split_first() else {
+        return;
+    };
+    let whole = receive(stream, stream.len());
+    assert_eq!(receive(stream, piece_len.into()), whole);
+    for packet in &whole.0 {
+        let _ = packet.trailer();
+        let _ = packet.number();
+        let _ = packet.designated_leader();
+        let _ = LearnerInfo::decode(packet);
+        let _ = ForwardedRequest::op_of(packet);
+        let _ = ForwardedRequest::decode(packet);
+        let _ = Touch::decode_all(packet);
+        let _ = Touch::decode_one(packet);
+        let _ = Touch::server_byte_of(packet);
+        let _ = Revalidated::decode(packet);
+    }
+});
