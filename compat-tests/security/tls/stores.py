@@ -1,4 +1,4 @@
-"""The key stores and trust stores of stores.sh, and a TLS client that uses them."""
+"""The key stores and trust stores of stores.sh, and a TLS client and server that use them."""
 
 import functools
 import socket
@@ -6,8 +6,10 @@ import ssl
 import subprocess
 from pathlib import Path
 
+from harness.ports import free_port
 from harness.project import cached
-from harness.waiting import PATIENCE
+from harness.server import Server
+from harness.waiting import PATIENCE, eventually
 
 CERTIFICATES_SH = Path(__file__).with_name("certificates.sh")
 STORES_SH = Path(__file__).with_name("stores.sh")
@@ -62,3 +64,24 @@ def accepts(port, context, patience=PATIENCE):
         return False
     assert response in (b"imok", b"")
     return response == b"imok"
+
+
+class TlsServer(Server):
+    """Has a plaintext port and a TLS port."""
+
+    @functools.cached_property
+    def secure_port(self):
+        return free_port()
+
+    def default_settings(self):
+        secure = {"secureClientPort": self.secure_port, "secureClientPortAddress": "127.0.0.1"}
+        return super().default_settings() | secure | NETTY | store_settings("server.jks", "ca.jks")
+
+    def wait_serving(self):
+        super().wait_serving()
+        if "secureClientPort" not in self.settings:
+            eventually(f"{self} to open its TLS port", lambda: listens(self.secure_port))
+        return self
+
+    def accepts(self, name):
+        return accepts(self.secure_port, client_context(name))

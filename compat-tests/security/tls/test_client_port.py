@@ -3,10 +3,8 @@
 import contextlib
 import functools
 import http.client
-import http.server
 import shutil
 import ssl
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,13 +16,13 @@ from kazoo.security import ACL, CREATOR_ALL_ACL, Id, Permissions
 
 from harness.ports import free_port
 from harness.project import IS_JAVA
-from harness.server import Server
 from harness.waiting import PATIENCE, eventually
 from security import java_cli
+from security.tls import pki
 from security.tls.stores import (
     CERTIFICATES_SH,
-    NETTY,
     PASSWORD,
+    TlsServer,
     accepts,
     client_context,
     connect,
@@ -37,27 +35,6 @@ pytestmark = [pytest.mark.java, pytest.mark.openssl]
 
 BOB = r"CN=bob,OU=dev,O=Example\, Inc"
 NO_SECURE_PORT = {"secureClientPort": None, "secureClientPortAddress": None}
-
-
-class TlsServer(Server):
-    """Has a plaintext port and a TLS port."""
-
-    @functools.cached_property
-    def secure_port(self):
-        return free_port()
-
-    def default_settings(self):
-        secure = {"secureClientPort": self.secure_port, "secureClientPortAddress": "127.0.0.1"}
-        return super().default_settings() | secure | NETTY | store_settings("server.jks", "ca.jks")
-
-    def wait_serving(self):
-        super().wait_serving()
-        if "secureClientPort" not in self.settings:
-            eventually(f"{self} to open its TLS port", lambda: listens(self.secure_port))
-        return self
-
-    def accepts(self, name):
-        return accepts(self.secure_port, client_context(name))
 
 
 @pytest.fixture
@@ -349,12 +326,7 @@ def test_stores_are_reloaded(sandbox, start_server, kazoo):
 
 def test_revoked_certificate_is_refused(sandbox, start_server):
     directory = sandbox.directory("certificates")
-    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=directory)
-    crl_server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    threading.Thread(target=crl_server.serve_forever, daemon=True).start()
-    sandbox.on_close(crl_server.server_close)
-    sandbox.on_close(crl_server.shutdown)
-    sandbox.run([CERTIFICATES_SH, directory, crl_server.server_port])
+    sandbox.run([CERTIFICATES_SH, directory, pki.serve(sandbox, directory).rpartition(":")[2]])
 
     ca = directory / "ca.pem"
     server = start_server(store_settings(directory / "server.p12", ca) | {"ssl.crl": "true"})
