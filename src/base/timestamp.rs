@@ -41,7 +41,7 @@ pub fn utc(unix_ms: i64) -> Option<libc::tm> {
     }
 }
 
-/// Parses `YYYYMMDDHHMMSSZ`, the format of certificates and Kerberos tickets, into Unix seconds.
+/// Parses `YYYYMMDDHHMMSSZ`, the format of certificates, into Unix seconds.
 pub fn utc_seconds(text: &[u8]) -> Option<i64> {
     let text: &[u8; 15] = text.try_into().ok()?;
     let number = |from: usize, to: usize| {

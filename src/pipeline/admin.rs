@@ -1,9 +1,7 @@
 //! Passes administrative requests to the server's [`Administration`], and sends the responses. This module knows no
 //! command and no right. Java has no counterpart.
 //!
-//! A command may be slow, so another thread executes the command, with no lock held. A request waits until its
-//! connection is idle, and the connection takes no further request until the response. That preserves the order of
-//! responses, and bounds the pending commands by the number of connections.
+//! A command may be slow, so each request is a [job](crate::job).
 
 use std::sync::Arc;
 
@@ -16,6 +14,7 @@ use crate::connection::client::{Client, State};
 use crate::connection::reply::put_reply;
 use crate::connection::request_queue::Waiting;
 use crate::context::Context;
+use crate::job::Job;
 
 /// A pending body is not charged to the memory budget.
 const BODY_BYTES_MAX: usize = 4 << 10;
@@ -28,13 +27,10 @@ pub struct AdminRequest {
     pub body: Vec<u8>,
 }
 
-/// Dropped when the request is complete, or when its connection closes.
-pub type AdminJob = Box<dyn Send>;
-
 pub trait Administration: Send + Sync {
     /// Has another thread execute the request, and then call [`Pipeline::complete_admin`]. Called under the tree's read
     /// lock and the client's lock.
-    fn submit(&self, request: AdminRequest) -> AdminJob;
+    fn submit(&self, request: AdminRequest) -> Job;
 }
 
 impl Pipeline {
@@ -46,23 +42,10 @@ impl Pipeline {
 
     /// Responds to the client's administrative request, unless the connection has closed. The caller must hold no lock.
     pub fn complete_admin(&self, client: &Client, result: &Result<Vec<u8>, AdminError>) {
-        self.connections.enforce_response_budget();
-        let tree = self.tree.read();
-        let mut state = client.state();
-        let (true, Some(&Waiting::Admin { xid, .. })) = (state.is_open(), state.queue.front())
-        else {
-            return;
-        };
-        state.queue.pop_front();
-        let zxid = state.zxid_to_tell(&tree);
-        put_reply(state.out(), xid, zxid, |out| put_response(out, result));
-        // The session may have ended meanwhile, which queues the close.
-        let mut watches = self.connections.watches();
-        self.finalize
-            .respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
-        drop((watches, state, tree));
-        client.flush();
-        client.wake();
+        self.complete_job(client, |state, tree, xid| {
+            let zxid = state.zxid_to_tell(tree);
+            put_reply(state.out(), xid, zxid, |out| put_response(out, result));
+        });
     }
 }
 
@@ -87,6 +70,6 @@ pub(crate) fn submit(
         command,
         body: body.to_vec(),
     });
-    state.queue.push_back(Waiting::Admin { xid, _job });
+    state.queue.push_back(Waiting::Job { xid, _job });
     Ok(())
 }

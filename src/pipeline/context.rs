@@ -26,6 +26,7 @@ use crate::flow::pacer::Limits;
 use crate::flow::throttle::{LargeRequests, RequestThrottle};
 use crate::hand_over::Leadership;
 use crate::role::{CurrentRole, Role};
+use crate::sasl::SaslPool;
 use crate::settings::Settings;
 use crate::stats::Stats;
 
@@ -42,6 +43,7 @@ pub struct Context {
     /// Unset on a standalone server.
     pub(crate) leadership: OnceLock<Box<dyn Leadership>>,
     pub(crate) administration: OnceLock<Box<dyn Administration>>,
+    pub(crate) sasl_pool: OnceLock<Box<dyn SaslPool>>,
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
@@ -71,6 +73,7 @@ impl Context {
             clock,
             leadership: OnceLock::new(),
             administration: OnceLock::new(),
+            sasl_pool: OnceLock::new(),
             stats: Arc::default(),
             client_log: ClientLog::default(),
             alarms: Alarms::default(),

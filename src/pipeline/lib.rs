@@ -40,6 +40,7 @@ pub mod hand_over;
 mod hold;
 pub mod hot_paths;
 mod intake;
+pub mod job;
 pub mod large_nodes;
 mod memory_monitor;
 pub mod prep;

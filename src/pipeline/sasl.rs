@@ -1,16 +1,37 @@
 //! Client SASL: the accepted mechanism, and the handling of failed authentication.
 //!
+//! GSSAPI may block, so each of its steps is a [job](crate::job) for the [`SaslPool`].
+//!
 //! Corresponds to Java's `ZooKeeperSaslServer`, `SaslServerCallbackHandler` and `ZooKeeperServer.processSasl`.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use datatree::auth::{Id, scheme};
 use proto::ErrorCode;
-use security::kerberos::Randomness;
-use security::kerberos::accept::Acceptor;
+use security::kerberos::Acceptor;
 use security::kerberos::local_name::{ImpersonationError, LocalNames};
 use security::sasl::digest_md5::{self, Service};
 use security::sasl::{Accounts, gssapi, nonce};
+
+use crate::Pipeline;
+use crate::job::Job;
+
+pub type SaslWork = Box<dyn FnOnce(&Pipeline) + Send>;
+
+/// A fixed number of threads that may block.
+pub trait SaslPool: Send + Sync {
+    /// Has another thread run `work` for a client at `remote`. Called under the tree's read lock and the client's lock.
+    fn submit(&self, remote: IpAddr, work: SaslWork) -> Job;
+}
+
+impl Pipeline {
+    /// Call once, before the client ports open.
+    pub fn serve_sasl(&self, pool: Box<dyn SaslPool>) {
+        let is_first = self.sasl_pool.set(pool).is_ok();
+        assert!(is_first, "a server has one SASL pool");
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct SaslSettings {
@@ -74,9 +95,14 @@ pub(crate) enum Failure {
 }
 
 impl SaslSettings {
+    /// Whether the step for this token may block. A token that is too long is rejected at once, without being queued.
+    pub(crate) fn may_block(&self, token: &[u8]) -> bool {
+        matches!(self.mechanism, Mechanism::Gssapi { .. }) && token.len() <= gssapi::TOKEN_BYTES_MAX
+    }
+
     /// Processes one token. `exchange` is the connection's state: set by the first token, cleared on success or
-    /// failure. `now_ms` is Unix time.
-    pub(crate) fn step(&self, exchange: &mut Option<Exchange>, token: &[u8], now_ms: i64) -> Step {
+    /// failure.
+    pub(crate) fn step(&self, exchange: &mut Option<Exchange>, token: &[u8]) -> Step {
         let stepped = match (exchange.take(), &self.mechanism) {
             (Some(Exchange::DigestMd5(server)), Mechanism::DigestMd5(accounts)) => {
                 self.verify(*server, token, accounts)
@@ -87,12 +113,8 @@ impl SaslSettings {
             }
             (_, Mechanism::DigestMd5(_)) => begin_digest_md5(exchange, token),
             (_, Mechanism::RefusedByFips) => Err(Failure::Fips),
-            (_, Mechanism::Gssapi { acceptor, names }) => Randomness::new()
+            (_, Mechanism::Gssapi { acceptor, names }) => gssapi::Server::begin(acceptor, token)
                 .map_err(Failure::from)
-                .and_then(|fresh| {
-                    let now = now_ms.div_euclid(1000);
-                    Ok(gssapi::Server::begin(acceptor, token, now, &fresh)?)
-                })
                 .and_then(|step| self.gssapi(step, exchange, names)),
         };
         stepped.unwrap_or_else(Step::Failed)
@@ -198,13 +220,13 @@ mod tests {
 
     fn prove(user: &str) -> Step {
         let (settings, mut exchange) = (settings(), None);
-        let Step::Challenge(challenge) = settings.step(&mut exchange, b"", 0) else {
+        let Step::Challenge(challenge) = settings.step(&mut exchange, b"") else {
             panic!("no challenge");
         };
         let login = login(user);
         let client = Client::new(Service::CLIENTS, &login, "c".to_owned());
         let (response, reply) = client.respond(&challenge).unwrap();
-        let step = settings.step(&mut exchange, &response, 0);
+        let step = settings.step(&mut exchange, &response);
         assert!(exchange.is_none(), "an exchange has one end");
         if let Step::Proved(Proved { answer, .. }) = &step {
             reply.check(answer.as_deref().unwrap()).unwrap();
@@ -232,7 +254,7 @@ mod tests {
                  digest-uri=\"zookeeper/zk-sasl-md5\",response={proof},qop=auth,authzid=\"{other}\""
             );
             let mut exchange = Some(Exchange::DigestMd5(Box::new(server)));
-            settings().step(&mut exchange, response.as_bytes(), 0)
+            settings().step(&mut exchange, response.as_bytes())
         };
         let itself = acting_as("bob", "9026cb13f3879a22e081d4905eb82c28");
         assert!(matches!(itself, Step::Proved(_)));
@@ -250,14 +272,14 @@ mod tests {
             mechanism: Mechanism::RefusedByFips,
             ..settings()
         };
-        let step = settings.step(&mut None, b"", 0);
+        let step = settings.step(&mut None, b"");
         assert!(matches!(step, Step::Failed(Failure::Fips)));
     }
 
     #[test]
     fn an_exchange_begins_with_an_empty_token() {
         let (settings, mut exchange) = (settings(), None);
-        let step = settings.step(&mut exchange, b"x", 0);
+        let step = settings.step(&mut exchange, b"x");
         assert!(matches!(step, Step::Failed(Failure::InitialResponse)));
     }
 

@@ -10,11 +10,11 @@ mod error;
 pub mod files;
 mod footprint;
 mod housekeeping;
-mod keytab;
 pub mod members;
 mod ports;
 mod restart;
 mod sasl;
+mod sasl_pool;
 mod signals;
 mod systemd;
 mod threads;
@@ -50,6 +50,9 @@ use crate::tls::{Certificates, TlsContexts};
 /// returns the exit code.
 pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     signals::ignore_until_started();
+    if let Err(error) = sasl::select_krb5_conf(&config.sasl.kerberos) {
+        end_process(explain(error).into());
+    }
     if data::has_other_voter(config)
         && let Err(e) = restart::enable()
     {
@@ -93,6 +96,7 @@ fn serve<Stop: Future<Output = ()>>(
     let (member, inbox) = runtime.block_on(joining)?.unzip();
     let in_runtime = runtime.enter();
     let stop_signal = listen_for_stop(tls.certificates.clone())?;
+    sasl_pool::serve(&pipeline);
     hooks::started(&pipeline);
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);

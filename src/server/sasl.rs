@@ -10,22 +10,16 @@ use std::sync::Arc;
 use config::{Kerberos, QuorumSasl, Sasl};
 use net::peer_auth::PeerAuth;
 use pipeline::sasl::Mechanism;
-use security::kerberos::accept::{Acceptor, Keys};
-use security::kerberos::krb5_conf::Krb5Conf;
 use security::kerberos::local_name::LocalNames;
 use security::kerberos::principal::Principal;
+use security::kerberos::{self, Acceptor};
 use security::sasl::jaas::{Jaas, KeytabLogin, Offer, Section, SectionError};
 use security::sasl::{Accounts, Password};
 
 use crate::error::ServerError;
-use crate::keytab::KeytabFile;
 
 /// The user whose password can be overridden in the configuration.
 const SUPER: &str = "super";
-/// The default Kerberos configuration file.
-const KRB5_CONF: &str = "/etc/krb5.conf";
-/// The default of the JDK and of MIT's library.
-const CLOCK_SKEW_SECONDS: i64 = 300;
 
 #[derive(Debug, Default)]
 pub struct SaslAccounts {
@@ -120,20 +114,12 @@ fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
 /// `place` is the login's location in the JAAS file, for error messages.
 fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechanism, ServerError> {
     let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
-    let conf = krb5_conf(config)?;
-    let default_realm = config.default_realm.clone().or(conf.default_realm);
+    let default_realm = default_realm(config)?;
     let service = Principal::parse(&login.principal, default_realm.as_deref())
         .map_err(|e| unusable(format!("principal: {e}")))?;
     let file = login.keytab.strip_prefix("file:").unwrap_or(&login.keytab);
-    let keytab =
-        KeytabFile::open(Path::new(file)).map_err(|e| unusable(format!("keyTab {file}: {e}")))?;
-    let keys = keytab.keytab();
-    if !keys.serves(&service) {
-        return Err(unusable(format!(
-            "keyTab {file} has no AES key of {service}; it has {}",
-            keys.listing()
-        )));
-    }
+    let acceptor = Acceptor::new(Path::new(file), Some(&service.to_string()))
+        .map_err(|e| unusable(format!("keyTab {file}: {e}")))?;
     // If no default realm is configured, use the server's own realm.
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
     let Kerberos {
@@ -150,24 +136,32 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
         );
     }
     tracing::info!("Clients authenticate by Kerberos as {service}, with the keys of {file}");
-    let skew = conf.clock_skew_seconds.unwrap_or(CLOCK_SKEW_SECONDS);
     Ok(Mechanism::Gssapi {
-        acceptor: Arc::new(Acceptor::new(service, Box::new(keytab), skew)),
+        acceptor: Arc::new(acceptor),
         names: Arc::new(names),
     })
 }
 
-/// An explicitly configured file must exist. The default file may be missing.
-fn krb5_conf(config: &Kerberos) -> Result<Krb5Conf, ServerError> {
-    let path = config.conf_file.as_deref().unwrap_or(Path::new(KRB5_CONF));
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(Krb5Conf::parse(&String::from_utf8_lossy(&bytes))),
-        Err(_) if config.conf_file.is_none() => Ok(Krb5Conf::default()),
-        Err(e) => Err(ServerError::Config(format!(
+/// Call before the process starts a thread.
+pub(crate) fn select_krb5_conf(config: &Kerberos) -> Result<(), ServerError> {
+    let selected = config.conf_file.as_deref().map(kerberos::select_config);
+    selected
+        .unwrap_or(Ok(()))
+        .map_err(|e| ServerError::Config(format!("java.security.krb5.conf: {e}")))
+}
+
+/// Loads the GSSAPI library. An explicitly configured `krb5.conf` must exist, although the library would skip the file.
+fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
+    if let Some(path) = &config.conf_file
+        && let Err(e) = std::fs::read(path)
+    {
+        return Err(ServerError::Config(format!(
             "java.security.krb5.conf: {} cannot be read: {e}",
             path.display()
-        ))),
+        )));
     }
+    let in_file = kerberos::default_realm().map_err(|e| ServerError::Config(e.to_string()))?;
+    Ok(config.default_realm.clone().or(in_file))
 }
 
 /// Both sections must exist, even if authentication is not required yet.
@@ -343,97 +337,5 @@ mod tests {
         }
         let found = read(&full(), |config| config.fips = Some(true)).unwrap();
         assert!(matches!(found.clients, Some(Mechanism::RefusedByFips)));
-    }
-
-    /// A file with a key of `service/h@R` of this type.
-    fn keytab(enctype: u8, key_bytes: u8) -> tempfile::NamedTempFile {
-        let mut entry = vec![0, 2, 0, 1, b'R', 0, 7];
-        entry.extend(b"service\x00\x01h");
-        entry.extend([0, 0, 0, 1, 0, 0, 0, 0, 1, 0, enctype, 0, key_bytes]);
-        entry.extend(vec![1; usize::from(key_bytes)]);
-        let mut file = tempfile::NamedTempFile::new().unwrap();
-        file.write_all(&[5, 2, 0, 0, 0, entry.len() as u8]).unwrap();
-        file.write_all(&entry).unwrap();
-        file
-    }
-
-    fn read_kerberos(
-        keytab: &Path,
-        principal: &str,
-        change: impl Fn(&mut Sasl),
-    ) -> Result<SaslAccounts, String> {
-        let text = format!(
-            "Server {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
-             useTicketCache=false keyTab=\"{}\" principal=\"{principal}\"; }};",
-            keytab.display()
-        );
-        read(&text, |config| {
-            config.members = None;
-            change(config);
-        })
-    }
-
-    #[test]
-    fn a_keytab_in_place_of_accounts() {
-        let good = keytab(18, 32);
-        let good = good.path();
-        // FIPS allows AES.
-        let found = read_kerberos(good, "service/h@R", |config| config.fips = Some(true)).unwrap();
-        assert!(matches!(found.clients, Some(Mechanism::Gssapi { .. })));
-        let with_realm = |config: &mut Sasl| config.kerberos.default_realm = Some("R".to_owned());
-        assert!(read_kerberos(good, "service/h", with_realm).is_ok());
-        let fails = |keytab: &Path, principal: &str, change: fn(&mut Sasl), expected: &str| {
-            let error = read_kerberos(keytab, principal, change).unwrap_err();
-            assert!(error.contains(expected), "{error}");
-        };
-        let old = keytab(23, 16);
-        fails(
-            good,
-            "service/h",
-            |_| {},
-            "section Server: principal: \"service/h\" has no realm",
-        );
-        fails(
-            good,
-            "service/h/i@R",
-            |_| {},
-            "is not of the form name/host@REALM",
-        );
-        fails(
-            good,
-            "other@R",
-            |_| {},
-            "no AES key of other@R; it has service/h@R (aes256-cts-hmac-sha1-96)",
-        );
-        fails(
-            old.path(),
-            "service/h@R",
-            |_| {},
-            "no AES key of service/h@R; it has service/h@R (rc4-hmac)",
-        );
-        fails(
-            Path::new("/dev/null"),
-            "service/h@R",
-            |_| {},
-            "keyTab /dev/null: not a keytab",
-        );
-        fails(
-            Path::new("/nowhere/k"),
-            "service/h@R",
-            |_| {},
-            "keyTab /nowhere/k: cannot be read",
-        );
-        fails(
-            good,
-            "service/h@R",
-            |config| config.kerberos.name_rules = "NONE".to_owned(),
-            "security.auth_to_local: Invalid rule: \"NONE\"",
-        );
-        fails(
-            good,
-            "service/h@R",
-            |config| config.kerberos.conf_file = Some("/nowhere/krb5.conf".into()),
-            "java.security.krb5.conf: /nowhere/krb5.conf cannot be read",
-        );
     }
 }

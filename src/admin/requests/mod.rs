@@ -11,11 +11,11 @@ mod top;
 
 use std::sync::{Arc, Weak};
 
-use pipeline::admin::{AdminJob, AdminRequest, Administration};
+use pipeline::admin::{AdminRequest, Administration};
+use pipeline::job::{self, Job};
 use proto::ErrorCode;
 use proto::admin::{AdminCommand, AdminError};
 use tokio::runtime::Handle;
-use tokio::task::AbortHandle;
 
 use crate::admin_server::auth;
 use crate::admin_server::dashboard::users;
@@ -35,19 +35,10 @@ struct Executor {
     runtime: Handle,
 }
 
-/// Takes the request of a closed connection out of the pool's wait queue.
-struct AbortOnDrop(AbortHandle);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl Administration for Executor {
-    fn submit(&self, request: AdminRequest) -> AdminJob {
+    fn submit(&self, request: AdminRequest) -> Job {
         let task = self.runtime.spawn(run(self.status.clone(), request));
-        Box::new(AbortOnDrop(task.abort_handle()))
+        job::abort_on_drop(&task)
     }
 }
 

@@ -16,9 +16,9 @@ use proto::ErrorCode;
 use smallvec::SmallVec;
 
 use super::send_buffer::OUT_BYTES_HIGH;
-use crate::admin::AdminJob;
 use crate::flow::admission::{Admission, Permit};
 use crate::flow::throttle::Held;
+use crate::job::Job;
 
 /// A connection with this many pending requests is not read.
 const REQUESTS_MAX: usize = 4096;
@@ -73,8 +73,8 @@ pub(crate) enum Waiting {
     /// A [`fence`](crate::forward::fence), which is ordered after the writes of the session's previous connection. Has
     /// no response.
     Fence { number: i32 },
-    /// An [administrative request](crate::admin). Always the head of the queue, and no request is taken behind it.
-    Admin { xid: i32, _job: AdminJob },
+    /// A [job](crate::job). Always the head of the queue, and no request is taken behind it.
+    Job { xid: i32, _job: Job },
     /// A closeSession for a local session.
     CloseLocal { xid: i32, since: Instant },
     /// Rejected without processing. The error is sent in request order.
@@ -106,7 +106,7 @@ impl Waiting {
             Waiting::Connect { .. }
                 | Waiting::Write { .. }
                 | Waiting::Fence { .. }
-                | Waiting::Admin { .. }
+                | Waiting::Job { .. }
                 | Waiting::Sync { synced: false, .. }
         )
     }
@@ -161,7 +161,7 @@ impl RequestQueue {
     pub fn is_full(&self) -> bool {
         self.requests.len() >= REQUESTS_MAX
             || self.is_suspended
-            || matches!(self.front(), Some(Waiting::Admin { .. }))
+            || matches!(self.front(), Some(Waiting::Job { .. }))
     }
 
     /// The output that the queued requests will add at once.

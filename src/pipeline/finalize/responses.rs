@@ -207,7 +207,7 @@ impl Responder<'_> {
             Waiting::Write { .. } | Waiting::Fence { .. } | Waiting::Connect { .. } => {
                 unreachable!("these entries wait for a transaction")
             }
-            Waiting::Admin { .. } => unreachable!("this entry waits for its command"),
+            Waiting::Job { .. } => unreachable!("this entry waits for its job"),
         }
         None
     }

@@ -1,37 +1,64 @@
-//! Client authentication: auth and sasl requests, which are handled as soon as they are read.
+//! Client authentication: auth and sasl requests, which are handled before the next request is read.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::ids::SessionId;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::timestamp::wall_ms;
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
 use proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
 
+use crate::Pipeline;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
+use crate::connection::request_queue::Waiting;
 use crate::context::Context;
-use crate::sasl::{Proved, Step};
+use crate::flow::Blocked;
+use crate::sasl::{Proved, SaslSettings, Step};
 
 /// Handles an auth or sasl request. Requests read after it are checked against the new identities.
 pub(crate) fn authenticate(
+    context: &Context,
+    client: &Arc<Client>,
+    state: &mut State,
+    header: RequestHeader,
+    body: &[u8],
+) -> Result<(), Blocked> {
+    if header.op != OpCode::SASL {
+        add_auth(context, client, state, header, body);
+        return Ok(());
+    }
+    let request = jute::from_slice::<GetSaslRequest<'_>>(body).ok();
+    let token = request
+        .as_ref()
+        .and_then(|request| request.token.as_bytes());
+    match (token, &context.settings.sasl) {
+        (None, _) => state.close_in_order(),
+        // To clients, a response without a token means that the server has no SASL.
+        (Some(_), None) => state.respond_in_order(&sasl_frame(header.xid, ErrorCode::OK, None)),
+        (Some(token), Some(sasl)) if sasl.may_block(token) => {
+            if !state.queue.is_empty() {
+                return Err(Blocked::UNTIL_IDLE);
+            }
+            submit_sasl(context, client, state, header.xid, token);
+        }
+        (Some(token), Some(sasl)) => {
+            let step = sasl.step(&mut state.sasl, token);
+            respond_to_sasl(context, sasl, client, state, header.xid, step);
+        }
+    }
+    Ok(())
+}
+
+fn add_auth(
     context: &Context,
     client: &Client,
     state: &mut State,
     header: RequestHeader,
     body: &[u8],
 ) {
-    if header.op == OpCode::SASL {
-        return match jute::from_slice::<GetSaslRequest<'_>>(body) {
-            Ok(GetSaslRequest { token }) => match token.as_bytes() {
-                Some(token) => sasl_step(context, client, state, header.xid, token),
-                None => state.close_in_order(),
-            },
-            Err(_) => state.close_in_order(),
-        };
-    }
     let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
         return state.close_in_order();
     };
@@ -62,13 +89,36 @@ pub(crate) fn authenticate(
     }
 }
 
-/// Handles one token of a SASL exchange.
-fn sasl_step(context: &Context, client: &Client, state: &mut State, xid: i32, token: &[u8]) {
-    let Some(sasl) = &context.settings.sasl else {
-        // To clients, a response without a token means that the server has no SASL.
-        return state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, None));
+/// Makes a job of one step of a SASL exchange.
+fn submit_sasl(context: &Context, client: &Arc<Client>, state: &mut State, xid: i32, token: &[u8]) {
+    let pool = context.sasl_pool.get();
+    let pool = pool.expect("the pool is set before the client ports open");
+    let remote = client.remote.ip();
+    let charge = context.limits.input.account().reserve(token.len());
+    let (client, token, mut exchange) = (client.clone(), token.to_vec(), state.sasl.take());
+    let work = move |pipeline: &Pipeline| {
+        let sasl = pipeline.settings.sasl.as_ref();
+        let sasl = sasl.expect("only a server with SASL submits a step");
+        let step = sasl.step(&mut exchange, &token);
+        drop((token, charge));
+        pipeline.complete_job(&client, |state, _, xid| {
+            state.sasl = exchange;
+            respond_to_sasl(pipeline, sasl, &client, state, xid, step);
+        });
     };
-    let token = match sasl.step(&mut state.sasl, token, wall_ms()) {
+    let _job = pool.submit(remote, Box::new(work));
+    state.queue.push_back(Waiting::Job { xid, _job });
+}
+
+fn respond_to_sasl(
+    context: &Context,
+    sasl: &SaslSettings,
+    client: &Client,
+    state: &mut State,
+    xid: i32,
+    step: Step,
+) {
+    let token = match step {
         Step::Challenge(token) => Some(token),
         Step::Proved(proved) => {
             log_success(state, &proved);

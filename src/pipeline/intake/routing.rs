@@ -68,7 +68,7 @@ impl<'a, 'b> Router<'a, 'b> {
         let route = self.classify(header, body);
         let xid = header.xid;
         if route == Route::Identity {
-            identity::authenticate(self.context, self.client, self.state, header, body);
+            identity::authenticate(self.context, self.client, self.state, header, body)?;
         } else if !self.context.accepts_identities(&self.state.ids) {
             self.close_with(xid, 0, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
             return Ok(());

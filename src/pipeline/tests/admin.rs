@@ -3,13 +3,14 @@
 use proto::admin::{AdminCommand, AdminError};
 
 use super::*;
-use crate::admin::{AdminJob, AdminRequest, Administration};
+use crate::admin::{AdminRequest, Administration};
+use crate::job::Job;
 
 /// Records the bodies. Each job is another reference to the list.
 struct Recorder(Arc<Mutex<Vec<Vec<u8>>>>);
 
 impl Administration for Recorder {
-    fn submit(&self, request: AdminRequest) -> AdminJob {
+    fn submit(&self, request: AdminRequest) -> Job {
         self.0.lock().push(request.body);
         Box::new(self.0.clone())
     }

@@ -1,105 +1,165 @@
-//! Service-side Kerberos: authenticates clients by the tickets that the key distribution center (KDC) issued for this
-//! server.
+//! Kerberos, by MIT's GSSAPI library. The library is loaded on first use, so a process without Kerberos does not need
+//! the library.
 //!
-//! ```text
-//! client                                         server
-//! ticket, authenticator (AP-REQ)                 ->  Acceptor::accept: keytab, times, replays
-//!                                 <- proof of its key (AP-REP), if the client wants one
-//! tokens of the context, either way: Context::wrap, Context::unwrap
-//! ```
+//! An [`Acceptor`] verifies tickets with the keys in a keytab, and never contacts the key distribution center (KDC). An
+//! [`Initiator`] gets tickets from the KDC. Both acquire their credentials anew for each exchange, so a changed keytab
+//! or ticket cache takes effect at once, and no thread has to renew tickets.
 //!
-//! Tickets are encrypted with the key in the keytab, so only the KDC and this server can produce a valid one. The
-//! server therefore never contacts the KDC and has nothing to renew. Only AES is supported (RFC 3962, RFC 8009); RC4
-//! and DES are rejected. Checking a ticket's transited realms is left to the KDC, as on the JVM.
-//!
-//! Uses no sockets, files or clocks: tokens, keys, times and random bytes are passed in. Corresponds to the acceptor
-//! side of the JDK's `sun.security.krb5` and `sun.security.jgss.krb5`, and to ZooKeeper's `KerberosName`.
+//! **Every call may block** on files, DNS or the KDC, and must stay off the I/O threads. Corresponds to the JDK's
+//! `Krb5LoginModule` and to ZooKeeper's `Login` and `KerberosName`.
 
-#![deny(clippy::disallowed_methods)]
-
-pub mod accept;
-pub mod crypto;
-pub mod keytab;
-pub mod krb5_conf;
+mod ffi;
 pub mod local_name;
 pub mod principal;
-pub mod wrap;
 
-mod der;
-mod messages;
-mod replay;
+use std::ffi::{CStr, CString};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
-#[cfg(test)]
-mod tests;
+use base::locks::Mutex;
+use nix::sys::memfd::{MFdFlags, memfd_create};
 
-/// Why a token was rejected. Contains no key material and nothing from which a key could be derived.
+pub(crate) use ffi::Context;
+pub use ffi::select_config;
+use ffi::{Credentials, Name, Profile, Usage};
+use principal::Principal;
+
+/// Contains no key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    #[error("the token has {0} bytes, too many for Kerberos")]
-    TooLong(usize),
-    #[error("the token is not a Kerberos token")]
-    NotKerberos,
-    #[error("{0} is malformed")]
-    Malformed(&'static str),
-    #[error("{0} is not a supported principal name")]
-    Unnameable(String),
+pub enum Error {
     #[error(
-        "the client requested user-to-user authentication (USE-SESSION-KEY), which is not supported"
+        "Kerberos needs MIT's GSSAPI library, version 1.18 or later: install the package libgssapi-krb5-2 (Debian, \
+         Ubuntu) or krb5-libs (Red Hat, Fedora): {0}"
     )]
-    UserToUser,
-    #[error("the ticket is for {asked}, and this server is {own}")]
-    OtherService { asked: String, own: String },
-    #[error("{what} is encrypted with {enctype}, which is not supported; only AES is supported")]
-    UnknownEnctype {
-        what: &'static str,
-        enctype: crypto::EnctypeName,
-    },
-    #[error("the keytab has no key of {service} for {enctype} with version {kvno}; it has {has}")]
-    NoKey {
-        service: String,
-        enctype: crypto::EnctypeName,
-        kvno: u32,
-        has: String,
-    },
-    #[error("cannot decrypt {0}: wrong key or corrupt data")]
-    WrongKey(&'static str),
-    #[error("the ticket was issued to {ticket}, but the authenticator names {shown}")]
-    OtherClient { ticket: String, shown: String },
-    #[error("the ticket of {client} is not valid for another {seconds} s")]
-    NotYetValid { client: String, seconds: i64 },
-    #[error("the ticket of {client} expired {seconds} s ago")]
-    Expired { client: String, seconds: i64 },
-    #[error("the ticket of {0} is marked as not valid yet")]
-    Invalid(String),
-    #[error("the clock of {client} differs by {seconds} s from this server's clock")]
-    ClockSkew { client: String, seconds: i64 },
-    #[error("replay detected: this authenticator of {0} was already used")]
-    Replayed(String),
-    #[error(
-        "cannot rule out a replay: {0} authenticated too often in the last minutes for the replay cache"
-    )]
-    TooManyProofs(String),
-    #[error("a GSS wrap token is out of sequence")]
-    OutOfOrder,
+    NoLibrary(String),
+    /// `why` is the library's message.
+    #[error("cannot {action}: {why}")]
+    Failed { action: &'static str, why: String },
+    #[error("{0:?} is not a supported principal name")]
+    UnsupportedName(String),
 }
 
-/// Random bytes for one exchange. They must be unpredictable and never used twice.
-pub struct Randomness {
-    pub confounder: [u8; 16],
-    pub subkey: [u8; 32],
-    pub sequence: [u8; 4],
-}
-
-impl Randomness {
-    pub fn new() -> Result<Randomness, getrandom::Error> {
-        let mut fresh = Randomness {
-            confounder: [0; 16],
-            subkey: [0; 32],
-            sequence: [0; 4],
-        };
-        getrandom::fill(&mut fresh.confounder)?;
-        getrandom::fill(&mut fresh.subkey)?;
-        getrandom::fill(&mut fresh.sequence)?;
-        Ok(fresh)
+impl Error {
+    fn failed(action: &'static str, why: impl ToString) -> Error {
+        let why = why.to_string();
+        Error::Failed { action, why }
     }
+}
+
+/// The `default_realm` of `krb5.conf`.
+pub fn default_realm() -> Result<Option<String>, Error> {
+    Ok(Profile::read()?.default_realm())
+}
+
+/// Verifies the tickets for a service.
+#[derive(Debug)]
+pub struct Acceptor {
+    keytab: CString,
+    principal: Option<String>,
+    /// A file in memory. The library's default is in `/var/tmp`, which a container may lack or mount read-only.
+    replay_cache: OwnedFd,
+}
+
+impl Acceptor {
+    /// Fails unless the keytab has a key of `principal`. `None` accepts tickets for any principal in the keytab.
+    pub fn new(keytab: &Path, principal: Option<&str>) -> Result<Acceptor, Error> {
+        let replay_cache = memfd_create(c"kerberos-replay-cache", MFdFlags::MFD_CLOEXEC)
+            .map_err(|e| Error::failed("create the replay cache", e))?;
+        let acceptor = Acceptor {
+            keytab: file_name(keytab)?,
+            principal: principal.map(str::to_owned),
+            replay_cache,
+        };
+        acceptor.credentials()?;
+        Ok(acceptor)
+    }
+
+    /// Verifies an initiator's first token. Returns the established context, the initiator's name, and the token for
+    /// mutual authentication, which is empty unless the initiator asked for one.
+    pub(crate) fn accept(&self, token: &[u8]) -> Result<(Context, Principal, Vec<u8>), Error> {
+        let (context, name, reply) = Context::accept(self.credentials()?, token)?;
+        let client = match String::from_utf8(name) {
+            Ok(name) => Principal::parse(&name, None).map_err(|_| name),
+            Err(e) => Err(String::from_utf8_lossy(e.as_bytes()).into_owned()),
+        };
+        Ok((context, client.map_err(Error::UnsupportedName)?, reply))
+    }
+
+    fn credentials(&self) -> Result<Credentials, Error> {
+        let name = self.principal.as_deref().map(Name::new).transpose()?;
+        let descriptor = self.replay_cache.as_raw_fd();
+        let replay_cache = c_string(format!("file2:/proc/self/fd/{descriptor}"))?;
+        let store = [(c"keytab", &*self.keytab), (c"rcache", &*replay_cache)];
+        Credentials::acquire(Usage::Accept, name.as_ref(), &store)
+    }
+}
+
+/// Where an [`Initiator`] gets its ticket-granting ticket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// Logs in at the first exchange, and again at the first exchange after half of the ticket's lifetime.
+    Keytab { path: PathBuf, principal: String },
+    /// A cache that `kinit` fills. `None` is the user's default cache.
+    TicketCache { path: Option<PathBuf> },
+}
+
+/// Gets tickets for services.
+#[derive(Debug)]
+pub struct Initiator {
+    source: Source,
+}
+
+impl Initiator {
+    /// Fails if a keytab has no key of the principal. Does not contact the KDC, so that a server starts while the KDC
+    /// is down.
+    pub fn new(source: Source) -> Result<Initiator, Error> {
+        Profile::read()?;
+        if let Source::Keytab { path, principal } = &source {
+            Acceptor::new(path, Some(principal))?;
+        }
+        Ok(Initiator { source })
+    }
+
+    /// Returns a context that awaits the acceptor's reply, and the first token.
+    pub(crate) fn initiate(&self, service: &str, host: &str) -> Result<(Context, Vec<u8>), Error> {
+        // The library would canonicalize a host-based name by reverse DNS, which the JDK does not. An empty realm
+        // stands for the initiator's realm.
+        let host = host.to_ascii_lowercase();
+        let profile = Profile::read()?;
+        let realm = profile.realm_of(&c_string(host.as_str())?);
+        let realm = realm.or_else(|| profile.default_realm());
+        let target = format!("{service}/{host}@{}", realm.unwrap_or_default());
+        Context::initiate(self.credentials()?, Name::new(&target)?)
+    }
+
+    fn credentials(&self) -> Result<Credentials, Error> {
+        /// A login empties the ticket cache, so concurrent logins could remove each other's tickets.
+        static LOGIN: Mutex<()> = Mutex::new(());
+        let acquire = |name: Option<&Name>, store: &[(&CStr, &CStr)]| {
+            Credentials::acquire(Usage::Initiate, name, store)
+        };
+        match &self.source {
+            Source::Keytab { path, principal } => {
+                let keytab = file_name(path)?;
+                let cache = c_string(format!("MEMORY:{principal}"))?;
+                let store = [(c"client_keytab", &*keytab), (c"ccache", &*cache)];
+                let _login = LOGIN.lock();
+                acquire(Some(&Name::new(principal)?), &store)
+            }
+            Source::TicketCache { path: Some(path) } => {
+                acquire(None, &[(c"ccache", &file_name(path)?)])
+            }
+            Source::TicketCache { path: None } => acquire(None, &[]),
+        }
+    }
+}
+
+/// The library's name for a keytab or a ticket cache. Without the prefix, a colon in the path would end a type.
+fn file_name(path: &Path) -> Result<CString, Error> {
+    c_string([b"FILE:", path.as_os_str().as_bytes()].concat())
+}
+
+fn c_string(text: impl Into<Vec<u8>>) -> Result<CString, Error> {
+    CString::new(text).map_err(|e| Error::failed("pass a name to the GSSAPI library", e))
 }

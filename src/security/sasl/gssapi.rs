@@ -1,4 +1,4 @@
-//! The server side of GSSAPI (RFC 4752) with Kerberos. Authentication only: there is no security layer.
+//! Both sides of GSSAPI (RFC 4752) with Kerberos. Authentication only: there is no security layer.
 //!
 //! ```text
 //! client                                   server
@@ -9,17 +9,20 @@
 //! which layer, as whom to act              ->  step
 //! ```
 //!
-//! Corresponds to the JDK's `GssKrb5Server`.
+//! Every step calls the [`kerberos`] library, and may block. Corresponds to the JDK's `GssKrb5Server` and
+//! `GssKrb5Client`.
 
-use crate::kerberos::accept::Acceptor;
 use crate::kerberos::principal::Principal;
-use crate::kerberos::wrap::Context;
-use crate::kerberos::{self, Randomness};
+use crate::kerberos::{self, Acceptor, Context, Initiator};
 
+/// Maximum token size. Tickets from large directories list the user's groups, but stay below 64 KiB.
+pub const TOKEN_BYTES_MAX: usize = 128 << 10;
 /// The bit for "no security layer", in the offer and in the choice.
 const NO_LAYER: u8 = 1;
 /// Offers no security layer. The other bytes are the buffer size that the JDK announces, meaningless without a layer.
 const OFFER: [u8; 4] = [NO_LAYER, 1, 0, 0];
+/// Chooses no security layer, and no authorization id.
+const CHOICE: [u8; 4] = [NO_LAYER, 0, 0, 0];
 /// Maximum size of the token with the client's layer choice and authorization id.
 const CHOICE_BYTES_MAX: usize = 4096;
 
@@ -51,7 +54,7 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
-    Kerberos(#[from] kerberos::Refusal),
+    Kerberos(#[from] kerberos::Error),
     #[error(
         "the client sent no initial Kerberos token; it may have tried DIGEST-MD5, which is not offered together \
          with Kerberos"
@@ -63,36 +66,36 @@ pub enum Refusal {
     OtherLayer,
     #[error("the client's authorization ID is not valid UTF-8")]
     NotUtf8,
-    #[error("the client's security layer token is too long: {0} bytes")]
+    #[error("the token is too long: {0} bytes")]
     TooLong(usize),
+    #[error("the server does not offer the QOP \"authentication only\"")]
+    LayerRequired,
 }
 
 impl Server {
-    /// `now` is in Unix seconds.
-    pub fn begin(
-        acceptor: &Acceptor,
-        token: &[u8],
-        now: i64,
-        fresh: &Randomness,
-    ) -> Result<Step, Refusal> {
+    pub fn begin(acceptor: &Acceptor, token: &[u8]) -> Result<Step, Refusal> {
         if token.is_empty() {
             return Err(Refusal::NoToken);
         }
-        let accepted = acceptor.accept(token, now, fresh)?;
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(Refusal::TooLong(token.len()));
+        }
+        let (context, client, reply) = acceptor.accept(token)?;
         let server = Server {
-            client: accepted.client,
-            context: accepted.context,
+            client,
+            context,
             stage: Stage::Replied,
         };
-        Ok(match accepted.reply {
-            Some(reply) => Step::Continue(Box::new(server), reply),
-            None => server.offer(),
-        })
+        if reply.is_empty() {
+            server.offer()
+        } else {
+            Ok(Step::Continue(Box::new(server), reply))
+        }
     }
 
     pub fn step(mut self, token: &[u8]) -> Result<Step, Refusal> {
         match self.stage {
-            Stage::Replied if token.is_empty() => Ok(self.offer()),
+            Stage::Replied if token.is_empty() => self.offer(),
             Stage::Replied => Err(Refusal::NotEmpty),
             Stage::Offered => {
                 if token.len() > CHOICE_BYTES_MAX {
@@ -111,9 +114,54 @@ impl Server {
         }
     }
 
-    fn offer(mut self) -> Step {
-        let offer = self.context.wrap(&OFFER);
+    fn offer(mut self) -> Result<Step, Refusal> {
+        let offer = self.context.wrap(&OFFER)?;
         self.stage = Stage::Offered;
-        Step::Continue(Box::new(self), offer)
+        Ok(Step::Continue(Box::new(self), offer))
+    }
+}
+
+/// Always asks for mutual authentication.
+#[derive(Debug)]
+pub struct Client {
+    context: Context,
+    is_server_verified: bool,
+}
+
+#[derive(Debug)]
+pub enum ClientStep {
+    /// Send this token, although it is empty, and pass the response to the next step.
+    Continue(Client, Vec<u8>),
+    /// Send this token. The server then reports success or failure, without a token.
+    Last(Vec<u8>),
+}
+
+impl Client {
+    /// Returns the first token for the principal `service/host`.
+    pub fn begin(
+        initiator: &Initiator,
+        service: &str,
+        host: &str,
+    ) -> Result<(Client, Vec<u8>), Refusal> {
+        let (context, token) = initiator.initiate(service, host)?;
+        let client = Client {
+            context,
+            is_server_verified: false,
+        };
+        Ok((client, token))
+    }
+
+    pub fn step(mut self, token: &[u8]) -> Result<ClientStep, Refusal> {
+        if !self.is_server_verified {
+            self.context.verify_reply(token)?;
+            self.is_server_verified = true;
+            return Ok(ClientStep::Continue(self, Vec::new()));
+        }
+        match self.context.unwrap(token)?[..] {
+            [layers, _, _, _] if layers & NO_LAYER != 0 => {
+                Ok(ClientStep::Last(self.context.wrap(&CHOICE)?))
+            }
+            _ => Err(Refusal::LayerRequired),
+        }
     }
 }

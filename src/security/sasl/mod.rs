@@ -1,10 +1,9 @@
 //! SASL authentication, which sends no password: the mechanisms DIGEST-MD5 (user and password) and GSSAPI (Kerberos),
 //! and JAAS files, which select the mechanism and hold the accounts.
 //!
-//! DIGEST-MD5 implements both sides, because ensemble members need both; clients use the same exchange. GSSAPI
-//! implements only the server side.
+//! Both mechanisms have both sides, because ensemble members need both; clients use the same exchange.
 //!
-//! Uses no sockets, packets or files: the caller passes in tokens and nonces. Corresponds to the JDK's
+//! Knows no sockets or packets: the caller passes in tokens and nonces. Corresponds to the JDK's
 //! `DigestMD5Server`, `DigestMD5Client` and `ConfigFile`, and to ZooKeeper's `DigestLoginModule`.
 
 #![deny(clippy::disallowed_methods)]
