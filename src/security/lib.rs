@@ -1,4 +1,4 @@
-//! TLS, SASL and Kerberos, as state machines over bytes. Does not know what the bytes carry.
+//! TLS and SASL as state machines over bytes, and Kerberos by MIT's library. Does not know what the bytes carry.
 
 pub mod kerberos;
 pub mod sasl;

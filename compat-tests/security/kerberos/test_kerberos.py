@@ -1,10 +1,13 @@
 """Kerberos (SASL GSSAPI) for clients: the Java client, Kazoo, and tokens of MIT's library that are sent by hand."""
 
 import importlib
+import os
 import re
+import select
 import shutil
 import sys
 import time
+from pathlib import Path
 
 import puresasl.mechanisms
 import pytest
@@ -233,15 +236,17 @@ def test_malformed_first_token_is_refused(realm, start_server):
     for token in (
         b"",
         b"x",
+        bytes(200_000),
         good[1:],
         good[:-1],
         b'charset=utf-8,username="alice"',
-        good[:40] + b"\xff" * 4 + good[44:],
+        good[:44] + b"\xff" * 4 + good[48:],
     ):
         assert_refused(server, token)
     for at in (len(good) - 1, len(good) // 2, 20):
         assert_refused(server, flip(good, at))
     wait_reason(server, "may have tried DIGEST-MD5")
+    wait_reason(server, "the token is too long")
     # None of them entered the replay cache.
     assert Client(server).sasl(good)[0] == 0
 
@@ -250,19 +255,28 @@ def test_malformed_first_token_is_refused(realm, start_server):
     assert client.is_closed()
 
 
-def test_replay_is_refused(realm, start_server):
-    server = start_server()
+def test_request_behind_the_last_token_has_the_identity(realm, start_server):
+    client, context = Client(start_server({"sessionRequireClientSASLAuth": "true"})), realm.context()
+    context.unwrap(client.sasl(context.step())[1])
+    last = client.send(OP["sasl"], blob(context.wrap(NO_LAYER, False).message))
+    behind = client.send(OP["exists"], calls.watched("/"))
+    assert [client.receive(xid)[0] for xid in (last, behind)] == [0, 0]
+
+
+def test_replay_is_refused(sandbox, realm, start_server):
+    # The replay cache needs no writable directory, and the environment cannot turn it off.
+    server = start_server(env={"KRB5RCACHEDIR": str(sandbox.path / "missing"), "KRB5RCACHETYPE": "none"})
     token = realm.context().step()
     assert Client(server).sasl(token)[0] == 0
     assert_refused(server, token)
-    wait_reason(server, f"this authenticator of {ALICE} was already used")
+    wait_reason(server, "Request is a replay")
     assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
 
 
 def test_ticket_for_another_service_is_refused(realm, start_server):
     server = start_server()
     assert_refused(server, realm.context(host="other").step())
-    wait_reason(server, f"the ticket is for zookeeper/other@{REALM}, and this server is zookeeper/localhost@{REALM}")
+    wait_reason(server, f"cannot accept the ticket: .*zookeeper/other@{REALM}")
 
 
 def test_expired_ticket_and_stale_authenticator_are_refused(sandbox, realm, start_server):
@@ -273,9 +287,9 @@ def test_expired_ticket_and_stale_authenticator_are_refused(sandbox, realm, star
     expired, stale = realm.context(host="brief").step(), realm.context().step()
     time.sleep(7.5)  # The ticket's lifetime and the clock skew, in whole seconds.
     assert_refused(brief, expired)
-    wait_reason(brief, f"the ticket of {ALICE} expired [1-9][0-9]* s ago")
+    wait_reason(brief, "Ticket expired")
     assert_refused(usual, stale)
-    wait_reason(usual, f"the clock of {ALICE} differs by -[1-9][0-9]* s")
+    wait_reason(usual, "Clock skew too great")
 
 
 # -- keytabs --
@@ -290,7 +304,7 @@ def test_key_rotation(sandbox, realm, start_server):
 
     both_versions = realm.keytab("rotated", "zookeeper/rotated")
     assert_refused(server, realm.context(host="rotated").step())
-    wait_reason(server, f"no key of zookeeper/rotated@{REALM} for aes256-cts-hmac-sha1-96 with version 3; it has")
+    wait_reason(server, f"zookeeper/rotated@{REALM} kvno 3")
 
     both_versions.replace(keytab)
     assert Client(server).login(realm.context(host="rotated")) == 0
@@ -312,16 +326,75 @@ def test_encryption_type(realm, start_server, java_client, enctype):
 def test_server_does_not_start_without_its_key(start_server):
     server = start_server(host="nobody", start=False).spawn()
     assert server.wait_exit() != 0
-    wait_reason(server, f"no AES key of zookeeper/nobody@{REALM}; it has zookeeper/localhost@{REALM}")
+    wait_reason(server, f"cannot use the keytab: .*zookeeper/nobody@{REALM}")
 
 
 def test_server_does_not_start_without_its_keytab(sandbox, start_server):
     server = start_server(keytab=sandbox.path / "missing", start=False).spawn()
     assert server.wait_exit() != 0
-    wait_reason(server, "cannot be read")
+    wait_reason(server, "cannot use the keytab: .*missing")
+
+
+def test_library_is_needed_only_for_kerberos(sandbox, realm, start_server):
+    libraries = sandbox.directory("libraries")
+    (libraries / "libgssapi_krb5.so.2").touch()
+    env = {"LD_LIBRARY_PATH": str(libraries)}
+    server = start_server(kind="ferrokeeper", env=env, start=False).spawn()
+    assert server.wait_exit() != 0
+    assert "install the package libgssapi-krb5-2" in server.log()
+
+    flags = [jaas.flag(sandbox.path, Server=jaas.digest(user_bob="b")), f"-Djava.security.krb5.conf={realm.conf}"]
+    assert Client(sandbox.server(kind="ferrokeeper", flags=flags, env=env)).sasl(b"")[1].startswith(b"realm=")
+
+
+def test_blocked_keytab_delays_only_logins(sandbox, realm, start_server):
+    """Opening a FIFO blocks until somebody opens its other end, like a file on a hung network file system."""
+    keytab = Path(shutil.copy(realm.service_keytab, sandbox.path))
+    server = start_server({"maxClientCnxns": "0"}, kind="ferrokeeper", keytab=keytab)
+    waiting = [Client(server) for _ in range(50)]
+    threads = len(server.thread_states())
+    keytab.unlink()
+    os.mkfifo(keytab)
+    token = realm.context().step()
+    for client in waiting:
+        client.send(OP["sasl"], blob(token))
+
+    for _ in waiting:
+        assert Client(server).ids() == []
+    assert len(server.thread_states()) < threads + len(waiting) // 2
+    assert select.select([client.socket for client in waiting], [], [], 0)[0] == []
 
 
 # -- settings --
+
+
+@pytest.mark.parametrize(
+    ("principal", "conf", "flag", "error"),
+    [
+        ("zookeeper/localhost", "", "", '"zookeeper/localhost" has no realm'),
+        (f"a/b/c@{REALM}", "", "", "is not of the form name/host@REALM"),
+        (ALICE, "[libdefaults\n", "", "cannot read krb5.conf: "),
+        (ALICE, "", "-Djava.security.krb5.conf=/nowhere", "java.security.krb5.conf: /nowhere cannot be read"),
+        (ALICE, "", "-Dzookeeper.security.auth_to_local=NONE", 'security.auth_to_local: Invalid rule: "NONE"'),
+    ],
+    ids=["no-realm", "three-parts", "malformed-conf", "missing-conf", "rules"],
+)
+def test_unusable_setting_is_named(sandbox, realm, principal, conf, flag, error):
+    path = sandbox.path / "krb5.conf"
+    path.write_text(conf)
+    flags = [jaas.flag(sandbox.path, Server=jaas.keytab(realm.user_keytab, principal)), *flag.split()]
+    server = sandbox.server(kind="ferrokeeper", flags=flags, env={"KRB5_CONFIG": str(path)}, start=False).spawn()
+    assert server.wait_exit() != 0
+    assert error in server.log()
+
+
+def test_principal_gets_the_default_realm_of_an_included_file(sandbox, realm):
+    conf = sandbox.path / "including.conf"
+    conf.write_text(f"include {realm.conf}\n")
+    login = jaas.flag(sandbox.path, Server=jaas.keytab(realm.service_keytab, "zookeeper/localhost"))
+    server = sandbox.server(SASL_PROVIDER, flags=[login, f"-Djava.security.krb5.conf={conf}"])
+    assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
+
 
 REMOVE_REALM = "-Dzookeeper.kerberos.removeRealmFromPrincipal=true"
 REMOVE_HOST = "-Dzookeeper.kerberos.removeHostFromPrincipal=true"
