@@ -55,29 +55,6 @@ issue by-old-root /CN=by-old-root old-root $leaf
 issue old-between /CN=old-between authority
 issue by-old-between /CN=admin old-between $leaf
 
-# Policy constraints.
-needs=policyConstraints=requireExplicitPolicy
-issue needs-policy /CN=needs-policy authority $ca $signs certificatePolicies=1.2.3 \
-  policyConstraints=critical,requireExplicitPolicy:0
-issue with-policy /CN=with-policy needs-policy $leaf certificatePolicies=1.2.4,1.2.3
-issue any-policy /CN=any-policy needs-policy $leaf certificatePolicies=anyPolicy
-issue other-policy /CN=other-policy needs-policy $leaf certificatePolicies=1.2.4
-issue needs-named /CN=needs-named authority $ca $signs certificatePolicies=anyPolicy $needs:0 inhibitAnyPolicy=critical,0
-issue named-policy /CN=named-policy needs-named $leaf certificatePolicies=1.2.4
-issue unnamed-policy /CN=unnamed-policy needs-named $leaf certificatePolicies=anyPolicy
-issue needs-later /CN=needs-later authority $ca $signs $needs:2
-issue early-policy /CN=early-policy needs-later $leaf
-issue late-policy /CN=late-policy needs-later $ca $signs
-issue no-policy /CN=no-policy late-policy $leaf
-issue renewed-later /CN=needs-later needs-later $ca $signs                    # a new key under the old name
-issue by-renewed-later /CN=by-renewed-later renewed-later $leaf
-issue renewed-named /CN=needs-named needs-named $ca $signs certificatePolicies=anyPolicy
-issue by-renewed-named /CN=by-renewed-named renewed-named $leaf certificatePolicies=1.2.4
-issue lax /CN=lax authority $ca $signs certificatePolicies=anyPolicy $needs:0 inhibitAnyPolicy=0
-issue by-lax /CN=by-lax lax $leaf certificatePolicies=anyPolicy
-issue odd-needs /CN=odd-needs authority $leaf policyConstraints=DER:0500
-issue odd-policy /CN=odd-policy authority $leaf certificatePolicies=critical,DER:0500
-
 # Name constraints.
 issue limited /CN=limited authority $ca $signs "nameConstraints=permitted;dirName:team,permitted;DNS:team.example" \
   '[team]' O=Team

@@ -16,14 +16,13 @@ use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, Resolves
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
-use super::chain::Purpose;
 use super::revocation::CrlCache;
 use super::session::Session;
 use super::session_cache::Resumable;
 use super::store::{self, KeyEntry, StoreError};
-use super::trust::{ClientVerifier, ServerVerifier, Trust};
+use super::trust::{ClientVerifier, Purpose, ServerVerifier, Trust};
 use super::x509::Certificate;
-use super::{ciphers, names, p521};
+use super::{ciphers, names};
 
 pub struct Context {
     settings: Tls,
@@ -64,13 +63,6 @@ impl Current {
             self.resumable.forget_all();
             why.to_string()
         })
-    }
-}
-
-#[cfg(test)]
-impl Current {
-    pub(super) fn trust_for_tests(&self) -> &Trust {
-        self.trust.as_ref().expect("the test has a trust store")
     }
 }
 
@@ -208,9 +200,15 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
     let trust_of = |store: &TlsStore| {
         let known = provider.signature_verification_algorithms;
         let trust = Trust::new(store::read_trusted(store)?, known);
-        trust
-            .map(Arc::new)
-            .map_err(|reason| store_error(store, reason))
+        let trust = trust.map_err(|reason| store_error(store, reason))?;
+        for subject in trust.implicit_cas() {
+            tracing::warn!(
+                "{}: {subject} is a self-signed version 1 certificate, so it counts as a CA and can issue any name. \
+                 If it belongs to a client or a member, replace it with a version 3 certificate with CA:FALSE",
+                store.path.display()
+            );
+        }
+        Ok(Arc::new(trust))
     };
     let keys = keys_of(&settings.key_store)?;
     let client_keys = match &settings.client_key_store {
@@ -330,7 +328,6 @@ fn client_of(
 fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         cipher_suites: ciphers::by_name(cipher_suites),
-        signature_verification_algorithms: *p521::ALGORITHMS,
         ..aws_lc_rs::default_provider()
     })
 }
@@ -391,13 +388,8 @@ fn certified(
     chain: Vec<CertificateDer<'static>>,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, String> {
-    let key = match p521::signing_key(&key) {
-        Some(key) => key,
-        None => provider
-            .key_provider
-            .load_private_key(key)
-            .map_err(|e| e.to_string())?,
-    };
+    let key = provider.key_provider.load_private_key(key);
+    let key = key.map_err(|e| e.to_string())?;
     let own = chain.first().ok_or("it has no certificate")?;
     let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
     match key.public_key() {

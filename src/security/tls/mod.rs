@@ -5,24 +5,19 @@
 //!
 //! Must not know what is sent over a connection. Corresponds to Java's `X509Util` and its subclasses.
 
-mod chain;
+mod aws_lc;
 mod ciphers;
-mod constraints;
 mod contents;
 pub mod context;
-mod crl;
 mod der;
 mod jks;
 pub mod names;
-mod p521;
 mod pbes2;
 mod pem;
 mod pkcs12;
-mod policies;
 mod revocation;
 pub mod session;
 mod session_cache;
-mod signatures;
 pub mod store;
 mod trust;
 mod x509;

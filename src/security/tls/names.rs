@@ -70,34 +70,11 @@ fn kind_of(attribute: &Attribute<'_>) -> String {
     x509::dotted(attribute.kind).unwrap_or_default()
 }
 
-/// `None` if Java does not read the value as a string.
+/// `None` if Java does not read the value as a string. Java 17 decodes every string type as UTF-8, even BMPString and
+/// T61String, and existing ACLs contain the result.
 fn string_of(value: &Element<'_>) -> Option<String> {
-    let bytes = value.contents;
-    match value.tag {
-        UTF8 => Some(String::from_utf8_lossy(bytes).into_owned()),
-        T61 => Some(bytes.iter().map(|b| char::from(*b)).collect()),
-        BMP => {
-            let units = bytes
-                .chunks(2)
-                .map(|pair| u16::from_be_bytes([pair[0], pair.get(1).copied().unwrap_or(0)]));
-            Some(
-                char::decode_utf16(units)
-                    .map(|c| c.unwrap_or('\u{fffd}'))
-                    .collect(),
-            )
-        }
-        PRINTABLE | IA5 | GENERAL => {
-            let ascii = |b: &u8| {
-                if b.is_ascii() {
-                    char::from(*b)
-                } else {
-                    '\u{fffd}'
-                }
-            };
-            Some(bytes.iter().map(ascii).collect())
-        }
-        _ => None,
-    }
+    let is_string = matches!(value.tag, UTF8 | PRINTABLE | T61 | IA5 | GENERAL | BMP);
+    is_string.then(|| String::from_utf8_lossy(value.contents).into_owned())
 }
 
 fn put_escaped(text: &mut String, value: &str) {
@@ -126,32 +103,6 @@ fn put_hex(text: &mut String, value: &Element<'_>) {
         // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
-}
-
-/// Whether `name` is in the directory subtree rooted at `part`.
-pub fn begins_with(name: &Name<'_>, part: &Name<'_>) -> bool {
-    let mut found = name.parts();
-    part.parts().all(|wanted| {
-        let found = found.next();
-        found.is_some_and(|found| comparable(&found) == comparable(&wanted))
-    })
-}
-
-/// Normalizes an RDN for comparison. As in Java, case, extra whitespace and the string type make no difference.
-fn comparable(part: &[Attribute<'_>]) -> Vec<(String, String)> {
-    let comparable = |attribute: &Attribute<'_>| {
-        let value = &attribute.value;
-        let text = string_of(value).unwrap_or_else(|| {
-            let mut hex = String::new();
-            put_hex(&mut hex, value);
-            hex
-        });
-        let words: Vec<String> = text.split_whitespace().map(str::to_lowercase).collect();
-        (kind_of(attribute), words.join(" "))
-    };
-    let mut attributes: Vec<_> = part.iter().map(comparable).collect();
-    attributes.sort();
-    attributes
 }
 
 /// Checks that a certificate is valid for a host: by the alternative names or, if there are none, by the common name.
@@ -191,7 +142,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
 }
 
 /// The most specific common name.
-pub(super) fn common_name(subject: &Name<'_>) -> Option<String> {
+fn common_name(subject: &Name<'_>) -> Option<String> {
     let all = subject.parts().flatten();
     let common = all.filter(|one| kind_of(one) == COMMON_NAME);
     common.filter_map(|one| string_of(&one.value)).next_back()

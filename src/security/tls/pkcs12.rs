@@ -13,12 +13,12 @@ use sha1::digest::block_api::BlockSizeUser;
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 
+use super::aws_lc::X509;
 use super::contents::{Contents, KeyEntry};
 use super::der::{
     Element, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, SET, field, only, plain_field,
 };
 use super::pbes2::{self, ROUNDS_MAX, Refused};
-use super::x509::Certificate;
 
 type Reason = &'static str;
 const DAMAGED: Reason = "not a PKCS12 store, or the file is damaged";
@@ -365,22 +365,16 @@ impl Found {
 
 /// Builds the chain upwards from a certificate, by issuer name.
 fn chain(own: &[u8], all: &[(BagAttributes, Vec<u8>)]) -> Vec<CertificateDer<'static>> {
-    let all: Vec<_> = all
-        .iter()
-        .map(|(_, der)| (der, Certificate::parse(der)))
-        .collect();
+    let all: Vec<X509> = all.iter().filter_map(|(_, der)| X509::parse(der)).collect();
     let mut chain = vec![CertificateDer::from(own.to_vec())];
-    let mut last = Certificate::parse(own);
-    while let Some(certificate) = last.filter(|last| last.subject != last.issuer) {
-        let is_issuer = |other: &Certificate<'_>| other.subject == certificate.issuer;
-        let next = all
-            .iter()
-            .find(|(_, other)| other.as_ref().is_some_and(is_issuer));
-        let Some((der, next)) = next.filter(|_| chain.len() <= all.len()) else {
+    let mut last = X509::parse(own);
+    while let Some(certificate) = last.filter(|last| !last.names_as_issuer(last)) {
+        let next = all.iter().find(|other| certificate.names_as_issuer(other));
+        let Some(next) = next.filter(|_| chain.len() <= all.len()) else {
             break;
         };
-        chain.push(CertificateDer::from((*der).clone()));
-        last = next.clone();
+        chain.push(CertificateDer::from(next.der().to_vec()));
+        last = Some(next.clone());
     }
     chain
 }

@@ -12,7 +12,7 @@ use base::locks::Mutex;
 use hashbrown::HashMap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::crl::Crl;
+use super::aws_lc::{self, Crl, X509};
 use super::trust::Trust;
 use super::x509::Certificate;
 
@@ -22,8 +22,12 @@ const FRESH: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// After this time a chain is rejected, and no more of its CRLs are fetched. The handshake has timed out by then.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// A larger CRL counts as unavailable.
-const LIST_BYTES_MAX: u64 = 16 << 20;
+/// A larger CRL counts as unavailable. This is about 100,000 entries, which take about 40 MiB once parsed.
+const LIST_BYTES_MAX: u64 = 4 << 20;
+/// A CRL is valid this long before thisUpdate and after nextUpdate, as in the JDK, because clocks differ.
+const GRACE_SECONDS: i64 = 15 * 60;
+/// Limit on the headers of an HTTP response.
+const HEADERS_MAX: usize = 100;
 /// How many distribution points are tried for one certificate. The rest are ignored.
 const DISTRIBUTION_POINTS_MAX: usize = 4;
 /// Limit on HTTP redirects for one CRL.
@@ -35,7 +39,7 @@ const REVOKED: &str = "the certificate, or a CA in its chain, is revoked";
 const NO_LIST: &str = "not a valid CRL";
 
 /// A CRL, or the reason why there is none.
-type Loaded = Result<Arc<[u8]>, String>;
+type Loaded = Result<Arc<Crl>, String>;
 
 #[derive(Default)]
 pub struct CrlCache {
@@ -48,15 +52,15 @@ struct DistributionPoint {
     /// Locked during a fetch, so that other checks that need the same CRL wait.
     list: Arc<Mutex<FetchState>>,
     /// The CRL from this distribution point that most recently gave a valid verdict.
-    last_valid: Option<Arc<[u8]>>,
+    last_valid: Option<Arc<Crl>>,
     /// The newest by issue time among the CRLs that gave a valid verdict.
-    latest: Option<Arc<[u8]>>,
+    latest: Option<Arc<Crl>>,
 }
 
 #[derive(Default)]
 struct FetchState {
     asked: Option<Instant>,
-    list: Option<Arc<[u8]>>,
+    list: Option<Arc<Crl>>,
     /// The error of the last failed fetch.
     why: String,
 }
@@ -64,28 +68,16 @@ struct FetchState {
 impl CrlCache {
     /// Fails if a certificate in the chain is revoked, or is not covered by any CRL.
     pub fn check(&self, shown: &[CertificateDer<'static>], trust: &Trust) -> Result<(), String> {
-        let Some(chain) = trust.chain(shown).map_err(|e| e.to_string())? else {
-            return Ok(());
-        };
+        let chain = trust.chain(shown).map_err(|e| e.to_string())?;
         let began = Instant::now();
         let now = UnixTime::now().as_secs().cast_signed();
-        let parse = |der| Certificate::parse(der).ok_or("a certificate cannot be read");
-        let mut key = parse(&chain.trusted.der)?.key;
-        let mut signs_lists = true;
         // Check top down, so that no URL named below a revoked CA is fetched: such a URL could be any host or file.
-        for certificate in chain.certificates.iter().rev() {
-            let certificate = parse(certificate)?;
-            if !signs_lists {
-                return Err(unknown("its issuer may not sign CRLs"));
-            }
-            let is_listed = |list: &[u8]| {
-                let list = Crl::parse(list).ok_or(NO_LIST)?;
-                list.has(&certificate, key, now, &trust.known)
-            };
-            let own = &certificate.extensions;
-            self.judge(&own.revocation_lists, began, is_listed)?;
-            key = certificate.key;
-            signs_lists = own.usage.is_none_or(|usage| usage.signs_lists);
+        // The trust anchor is not checked.
+        for (depth, link) in chain.iter().enumerate().rev().skip(1) {
+            let certificate =
+                Certificate::parse(link.der()).ok_or("a certificate cannot be read")?;
+            let places = &certificate.extensions.revocation_lists;
+            self.judge(places, began, |list| is_listed(&chain[depth..], list, now))?;
         }
         Ok(())
     }
@@ -95,7 +87,7 @@ impl CrlCache {
         &self,
         places: &[&str],
         began: Instant,
-        is_listed: impl Fn(&[u8]) -> Result<bool, &'static str>,
+        is_listed: impl Fn(&Crl) -> Result<bool, String>,
     ) -> Result<(), String> {
         let places = &places[..places.len().min(DISTRIBUTION_POINTS_MAX)];
         if places.is_empty() {
@@ -126,8 +118,8 @@ impl CrlCache {
     fn ask(
         &self,
         place: &str,
-        loaded: Arc<[u8]>,
-        is_listed: impl Fn(&[u8]) -> Result<bool, &'static str>,
+        loaded: Arc<Crl>,
+        is_listed: impl Fn(&Crl) -> Result<bool, String>,
     ) -> Result<bool, String> {
         let known = self.cached.lock().get(place).cloned();
         let (last_valid, latest) =
@@ -141,7 +133,7 @@ impl CrlCache {
                     .ok_or(why)?
             }
         };
-        let later = latest.filter(|latest| is_before(&list, latest));
+        let later = latest.filter(|latest| list.is_before(latest));
         let told_later = later.and_then(|later| is_listed(&later).ok());
         if let Some(place) = self.cached.lock().get_mut(place) {
             if told_later.is_none() {
@@ -215,16 +207,22 @@ impl CrlCache {
     }
 }
 
-fn is_before(list: &[u8], other: &[u8]) -> bool {
-    let both = Crl::parse(list).zip(Crl::parse(other));
-    both.is_some_and(|(list, other)| list.is_before(&other))
+/// Whether the first certificate of `chain` is revoked. Fails if the CRL is invalid or does not cover the certificate.
+fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
+    if now < list.this_update - GRACE_SECONDS {
+        return Err("the CRL is dated in the future".to_owned());
+    }
+    if now >= list.next_update + GRACE_SECONDS {
+        return Err("the CRL has expired".to_owned());
+    }
+    aws_lc::is_revoked(chain, list).map_err(|e| e.to_string())
 }
 
 fn unknown(why: &str) -> String {
     format!("the certificate's revocation status is not known: {why}")
 }
 
-fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
+fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
     let bytes = if let Some(path) = place.strip_prefix("file:") {
         let path = path.strip_prefix("//").unwrap_or(path);
         // A device or a pipe could block the thread forever.
@@ -247,9 +245,7 @@ fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
             list.ok_or(NO_LIST)?.1
         }
     };
-    // A truncated response must not replace the cached CRL.
-    Crl::parse(&list).ok_or(NO_LIST)?;
-    Ok(list)
+    Crl::parse(&list).ok_or_else(|| NO_LIST.to_owned())
 }
 
 fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
@@ -257,7 +253,10 @@ fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
     let read = from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes);
     match read {
         Err(e) => Err(e.to_string()),
-        Ok(n) if n as u64 > LIST_BYTES_MAX => Err("the CRL is too large".to_owned()),
+        Ok(n) if n as u64 > LIST_BYTES_MAX => Err(format!(
+            "the CRL is larger than {} MiB",
+            LIST_BYTES_MAX >> 20
+        )),
         Ok(_) => Ok(bytes),
     }
 }
@@ -270,13 +269,18 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
             Some(at) => rest.split_at(at),
             None => (&*rest, "/"),
         };
-        let (head, body) = exchange(authority, path, until)?;
-        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-        let location = headers.find(|(name, _)| name.eq_ignore_ascii_case("location"));
-        rest = match (head.split_whitespace().nth(1).unwrap_or_default(), location) {
-            ("200", _) => return Ok(body),
-            ("301" | "302" | "303" | "307" | "308", Some((_, to))) => {
-                moved(authority, path, to.trim())
+        let answer = exchange(authority, path, until)?;
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Response::new(&mut headers);
+        let Ok(httparse::Status::Complete(body)) = head.parse(&answer) else {
+            return Err("not an HTTP response".to_owned());
+        };
+        let mut headers = head.headers.iter();
+        let location = headers.find(|header| header.name.eq_ignore_ascii_case("location"));
+        rest = match (head.code.unwrap_or_default(), location) {
+            (200, _) => return Ok(answer[body..].to_vec()),
+            (301..=303 | 307 | 308, Some(to)) => {
+                moved(authority, path, &String::from_utf8_lossy(to.value))
                     .ok_or("redirected to a location that is not a valid http URL")?
             }
             (status, _) => return Err(format!("HTTP status {status}")),
@@ -301,8 +305,8 @@ fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
     Some(format!("{authority}{directory}{to}"))
 }
 
-/// Returns the response head and body. Uses HTTP/1.0, so the connection closes after one response.
-fn exchange(authority: &str, path: &str, until: Instant) -> Result<(String, Vec<u8>), String> {
+/// Returns the whole response. Uses HTTP/1.0, so the connection closes after one response.
+fn exchange(authority: &str, path: &str, until: Instant) -> Result<Vec<u8>, String> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
         _ => format!("{authority}:80"),
@@ -313,13 +317,7 @@ fn exchange(authority: &str, path: &str, until: Instant) -> Result<(String, Vec<
     stream
         .write_all(request.as_bytes())
         .map_err(|e| e.to_string())?;
-    let answer = bounded(stream)?;
-    let end = answer
-        .windows(4)
-        .position(|four| four == b"\r\n\r\n")
-        .ok_or("not an HTTP response")?;
-    let head = String::from_utf8_lossy(&answer[..end]);
-    Ok((head.into_owned(), answer[end + 4..].to_vec()))
+    bounded(stream)
 }
 
 /// Resolves a name on a separate thread, because the system resolver may block past the deadline.
@@ -390,17 +388,37 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::tls::p521;
-    use crate::tls::tests::{certificates, data};
+    use crate::tls::tests::{certificates, data, trusting};
 
     fn certificate(name: &str) -> CertificateDer<'static> {
         certificates(&format!("{name}.pem")).remove(0)
     }
 
+    fn crl(name: &str) -> Arc<Crl> {
+        let der = std::fs::read(data(&format!("chains/{name}.crl"))).unwrap();
+        Arc::new(Crl::parse(&der).unwrap())
+    }
+
+    #[test]
+    fn crl_dates_have_15_minutes_of_grace() {
+        let chain = trusting(&["listing"]).chain(&certificates("chains/listed.pem"));
+        let (chain, list) = (chain.unwrap(), crl("version-1"));
+        let at = |now| is_listed(&chain, &list, now);
+        assert_eq!(at(list.next_update + 14 * 60), Ok(true));
+        assert_eq!(
+            at(list.next_update + 16 * 60).unwrap_err(),
+            "the CRL has expired"
+        );
+        assert_eq!(at(list.this_update - 14 * 60), Ok(true));
+        assert_eq!(
+            at(list.this_update - 16 * 60).unwrap_err(),
+            "the CRL is dated in the future"
+        );
+    }
+
     #[test]
     fn crls_are_fetched_only_for_the_trusted_chain() {
-        let trusted = vec![certificate("chains/authority")];
-        let trust = Trust::new(trusted, *p521::ALGORITHMS).unwrap();
+        let trust = trusting(&["authority"]);
         // The second certificate names a CRL, but is not in the chain of the first.
         let shown = [certificate("chains/direct"), certificate("bob")];
         let named = Certificate::parse(&shown[1]).unwrap().extensions;
@@ -413,15 +431,15 @@ mod tests {
 
     #[test]
     fn revoked_ca_cannot_choose_its_own_crl() {
-        let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
+        let trust = trusting(&["revoking"]);
         // `root` is the CRL at the distribution point in the CA's certificate.
         let judge = |root: Option<&str>| {
             let lists = CrlCache::default();
             let below = [("stolen", "stolen"), ("before", "before")];
             for (place, file) in below.into_iter().chain(root.map(|file| ("revoking", file))) {
-                let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
+                let list = crl(file);
                 let cached = lists.place(&format!("test:{place}"), Instant::now());
-                cached.lock().list = Some(list.into());
+                cached.lock().list = Some(list);
             }
             lists.check(&certificates("chains/by-stolen.pem"), &trust)
         };
@@ -432,10 +450,10 @@ mod tests {
 
     #[test]
     fn nothing_is_fetched_below_a_revoked_ca() {
-        let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
+        let trust = trusting(&["revoking"]);
         let lists = CrlCache::default();
-        let list = std::fs::read(data("chains/revoking.crl")).unwrap();
-        lists.place("test:revoking", Instant::now()).lock().list = Some(list.into());
+        let list = crl("revoking");
+        lists.place("test:revoking", Instant::now()).lock().list = Some(list);
         let told = lists.check(&certificates("chains/by-stolen.pem"), &trust);
         assert_eq!(told, Err(REVOKED.to_owned()));
         assert_eq!(lists.cached.lock().len(), 1);
@@ -448,19 +466,19 @@ mod tests {
         let asked = Some(began - FRESH);
         let cached = lists.place("test:root", began);
         cached.lock().asked = asked;
-        cached.lock().list = Some([0x30].into());
+        cached.lock().list = Some(crl("none"));
         assert!(lists.get("test:root", began, true).is_err());
         assert_eq!(cached.lock().asked, asked);
     }
 
     /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror` and `below`.
     fn judged(name: &str, files: &[&str]) -> Result<(), String> {
-        let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
+        let trust = trusting(&["listing"]);
         let lists = CrlCache::default();
         for (place, file) in ["first", "mirror", "below"].into_iter().zip(files) {
-            let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
+            let list = crl(file);
             let cached = lists.place(&format!("test:{place}"), Instant::now());
-            cached.lock().list = Some(list.into());
+            cached.lock().list = Some(list);
         }
         lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
     }
@@ -502,17 +520,21 @@ mod tests {
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
         let place = format!("file://{}", file.path().display());
         let (lists, began) = (CrlCache::default(), Instant::now());
-        lists.place(&place, began).lock().list = Some(whole[..].into());
-        assert_eq!(*lists.get(&place, began, true).unwrap(), *whole);
+        let cached = crl("none");
+        lists.place(&place, began).lock().list = Some(cached.clone());
+        assert!(Arc::ptr_eq(
+            &lists.get(&place, began, true).unwrap(),
+            &cached
+        ));
     }
 
     #[test]
     fn invalid_crl_falls_back_to_the_previous_one() {
-        let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
+        let trust = trusting(&["listing"]);
         let lists = CrlCache::default();
         let judged = |name: &str, file: &str| {
-            let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
-            lists.place("test:first", Instant::now()).lock().list = Some(list.into());
+            let list = crl(file);
+            lists.place("test:first", Instant::now()).lock().list = Some(list);
             lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
         };
         assert_eq!(judged("listed", "none"), Ok(()));
@@ -525,14 +547,16 @@ mod tests {
 
     #[test]
     fn replayed_old_crl_does_not_undo_a_revocation() {
-        let read = |name| std::fs::read(data(&format!("chains/{name}.crl"))).unwrap();
-        let (old, new) = (read("before"), read("revoking"));
+        let (old, new) = (crl("before"), crl("revoking"));
         // The CRLs arrive in this order. Only `revoking` lists the certificate.
-        let told = |order: &[&Vec<u8>], revoking: &[u8]| {
+        let told = |order: &[&Arc<Crl>], revoking: &Crl| {
             let lists = CrlCache::default();
             lists.place("test:root", Instant::now());
-            let ask =
-                |list: &[u8]| lists.ask("test:root", list.into(), |list| Ok(list == revoking));
+            let ask = |list: &Arc<Crl>| {
+                lists.ask("test:root", list.clone(), |list| {
+                    Ok(std::ptr::eq(list, revoking))
+                })
+            };
             Vec::from_iter(order.iter().map(|list| ask(list).unwrap()))
         };
         assert_eq!(
@@ -615,7 +639,7 @@ mod tests {
             let (began, asked) = (Instant::now(), Some(Instant::now() - FRESH / 2));
             let failed = lists.place("test:failed", began);
             failed.lock().asked = asked;
-            lists.place("test:mirror", began).lock().list = Some([0x30].into());
+            lists.place("test:mirror", began).lock().list = Some(crl("none"));
             let judged = lists.judge(places, began, |_| Ok(false));
             assert_eq!(judged.is_ok(), places.contains(&"test:mirror"));
             failed.lock().asked != asked
@@ -627,7 +651,7 @@ mod tests {
     #[test]
     fn a_device_is_not_read() {
         let told = fetch("file:///dev/null", Instant::now());
-        assert_eq!(told, Err("not a regular file".to_owned()));
+        assert_eq!(told.unwrap_err(), "not a regular file");
     }
 
     #[test]

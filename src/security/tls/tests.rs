@@ -14,10 +14,10 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
+use super::aws_lc::{self, Crl};
 use super::context::{Context, Current, resolves_to};
-use super::crl::Crl;
 use super::session::{Handshake, Session};
-use super::x509::Certificate;
+use super::trust::Trust;
 use super::{names, pem, store};
 
 pub(super) fn data(name: &str) -> PathBuf {
@@ -73,6 +73,17 @@ pub(super) fn certificates(name: &str) -> Vec<CertificateDer<'static>> {
     let sections = pem::sections(&text).unwrap().into_iter();
     let certificates = sections.filter(|(label, _)| *label == "CERTIFICATE");
     certificates.map(|(_, der)| der.into()).collect()
+}
+
+/// Trusts the first certificate of each of these files in `chains`.
+pub(super) fn trusting(names: &[&str]) -> Trust {
+    let first = |name| certificates(&format!("chains/{name}.pem")).remove(0);
+    trust_of(names.iter().map(first).collect())
+}
+
+fn trust_of(store: Vec<CertificateDer<'static>>) -> Trust {
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    Trust::new(store, provider.signature_verification_algorithms).unwrap()
 }
 
 fn certificate(name: &str) -> Vec<u8> {
@@ -232,6 +243,25 @@ fn subjects_are_printed_as_java_prints_them() {
         .map(|(_, der)| names::subject_of(der).unwrap())
         .collect();
     assert_eq!(found, expected.lines().collect::<Vec<_>>());
+}
+
+/// The expected names are from Java 17.
+#[test]
+fn bmp_and_t61_strings_are_decoded_as_utf8() {
+    let bob = certificate("bob.pem");
+    let at = bob
+        .windows(5)
+        .position(|five| five == b"\x0c\x03bob")
+        .unwrap();
+    for (value, expected) in [
+        (b"\x14\x03A\xe9B", "CN=A\u{fffd}B"),
+        (b"\x14\x03A\xc3\xa9", "CN=Aé"),
+        (b"\x1e\x03\x00A\x00", "CN=\\00A\\00"),
+    ] {
+        let changed = [&bob[..at], value, &bob[at + 5..]].concat();
+        let subject = names::subject_of(&changed).unwrap();
+        assert_eq!(subject.split(',').next(), Some(expected));
+    }
 }
 
 #[test]
@@ -600,17 +630,9 @@ fn revoked_certificates_are_found_in_their_list() {
     let told = context.check_peer(&chain("bob.pem"), address, None, &current);
     let told = told.unwrap_err();
     assert!(told.contains("revocation status is not known"), "{told}");
-    let list = std::fs::read(data("revoked.crl")).unwrap();
-    let judge = |name: &str| {
-        let trust = current.trust_for_tests();
-        let shown = chain(name);
-        let chain = trust.chain(&shown).unwrap().unwrap();
-        let [own, issuer] =
-            [&shown[0], &chain.trusted.der].map(|der| Certificate::parse(der).unwrap());
-        let now = UnixTime::now().as_secs().cast_signed();
-        let list = Crl::parse(&list).unwrap();
-        list.has(&own, issuer.key, now, &trust.known)
-    };
+    let list = Crl::parse(&std::fs::read(data("revoked.crl")).unwrap()).unwrap();
+    let trust = trust_of(certificates("ca.pem"));
+    let judge = |name: &str| aws_lc::is_revoked(&trust.chain(&chain(name)).unwrap(), &list);
     assert_eq!(judge("revoked.pem"), Ok(true));
     assert_eq!(judge("bob.pem"), Ok(false));
 }

@@ -7,25 +7,46 @@ use std::sync::Arc;
 
 use config::ClientAuth;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerMisbehaved,
+    SignatureScheme,
+};
 
-use super::chain::{self, Chain, Purpose, Trusted};
-use super::der::{self, SEQUENCE};
-use super::signatures;
+use super::aws_lc::{self, X509};
+use super::der::{BIT_STRING, Reader, SEQUENCE};
+use super::names;
 use super::x509::Certificate;
 
+/// As in Java. A longer chain is rejected immediately.
+const CERTIFICATES_MAX: usize = 10;
 /// Size limit for the CA names sent to clients. Above the limit none are sent, and clients choose a certificate without
 /// them.
 const HINT_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Debug)]
 pub struct Trust {
-    store: Vec<Trusted>,
+    /// The subject and the key of each certificate in the store.
+    stored: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The certificates in the store that may issue others.
+    anchors: Vec<X509>,
     hints: Vec<DistinguishedName>,
-    pub(super) known: WebPkiSupportedAlgorithms,
+    known: WebPkiSupportedAlgorithms,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    Client,
+    Server,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the chain has {shown} certificates; the limit is {allowed}")]
+struct TooManyCertificates {
+    shown: usize,
+    allowed: usize,
 }
 
 impl Trust {
@@ -33,44 +54,41 @@ impl Trust {
         certificates: Vec<CertificateDer<'static>>,
         known: WebPkiSupportedAlgorithms,
     ) -> Result<Trust, String> {
-        let mut store = Vec::new();
-        for (n, certificate) in certificates.into_iter().enumerate() {
-            let trusted = Trusted::new(certificate);
-            store.push(trusted.map_err(|e| format!("certificate {}: {e}", n + 1))?);
+        let (mut stored, mut anchors, mut hints) = (Vec::new(), Vec::new(), Vec::new());
+        for (n, der) in certificates.iter().enumerate() {
+            let certificate = parse(der).map_err(|e| format!("certificate {}: {e}", n + 1))?;
+            stored.push((certificate.subject.der().to_vec(), certificate.key.to_vec()));
+            hints.push(DistinguishedName::in_sequence(
+                certificate.subject.contents(),
+            ));
+            anchors.extend(X509::parse(der).filter(X509::is_ca));
         }
-        let hints = store.iter().filter_map(|one| {
-            let subject = der::only(one.subject(), SEQUENCE)?;
-            Some(DistinguishedName::in_sequence(subject.contents))
-        });
-        let mut hints: Vec<DistinguishedName> = hints.collect();
         if hints.iter().map(|hint| hint.as_ref().len()).sum::<usize>() > HINT_BYTES_MAX {
             hints.clear();
         }
         Ok(Trust {
-            store,
+            stored,
+            anchors,
             hints,
             known,
         })
     }
 
-    /// Whether the store has a certificate with the same subject and key. Java trusts such a certificate for any
-    /// purpose, so servers can exchange self-signed certificates.
-    pub fn is_in_store(&self, certificate: &Certificate<'_>) -> bool {
-        self.store.iter().any(|trusted| trusted.is_of(certificate))
+    /// The subjects of the self-signed version 1 certificates. They count as CAs, because old roots look like this, but
+    /// so does a client's own certificate from `openssl x509 -signkey`.
+    pub fn implicit_cas(&self) -> impl Iterator<Item = String> {
+        let old = self.anchors.iter().filter(|anchor| anchor.is_version_1());
+        old.filter_map(|anchor| names::subject_of(anchor.der()).ok())
     }
 
-    /// Builds the chain from the certificates that a peer sent, dropping unrelated ones. Returns `None` if the leaf
-    /// itself is in the store.
-    pub fn chain<'a>(
-        &'a self,
-        shown: &'a [CertificateDer<'a>],
-    ) -> Result<Option<Chain<'a>>, Error> {
+    /// Verifies the certificates that a peer sent, and returns the chain from the leaf to the trust anchor. The chain
+    /// is empty if the leaf itself is in the store.
+    pub fn chain(&self, shown: &[CertificateDer<'_>]) -> Result<Vec<X509>, Error> {
         let (own, others) = shown.split_first().ok_or(Error::NoCertificatesPresented)?;
         if self.is_in_store(&parse(own)?) {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let chain = chain::find(own, others, &self.store, UnixTime::now(), &self.known)?;
-        Ok(Some(chain))
+        Ok(self.verify(own, others, UnixTime::now())?)
     }
 
     pub(super) fn check(
@@ -84,10 +102,117 @@ impl Trust {
         if self.is_in_store(&certificate) {
             return Ok(());
         }
-        chain::check_purpose(&certificate, purpose)?;
-        chain::find(own, others, &self.store, now, &self.known)?;
+        check_purpose(&certificate, purpose)?;
+        self.verify(own, others, now)?;
         Ok(())
     }
+
+    /// Whether the store has a certificate with the same subject and key. Java trusts such a certificate for any
+    /// purpose, so servers can exchange self-signed certificates.
+    fn is_in_store(&self, certificate: &Certificate<'_>) -> bool {
+        let mut stored = self.stored.iter();
+        stored.any(|(subject, key)| subject == certificate.subject.der() && key == certificate.key)
+    }
+
+    fn verify(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Vec<X509>, CertificateError> {
+        let shown = others.len() + 1;
+        if shown > CERTIFICATES_MAX {
+            let why = TooManyCertificates {
+                shown,
+                allowed: CERTIFICATES_MAX,
+            };
+            return Err(CertificateError::Other(OtherError(Arc::new(why))));
+        }
+        let leaf = X509::parse(own).ok_or(CertificateError::BadEncoding)?;
+        let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
+        let is_named = |anchor: &&X509| {
+            let mut shown = others.iter().chain([&leaf]);
+            shown.any(|one| one.names_as_issuer(anchor))
+        };
+        // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being replaced.
+        let mut why = aws_lc::Error::UnknownIssuer;
+        for anchor in self.anchors.iter().filter(is_named) {
+            match aws_lc::verify(&leaf, &others, anchor, now.as_secs().cast_signed()) {
+                Ok(chain) => return Ok(chain),
+                Err(aws_lc::Error::UnknownIssuer) => {}
+                Err(other) => why = other,
+            }
+        }
+        Err(why.into())
+    }
+
+    /// Checks that the peer holds the private key. rustls's own function for this accepts only version 3 certificates.
+    fn check_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let (kind, key) =
+            split_key(parse(certificate)?.key).ok_or(CertificateError::BadEncoding)?;
+        let mut schemes = self.known.mapping.iter();
+        let (_, algorithms) = schemes
+            .find(|(scheme, _)| *scheme == signed.scheme)
+            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        // A TLS 1.2 scheme does not name the key's curve.
+        let algorithm = algorithms
+            .iter()
+            .find(|one| one.public_key_alg_id().as_ref() == kind);
+        match algorithm.map(|one| one.verify_signature(key, message, signed.signature())) {
+            Some(Ok(())) => Ok(HandshakeSignatureValid::assertion()),
+            _ => Err(CertificateError::BadSignature.into()),
+        }
+    }
+
+    fn check_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(
+            message,
+            &parse(certificate)?.key.into(),
+            signed,
+            &self.known,
+        )
+    }
+}
+
+/// Checks that the key usage extensions allow this purpose. As in Java's `EndEntityChecker`, only the leaf counts.
+fn check_purpose(certificate: &Certificate<'_>, purpose: Purpose) -> Result<(), CertificateError> {
+    const ANY: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
+    const SERVER: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
+    const CLIENT: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02];
+    let (wanted, netscape_bit) = match purpose {
+        Purpose::Client => (CLIENT, 0x80),
+        Purpose::Server => (SERVER, 0x40),
+    };
+    let extensions = &certificate.extensions;
+    let purposes = extensions.purposes.as_deref();
+    let is_allowed = purposes.is_none_or(|all| all.contains(&wanted) || all.contains(&ANY))
+        && extensions
+            .netscape_purposes
+            .is_none_or(|bits| bits & netscape_bit != 0);
+    if is_allowed && !extensions.forbids_signing {
+        Ok(())
+    } else {
+        Err(CertificateError::InvalidPurpose)
+    }
+}
+
+/// Splits a SubjectPublicKeyInfo into the algorithm and the key.
+fn split_key(info: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut info = Reader::new(info).enter(SEQUENCE)?;
+    let algorithm = info.take(SEQUENCE)?.contents;
+    // The first byte is the number of unused trailing bits, which must be 0, because keys are whole bytes.
+    let key = info.take(BIT_STRING)?.contents.strip_prefix(&[0])?;
+    Some((algorithm, key))
 }
 
 fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, CertificateError> {
@@ -128,7 +253,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        signatures::check_tls12(message, parse(cert)?.key, dss, &self.trust.known)
+        self.trust.check_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -137,7 +262,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        signatures::check_tls13(message, parse(cert)?.key, dss, &self.trust.known)
+        self.trust.check_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -172,7 +297,7 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        signatures::check_tls12(message, parse(cert)?.key, dss, &self.trust.known)
+        self.trust.check_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -181,10 +306,163 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        signatures::check_tls13(message, parse(cert)?.key, dss, &self.trust.known)
+        self.trust.check_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.trust.known.supported_schemes()
+    }
+}
+
+/// Uses the chains generated by `compat-tests/security/tls/chains.sh`.
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::tls::tests::{certificates, trusting};
+
+    fn shown(name: &str) -> Vec<CertificateDer<'static>> {
+        certificates(&format!("chains/{name}.pem"))
+    }
+
+    /// Builds a chain, trusting the first certificate of each file in `store`. Returns its length without the anchor.
+    fn judge_all(
+        store: &[&str],
+        shown: &[CertificateDer<'static>],
+    ) -> Result<usize, CertificateError> {
+        let (own, others) = shown.split_first().unwrap();
+        let chain = trusting(store).verify(own, others, UnixTime::now())?;
+        Ok(chain.len() - 1)
+    }
+
+    fn judge(store: &[&str], name: &str) -> Result<usize, CertificateError> {
+        judge_all(store, &shown(name))
+    }
+
+    fn assert_refused(store: &[&str], name: &str, reason: &str) {
+        let told = judge(store, name).unwrap_err().to_string();
+        assert!(told.contains(reason), "{name}: {told}");
+    }
+
+    #[test]
+    fn every_anchor_with_the_issuers_name_is_tried() {
+        assert_eq!(judge(&["impostor", "third"], "old-below"), Ok(1));
+        assert_eq!(judge(&["third", "impostor"], "old-below"), Ok(1));
+        assert_eq!(
+            judge(&["impostor"], "old-below"),
+            Err(CertificateError::UnknownIssuer)
+        );
+    }
+
+    #[test]
+    fn path_length_of_an_anchor_is_ignored() {
+        assert_eq!(judge(&["last"], "below-beyond"), Ok(2));
+    }
+
+    #[test]
+    fn chains_are_built_through_intermediate_cas() {
+        for (name, length) in [
+            ("direct", 1),
+            ("below", 3),
+            ("itself", 1),
+            ("below-last", 2),
+        ] {
+            assert_eq!(judge(&["authority"], name), Ok(length), "{name}");
+        }
+        // The peer may send the certificates in any order, and leave out the root.
+        let mut mixed = shown("below");
+        mixed[1..].reverse();
+        assert_eq!(judge_all(&["authority"], &mixed), Ok(3));
+        mixed.remove(1);
+        assert_eq!(judge_all(&["authority"], &mixed), Ok(3));
+        // An intermediate CA can be a trust anchor, just like a root.
+        assert_eq!(judge(&["third"], "below"), Ok(1));
+        assert_eq!(
+            judge(&["second"], "direct"),
+            Err(CertificateError::UnknownIssuer)
+        );
+    }
+
+    #[test]
+    fn unauthorized_issuers_are_rejected() {
+        let store = ["authority", "alice", "direct"];
+        for name in ["by-alice", "by-no-signing"] {
+            assert_eq!(
+                judge(&store, name),
+                Err(CertificateError::UnknownIssuer),
+                "{name}"
+            );
+        }
+        assert_refused(&store, "by-leaf", "invalid CA");
+        assert_refused(&store, "below-beyond", "path length");
+        // The issuer impersonates another CA by using its name.
+        let mut forged = shown("below");
+        forged[0] = shown("by-impostor").remove(0);
+        assert_eq!(
+            judge_all(&store, &forged),
+            Err(CertificateError::UnknownIssuer)
+        );
+    }
+
+    #[test]
+    fn version_1_is_accepted_for_leaves_and_roots_only() {
+        assert_eq!(judge(&["authority"], "old"), Ok(1));
+        assert_eq!(judge(&["authority"], "old-below"), Ok(3));
+        assert_eq!(judge(&["old-root"], "by-old-root"), Ok(1));
+        // Any other version 1 certificate is no CA, even in the store.
+        assert_refused(&["authority"], "by-old-between", "invalid CA");
+        assert_refused(&["old-between"], "by-old-between", "UnknownIssuer");
+        let trust = trusting(&["authority", "old-root", "old-between"]);
+        assert_eq!(Vec::from_iter(trust.implicit_cas()), ["CN=old-root"]);
+    }
+
+    #[test]
+    fn name_constraints_apply_down_the_chain() {
+        assert_eq!(judge(&["authority"], "in-team"), Ok(2));
+        assert_eq!(judge(&["authority"], "named-in-team"), Ok(2));
+        for name in ["no-team", "other-host", "named-elsewhere"] {
+            assert_refused(&["authority"], name, "permitted subtree");
+        }
+    }
+
+    #[test]
+    fn p521_chain_is_accepted() {
+        assert_eq!(judge(&["p521-authority"], "p521"), Ok(1));
+    }
+
+    #[test]
+    fn overlong_chain_is_rejected() {
+        let mut long = shown("below");
+        let more = shown("direct").remove(0);
+        long.resize(CERTIFICATES_MAX, more.clone());
+        assert_eq!(judge_all(&["authority"], &long), Ok(3));
+        long.push(more);
+        let told = judge_all(&["authority"], &long).unwrap_err().to_string();
+        assert!(told.contains("shown: 11"), "{told}");
+    }
+
+    #[test]
+    fn unknown_critical_extension_is_rejected() {
+        assert_refused(&["authority"], "strange", "critical extension");
+    }
+
+    #[test]
+    fn certificate_purpose_is_enforced() {
+        let may = |name: &str, purpose| {
+            let own = shown(name).remove(0);
+            check_purpose(&parse(&own).unwrap(), purpose).is_ok()
+        };
+        for (name, client, server) in [
+            ("direct", true, true),
+            ("old", true, true),
+            ("for-clients", true, false),
+            ("for-servers", false, true),
+            ("for-mail", false, false),
+            ("netscape-client", true, false),
+            ("netscape-server", false, true),
+        ] {
+            assert_eq!(may(name, Purpose::Client), client, "{name}");
+            assert_eq!(may(name, Purpose::Server), server, "{name}");
+        }
     }
 }
