@@ -76,6 +76,7 @@ NEEDS = {
         program("git", "git"),  # docker/release
         # Debian installs a dynamic busybox with its kernel, and the image needs a static one.
         succeeds("a static busybox", 'found=$(command -v busybox) && ! ldd "$found"', "busybox-static"),
+        succeeds("MIT's GSSAPI library", "/sbin/ldconfig -p | grep -q libgssapi_krb5.so.2", "libgssapi-krb5-2"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
     ],
     "systemd": [program("systemd-analyze", "systemd")],

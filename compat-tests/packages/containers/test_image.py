@@ -47,6 +47,12 @@ def test_unprivileged_user_and_read_only_root(docker, image):
     container.client().create("/a")
 
 
+def test_gssapi_library_loads(docker, image):
+    preload = "--env=LD_PRELOAD=libgssapi_krb5.so.2"
+    maps = docker("run", "--rm", preload, "--entrypoint=bash", image, "-c", 'echo "$(</proc/$$/maps)"')
+    assert "/libgssapi_krb5.so.2" in maps
+
+
 def test_variables_of_the_official_image(docker, image):
     variables = {
         "ZOO_TICK_TIME": "1500",
