@@ -1,7 +1,7 @@
 //! One connection to a server: TCP connect, optional TLS handshake, session handshake, then frames in both directions.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub(super) struct Handshake {
 }
 
 pub(super) struct Connection {
+    /// The host as the connect string names it, and the address that was reached.
+    pub server: (String, IpAddr),
     stream: PeerStream,
     codec: FrameCodec,
     input: BytesMut,
@@ -72,6 +74,7 @@ impl Connection {
         identity: &Identity,
     ) -> io::Result<(Connection, Handshake)> {
         let mut connection = Connection {
+            server: (host.to_owned(), address.ip()),
             stream: open(address, host, tls).await?,
             codec: FrameCodec::new(FRAME_BYTES_MAX),
             input: BytesMut::new(),

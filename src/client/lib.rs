@@ -30,7 +30,6 @@ pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
 use connect_string::ConnectString;
 pub use proto::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
-use security::sasl::Login;
 use tokio::sync::{Notify, mpsc};
 pub use watches::WatchKind;
 use watches::{Registration, Watches};
@@ -47,7 +46,7 @@ pub struct Options {
     pub read_only: bool,
     pub tls: Option<Arc<tls::ClientTls>>,
     /// SASL credentials, used on each connection before any other request.
-    pub login: Option<Login>,
+    pub login: Option<sasl::Mechanism>,
 }
 
 /// A session state change or a watch notification.

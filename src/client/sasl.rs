@@ -1,15 +1,20 @@
-//! Client-side SASL, configured like Java's client through properties and a JAAS file. Only DIGEST-MD5 is supported.
+//! Client-side SASL, configured like Java's client through properties and a JAAS file. DIGEST-MD5 or Kerberos.
 //! Corresponds to Java's `ZooKeeperSaslClient` and the SASL part of `ZKClientConfig`.
 //!
 //! Unlike Java, the client fails if the JAAS section is unusable, instead of connecting without authentication.
 
 use std::io;
+use std::path::Path;
+use std::sync::Arc;
 
 use jute::Buffer;
 use proto::OpCode;
 use proto::client::{GetSaslRequest, ReplyHeader, SetSaslResponse};
+use security::kerberos::{self, Initiator, Source};
 use security::sasl::digest_md5::{Client, Refusal, Service};
-use security::sasl::jaas::{Jaas, SectionError};
+use security::sasl::gssapi::{self, ClientStep};
+use security::sasl::jaas::{Credentials, Jaas};
+use security::sasl::service_name::{ServiceName, canonical_host};
 use security::sasl::{Login, nonce};
 
 use crate::connection::Connection;
@@ -17,27 +22,38 @@ use crate::connection::packet;
 use crate::tls::Properties;
 
 const FILE: &str = "java.security.auth.login.config";
+const KRB5_CONF: &str = "java.security.krb5.conf";
 /// The JAAS section to use, unless `zookeeper.sasl.clientconfig` names another.
 const SECTION: &str = "Client";
 
 /// The SASL settings derived from the properties.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct ClientSaslSettings {
     /// `None`: no authentication.
-    pub login: Option<Login>,
+    pub login: Option<Mechanism>,
     /// A warning to show the user.
     pub remark: Option<String>,
 }
 
+#[derive(Clone, Debug)]
+pub enum Mechanism {
+    DigestMd5(Login),
+    Gssapi(Arc<KerberosLogin>),
+}
+
+#[derive(Debug)]
+pub struct KerberosLogin {
+    initiator: Initiator,
+    server: ServiceName,
+    /// Whether the server's principal has the name from reverse DNS, or the name in the connect string.
+    canonicalizes: bool,
+}
+
 /// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS` to server and client.
 pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
-    let is = |name: &str, default: bool| {
-        let value = properties.get(name);
-        value.map_or(default, |value| value.eq_ignore_ascii_case("true"))
-    };
     let named = properties.get("sasl.clientconfig");
     let path = match properties.get(FILE).filter(|path| !path.is_empty()) {
-        Some(path) if is("sasl.client", true) => path,
+        Some(path) if is_on(properties, "sasl.client", true) => path,
         _ => return Ok(ClientSaslSettings::default()),
     };
     let unusable = |why: String| format!("{path}: {why}");
@@ -54,24 +70,57 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
             }),
         };
     };
-    let login = section.login().map_err(|error| {
-        unusable(match error {
-            SectionError::QuorumKerberos => format!(
-                "section {name}: this client does not support Kerberos, only DIGEST-MD5; -Dzookeeper.sasl.client=false \
-                 connects without SASL"
-            ),
-            other => format!("section {name}: {other}"),
-        })
-    })?;
-    if is("fips-mode", false) {
-        return Err(unusable(
-            "the login uses DIGEST-MD5, which FIPS mode does not allow; set zookeeper.fips-mode=false".to_owned(),
-        ));
-    }
+    let in_section = |why: String| unusable(format!("section {name}: {why}"));
+    let login = match section
+        .credentials()
+        .map_err(|e| in_section(e.to_string()))?
+    {
+        Credentials::Password(_) if is_on(properties, "fips-mode", false) => {
+            return Err(unusable(
+                "the login uses DIGEST-MD5, which FIPS mode does not allow; set zookeeper.fips-mode=false".to_owned(),
+            ));
+        }
+        Credentials::Password(login) => Mechanism::DigestMd5(login),
+        Credentials::Kerberos(source) => Mechanism::Gssapi(Arc::new(
+            kerberos_login(source, properties).map_err(in_section)?,
+        )),
+    };
     Ok(ClientSaslSettings {
         login: Some(login),
         remark: None,
     })
+}
+
+fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLogin, String> {
+    let service = properties
+        .get("sasl.client.username")
+        .map_or("zookeeper", String::as_str);
+    let server = properties
+        .get("server.principal")
+        .cloned()
+        .unwrap_or_else(|| format!("{service}/_HOST"));
+    let server = ServiceName::parse(&server).map_err(|e| format!("the server's principal: {e}"))?;
+    select_krb5_conf(properties)?;
+    Ok(KerberosLogin {
+        initiator: Initiator::new(source).map_err(|e| e.to_string())?,
+        server,
+        canonicalizes: is_on(properties, "sasl.client.canonicalize.hostname", true),
+    })
+}
+
+/// Call before the process starts a thread, because the GSSAPI library is configured through the environment.
+pub fn select_krb5_conf(properties: &Properties) -> Result<(), String> {
+    let Some(conf) = properties.get(KRB5_CONF) else {
+        return Ok(());
+    };
+    // The library would skip a file that cannot be read.
+    std::fs::read(conf).map_err(|e| format!("{KRB5_CONF}: {conf}: {e}"))?;
+    kerberos::select_config(Path::new(conf)).map_err(|e| format!("{KRB5_CONF}: {e}"))
+}
+
+fn is_on(properties: &Properties, name: &str, default: bool) -> bool {
+    let value = properties.get(name);
+    value.map_or(default, |value| value.eq_ignore_ascii_case("true"))
 }
 
 /// Why the authentication failed.
@@ -89,14 +138,63 @@ impl From<Refusal> for Failure {
     }
 }
 
+impl From<gssapi::Refusal> for Failure {
+    fn from(refusal: gssapi::Refusal) -> Failure {
+        Failure::Refused(refusal.to_string())
+    }
+}
+
 impl From<jute::Error> for Failure {
     fn from(error: jute::Error) -> Failure {
         Failure::Lost(io::Error::other(error))
     }
 }
 
-/// Runs the DIGEST-MD5 exchange, the first one on a connection. Each side must prove that it knows the password.
+/// Runs the exchange, the first one on a connection. The server must prove its identity too.
 pub(super) async fn authenticate(
+    connection: &mut Connection,
+    mechanism: &Mechanism,
+    next_xid: impl FnMut() -> i32,
+) -> Result<(), Failure> {
+    match mechanism {
+        Mechanism::DigestMd5(login) => by_password(connection, login, next_xid).await,
+        Mechanism::Gssapi(login) => by_ticket(connection, login.clone(), next_xid).await,
+    }
+}
+
+async fn by_ticket(
+    connection: &mut Connection,
+    login: Arc<KerberosLogin>,
+    mut next_xid: impl FnMut() -> i32,
+) -> Result<(), Failure> {
+    let (dialled, address) = connection.server.clone();
+    let begin = move || {
+        let canonical = || {
+            login
+                .canonicalizes
+                .then(|| canonical_host(&address.to_string()))?
+        };
+        let host = login.server.host(|| canonical().unwrap_or(dialled));
+        gssapi::Client::begin(&login.initiator, login.server.service(), &host)
+    };
+    let (mut client, mut token) = blocking(begin).await??;
+    loop {
+        let challenge = ask(connection, next_xid(), &token).await?;
+        match blocking(move || client.step(&challenge)).await?? {
+            ClientStep::Continue(next, response) => (client, token) = (next, response),
+            ClientStep::Last(response) => {
+                return ask(connection, next_xid(), &response).await.map(drop);
+            }
+        }
+    }
+}
+
+/// The GSSAPI library waits for the KDC, and the session's time limits must still apply.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    Ok(tokio::task::spawn_blocking(work).await?)
+}
+
+async fn by_password(
     connection: &mut Connection,
     login: &Login,
     mut next_xid: impl FnMut() -> i32,
@@ -156,18 +254,15 @@ mod tests {
     }
 
     fn user(file: &str, others: &[(&str, &str)]) -> Option<String> {
-        settings_with(file, others)
-            .unwrap()
-            .login
-            .map(|login| login.user)
+        match settings_with(file, others).unwrap().login? {
+            Mechanism::DigestMd5(login) => Some(login.user),
+            Mechanism::Gssapi(login) => panic!("{login:?}"),
+        }
     }
 
     #[test]
     fn uses_client_section_unless_another_is_named() {
-        assert_eq!(
-            settings(&Properties::new()),
-            Ok(ClientSaslSettings::default())
-        );
+        assert!(settings(&Properties::new()).unwrap().login.is_none());
         assert_eq!(user(JAAS, &[]).as_deref(), Some("bob"));
         let named = user(JAAS, &[("sasl.clientconfig", "Other")]);
         assert_eq!(named.as_deref(), Some("eve"));
@@ -178,11 +273,11 @@ mod tests {
     fn unusable_configuration_is_reported() {
         let of_server = JAAS.replace("Client", "Cliente");
         let settings = settings_with(&of_server, &[]).unwrap();
-        assert_eq!(settings.login, None);
+        assert!(settings.login.is_none());
         assert!(settings.remark.unwrap().contains("no section Client"));
         for (others, told) in [
             (("sasl.clientconfig", "Missing"), "no section Missing"),
-            (("sasl.clientconfig", "Ticket"), "Kerberos"),
+            (("sasl.clientconfig", "Ticket"), "needs useTicketCache=true"),
             (("sasl.clientconfig", "Server"), "no username and password"),
             (("fips-mode", "true"), "FIPS"),
             ((FILE, "/missing/jaas.conf"), "/missing/jaas.conf: "),

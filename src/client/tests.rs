@@ -6,6 +6,8 @@ use std::net::{TcpListener, TcpStream};
 
 use proto::Stat;
 
+use security::sasl::Login;
+
 use super::*;
 
 /// Returns a client and the listener that it connects to.
@@ -16,7 +18,7 @@ fn begin(login: Option<Login>) -> (Client, TcpListener) {
         session_timeout: Duration::from_secs(30),
         read_only: false,
         tls: None,
-        login,
+        login: login.map(sasl::Mechanism::DigestMd5),
     };
     (Client::begin(options, Arc::new(drop)).unwrap(), listener)
 }

@@ -22,7 +22,7 @@ pub struct Sasl {
     pub fips: Option<bool>,
 }
 
-/// Kerberos settings, used if the JAAS section for clients has the Kerberos login module.
+/// Kerberos settings, used if a JAAS section has the Kerberos login module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kerberos {
     /// `java.security.krb5.conf`
@@ -44,4 +44,8 @@ pub struct QuorumSasl {
     pub server_requires: bool,
     pub learner_section: String,
     pub server_section: String,
+    /// `quorum.auth.kerberos.servicePrincipal`: the principal of the member that is dialled.
+    pub service_principal: String,
+    /// `kerberos.canonicalizeHostNames`
+    pub canonicalizes_hosts: bool,
 }

@@ -66,6 +66,15 @@ pub struct ElectionNetConfig {
     pub auth: Option<Arc<PeerAuth>>,
 }
 
+impl ElectionNetConfig {
+    /// Tells the authentication, which the quorum port shares, who the members are.
+    fn authorize(&self, committed: &Membership, last_seen: Option<&Membership>) {
+        if let Some(auth) = &self.auth {
+            auth.hosts.set(committed, last_seen);
+        }
+    }
+}
+
 /// Limit on connections that have not sent an id yet. At the limit, a new connection evicts another.
 const HANDSHAKES_MAX: usize = 128;
 
@@ -126,6 +135,7 @@ impl ElectionNet {
         let own = listed
             .or_else(|| unlisted.map(|own| own.addresses.clone()))
             .ok_or(ElectionNetError::NotListed(config.id))?;
+        config.authorize(&config.committed, config.last_seen.as_ref());
         let listeners = listen::bind_all(&own, &config).await?;
         let configs = Configs {
             committed: config.committed.clone(),
@@ -178,6 +188,7 @@ impl ElectionNet {
         let id = self.shared.config.id;
         self.shared.peers.lock().drop_stale_messages();
         let mut configs = self.shared.configs.lock();
+        self.shared.config.authorize(committed, last_seen);
         configs.committed = committed.clone();
         configs.last_seen = last_seen.cloned();
         // A server that is no longer listed keeps its port open: others may still send queries, and the server may be

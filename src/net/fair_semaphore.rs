@@ -13,6 +13,7 @@ use base::locks::Mutex;
 use hashbrown::HashMap;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+#[derive(Debug)]
 pub struct FairSemaphore {
     shared: Arc<Semaphore>,
     /// The sources that hold a spare permit.
@@ -25,7 +26,7 @@ pub struct FairSemaphore {
 type WaitQueues = Mutex<HashMap<IpAddr, WaitQueue, RandomState>>;
 
 /// The waiters of one source. Only the first competes for a permit.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct WaitQueue {
     length: usize,
     first: Arc<tokio::sync::Mutex<()>>,

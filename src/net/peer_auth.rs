@@ -4,27 +4,45 @@
 //! quorum ports. Knows the wire format, not what the connection is for. Corresponds to Java's `SaslQuorumAuthLearner`
 //! and `SaslQuorumAuthServer`.
 
-use std::fmt;
+mod kerberos;
+
 use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use proto::quorum::QuorumAuthPacket;
 use security::sasl::digest_md5::{Client, Refusal, Server, Service};
-use security::sasl::{Accounts, Login, nonce};
+use security::sasl::{Accounts, Login, gssapi, nonce};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Larger than any DIGEST-MD5 token.
-const TOKEN_BYTES_MAX: usize = 8192;
+pub use self::kerberos::{KerberosLearner, KerberosServer, MemberHosts};
+
+/// Active Directory's limit for a Kerberos token, whose ticket lists the groups of the principal.
+const TOKEN_BYTES_MAX: usize = 48_000;
 const HEADER_BYTES: usize = 16;
 
-/// This member's login, and the accounts of other members.
-#[derive(Clone, Debug, Default)]
+/// How this member authenticates to other members, and how other members authenticate to this one.
+#[derive(Clone, Debug)]
 pub struct PeerAuth {
     /// `None`: this member does not authenticate (`quorum.auth.learnerRequireSasl`).
-    pub login: Option<Login>,
-    pub accounts: Accounts,
+    pub learner: Option<LearnerMechanism>,
+    pub server: ServerMechanism,
     /// Members that do not authenticate are rejected (`quorum.auth.serverRequireSasl`).
     pub is_required: bool,
+    pub hosts: Arc<MemberHosts>,
+}
+
+#[derive(Clone, Debug)]
+pub enum LearnerMechanism {
+    DigestMd5(Login),
+    Gssapi(Arc<KerberosLearner>),
+}
+
+#[derive(Clone, Debug)]
+pub enum ServerMechanism {
+    DigestMd5(Accounts),
+    Gssapi(Arc<KerberosServer>),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +51,12 @@ enum AuthError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Refusal(#[from] Refusal),
+    #[error(transparent)]
+    Gssapi(#[from] gssapi::Refusal),
+    #[error(
+        "{0} is not authorized: a member's principal must have the host of a server.N line, as in name/host@REALM"
+    )]
+    NotMember(String),
     #[error("{0}")]
     Protocol(&'static str),
 }
@@ -44,16 +68,29 @@ struct Message {
 }
 
 impl PeerAuth {
-    /// Authenticates after connecting. Nothing may be sent on the stream before this is done.
-    pub async fn prove<S>(&self, stream: &mut S, remote: impl fmt::Display) -> io::Result<()>
+    pub fn uses_digest_md5(&self) -> bool {
+        matches!(self.learner, Some(LearnerMechanism::DigestMd5(_)))
+            || matches!(self.server, ServerMechanism::DigestMd5(_))
+    }
+
+    /// Authenticates after connecting to `host`. Nothing may be sent on the stream before this is done.
+    pub async fn prove<S>(&self, stream: &mut S, host: &str, remote: SocketAddr) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let Some(login) = &self.login else {
+        let Some(learner) = &self.learner else {
             tracing::debug!("Skipping SASL authentication as quorum.auth.learnerRequireSasl=false");
             return Ok(());
         };
-        match exchange_as_learner(stream, login).await {
+        let proved = match learner {
+            LearnerMechanism::DigestMd5(login) => respond_to_challenge(stream, login).await,
+            LearnerMechanism::Gssapi(learner) => {
+                learner
+                    .initiate(stream, &self.hosts, host, remote.ip())
+                    .await
+            }
+        };
+        match proved {
             Ok(()) => {
                 tracing::info!(
                     "Successfully completed the authentication using SASL. server addr: {remote}, status: SUCCESS"
@@ -72,13 +109,14 @@ impl PeerAuth {
         &self,
         stream: &mut S,
         mut read: BytesMut,
-        remote: impl fmt::Display,
+        remote: SocketAddr,
     ) -> io::Result<BytesMut>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let answered = match is_exchange(stream, &mut read).await {
-            Ok(true) => exchange_as_server(stream, &mut read, &self.accounts)
+            Ok(true) => self
+                .exchange_as_server(stream, &mut read, remote)
                 .await
                 .map(Some),
             Ok(false) => Ok(None),
@@ -106,50 +144,64 @@ impl PeerAuth {
         }
         Ok(read)
     }
+
+    /// Returns the authenticated user. On failure, sends an error status to the peer.
+    async fn exchange_as_server<S>(
+        &self,
+        stream: &mut S,
+        read: &mut BytesMut,
+        remote: SocketAddr,
+    ) -> Result<String, AuthError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let verified = match &self.server {
+            ServerMechanism::DigestMd5(accounts) => {
+                let verified = challenge_and_verify(stream, read, accounts).await;
+                verified.map(|(user, answer)| (user, Some(answer)))
+            }
+            ServerMechanism::Gssapi(server) => {
+                let accepted = server.accept(stream, read, &self.hosts, remote.ip()).await;
+                accepted.map(|principal| (principal, None))
+            }
+        };
+        match verified {
+            Ok((user, answer)) => {
+                send(stream, QuorumAuthPacket::SUCCESS, answer.as_deref()).await?;
+                Ok(user)
+            }
+            Err(error) => {
+                send(stream, QuorumAuthPacket::ERROR, Some(b"")).await.ok();
+                Err(error)
+            }
+        }
+    }
 }
 
-async fn exchange_as_learner<S>(stream: &mut S, login: &Login) -> Result<(), AuthError>
+async fn respond_to_challenge<S>(stream: &mut S, login: &Login) -> Result<(), AuthError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    const UNFINISHED: AuthError =
-        AuthError::Protocol("the server rejected the authentication, or does not use quorum SASL");
-    let mut read = BytesMut::new();
-    send(stream, QuorumAuthPacket::IN_PROGRESS, Some(b"")).await?;
-    let challenge = receive(stream, &mut read).await?;
-    if challenge.status != QuorumAuthPacket::IN_PROGRESS {
-        return Err(UNFINISHED);
-    }
+    let challenge = round_trip(stream, b"", QuorumAuthPacket::IN_PROGRESS).await?;
     let client = Client::new(Service::MEMBERS, login, nonce().map_err(io::Error::other)?);
-    let (response, reply) = client.respond(&challenge.token.unwrap_or_default())?;
-    send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&response)).await?;
-    let answer = receive(stream, &mut read).await?;
-    if answer.status != QuorumAuthPacket::SUCCESS {
-        return Err(UNFINISHED);
-    }
-    reply.check(&answer.token.unwrap_or_default())?;
-    Ok(())
+    let (response, reply) = client.respond(&challenge)?;
+    let answer = round_trip(stream, &response, QuorumAuthPacket::SUCCESS).await?;
+    Ok(reply.check(&answer)?)
 }
 
-/// Returns the authenticated user. On failure, sends an error status to the peer.
-async fn exchange_as_server<S>(
-    stream: &mut S,
-    read: &mut BytesMut,
-    accounts: &Accounts,
-) -> Result<String, AuthError>
+/// Sends a learner's token, and returns the server's token if the server responds with the status `expected`.
+async fn round_trip<S>(stream: &mut S, token: &[u8], expected: i32) -> Result<Vec<u8>, AuthError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    match challenge_and_verify(stream, read, accounts).await {
-        Ok((user, answer)) => {
-            send(stream, QuorumAuthPacket::SUCCESS, Some(&answer)).await?;
-            Ok(user)
-        }
-        Err(error) => {
-            send(stream, QuorumAuthPacket::ERROR, Some(b"")).await.ok();
-            Err(error)
-        }
+    send(stream, QuorumAuthPacket::IN_PROGRESS, Some(token)).await?;
+    let response = receive(stream, &mut BytesMut::new()).await?;
+    if response.status != expected {
+        return Err(AuthError::Protocol(
+            "the server rejected the authentication, or does not use quorum SASL",
+        ));
     }
+    Ok(response.token.unwrap_or_default())
 }
 
 async fn challenge_and_verify<S>(
@@ -163,7 +215,7 @@ where
     let first = receive(stream, read).await?;
     if first.token.is_some_and(|token| !token.is_empty()) {
         return Err(AuthError::Protocol(
-            "DIGEST-MD5 must not have an initial response",
+            "DIGEST-MD5 must not have an initial response; the peer may be using Kerberos",
         ));
     }
     let server = Server::new(Service::MEMBERS, nonce().map_err(io::Error::other)?);

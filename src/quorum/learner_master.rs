@@ -136,7 +136,7 @@ impl QuorumPeer {
         let settings = &self.settings;
         let dialled = settings.dialling.once(addresses, &settings.security);
         let (mut stream, remote) = dialled.await?;
-        self.prove(&mut stream, remote).await?;
+        self.prove(&mut stream, addresses, remote).await?;
         Ok((stream, remote))
     }
 }

@@ -180,19 +180,26 @@ impl QuorumPeer {
         let settings = &self.settings;
         let dialled = quorum::dial(hosts, &settings.dialling, &settings.security);
         let (mut stream, remote) = dialled.await?;
-        self.prove(&mut stream, remote).await?;
+        self.prove(&mut stream, hosts, remote).await?;
         Ok((stream, remote))
     }
 
-    /// Authenticates this member, if required.
+    /// Authenticates this member to the member with these addresses, if required.
     pub(super) async fn prove(
         &self,
         stream: &mut PeerStream,
+        hosts: &[(String, u16)],
         remote: SocketAddr,
     ) -> io::Result<()> {
-        match &self.settings.auth {
-            Some(auth) => within(self.settings.handshake_limit, auth.prove(stream, remote)).await,
-            None => Ok(()),
+        match (&self.settings.auth, hosts.last()) {
+            (Some(auth), Some((host, _))) => {
+                within(
+                    self.settings.handshake_limit,
+                    auth.prove(stream, host, remote),
+                )
+                .await
+            }
+            _ => Ok(()),
         }
     }
 

@@ -6,10 +6,13 @@ use std::io;
 use std::path::Path;
 
 use config::report::FileProblem;
-use config::{Config, Sasl, Tls, TlsStore};
+use config::{Config, Kerberos, Sasl, Tls, TlsStore};
+use security::kerberos;
 use security::sasl::jaas::{Jaas, Section};
 use security::tls::context::Context;
 use security::tls::store;
+
+use crate::sasl;
 
 pub fn check(config: &Config) -> Vec<FileProblem> {
     let clients = config.client_tls.as_ref().filter(|tls| !tls.is_spare);
@@ -50,20 +53,43 @@ fn jaas(config: &Sasl) -> Option<FileProblem> {
     if let Some(problem) = missing(key, file) {
         return Some(problem);
     }
-    let check = || -> Result<(), Box<dyn std::error::Error>> {
-        let jaas = Jaas::from_bytes(&std::fs::read(file)?)?;
-        let members = config.members.iter();
-        let members = members.flat_map(|own| [&own.learner_section, &own.server_section]);
-        let mut used = members
-            .chain([&config.clients_section])
-            .filter_map(|name| jaas.section(name));
-        Ok(used.try_for_each(Section::check_values)?)
+    // The server's own checks report a file that cannot be parsed.
+    let jaas = std::fs::read(file)
+        .ok()
+        .and_then(|bytes| Jaas::from_bytes(&bytes).ok());
+    let members = config.members.iter();
+    let names = members.flat_map(|own| [&own.learner_section, &own.server_section]);
+    let sections = names
+        .chain([&config.clients_section])
+        .filter_map(|name| jaas.as_ref()?.section(name));
+    sections
+        .filter(|section| section.uses_kerberos())
+        .find_map(|section| kerberos_is_elsewhere(section, &config.kerberos))
+        .or_else(|| {
+            Some(FileProblem::Error(format!(
+                "{key}: {}",
+                sasl::accounts(config).err()?
+            )))
+        })
+}
+
+fn kerberos_is_elsewhere(section: &Section, config: &Kerberos) -> Option<FileProblem> {
+    let conf = || missing("java.security.krb5.conf", config.conf_file.as_deref()?);
+    let keytab = || missing("keyTab", &section.keytab()?);
+    let unchecked = |why: String| {
+        Some(FileProblem::Warning(format!(
+            "the Kerberos logins were not checked: {why}"
+        )))
     };
-    let why = check().err()?;
-    Some(FileProblem::Error(format!(
-        "{key}: {}: {why}",
-        file.display()
-    )))
+    conf().or_else(keytab).or_else(|| {
+        if let Err(e) = sasl::select_krb5_conf(config) {
+            return unchecked(e.to_string());
+        }
+        match kerberos::default_realm() {
+            Err(e @ kerberos::Error::NoLibrary(_)) => unchecked(e.to_string()),
+            _ => None,
+        }
+    })
 }
 
 fn missing(key: &str, file: &Path) -> Option<FileProblem> {

@@ -8,12 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::{Kerberos, QuorumSasl, Sasl};
-use net::peer_auth::PeerAuth;
+use net::peer_auth::{
+    KerberosLearner, KerberosServer, LearnerMechanism, MemberHosts, PeerAuth, ServerMechanism,
+};
 use pipeline::sasl::Mechanism;
 use security::kerberos::local_name::LocalNames;
 use security::kerberos::principal::Principal;
-use security::kerberos::{self, Acceptor};
-use security::sasl::jaas::{Jaas, KeytabLogin, Offer, Section, SectionError};
+use security::kerberos::{self, Acceptor, Initiator, Source};
+use security::sasl::jaas::{Credentials, Jaas, KeytabLogin, Offer, Section, SectionError};
+use security::sasl::service_name::ServiceName;
 use security::sasl::{Accounts, Password};
 
 use crate::error::ServerError;
@@ -43,8 +46,11 @@ pub fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
     let bytes = std::fs::read(path).map_err(|e| unusable(format!("cannot be read: {e}")))?;
     let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(e.to_string()))?;
     let found = accounts_of(&jaas, path, config)?;
-    let uses_md5 =
-        found.members.is_some() || matches!(found.clients, Some(Mechanism::DigestMd5(_)));
+    let uses_md5 = found
+        .members
+        .as_deref()
+        .is_some_and(PeerAuth::uses_digest_md5)
+        || matches!(found.clients, Some(Mechanism::DigestMd5(_)));
     if uses_md5 {
         let advice = match config.fips {
             None => ". ZooKeeper 3.9.6 and later need fips-mode=false for DIGEST-MD5",
@@ -68,7 +74,7 @@ fn accounts_of(jaas: &Jaas, path: &Path, config: &Sasl) -> Result<SaslAccounts, 
     let members = config
         .members
         .as_ref()
-        .map(|members| peer_auth(jaas, path, members))
+        .map(|members| peer_auth(jaas, path, members, config))
         .transpose()?;
     let clients = match jaas.section(&config.clients_section) {
         Some(section) => {
@@ -113,13 +119,8 @@ fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
 
 /// `place` is the login's location in the JAAS file, for error messages.
 fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechanism, ServerError> {
-    let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
     let default_realm = default_realm(config)?;
-    let service = Principal::parse(&login.principal, default_realm.as_deref())
-        .map_err(|e| unusable(format!("principal: {e}")))?;
-    let file = login.keytab.strip_prefix("file:").unwrap_or(&login.keytab);
-    let acceptor = Acceptor::new(Path::new(file), Some(&service.to_string()))
-        .map_err(|e| unusable(format!("keyTab {file}: {e}")))?;
+    let (service, acceptor) = acceptor(login, default_realm.as_deref(), place)?;
     // If no default realm is configured, use the server's own realm.
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
     let Kerberos {
@@ -130,16 +131,32 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
     } = config;
     let names = LocalNames::new(name_rules, &default_realm, *removes_host, *removes_realm)
         .map_err(|e| ServerError::Config(format!("security.auth_to_local: {e}")))?;
-    if login.has_ignored_accounts {
-        tracing::warn!(
-            "{place}: clients authenticate by Kerberos alone, as with ZooKeeper; the DIGEST-MD5 accounts have no effect"
-        );
-    }
-    tracing::info!("Clients authenticate by Kerberos as {service}, with the keys of {file}");
+    tracing::info!(
+        "Clients authenticate by Kerberos as {service}, with the keys of {}",
+        login.keytab.display()
+    );
     Ok(Mechanism::Gssapi {
         acceptor: Arc::new(acceptor),
         names: Arc::new(names),
     })
+}
+
+fn acceptor(
+    login: &KeytabLogin,
+    default_realm: Option<&str>,
+    place: &str,
+) -> Result<(Principal, Acceptor), ServerError> {
+    let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
+    let service = Principal::parse(&login.principal, default_realm)
+        .map_err(|e| unusable(format!("principal: {e}")))?;
+    let acceptor = Acceptor::new(&login.keytab, Some(&service.to_string()))
+        .map_err(|e| unusable(format!("keyTab {}: {e}", login.keytab.display())))?;
+    if login.has_ignored_accounts {
+        tracing::warn!(
+            "{place}: only Kerberos is offered, as with ZooKeeper; the DIGEST-MD5 accounts have no effect"
+        );
+    }
+    Ok((service, acceptor))
 }
 
 /// Call before the process starts a thread.
@@ -165,21 +182,77 @@ fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
 }
 
 /// Both sections must exist, even if authentication is not required yet.
-fn peer_auth(jaas: &Jaas, path: &Path, config: &QuorumSasl) -> Result<Arc<PeerAuth>, ServerError> {
+fn peer_auth(
+    jaas: &Jaas,
+    path: &Path,
+    members: &QuorumSasl,
+    config: &Sasl,
+) -> Result<Arc<PeerAuth>, ServerError> {
     let find = |name: &str| jaas.section(name).ok_or_else(|| missing(name, path));
-    let (learner, server) = (&config.learner_section, &config.server_section);
-    let login = find(learner)?;
-    let login = if config.learner_requires {
-        Some(usable(login, learner, path, |section| section.login())?)
-    } else {
-        None
+    let place = |name: &str| format!("{}, section {name}", path.display());
+    let realm = || {
+        // For a tool. The server has selected the file already.
+        select_krb5_conf(&config.kerberos)?;
+        default_realm(&config.kerberos)
     };
-    let accounts = usable(find(server)?, server, path, |section| section.accounts())?;
-    Ok(Arc::new(PeerAuth {
-        login,
-        accounts,
-        is_required: config.server_requires,
-    }))
+
+    let name = &members.learner_section;
+    let section = find(name)?;
+    let credentials = members
+        .learner_requires
+        .then(|| usable(section, name, path, Section::credentials));
+    let learner = match credentials.transpose()? {
+        None => None,
+        Some(Credentials::Password(login)) => Some(LearnerMechanism::DigestMd5(login)),
+        Some(Credentials::Kerberos(source)) => {
+            let learner = kerberos_learner(source, realm()?.as_deref(), members, &place(name))?;
+            Some(LearnerMechanism::Gssapi(Arc::new(learner)))
+        }
+    };
+
+    let name = &members.server_section;
+    let server = match usable(find(name)?, name, path, Section::offer)? {
+        Offer::DigestMd5(accounts) => ServerMechanism::DigestMd5(accounts),
+        Offer::Gssapi(login) => {
+            let (service, acceptor) = acceptor(&login, realm()?.as_deref(), &place(name))?;
+            tracing::info!("Members authenticate by Kerberos to {service}");
+            ServerMechanism::Gssapi(Arc::new(KerberosServer::new(acceptor)))
+        }
+    };
+
+    let auth = PeerAuth {
+        learner,
+        server,
+        is_required: members.server_requires,
+        hosts: Arc::new(MemberHosts::new(members.canonicalizes_hosts)),
+    };
+    if auth.uses_digest_md5() && config.fips == Some(true) {
+        return Err(ServerError::Config(format!(
+            "{}: members authenticate by DIGEST-MD5, which fips-mode=true refuses; set fips-mode=false, or use Kerberos",
+            path.display()
+        )));
+    }
+    Ok(Arc::new(auth))
+}
+
+fn kerberos_learner(
+    mut source: Source,
+    default_realm: Option<&str>,
+    members: &QuorumSasl,
+    place: &str,
+) -> Result<KerberosLearner, ServerError> {
+    let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
+    let server = ServiceName::parse(&members.service_principal)
+        .map_err(|e| ServerError::Config(format!("quorum.auth.kerberos.servicePrincipal: {e}")))?;
+    // The library does not know `java.security.krb5.realm`.
+    if let Source::Keytab { principal, .. } = &mut source {
+        let full = Principal::parse(principal, default_realm);
+        *principal = full
+            .map_err(|e| unusable(format!("principal: {e}")))?
+            .to_string();
+    }
+    let initiator = Initiator::new(source).map_err(|e| unusable(e.to_string()))?;
+    Ok(KerberosLearner::new(initiator, server))
 }
 
 fn usable<T>(
@@ -229,6 +302,8 @@ mod tests {
                 server_requires: false,
                 learner_section: "QuorumLearner".to_owned(),
                 server_section: "QuorumServer".to_owned(),
+                service_principal: "zkquorum/_HOST".to_owned(),
+                canonicalizes_hosts: false,
             }),
             fips: None,
         }
@@ -279,8 +354,12 @@ mod tests {
         assert_eq!(clients.password_of("super").unwrap().reveal(), "other");
         assert_eq!(clients.password_of("bob").unwrap().reveal(), "b");
         let members = found.members.unwrap();
-        assert_eq!(members.login.as_ref().unwrap().user, "test");
-        assert!(members.accounts.password_of("test").is_some());
+        assert!(
+            matches!(&members.learner, Some(LearnerMechanism::DigestMd5(login)) if login.user == "test")
+        );
+        assert!(
+            matches!(&members.server, ServerMechanism::DigestMd5(all) if all.password_of("test").is_some())
+        );
         assert!(!members.is_required);
     }
 
@@ -291,7 +370,7 @@ mod tests {
         let found = read(&text, |config| {
             config.members.as_mut().unwrap().learner_requires = false;
         });
-        assert!(found.unwrap().members.unwrap().login.is_none());
+        assert!(found.unwrap().members.unwrap().learner.is_none());
     }
 
     #[test]
@@ -311,7 +390,9 @@ mod tests {
         );
         let error = read(&kerberos, |_| {}).unwrap_err();
         assert!(
-            error.contains("Kerberos between members is not available"),
+            error.contains(
+                "section QuorumLearner: com.sun.security.auth.module.Krb5LoginModule needs"
+            ),
             "{error}"
         );
     }
@@ -335,7 +416,10 @@ mod tests {
             let found = read(&full(), |config| config.fips = fips).unwrap();
             assert!(matches!(found.clients, Some(Mechanism::DigestMd5(_))));
         }
-        let found = read(&full(), |config| config.fips = Some(true)).unwrap();
+        let error = read(&full(), |config| config.fips = Some(true)).unwrap_err();
+        assert!(error.contains("set fips-mode=false"), "{error}");
+        let standalone = |config: &mut Sasl| (config.fips, config.members) = (Some(true), None);
+        let found = read(&full(), standalone).unwrap();
         assert!(matches!(found.clients, Some(Mechanism::RefusedByFips)));
     }
 }

@@ -172,6 +172,8 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
     if let Err(e) = descriptors::raise_limit() {
         tracing::warn!("cannot raise the limit of file descriptors: {e}");
     }
+    // Before the first thread. A tool that needs Kerberos reports a failure when it logs in.
+    let _ = client::sasl::select_krb5_conf(client);
     progress::enable();
     let done = match tool {
         Tool::Status(arguments) => status::run(

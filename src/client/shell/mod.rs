@@ -21,7 +21,6 @@ use base::json::Json;
 use commands::Command;
 use printer::{Printer, complain};
 use proto::ErrorCode;
-use security::sasl::Login;
 
 use crate::connect_string::ConnectString;
 use crate::tls::{ClientTls, Properties};
@@ -138,7 +137,7 @@ fn exception_text(code: ErrorCode, path: Option<&str>) -> String {
 pub struct Shell {
     arguments: Arguments,
     tls: Option<Arc<ClientTls>>,
-    login: Option<Login>,
+    login: Option<sasl::Mechanism>,
     client: Option<Arc<Client>>,
     host: String,
     printer: Arc<Printer>,

@@ -28,12 +28,6 @@ pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) 
         refuse(ENABLE, message, r);
     }
     let fips = r.setting(FIPS).map(|_| r.boolean(FIPS, false));
-    if members.is_some() && fips == Some(true) {
-        let message = format!(
-            "members authenticate by DIGEST-MD5, which {FIPS}=true refuses; set {FIPS}=false"
-        );
-        refuse(ENABLE, message, r);
-    }
     let named = r.nonempty(CLIENTS_SECTION);
     Sasl {
         jaas_file,
@@ -81,8 +75,10 @@ fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
     ];
     let [learner_section, server_section] =
         sections.map(|(key, default)| r.nonempty(key).unwrap_or_else(|| default.to_owned()));
-    // Only used with Kerberos, which is not supported between members: JAAS sections that need Kerberos are rejected.
-    let _ = r.text(PRINCIPAL);
+    let service_principal = r
+        .nonempty(PRINCIPAL)
+        .unwrap_or_else(|| "zkquorum/localhost".to_owned());
+    let canonicalizes_hosts = r.boolean("kerberos.canonicalizeHostNames", false);
     let rules = [
         (!enabled && server, ENABLE, SERVER),
         (!enabled && learner, ENABLE, LEARNER),
@@ -98,6 +94,8 @@ fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
         server_requires: server,
         learner_section,
         server_section,
+        service_principal,
+        canonicalizes_hosts,
     })
 }
 

@@ -81,8 +81,8 @@ const fn prop(name: &'static str) -> Key {
 const THREADS: &str = "this server sizes its thread pools automatically";
 const JAVA_PIPELINE: &str = "it only tunes Java's request pipeline";
 const TESTING: &str = "it exists for ZooKeeper's own tests";
-const NO_KERBEROS_LOGIN: &str =
-    "this server does not log in to Kerberos: it verifies tickets with the key in its keytab";
+const NO_RENEWAL_THREAD: &str =
+    "no thread renews Kerberos tickets: a member gets a ticket when a connection needs one";
 const NEVER_READ: &str = "ZooKeeper does not read it either";
 
 const NONE: &str = "";
@@ -289,7 +289,10 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         direct("quorum.auth.server.saslLoginContext").about("The JAAS section for connections from other members.")
             .default_is("QuorumServer"),
         direct("quorum.auth.kerberos.servicePrincipal")
-            .about("Unused, because members cannot authenticate with Kerberos."),
+            .about("The principal of the other members. `_HOST` stands for the host in a member's `server.N` line.")
+            .default_is("zkquorum/localhost"),
+        prop("kerberos.canonicalizeHostNames").about("Whether members' principals have the names from reverse DNS.")
+            .default_is("false"),
     ]),
     ("TLS for clients", &[
         direct("secureClientPort").of(Tls).about("The port for clients with TLS.").default_is(NONE),
@@ -470,12 +473,11 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("leader.nodelay").named(&["leader.nodelay"]).silent(),
         prop("follower.nodelay").named(&["follower.nodelay"]).silent(),
         prop("observerMaster.sizeLimit").ensemble(),
-        prop("kerberos.canonicalizeHostNames").no_effect(NO_KERBEROS_LOGIN),
-        prop("kerberos.minReLoginTimeMs").no_effect(NO_KERBEROS_LOGIN),
-        prop("kerberos.shutdownTimeoutMs").no_effect(NO_KERBEROS_LOGIN),
-        prop("requireKerberosConfig").no_effect(NO_KERBEROS_LOGIN),
-        prop("server.realm").no_effect(NO_KERBEROS_LOGIN),
-        prop("kinit").no_effect(NO_KERBEROS_LOGIN),
+        prop("kerberos.minReLoginTimeMs").no_effect(NO_RENEWAL_THREAD),
+        prop("kerberos.shutdownTimeoutMs").no_effect(NO_RENEWAL_THREAD),
+        prop("requireKerberosConfig").no_effect(NO_RENEWAL_THREAD),
+        prop("server.realm").no_effect("krb5.conf maps a server's host to its realm"),
+        prop("kinit").no_effect(NO_RENEWAL_THREAD),
         prop("requireClientAuthScheme").no_effect(NEVER_READ),
         prop("jaasLoginRenew").no_effect(NEVER_READ),
         prop("ssl.sslProvider").silent(),

@@ -42,9 +42,8 @@ const DIFFERENT: &str = "
     serializeLastProcessedZxid.enabled: snapshots always have it
     snapshotSizeFactor: the server itself decides what a learner gets
     observerMaster.sizeLimit: what is not in memory comes from the log
-    kerberos.canonicalizeHostNames: of who logs in, which members do not by Kerberos
-    kerberos.minReLoginTimeMs: of who logs in, which members do not by Kerberos
-    kerberos.shutdownTimeoutMs: of who logs in, which members do not by Kerberos
+    kerberos.minReLoginTimeMs: no thread renews tickets
+    kerberos.shutdownTimeoutMs: no thread renews tickets
     maxResponseCacheSize: there is no cache
     maxGetChildrenResponseCacheSize: there is no cache
     request_throttler.shutdownTimeout: what waits is not answered at the end

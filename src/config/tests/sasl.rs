@@ -46,13 +46,15 @@ fn members() {
         server_requires: false,
         learner_section: "QuorumLearner".to_owned(),
         server_section: "QuorumServer".to_owned(),
+        service_principal: "zkquorum/localhost".to_owned(),
+        canonicalizes_hosts: false,
     };
     assert_eq!(config.sasl.members.as_ref(), Some(&default));
     let config = try_member(&format!(
         "{FILE}\nfips-mode=false\nquorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\n\
          quorum.auth.serverRequireSasl=true\nquorum.auth.learner.saslLoginContext=L\n\
          quorum.auth.server.saslLoginContext=S\nquorum.cnxn.threads.size=30\n\
-         quorum.auth.kerberos.servicePrincipal=zk/_HOST"
+         quorum.auth.kerberos.servicePrincipal=zk/_HOST\nkerberos.canonicalizeHostNames=true"
     ))
     .unwrap();
     let required = QuorumSasl {
@@ -60,16 +62,13 @@ fn members() {
         server_requires: true,
         learner_section: "L".to_owned(),
         server_section: "S".to_owned(),
+        service_principal: "zk/_HOST".to_owned(),
+        canonicalizes_hosts: true,
     };
     assert_eq!(config.sasl.members, Some(required));
     let error = try_member("quorum.auth.enableSasl=true").unwrap_err();
     let error = error.to_string();
     assert!(error.contains("members have no accounts"), "{error}");
-    let error = try_member(&format!(
-        "{FILE}\nfips-mode=true\nquorum.auth.enableSasl=true"
-    ))
-    .unwrap_err();
-    assert!(error.to_string().contains("set fips-mode=false"), "{error}");
     // A standalone server has no peers to authenticate with.
     let (config, _) = read("quorum.auth.enableSasl=true");
     assert_eq!(config.sasl.members, None);

@@ -45,6 +45,7 @@ impl ElectionNet {
 impl ElectionNetConfig {
     /// Like [`ElectionNet::ask`], for a process that has no election port.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
+        self.authorize(&self.committed, self.last_seen.as_ref());
         let addresses = address::of(&self.committed, self.last_seen.as_ref(), member);
         ask_at(self, &addresses).await
     }
@@ -59,7 +60,7 @@ async fn ask_at(config: &ElectionNetConfig, addresses: &[String]) -> io::Result<
             let mut stream = dial::secured(config, address, connected?).await?;
             stream.write_all(&QUESTION).await?;
             if let Some(auth) = &config.auth {
-                auth.prove(&mut stream, address).await?;
+                dial::prove(auth, &mut stream, address).await?;
             }
             let mut answer = String::new();
             let mut stream = stream.take(RESPONSE_BYTES_MAX);

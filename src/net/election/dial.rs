@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 
 use super::{ElectionNetConfig, Shared};
 use crate::fair_semaphore::FairSemaphore;
+use crate::peer_auth::PeerAuth;
 use crate::peer_stream::PeerStream;
 use crate::reach::{Address, Connecting, Tries};
 
@@ -183,9 +184,19 @@ async fn greet(
         && (auth.is_required || shared.configs.lock().is_listed(peer))
     {
         let limit = shared.config.handshake_timeout;
-        within(limit, auth.prove(&mut stream, address)).await?;
+        within(limit, prove(auth, &mut stream, address)).await?;
     }
     Ok(stream)
+}
+
+pub(super) async fn prove(
+    auth: &PeerAuth,
+    stream: &mut PeerStream,
+    address: &str,
+) -> io::Result<()> {
+    let remote = stream.tcp().peer_addr()?;
+    let host = host_of(address).trim_matches(['[', ']']);
+    auth.prove(stream, host, remote).await
 }
 
 /// Does the TLS handshake, if members use TLS.
@@ -195,9 +206,12 @@ pub(super) async fn secured(
     stream: TcpStream,
 ) -> io::Result<PeerStream> {
     configure(&stream, config)?;
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let securing = config.security.dialled(stream, host);
+    let securing = config.security.dialled(stream, host_of(address));
     within(config.handshake_timeout, securing).await
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -7,6 +7,7 @@ use tokio::net::TcpListener;
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::peer_auth::{LearnerMechanism, ServerMechanism};
 
 fn notification(round: i64) -> Notification {
     Notification {
@@ -155,15 +156,16 @@ async fn wrong_advertised_address_falls_back_to_the_configured_one() {
 #[tokio::test]
 async fn dial_back_to_an_unlisted_member_is_authenticated() {
     let password = Password::new("secret".to_owned());
-    let mut auth = PeerAuth {
+    let accounts = [("member".to_owned(), password.clone())];
+    let auth = PeerAuth {
+        learner: Some(LearnerMechanism::DigestMd5(Login {
+            user: "member".to_owned(),
+            password,
+        })),
+        server: ServerMechanism::DigestMd5(accounts.into_iter().collect()),
         is_required: true,
-        ..PeerAuth::default()
+        hosts: Arc::default(),
     };
-    auth.accounts.set("member", password.clone());
-    auth.login = Some(Login {
-        user: "member".to_owned(),
-        password,
-    });
     let [own] = ports();
     let committed = format!("server.2=127.0.0.1:9:{own}").parse().unwrap();
     let config = ElectionNetConfig {
@@ -173,7 +175,8 @@ async fn dial_back_to_an_unlisted_member_is_authenticated() {
     let (net, _inbox) = ElectionNet::start(config).await.unwrap();
     let unlisted = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut first = greet(own, 1, unlisted.local_addr().unwrap().port()).await;
-    auth.prove(&mut first, "server 2").await.unwrap();
+    let remote = first.peer_addr().unwrap();
+    auth.prove(&mut first, "127.0.0.1", remote).await.unwrap();
 
     let (mut back, _) = unlisted.accept().await.unwrap();
     // Without authentication this notification is the first thing after the greeting.
@@ -182,7 +185,7 @@ async fn dial_back_to_an_unlisted_member_is_authenticated() {
     while Greeting::decode(&mut bytes).unwrap().is_none() {
         assert_ne!(back.read_buf(&mut bytes).await.unwrap(), 0);
     }
-    auth.ask(&mut back, bytes, "server 2").await.unwrap();
+    auth.ask(&mut back, bytes, remote).await.unwrap();
 }
 
 #[tokio::test]

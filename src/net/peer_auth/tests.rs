@@ -4,15 +4,18 @@ use tokio::io::DuplexStream;
 
 use super::*;
 
+const REMOTE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
+
 fn member(user: &str, password: &str, is_required: bool) -> PeerAuth {
     let password = || Password::new(password.to_owned());
     PeerAuth {
-        login: Some(Login {
+        learner: Some(LearnerMechanism::DigestMd5(Login {
             user: user.to_owned(),
             password: password(),
-        }),
-        accounts: [(user.to_owned(), password())].into_iter().collect(),
+        })),
+        server: ServerMechanism::DigestMd5([(user.to_owned(), password())].into_iter().collect()),
         is_required,
+        hosts: Arc::default(),
     }
 }
 
@@ -20,13 +23,11 @@ fn member(user: &str, password: &str, is_required: bool) -> PeerAuth {
 async fn meet(dialler: &PeerAuth, listener: &PeerAuth) -> (io::Result<()>, io::Result<Vec<u8>>) {
     let (mut near, mut far) = tokio::io::duplex(1 << 16);
     let dial = async move {
-        dialler.prove(&mut near, "the listener").await?;
+        dialler.prove(&mut near, "host", REMOTE).await?;
         near.write_all(HELLO).await
     };
     let accept = async move {
-        let mut read = listener
-            .ask(&mut far, BytesMut::new(), "the dialler")
-            .await?;
+        let mut read = listener.ask(&mut far, BytesMut::new(), REMOTE).await?;
         while far.read_buf(&mut read).await? > 0 {}
         io::Result::Ok(read.to_vec())
     };
@@ -71,7 +72,10 @@ async fn wrong_password_fails_both_sides_without_leaking_it() {
 
 #[tokio::test]
 async fn unauthenticated_peer_is_accepted_only_if_auth_is_optional() {
-    let silent = PeerAuth::default();
+    let silent = PeerAuth {
+        learner: None,
+        ..member("test", "secret", false)
+    };
     let (dialled, accepted) = meet(&silent, &member("test", "secret", false)).await;
     dialled.unwrap();
     assert_eq!(accepted.unwrap(), HELLO);
@@ -94,7 +98,7 @@ async fn early_eof_counts_as_unauthenticated() {
         let (mut near, mut far): (DuplexStream, DuplexStream) = tokio::io::duplex(64);
         near.write_all(sent).await.unwrap();
         drop(near);
-        listener.ask(&mut far, BytesMut::new(), "somebody").await
+        listener.ask(&mut far, BytesMut::new(), REMOTE).await
     }
     let magic = QuorumAuthPacket::MAGIC.to_be_bytes();
     assert_eq!(ask(&member("a", "b", false), b"").await.unwrap(), b""[..]);
@@ -113,7 +117,7 @@ async fn read_ahead_bytes_are_preserved() {
     let (_near, mut far) = tokio::io::duplex(64);
     let read = BytesMut::from(&b"frames of the dialler"[..]);
     assert_eq!(
-        listener.ask(&mut far, read.clone(), "x").await.unwrap(),
+        listener.ask(&mut far, read.clone(), REMOTE).await.unwrap(),
         read
     );
 }
@@ -135,7 +139,7 @@ async fn server_with_wrong_rspauth_is_rejected() {
             .await
             .unwrap();
     };
-    let (dialled, ()) = tokio::join!(learner.prove(&mut near, "x"), impostor);
+    let (dialled, ()) = tokio::join!(learner.prove(&mut near, "host", REMOTE), impostor);
     let error = dialled.unwrap_err().to_string();
     assert!(error.contains("does not know the password"), "{error}");
 }
@@ -154,15 +158,13 @@ async fn bytes_right_after_the_exchange_reach_the_dialler() {
     let one = member("test", "secret", true);
     let (mut near, mut far) = tokio::io::duplex(1 << 16);
     let accept = async {
-        one.ask(&mut far, BytesMut::new(), "the dialler")
-            .await
-            .unwrap();
+        one.ask(&mut far, BytesMut::new(), REMOTE).await.unwrap();
         far.write_all(HELLO).await.unwrap();
         drop(far);
     };
     let dial = async {
         // The end of the exchange and what follows it arrive together.
-        one.prove(&mut near, "the listener").await.unwrap();
+        one.prove(&mut near, "host", REMOTE).await.unwrap();
         let mut heard = Vec::new();
         near.read_to_end(&mut heard).await.unwrap();
         assert_eq!(heard, HELLO);

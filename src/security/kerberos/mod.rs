@@ -100,8 +100,12 @@ impl Acceptor {
 pub enum Source {
     /// Logs in at the first exchange, and again at the first exchange after half of the ticket's lifetime.
     Keytab { path: PathBuf, principal: String },
-    /// A cache that `kinit` fills. `None` is the user's default cache.
-    TicketCache { path: Option<PathBuf> },
+    /// A cache that `kinit` fills. Without a path, the user's default cache. With a principal, the cache must be that
+    /// principal's.
+    TicketCache {
+        path: Option<PathBuf>,
+        principal: Option<String>,
+    },
 }
 
 /// Gets tickets for services.
@@ -147,10 +151,13 @@ impl Initiator {
                 let _login = LOGIN.lock();
                 acquire(Some(&Name::new(principal)?), &store)
             }
-            Source::TicketCache { path: Some(path) } => {
-                acquire(None, &[(c"ccache", &file_name(path)?)])
+            Source::TicketCache { path, principal } => {
+                let name = principal.as_deref().map(Name::new).transpose()?;
+                match path {
+                    Some(path) => acquire(name.as_ref(), &[(c"ccache", &file_name(path)?)]),
+                    None => acquire(name.as_ref(), &[]),
+                }
             }
-            Source::TicketCache { path: None } => acquire(None, &[]),
         }
     }
 }

@@ -8,11 +8,12 @@
 //! ```
 //!
 //! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's `PlainLoginModule`, and those
-//! options of the JDK's `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that
-//! contains it is unusable.
+//! options of the JDK's `Krb5LoginModule` that select a keytab or a ticket cache. `${...}` is not expanded: a section
+//! that contains it is unusable.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 
 use nom::branch::alt;
 use nom::bytes::complete::{is_not, tag, take_until, take_while1};
@@ -24,6 +25,7 @@ use nom::sequence::{delimited, preceded, separated_pair, terminated};
 use nom::{IResult, Parser};
 
 use super::{Accounts, Login, Password};
+use crate::kerberos::Source;
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 /// Kafka's guides use this module instead of ZooKeeper's. The two are equivalent: the mechanism is still DIGEST-MD5.
@@ -61,6 +63,32 @@ impl Module {
     fn is_for_passwords(&self) -> bool {
         self.name == DIGEST || self.name == KAFKA_PLAIN
     }
+
+    fn option(&self, name: &str) -> Option<String> {
+        self.options
+            .get(name)
+            .filter(|value| !value.is_empty())
+            .cloned()
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        self.option(name)
+            .is_some_and(|word| word.eq_ignore_ascii_case("true"))
+    }
+
+    fn file(&self, option: &str) -> Option<PathBuf> {
+        let name = self.option(option)?;
+        Some(name.strip_prefix("file:").unwrap_or(&name).into())
+    }
+
+    fn keytab(&self) -> Option<PathBuf> {
+        self.file("keyTab").filter(|_| self.is_on("useKeyTab"))
+    }
+
+    /// In the JDK, `*` means any principal in the keytab, but with `*` ZooKeeper expects DIGEST-MD5 in the section.
+    fn principal(&self) -> Option<String> {
+        self.option("principal").filter(|name| name != "*")
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,13 +103,14 @@ pub enum JaasError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SectionError {
     #[error(
-        "Kerberos between members is not available in this release; use {DIGEST} in place of {KERBEROS}"
+        "{KERBEROS} needs useTicketCache=true, or useKeyTab=true with keyTab=\"<file>\" and principal=\"<name>\"; \
+         a password is never asked for"
     )]
-    QuorumKerberos,
+    NoTickets,
     #[error("the login module {0} is not known; use {DIGEST} or {KERBEROS}")]
     UnknownModule(String),
     #[error(
-        "{KERBEROS} needs useKeyTab=true and keyTab=\"<file>\": clients are authenticated with a keytab, and \
+        "{KERBEROS} needs useKeyTab=true and keyTab=\"<file>\": a server accepts tickets with a keytab, and \
          neither a ticket cache nor a password is used"
     )]
     NoKeytab,
@@ -141,7 +170,7 @@ impl Jaas {
     }
 }
 
-/// The mechanism by which clients authenticate.
+/// The mechanism by which a server authenticates clients or members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Offer {
     DigestMd5(Accounts),
@@ -151,59 +180,89 @@ pub enum Offer {
 /// The keytab and the principal, as they are written in the section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeytabLogin {
-    pub keytab: String,
+    pub keytab: PathBuf,
     pub principal: String,
     /// Whether the section also defines password accounts. These are ignored, as on the JVM, because clients do not
     /// announce their mechanism.
     pub has_ignored_accounts: bool,
 }
 
+/// The credentials with which a client or a member authenticates to a server, as they are written in the section.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credentials {
+    Password(Login),
+    Kerberos(Source),
+}
+
 impl Section {
     /// Fails if an option value contains `${`, which the JDK would expand as a property.
-    pub fn check_values(&self) -> Result<(), SectionError> {
-        let mut options = self.modules.iter().flat_map(|module| &module.options);
-        match options.find(|(_, value)| value.contains("${")) {
+    fn check_values(&self) -> Result<(), SectionError> {
+        match self.options().find(|(_, value)| value.contains("${")) {
             Some((name, _)) => Err(SectionError::Expansion(name.clone())),
             None => Ok(()),
         }
     }
 
-    /// The mechanism offered to clients: Kerberos if the section has the Kerberos login module.
+    /// The mechanism that a server offers: Kerberos if the section has the Kerberos login module.
     pub fn offer(&self) -> Result<Offer, SectionError> {
-        let Some(kerberos) = self.modules.iter().find(|module| module.name == KERBEROS) else {
-            return self.accounts().map(Offer::DigestMd5);
+        let Some(kerberos) = self.kerberos()? else {
+            return Ok(Offer::DigestMd5(self.accounts()));
         };
+        Ok(Offer::Gssapi(KeytabLogin {
+            keytab: kerberos.keytab().ok_or(SectionError::NoKeytab)?,
+            principal: kerberos.principal().ok_or(SectionError::NoPrincipal)?,
+            has_ignored_accounts: self.modules.iter().any(Module::is_for_passwords),
+        }))
+    }
+
+    /// If a section allows both, the keytab is preferred to the ticket cache, because a keytab does not expire. The
+    /// principal is the same.
+    pub fn credentials(&self) -> Result<Credentials, SectionError> {
+        let Some(kerberos) = self.kerberos()? else {
+            return self.login().map(Credentials::Password);
+        };
+        let source = match (kerberos.keytab(), kerberos.principal()) {
+            (Some(path), Some(principal)) => Source::Keytab { path, principal },
+            (_, principal) if kerberos.is_on("useTicketCache") => Source::TicketCache {
+                path: kerberos.file("ticketCache"),
+                principal,
+            },
+            _ => return Err(SectionError::NoTickets),
+        };
+        Ok(Credentials::Kerberos(source))
+    }
+
+    pub fn uses_kerberos(&self) -> bool {
+        self.modules.iter().any(|module| module.name == KERBEROS)
+    }
+
+    pub fn keytab(&self) -> Option<PathBuf> {
+        self.kerberos().ok()??.keytab()
+    }
+
+    /// Checks the section, and returns its Kerberos login module.
+    fn kerberos(&self) -> Result<Option<&Module>, SectionError> {
         let is_unknown = |module: &&Module| module.name != KERBEROS && !module.is_for_passwords();
         if let Some(other) = self.modules.iter().find(is_unknown) {
             return Err(SectionError::UnknownModule(other.name.clone()));
         }
         self.check_values()?;
-        let option = |name: &str| kerberos.options.get(name).map(String::as_str);
-        let uses_keytab = option("useKeyTab").is_some_and(|word| word.eq_ignore_ascii_case("true"));
-        let keytab = option("keyTab").filter(|file| uses_keytab && !file.is_empty());
-        // In the JDK, `*` means any principal in the keytab, but with `*` ZooKeeper expects DIGEST-MD5 in the section.
-        let principal = option("principal").filter(|name| !name.is_empty() && *name != "*");
-        Ok(Offer::Gssapi(KeytabLogin {
-            keytab: keytab.ok_or(SectionError::NoKeytab)?.to_owned(),
-            principal: principal.ok_or(SectionError::NoPrincipal)?.to_owned(),
-            has_ignored_accounts: self.modules.iter().any(Module::is_for_passwords),
-        }))
+        Ok(self.modules.iter().find(|module| module.name == KERBEROS))
     }
 
     /// The users and their passwords, from the options `user_<name>`.
-    pub fn accounts(&self) -> Result<Accounts, SectionError> {
-        let accounts = self.options()?.filter_map(|(name, password)| {
+    fn accounts(&self) -> Accounts {
+        let accounts = self.options().filter_map(|(name, password)| {
             let user = name.strip_prefix(ACCOUNT)?;
             Some((user.to_owned(), Password::new(password.clone())))
         });
-        Ok(accounts.collect())
+        accounts.collect()
     }
 
     /// The options `username` and `password`.
-    pub fn login(&self) -> Result<Login, SectionError> {
+    fn login(&self) -> Result<Login, SectionError> {
         let find = |wanted: &str| {
-            let mut options = self.options()?;
-            let found = options.find(|(name, _)| *name == wanted);
+            let found = self.options().find(|(name, _)| *name == wanted);
             found
                 .map(|(_, value)| value.clone())
                 .ok_or(SectionError::NoLogin)
@@ -214,19 +273,8 @@ impl Section {
         })
     }
 
-    fn options(&self) -> Result<impl Iterator<Item = (&String, &String)>, SectionError> {
-        match self
-            .modules
-            .iter()
-            .find(|module| !module.is_for_passwords())
-        {
-            Some(other) if other.name == KERBEROS => Err(SectionError::QuorumKerberos),
-            Some(other) => Err(SectionError::UnknownModule(other.name.clone())),
-            None => {
-                self.check_values()?;
-                Ok(self.modules.iter().flat_map(|module| &module.options))
-            }
-        }
+    fn options(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.modules.iter().flat_map(|module| &module.options)
     }
 }
 
@@ -374,7 +422,7 @@ Other { a.B optional; };
     #[test]
     fn sections() {
         let jaas = Jaas::parse(FILE).unwrap();
-        let server = jaas.section("Server").unwrap().accounts().unwrap();
+        let server = jaas.section("Server").unwrap().accounts();
         let password = |user| server.password_of(user).map(Password::reveal);
         assert_eq!(password("super"), Some("admin \"secret\"\\"));
         assert_eq!(password("bob"), Some("bobsecret"));
@@ -389,12 +437,12 @@ Other { a.B optional; };
             jaas.section("QuorumServer").unwrap().login(),
             Err(SectionError::NoLogin)
         );
-        assert!(matches!(
-            jaas.section("Client").unwrap().accounts(),
-            Err(SectionError::QuorumKerberos)
-        ));
         assert_eq!(
-            jaas.section("Other").unwrap().login(),
+            jaas.section("Client").unwrap().credentials(),
+            Err(SectionError::NoTickets)
+        );
+        assert_eq!(
+            jaas.section("Other").unwrap().credentials(),
             Err(SectionError::UnknownModule("a.B".to_owned()))
         );
         assert_eq!(jaas.section("server"), None);
@@ -408,7 +456,7 @@ Other { a.B optional; };
         };
         let keytab = "useKeyTab=True keyTab=\"/k\" storeKey=true principal=\"zookeeper/h@R\";";
         let expected = |has_ignored_accounts| KeytabLogin {
-            keytab: "/k".to_owned(),
+            keytab: "/k".into(),
             principal: "zookeeper/h@R".to_owned(),
             has_ignored_accounts,
         };
@@ -453,6 +501,27 @@ Other { a.B optional; };
             offer(&format!("{ibm} required;")),
             Err(SectionError::UnknownModule(ibm.to_owned()))
         );
+    }
+
+    #[test]
+    fn keytab_is_preferred_to_ticket_cache() {
+        let source = |options: &str| {
+            let jaas = Jaas::parse(&format!("A {{ {KERBEROS} required {options}; }};")).unwrap();
+            match jaas.section("A").unwrap().credentials().unwrap() {
+                Credentials::Kerberos(source) => source,
+                Credentials::Password(login) => panic!("{login:?}"),
+            }
+        };
+        let both = r#"useTicketCache=true ticketCache="/c" keyTab="file:/k" principal="a@R""#;
+        let principal = "a@R".to_owned();
+        let keytab = Source::Keytab {
+            path: "/k".into(),
+            principal: principal.clone(),
+        };
+        assert_eq!(source(&format!("{both} useKeyTab=true")), keytab);
+        let cache = |path, principal| Source::TicketCache { path, principal };
+        assert_eq!(source(both), cache(Some("/c".into()), Some(principal)));
+        assert_eq!(source("useTicketCache=true"), cache(None, None));
     }
 
     #[test]

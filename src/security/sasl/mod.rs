@@ -11,6 +11,7 @@
 pub mod digest_md5;
 pub mod gssapi;
 pub mod jaas;
+pub mod service_name;
 
 use std::collections::BTreeMap;
 use std::fmt;

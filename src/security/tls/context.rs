@@ -415,7 +415,7 @@ impl rustls::client::ResolvesClientCert for Keys {
 }
 
 /// Forward-confirmed reverse DNS lookup. Blocks.
-fn reverse_lookup(address: IpAddr) -> Option<String> {
+pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
     let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
     let mut name = [0u8; 1025];
     // SAFETY: both pointers are valid for the lengths passed with them.

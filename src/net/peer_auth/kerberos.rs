@@ -1,0 +1,256 @@
+//! Kerberos between members: both sides of the GSSAPI exchange, and which principals count as members.
+//!
+//! The GSSAPI library reads files and waits for the KDC, so each call runs on a blocking thread. Each direction has its
+//! own limit on those threads: a KDC that hangs does not stop this member from accepting, and a flood of tokens does
+//! not stop this member from dialling. Corresponds to Java's `SaslQuorumServerCallbackHandler`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use base::locks::Mutex;
+use bytes::BytesMut;
+use proto::membership::Membership;
+use proto::quorum::QuorumAuthPacket;
+use security::kerberos::principal::Principal;
+use security::kerberos::{Acceptor, Initiator};
+use security::sasl::gssapi::{Client, ClientStep, Server, Step};
+use security::sasl::service_name::{ServiceName, canonical_host};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::{AuthError, receive, round_trip, send};
+use crate::fair_semaphore::FairSemaphore;
+
+/// Blocking threads of one direction that all peers share. As many again are spare, one for each peer.
+const THREADS_MAX: usize = 4;
+
+/// The dialling side.
+#[derive(Debug)]
+pub struct KerberosLearner {
+    initiator: Initiator,
+    /// `quorum.auth.kerberos.servicePrincipal`
+    server: ServiceName,
+    threads: FairSemaphore,
+}
+
+impl KerberosLearner {
+    pub fn new(initiator: Initiator, server: ServiceName) -> KerberosLearner {
+        let threads = FairSemaphore::new(THREADS_MAX, THREADS_MAX);
+        KerberosLearner {
+            initiator,
+            server,
+            threads,
+        }
+    }
+
+    pub(super) async fn initiate<S>(
+        self: &Arc<Self>,
+        stream: &mut S,
+        hosts: &Arc<MemberHosts>,
+        dialled: &str,
+        remote: IpAddr,
+    ) -> Result<(), AuthError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let (learner, hosts, dialled) = (self.clone(), hosts.clone(), dialled.to_owned());
+        let begin = move || {
+            let host = learner.server.host(|| hosts.principal_host(&dialled));
+            Client::begin(&learner.initiator, learner.server.service(), &host)
+        };
+        let (mut client, mut token) = self.threads.run(remote, begin).await??;
+        let last = loop {
+            let challenge = round_trip(stream, &token, QuorumAuthPacket::IN_PROGRESS).await?;
+            match self
+                .threads
+                .run(remote, move || client.step(&challenge))
+                .await??
+            {
+                ClientStep::Continue(next, response) => (client, token) = (next, response),
+                ClientStep::Last(response) => break response,
+            }
+        };
+        round_trip(stream, &last, QuorumAuthPacket::SUCCESS).await?;
+        Ok(())
+    }
+}
+
+/// The accepting side.
+#[derive(Debug)]
+pub struct KerberosServer {
+    acceptor: Acceptor,
+    threads: FairSemaphore,
+}
+
+impl KerberosServer {
+    pub fn new(acceptor: Acceptor) -> KerberosServer {
+        let threads = FairSemaphore::new(THREADS_MAX, THREADS_MAX);
+        KerberosServer { acceptor, threads }
+    }
+
+    /// Returns the principal of an authorized member. The caller sends the final status.
+    pub(super) async fn accept<S>(
+        self: &Arc<Self>,
+        stream: &mut S,
+        read: &mut BytesMut,
+        hosts: &Arc<MemberHosts>,
+        remote: IpAddr,
+    ) -> Result<String, AuthError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let token = receive(stream, read).await?.token.unwrap_or_default();
+        let own = self.clone();
+        let begin = move || Server::begin(&own.acceptor, &token);
+        let mut step = self.threads.run(remote, begin).await??;
+        let (client, authorization) = loop {
+            match step {
+                Step::Continue(server, challenge) => {
+                    send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&challenge)).await?;
+                    let token = receive(stream, read).await?.token.unwrap_or_default();
+                    step = self
+                        .threads
+                        .run(remote, move || server.step(&token))
+                        .await??;
+                }
+                Step::Proved {
+                    client,
+                    authorization,
+                } => break (client, authorization),
+            }
+        };
+        let (name, hosts) = (client.to_string(), hosts.clone());
+        if authorization.is_some_and(|other| other != name) {
+            return Err(AuthError::Protocol(
+                "a member must not act as another principal",
+            ));
+        }
+        if self
+            .threads
+            .run(remote, move || hosts.authorizes(&client))
+            .await?
+        {
+            Ok(name)
+        } else {
+            Err(AuthError::NotMember(name))
+        }
+    }
+}
+
+/// The host names of the members, as they appear in principals. Java reads them once at startup; these follow each
+/// reconfiguration.
+#[derive(Debug, Default)]
+pub struct MemberHosts {
+    /// `kerberos.canonicalizeHostNames`
+    canonicalizes: bool,
+    /// The hosts of each `server.N` line.
+    lines: Mutex<Vec<Vec<String>>>,
+    /// The canonical names of listed hosts. A name is looked up once, so that an election works while DNS is away.
+    canonical: Mutex<BTreeMap<String, String>>,
+}
+
+impl MemberHosts {
+    pub fn new(canonicalizes: bool) -> MemberHosts {
+        MemberHosts {
+            canonicalizes,
+            ..MemberHosts::default()
+        }
+    }
+
+    /// A proposed configuration counts too, because its new members may be needed to commit it.
+    pub fn set(&self, committed: &Membership, last_seen: Option<&Membership>) {
+        let configs = std::iter::once(committed).chain(last_seen);
+        let lines: Vec<Vec<String>> = configs
+            .flat_map(|config| config.servers.values())
+            .map(|line| line.addresses.iter().map(|at| at.host.clone()).collect())
+            .collect();
+        let is_listed = |host: &String| lines.iter().any(|hosts| hosts.contains(host));
+        self.canonical.lock().retain(|host, _| is_listed(host));
+        *self.lines.lock() = lines;
+    }
+
+    /// What `_HOST` stands for. A member with several addresses has one principal: as in Java, that of its last
+    /// address. May block.
+    fn principal_host(&self, dialled: &str) -> String {
+        let lines = self.lines.lock().clone();
+        let line = lines
+            .iter()
+            .find(|hosts| hosts.iter().any(|host| host == dialled));
+        match line.and_then(|hosts| hosts.last()) {
+            Some(host) => self.canonical(host),
+            None if self.canonicalizes => {
+                canonical_host(dialled).unwrap_or_else(|| dialled.to_owned())
+            }
+            None => dialled.to_owned(),
+        }
+    }
+
+    /// A principal without a host is never a member (CVE-2023-44981). May block.
+    fn authorizes(&self, principal: &Principal) -> bool {
+        let [_, instance] = principal.components() else {
+            return false;
+        };
+        let hosts = self.lines.lock().concat();
+        let mut names = hosts.iter().map(|host| self.canonical(host));
+        names.any(|name| name == *instance || name.to_lowercase() == *instance)
+    }
+
+    fn canonical(&self, host: &str) -> String {
+        if !self.canonicalizes {
+            return host.to_owned();
+        }
+        if let Some(known) = self.canonical.lock().get(host) {
+            return known.clone();
+        }
+        let Some(found) = canonical_host(host) else {
+            return host.to_owned();
+        };
+        self.canonical.lock().insert(host.to_owned(), found.clone());
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn config(lines: &str) -> Membership {
+        lines.parse().unwrap()
+    }
+
+    fn authorizes(hosts: &MemberHosts, name: &str) -> bool {
+        let components = name.split('/').map(str::to_owned).collect();
+        hosts.authorizes(&Principal::new(components, "R".to_owned()))
+    }
+
+    #[test]
+    fn only_principals_of_listed_hosts_are_members() {
+        let hosts = MemberHosts::default();
+        hosts.set(&config("server.1=one:1:2\nserver.2=Two:1:2"), None);
+        for name in ["zk/one", "other/one", "zk/Two", "zk/two"] {
+            assert!(authorizes(&hosts, name), "{name}");
+        }
+        for name in ["one", "zk", "one/zk", "zk/ONE", "zk/three", "zk/one/more"] {
+            assert!(!authorizes(&hosts, name), "{name}");
+        }
+    }
+
+    #[test]
+    fn authorization_follows_a_reconfiguration() {
+        let hosts = MemberHosts::default();
+        let (old, new) = (config("server.1=old:1:2"), config("server.2=new:1:2"));
+        hosts.set(&old, Some(&new));
+        assert!(authorizes(&hosts, "zk/old") && authorizes(&hosts, "zk/new"));
+        hosts.set(&new, None);
+        assert!(!authorizes(&hosts, "zk/old") && authorizes(&hosts, "zk/new"));
+    }
+
+    #[test]
+    fn member_with_several_addresses_has_one_principal() {
+        let hosts = MemberHosts::default();
+        hosts.set(&config("server.1=a:1:2|b:1:2"), None);
+        assert_eq!(hosts.principal_host("a"), "b");
+        assert_eq!(hosts.principal_host("unlisted"), "unlisted");
+    }
+}
