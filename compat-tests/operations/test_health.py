@@ -121,7 +121,35 @@ def test_exit_code_follows_the_quorum(sandbox):
     ensemble.kill()
     done = run(sandbox, "--server", given, "--wait", "1s")
     assert done.returncode == 3 and done.stdout.startswith("UNAVAILABLE  No server responds.\n")
+    assert "add their addresses to --server" in done.stdout
     assert "gave up after 1s" in done.stderr
+
+
+def test_leader_without_followers_does_not_vouch_for_a_quorum(sandbox):
+    ensemble = sandbox.ensemble(OURS, settings={"syncLimit": 1000})
+    leader = ensemble.leader()
+    for follower in ensemble.followers():
+        follower.kill()
+    assert run(sandbox, "--server", leader.connect_string).stdout.startswith("UNAVAILABLE")
+
+
+def test_stalled_disk_of_the_leader_is_not_healthy(sandbox):
+    ensemble = sandbox.ensemble(OURS, settings={"syncLimit": 1000}, start=False)
+    for member in ensemble:
+        member.set_disk_faults()
+    ensemble.start()
+    leader, follower = ensemble.leader(), ensemble.followers()[0]
+    client = follower.session()
+    client.ensure("/before")
+    ensemble.wait_equal_zxid()
+    leader.set_disk_faults(slow_ms=10 * PATIENCE * 1000)
+    client.ensure("/after")
+
+    def names_the_disk():
+        verdict = run(sandbox, "--server", follower.connect_string).stdout.splitlines()[0]
+        return verdict.startswith("DEGRADED") and f"Server {leader.sid} has been waiting for its disk" in verdict
+
+    eventually("a verdict that names the disk", names_the_disk)
 
 
 def test_wait_is_the_only_step_between_restarts(sandbox):

@@ -51,6 +51,10 @@ pub(crate) fn report(status: &Status) -> String {
         .with("memory_limit_bytes", memory.limit())
         .with("disk_free_bytes", disk_free)
         .with("disk_total_bytes", disk_total)
+        .with(
+            "log_wait_ms",
+            pipeline.sync.is_busy_for().as_millis() as u64,
+        )
         .with("alarms", Vec::from_iter(alarms));
     let Some((member, position)) = status.member().zip(position) else {
         return Json::from(report.with("role", "standalone")).to_string();

@@ -93,7 +93,7 @@ fn as_a_member(
     missing: &mut Vec<String>,
 ) -> Result<Loaded, Invalid> {
     let result = Config::from_sources(&sources, properties);
-    let is_missed = |error: &ConfigError| error.message == MY_ID_IS_MISSING;
+    let is_missed = |error: &ConfigError| error.message.starts_with(MY_ID_IS_MISSING);
     let is_unknown = matches!(&result, Err(invalid) if invalid.errors.iter().any(is_missed));
     let first = settings.family("server.").next().map(|(id, _)| id);
     let (Some(first), true) = (first, is_unknown) else {

@@ -129,7 +129,7 @@ impl QuorumPeer {
         present.push(self.settings.id);
         let missing = missing_without_spare(&Quorum::new(core.peer.committed_config()), &present)?;
         Some(format!(
-            "the ensemble works without {}, and the loss of one more voter can stop the ensemble: bring the missing \
+            "the leader lacks {}, and the loss of one more voter can stop the ensemble: bring the missing \
              voters back before any other maintenance",
             names(&missing)
         ))

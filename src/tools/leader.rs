@@ -4,6 +4,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use base::ids::ServerId;
 use base::json::Json;
 use clap::Args;
 use client::Client;
@@ -13,6 +14,8 @@ use proto::ErrorCode;
 use proto::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
 
 use crate::Stopped;
+use crate::ensemble::report::State;
+use crate::ensemble::survey::{Member, Survey};
 use crate::remote::RemoteArgs;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,6 +36,16 @@ pub(super) fn run(
     client: &Properties,
 ) -> Result<(), Stopped> {
     let remote = arguments.remote.open(properties, client)?;
+    if let Some(id) = arguments.to
+        && Survey::take(&remote)
+            .member(ServerId(id))
+            .and_then(Member::state)
+            == Some(State::Drained)
+    {
+        return Err(Stopped::failed(format!(
+            "server {id} is drained: choose another member, or first run `ferrokeeper ensemble drain {id} --undo`"
+        )));
+    }
     let leader = hand_over(&remote.session()?, arguments.to)?;
     if remote.is_json() {
         writeln!(

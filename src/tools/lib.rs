@@ -274,7 +274,13 @@ fn run_restore(arguments: &RestoreArgs, properties: &SystemProperties) -> Result
     };
     let (config, _) = Config::load(file, properties)?;
     let target = restore::Target::of(arguments.zxid, arguments.time);
-    let restored = restore::restore(&config, &arguments.from, target)?;
+    let restored = restore::restore(&config, &arguments.from, target).map_err(|error| match error {
+        ServerError::Storage(StorageError::InUse { holder, .. }) => refused(format!(
+            "this server is running ({holder}), and `restore` replaces all data of a stopped one. To bring znodes back \
+             into a running ensemble, see `ferrokeeper help recovery restore-a-subtree`"
+        )),
+        error => error,
+    })?;
     writeln!(io::stdout(), "restored: {restored}")?;
     Ok(())
 }

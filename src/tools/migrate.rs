@@ -53,8 +53,11 @@ impl std::fmt::Display for Migrated {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} nodes of a snapshot at zxid {}, and {} transactions up to {}",
-            self.nodes, self.snapshot, self.txns, self.last
+            "{} nodes of a snapshot at zxid {}, and {} up to {}",
+            self.nodes,
+            self.snapshot,
+            crate::text::count(self.txns, "transaction"),
+            self.last
         )
     }
 }

@@ -11,6 +11,11 @@ pub fn escaped(text: &str) -> String {
     shown
 }
 
+/// `1 znode`, `2 znodes`.
+pub fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// `512 B`, `1.5 KiB`, `68 GiB`.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use base::timestamp::wall_ms;
+use base::timestamp::{iso_date, wall_ms};
 
-const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15m, 2h or 3d ago, or \
-                     milliseconds since 1970";
+const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15:04, 15m, 2h or 3d \
+                     ago, or milliseconds since 1970";
 
 /// Returns milliseconds since the Unix epoch.
 pub fn parse(text: &str) -> Result<i64, String> {
@@ -19,7 +19,7 @@ fn parse_at(text: &str, now_ms: i64) -> Option<i64> {
     }
     match duration(text) {
         Ok(ago) => now_ms.checked_sub(ago.as_millis().try_into().ok()?),
-        Err(_) => date(text),
+        Err(_) => date(text).or_else(|| time_of_day(text, now_ms)),
     }
 }
 
@@ -41,6 +41,17 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let ms = count.parse::<u32>().ok().zip(unit_ms);
     ms.map(|(count, unit_ms)| Duration::from_millis(u64::from(count) * unit_ms))
         .ok_or_else(|| "write a number and a unit, as in 90s, 5m, 2h or 7d".to_owned())
+}
+
+/// The last time that the local clock showed `text`: today or yesterday.
+fn time_of_day(text: &str, now_ms: i64) -> Option<i64> {
+    let on_day_of = |ms| date(&format!("{}T{text}", iso_date(ms).get(..10)?));
+    let candidates = [now_ms, now_ms - 86_400_000]
+        .into_iter()
+        .filter_map(on_day_of);
+    candidates
+        .filter(|_| text.contains(':'))
+        .find(|ms| *ms <= now_ms)
 }
 
 fn date(text: &str) -> Option<i64> {
@@ -127,6 +138,14 @@ mod tests {
             [0, 90, 300, 604_800].map(Some)
         );
         assert_eq!(["", "5", "m", "-1s", "1.5h", "5ä"].map(seconds), [None; 6]);
+    }
+
+    #[test]
+    fn time_of_day_is_the_last_one_that_has_passed() {
+        let now_ms = date("2026-11-21T15:00").expect("a date");
+        assert_eq!(parse_at("14:19", now_ms), date("2026-11-21T14:19"));
+        assert_eq!(parse_at("23:50:10", now_ms), date("2026-11-20T23:50:10"));
+        assert_eq!(parse_at("24:00", now_ms), None);
     }
 
     #[test]

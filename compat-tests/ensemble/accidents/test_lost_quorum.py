@@ -35,7 +35,9 @@ def lose(*members):
 
 
 def recover(member, *options):
-    return ferrokeeper("ensemble", "recover", member.config, "--yes", *options)
+    output = ferrokeeper("ensemble", "recover", member.config, "--yes", *options)
+    assert "--dry-run" in options or "help recovery lost-quorum" in output
+    return output
 
 
 def refusal(sandbox, member, *options, answer="yes\n"):
@@ -293,3 +295,16 @@ def test_backup_that_is_newer_than_the_only_survivor_is_not_discarded(sandbox):
     restored.stop()
     recover(restored)
     wait_znodes([restored.spawn(), empty], "kept", "later")
+
+
+def test_backup_says_that_the_ensemble_was_recovered(sandbox):
+    ensemble = start(sandbox)
+    survivor, *others = ensemble.leader(), *ensemble.followers()
+    command = [FERROKEEPER, "backup", survivor.config, sandbox.path / "backup"]
+    eventually("a backup with the identity", lambda: sandbox.run(command) and (command[-1] / "ENSEMBLE").exists())
+    survivor.kill()
+    lose(*others)
+    recover(survivor)
+    wait_znodes([survivor.spawn(), others[0].spawn()], "kept")
+    assert "has been recovered since the last backup" in sandbox.run(command).stderr
+    assert "recovered" not in sandbox.run(command).stderr

@@ -87,3 +87,12 @@ def test_mistyped_arguments(run, arguments):
 def test_server_with_a_missing_config(run):
     stderr = run("server", "nope.cfg").stderr
     assert re.fullmatch(r".*Invalid config, exiting abnormally: nope.cfg file is missing\n", stderr)
+
+
+def test_shell_says_that_it_ignores_the_variable_of_the_other_tools(sandbox):
+    def complaints(*options):
+        command = [FERROKEEPER, "cli", *options, "help"]
+        return sandbox.run(command, check=False, env={"FERROKEEPER_SERVER": "127.0.0.1:1"}).stderr
+
+    assert "ignores FERROKEEPER_SERVER" in complaints()
+    assert "FERROKEEPER_SERVER" not in complaints("-server", "127.0.0.1:1")

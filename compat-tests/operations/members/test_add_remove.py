@@ -49,6 +49,10 @@ def test_three_to_five_and_back_under_load(sandbox):
     assert lines(ensemble[1]) == server_lines(printed) == {server.line for server in ensemble}
     assert f"superDigest={SUPER_DIGEST}\n" in printed and "tickTime=500\n" in printed
     start_with(fourth, printed)
+    # The settings are printed only until the member serves.
+    tool.until(
+        [*add_arguments(fourth), "--wait", "0"], lambda done: done.stdout.startswith("# server 4 is an observer")
+    )
     done = tool.succeeds(*add_arguments(fourth))
     assert "# server 4 is a voter. The voters are now 1, 2, 3, 4, of which 1 may fail." in done.stdout
     fourth.role = "participant"

@@ -9,6 +9,7 @@ use clap::error::{ContextKind, ContextValue};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arguments {
     pub server: String,
+    pub is_server_given: bool,
     pub timeout_ms: u64,
     pub read_only: bool,
     pub wait_for_connection: bool,
@@ -44,6 +45,7 @@ impl Arguments {
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String> {
         let mut parsed = Arguments {
             server: "localhost:2181".to_owned(),
+            is_server_given: false,
             timeout_ms: 30_000,
             read_only: false,
             wait_for_connection: false,
@@ -60,7 +62,9 @@ impl Arguments {
                 arguments.next().ok_or_else(missing)
             };
             match argument.as_str() {
-                "-server" | "--server" => parsed.server = value("-server")?,
+                "-server" | "--server" => {
+                    (parsed.server, parsed.is_server_given) = (value("-server")?, true)
+                }
                 "-timeout" | "--timeout" => {
                     let text = value("-timeout")?;
                     let number = text

@@ -169,6 +169,13 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
     if let Some(remark) = &settings.remark {
         complain(remark);
     }
+    let server_of_tools = std::env::var_os("FERROKEEPER_SERVER");
+    if !arguments.is_server_given && server_of_tools.is_some_and(|other| other != *arguments.server)
+    {
+        complain(
+            "note: like zkCli, the shell ignores FERROKEEPER_SERVER, and connects to localhost without -server",
+        );
+    }
     let mut shell = Shell {
         printer: Arc::new(Printer::new(arguments.is_json, arguments.is_quiet)),
         host: String::new(),

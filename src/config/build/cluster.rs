@@ -11,7 +11,7 @@ use crate::diagnostics::ConfigError;
 use crate::settings::Reader;
 use crate::{Config, ElectionPort, Ensemble, Membership, Role, membership, release};
 
-/// Java's message.
+/// Java's message, with which ours begins.
 pub(crate) const MY_ID_IS_MISSING: &str = "myid file is missing";
 
 pub(super) fn membership(version: i64, standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
@@ -48,10 +48,17 @@ pub(super) fn ensemble(
     let sync_limit_ticks = count_of("syncLimit", is_distributed, r);
     let connect_limit = count_of("connectToLearnerMasterLimit", is_distributed, r);
     if is_distributed {
+        let data_dir = r
+            .settings
+            .get("dataDir")
+            .map_or("dataDir", |dir| &dir.value);
+        let no_id = format!(
+            "{MY_ID_IS_MISSING}: write the N of this member's server.N line to {data_dir}/myid"
+        );
         let missing = [
             (init_limit_ticks == 0, "initLimit is not set"),
             (sync_limit_ticks == 0, "syncLimit is not set"),
-            (server_id.is_none(), MY_ID_IS_MISSING),
+            (server_id.is_none(), &no_id),
         ];
         let missing = missing.into_iter().filter(|(is_missing, _)| *is_missing);
         r.diagnostics

@@ -14,6 +14,7 @@ mod retention;
 mod source;
 
 use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -34,6 +35,7 @@ use crate::migrate::replay;
 use crate::progress::Progress;
 use crate::refused;
 use crate::staging::Staging;
+use crate::text::count;
 
 const FILES: &str = "version-2";
 /// The identity of the ensemble at the last run. Not in the manifest, which older versions must be able to read.
@@ -63,7 +65,7 @@ impl std::fmt::Display for BackupSummary {
         if let Some((zxid, nodes)) = self.base {
             write!(f, "{nodes} nodes at zxid {zxid}, and ")?;
         }
-        write!(f, "{} transactions up to {}", self.txns, self.last)?;
+        write!(f, "{} up to {}", count(self.txns, "transaction"), self.last)?;
         if self.left_out > 0 {
             write!(
                 f,
@@ -109,6 +111,14 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
         check_same_history(source, extent, dir, &run.manifest, had)?;
     }
     if let Some(identity) = extent.identity {
+        // A standalone server's identity changes without a recovery.
+        if extent.is_member && read_identity(dir)?.is_some_and(|earlier| earlier != identity) {
+            let _ = writeln!(
+                io::stderr(),
+                "note: the ensemble has been recovered since the last backup. Its history matches, so this backup \
+                 continues"
+            );
+        }
         let written = atomic_file::replace(&dir.join(IDENTITY), format!("{identity}\n").as_bytes());
         written.map_err(|e| refused(format!("{}: {e}", dir.display())))?;
     }

@@ -243,6 +243,12 @@ fn last_in(mut log: LogFiles, base: Zxid, ms: i64) -> Result<Zxid, ServerError> 
 }
 
 fn read(dir: &Path) -> Result<Manifest, ServerError> {
+    if dir.is_file() {
+        let file = dir.display();
+        return Err(refused(format!(
+            "{file} is a file: name a directory that `ferrokeeper backup` has written"
+        )));
+    }
     let found = Manifest::read(dir).map_err(refused)?;
     found.ok_or_else(|| refused(format!("there is no backup in {}", dir.display())))
 }

@@ -66,9 +66,12 @@ pub(super) fn run(
         )));
     }
     if !membership.is_voter(id) {
-        let settings = template.zoo_cfg(id, &membership, remote.digest_credentials());
-        let json = Json::object([("id", id.0.into()), ("settings", settings.as_str().into())]);
-        ensemble.print(&settings, &json)?;
+        // A member that serves has its settings.
+        if !ensemble.serves(id) {
+            let settings = template.zoo_cfg(id, &membership, remote.digest_credentials());
+            let json = Json::object([("id", id.0.into()), ("settings", settings.as_str().into())]);
+            ensemble.print(&settings, &json)?;
+        }
         if !arguments.wait.is_zero() {
             await_catch_up(&mut ensemble, id, arguments.wait)?;
             if !arguments.observer {

@@ -16,6 +16,8 @@ use crate::text::{self, Table};
 use crate::{FAILED, Stopped};
 
 const UNAVAILABLE: u8 = 3;
+/// A member that has lost its quorum says so after this long.
+const LOSS_DETECTION: Duration = Duration::from_secs(3);
 
 pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped> {
     let began = Instant::now();
@@ -27,7 +29,8 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped
         }
         let survey = earlier.again(remote);
         let limit = wait.filter(|_| !survey.has_settled_since(&earlier));
-        if limit.is_none_or(|limit| began.elapsed() >= limit) {
+        let is_too_early = survey.lacks_visible_quorum() && began.elapsed() < LOSS_DETECTION;
+        if !is_too_early && limit.is_none_or(|limit| began.elapsed() >= limit) {
             break (survey, limit);
         }
         earlier = survey;
@@ -250,6 +253,13 @@ fn notes(survey: &Survey) -> Vec<Note> {
             text,
         }),
     };
+    let reconfig_of = |member: &Member| member.report.as_ref().ok()?.reconfig_enabled;
+    let is_reconfig_used = survey
+        .members
+        .iter()
+        .any(|member| reconfig_of(member) == Some(true));
+    let is_nobody_known =
+        survey.membership.is_none() && survey.members.iter().all(|member| member.report.is_err());
     for member in &survey.members {
         match &member.report {
             Err(why) => add("warning", member.name(), why.clone()),
@@ -263,6 +273,14 @@ fn notes(survey: &Survey) -> Vec<Note> {
                     add("note", member.name(), outage.clone());
                 }
             }
+        }
+        if is_nobody_known {
+            let text = "other members may serve: add their addresses to --server, or give a member's zoo.cfg";
+            add("note", member.name(), text.to_owned());
+        }
+        if is_reconfig_used && reconfig_of(member) == Some(false) {
+            let text = "reconfigEnabled is off, unlike on other members, so `add` and `remove` are refused";
+            add("note", member.name(), text.to_owned());
         }
         if member.is_guessed {
             let text = "the client port is a guess, because the server.N line has none and the member has not told";
@@ -280,6 +298,25 @@ fn notes(survey: &Survey) -> Vec<Note> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn member_without_reconfiguration_is_named_only_if_others_differ() {
+        let named = |flags: [bool; 2]| {
+            let member = |(is_enabled, id)| {
+                let report = Report {
+                    reconfig_enabled: Some(is_enabled),
+                    ..Report::default()
+                };
+                Member::new(Some(ServerId(id)), Ok(report))
+            };
+            let membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
+            let members = flags.into_iter().zip(1..).map(member).collect();
+            let notes = notes(&Survey::default().with_members(membership, members));
+            Vec::from_iter(notes.into_iter().flat_map(|note| note.about))
+        };
+        assert_eq!(named([true, false]), ["server 2"]);
+        assert!(named([false, false]).is_empty() && named([true, true]).is_empty());
+    }
 
     #[test]
     fn table_shows_progress_java_members_and_shared_alarms() {

@@ -27,7 +27,7 @@ Without a command, finds all members from the one given, and shows their state. 
 quorum. MEMORY is the share of the limit for znodes. LAG counts transactions behind the leader.
 
 Exit codes:
-  0  healthy: every member serves, keeps up with the leader, and has no critical alarm
+  0  healthy: every member serves, keeps up with the leader, and has no stalled disk or critical alarm
   1  degraded
   2  wrong arguments
   3  unavailable: there is no quorum, or no member responds

@@ -104,6 +104,8 @@ pub struct Report {
     pub memory_limit_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,
     pub disk_total_bytes: Option<u64>,
+    /// How long the current write to the log has taken so far.
+    pub log_wait_ms: u64,
     pub version: String,
     pub is_java: bool,
     /// Changes at a restart.

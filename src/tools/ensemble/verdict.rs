@@ -8,9 +8,12 @@ use zab::quorum::Quorum;
 use super::report::{Alarm, Role, State};
 use super::survey::{Member, Survey};
 
+/// A write to the log that takes this long is a stall, which the member's clients notice.
+const LOG_WAIT_MS_MAX: u64 = 2000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Every member serves, keeps up with the leader, and has no critical alarm.
+    /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm.
     Healthy,
     Degraded,
     /// No quorum serves, or nobody responds.
@@ -65,6 +68,14 @@ impl Survey {
         };
         let is_healthy = |survey: &Survey| survey.verdict().health == Health::Healthy;
         is_healthy(earlier) && is_healthy(self) && marks(earlier) == marks(self)
+    }
+
+    /// Whether a member serves although no quorum is seen. The others are out of reach, or have only just crashed.
+    pub(super) fn lacks_visible_quorum(&self) -> bool {
+        let serves = |id| self.member(id).is_some_and(Member::is_in_quorum);
+        let lacks_quorum = |membership| !Quorum::new(membership).met(serves);
+        self.members.iter().any(Member::is_in_quorum)
+            && self.membership.as_ref().is_some_and(lacks_quorum)
     }
 
     /// How many of the voters, or of the observers, serve, and how many there are.
@@ -165,6 +176,10 @@ fn trouble(member: &Member) -> Option<String> {
     };
     match report.alarms.iter().find(is_critical) {
         Some(alarm) => Some(format!("has the alarm {}", alarm.name)),
+        None if report.log_wait_ms > LOG_WAIT_MS_MAX => Some(format!(
+            "has been waiting for its disk for {} s",
+            report.log_wait_ms / 1000
+        )),
         None if report.state == State::Drained => Some("is drained".to_owned()),
         None => member
             .is_lagging

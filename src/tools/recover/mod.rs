@@ -255,9 +255,9 @@ impl fmt::Display for Proposal {
             writeln!(
                 f,
                 ". All sessions end.\n\
-                 Included: {} transactions at the end of the log that are not known to be committed.\n\
+                 Included: {} at the end of the log, not known to be committed.\n\
                  Lost: every write after zxid {last}, even if acknowledged, that only other members have.",
-                self.uncommitted
+                crate::text::count(self.uncommitted, "transaction")
             )?;
             if self.is_fuzzy {
                 writeln!(

@@ -8,6 +8,7 @@ use super::source::{Entry, Scope, Source};
 use super::{Warnings, format, incomplete, note};
 use crate::Stopped;
 use crate::progress::Progress;
+use crate::text::count;
 
 pub(super) fn run(source: Source) -> Result<(), Stopped> {
     let mut out = io::BufWriter::with_capacity(64 << 10, io::stdout().lock());
@@ -41,7 +42,10 @@ pub(super) fn run(source: Source) -> Result<(), Stopped> {
     })?;
     writeln!(out, "{}", format::end(znodes, ephemerals))?;
     out.flush()?;
-    let summary = format!("dumped {znodes} znodes, without {ephemerals} ephemerals");
+    let mut summary = format!("dumped {}", count(znodes, "znode"));
+    if ephemerals > 0 {
+        summary += &format!(", without {}", count(ephemerals, "ephemeral"));
+    }
     note(match source.zxid() {
         Some(zxid) => format!("{summary}, as of zxid {zxid}"),
         None => format!(
