@@ -55,32 +55,23 @@ impl Head {
 
 /// Returns the head and its length in bytes, or `None` if the head is incomplete.
 pub fn parse(bytes: &[u8]) -> Result<Option<(Head, usize)>, Refused> {
-    // Clients may send empty lines between requests.
-    let begin = bytes.iter().take_while(|b| matches!(b, b'\r' | b'\n'));
-    let begin = begin.count();
-    let bytes_in = &bytes[begin..];
-    let Some(len) = end_of_head(bytes_in) else {
-        return if bytes.len() > HEAD_BYTES_MAX {
-            Err(TOO_LARGE)
-        } else {
-            Ok(None)
-        };
-    };
-    if begin + len > HEAD_BYTES_MAX {
-        return Err(TOO_LARGE);
-    }
-    let text = std::str::from_utf8(&bytes_in[..len]).map_err(|_| BAD_REQUEST)?;
-    let mut lines = text
-        .split('\n')
-        .map(|line| line.strip_suffix('\r').unwrap_or(line));
-    let (method, target, minor) = request_line(lines.next().unwrap_or_default())?;
-    let mut headers = Vec::new();
-    for line in lines.take_while(|line| !line.is_empty()) {
-        if headers.len() == HEADERS_MAX {
+    let mut fields = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut request = httparse::Request::new(&mut fields);
+    let len = match request.parse(&bytes[..bytes.len().min(HEAD_BYTES_MAX)]) {
+        Ok(httparse::Status::Complete(len)) => len,
+        Ok(httparse::Status::Partial) if bytes.len() <= HEAD_BYTES_MAX => return Ok(None),
+        Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
             return Err(TOO_LARGE);
         }
-        headers.push(header(line)?);
-    }
+        Err(httparse::Error::Version) => return Err(VERSION),
+        Err(_) => return Err(BAD_REQUEST),
+    };
+    let (Some(method), Some(target), Some(minor)) = (request.method, request.path, request.version)
+    else {
+        return Err(BAD_REQUEST);
+    };
+    let target = origin_form(method, target)?;
+    let headers: Vec<_> = request.headers.iter().map(header).collect();
     let framing = framing(&headers, minor)?;
     let values = |name: &str| {
         let all = headers.iter().filter(move |(other, _)| other == name);
@@ -109,66 +100,28 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Head, usize)>, Refused> {
         expects_continue: expects_continue && minor >= 1,
         keeps_alive,
     };
-    Ok(Some((head, begin + len)))
+    Ok(Some((head, len)))
 }
 
-/// The position after the empty line.
-fn end_of_head(bytes: &[u8]) -> Option<usize> {
-    let mut line_begin = 0;
-    for (at, _) in bytes.iter().enumerate().filter(|(_, b)| **b == b'\n') {
-        let line = &bytes[line_begin..at];
-        if line.is_empty() || line == b"\r" {
-            return Some(at + 1);
-        }
-        line_begin = at + 1;
-    }
-    None
-}
-
-fn is_token(text: &str) -> bool {
-    let is_token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
-    !text.is_empty() && text.bytes().all(is_token)
-}
-
-/// Returns the method, the target in origin form, and the minor version.
-fn request_line(line: &str) -> Result<(&str, &str, u8), Refused> {
-    let mut parts = line.split(' ');
-    let (Some(method), Some(target), Some(version), None) =
-        (parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return Err(BAD_REQUEST);
-    };
-    let minor = match version {
-        "HTTP/1.1" => 1,
-        "HTTP/1.0" => 0,
-        _ if version.starts_with("HTTP/") => return Err(VERSION),
-        _ => return Err(BAD_REQUEST),
-    };
-    let has_controls = target.bytes().any(|b| b <= b' ' || b == 0x7f);
-    if !is_token(method) || has_controls {
-        return Err(BAD_REQUEST);
-    }
+/// Returns the target without its scheme and host.
+fn origin_form<'a>(method: &str, target: &'a str) -> Result<&'a str, Refused> {
     let without_host = ["http://", "https://"].iter().find_map(|scheme| {
         let rest = target.strip_prefix(scheme)?;
         Some(rest.find(['/', '?']).map_or("/", |at| &rest[at..]))
     });
     let target = without_host.unwrap_or(target);
     match target.starts_with('/') {
-        true => Ok((method, target, minor)),
-        false if method == "OPTIONS" && target == "*" => Ok((method, "/", minor)),
+        true => Ok(target),
+        false if method == "OPTIONS" && target == "*" => Ok("/"),
         false => Err(BAD_REQUEST),
     }
 }
 
-/// Rejects folded lines, because implementations parse them differently.
-fn header(line: &str) -> Result<(String, String), Refused> {
-    let (name, value) = line.split_once(':').ok_or(BAD_REQUEST)?;
-    let value = value.trim_matches([' ', '\t']);
-    let has_controls = value.bytes().any(|b| (b < b' ' && b != b'\t') || b == 0x7f);
-    if !is_token(name) || has_controls {
-        return Err(BAD_REQUEST);
-    }
-    Ok((name.to_ascii_lowercase(), value.to_owned()))
+/// A value that is not UTF-8 is read as Latin-1: browsers also send the cookies of other programs on the same host.
+fn header(field: &httparse::Header<'_>) -> (String, String) {
+    let latin1 = |_| field.value.iter().copied().map(char::from).collect();
+    let value = str::from_utf8(field.value).map_or_else(latin1, str::to_owned);
+    (field.name.to_ascii_lowercase(), value)
 }
 
 /// Rejects any ambiguous framing.
@@ -219,6 +172,8 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
 }
 
 /// Parses a chunk-size line. Returns the chunk's length and the line's length, or `None` if the line is incomplete.
+///
+/// `httparse::parse_chunk_size` is too lenient: it accepts an empty size, and a bare LF in an extension.
 pub fn chunk_line(bytes: &[u8]) -> Result<Option<(u64, usize)>, Refused> {
     const LINE_BYTES_MAX: usize = 256;
     let Some((line, len)) = crlf_line(bytes, LINE_BYTES_MAX)? else {
@@ -283,6 +238,14 @@ mod tests {
     }
 
     #[test]
+    fn header_values_are_utf8_or_latin1() {
+        let bytes = b"GET / HTTP/1.0\r\nCookie: caf\xe9\r\nOther: caf\xc3\xa9\r\n\r\n";
+        let (head, _) = parse(bytes).unwrap().unwrap();
+        assert_eq!(head.header("cookie"), Some("café"));
+        assert_eq!(head.header("other"), Some("café"));
+    }
+
+    #[test]
     fn malformed_heads_are_rejected() {
         for (text, status) in [
             ("GET / HTTP/1.1\r\n\r\n", 400),
@@ -316,6 +279,8 @@ mod tests {
                 501,
             ),
             ("POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n", 400),
+            ("GET / HTTP/1.0\r\na: b\rc: d\r\n\r\n", 400),
+            ("GET / HTTP/1.0\r\n a: b\r\n\r\n", 400),
             ("PRI * HTTP/2.0\r\n\r\n", 505),
         ] {
             assert_eq!(parse(text.as_bytes()), Err(Refused(status)), "{text:?}");

@@ -39,6 +39,8 @@ const CHECKS_MAX: usize = 16;
 const PIECE_BYTES: usize = 64 << 10;
 /// How much of an unread body is discarded to keep the connection alive.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
+/// Limit on all trailer lines of a request together.
+const TRAILER_BYTES_MAX: usize = 8 << 10;
 /// Timeout for the first byte and the TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, when descriptors or memory are exhausted.
@@ -406,6 +408,9 @@ impl Connection {
         for (name, value) in &response.headers {
             put(name, value);
         }
+        if let Some(date) = http_date(base::timestamp::wall_ms()) {
+            put("Date", &date);
+        }
         put("Content-Length", &len.to_string());
         put("X-Content-Type-Options", "nosniff");
         if self.is_secure {
@@ -470,6 +475,24 @@ impl Connection {
     }
 }
 
+/// `Sun, 06 Nov 1994 08:49:37 GMT`
+fn http_date(unix_ms: i64) -> Option<String> {
+    const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
+    const MONTHS: [&str; 12] = [
+        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+    ];
+    let tm = base::timestamp::utc(unix_ms)?;
+    let (day, month) = (DAYS[tm.tm_wday as usize], MONTHS[tm.tm_mon as usize]);
+    Some(format!(
+        "{day}, {:02} {month} {} {:02}:{:02}:{:02} GMT",
+        tm.tm_mday,
+        tm.tm_year + 1900,
+        tm.tm_hour,
+        tm.tm_min,
+        tm.tm_sec
+    ))
+}
+
 /// Returns `None` at EOF.
 async fn read_head(
     stream: &mut PeerStream,
@@ -510,8 +533,8 @@ enum BodyState {
     ChunkBytes(u64),
     /// The CRLF after a chunk.
     ChunkEnd,
-    /// Lines after the last chunk, up to an empty one.
-    Trailer,
+    /// Lines after the last chunk, up to an empty one. They may take this many more bytes.
+    Trailer(usize),
     Nothing,
 }
 
@@ -561,7 +584,7 @@ impl Body<'_> {
                     if let Some((len, line)) = head::chunk_line(input).map_err(bad)? {
                         input.advance(line);
                         self.left = match len {
-                            0 => BodyState::Trailer,
+                            0 => BodyState::Trailer(TRAILER_BYTES_MAX),
                             len => BodyState::ChunkBytes(len),
                         };
                         continue;
@@ -576,13 +599,13 @@ impl Body<'_> {
                     [] | [b'\r'] => {}
                     _ => return Err(io::ErrorKind::InvalidData.into()),
                 },
-                BodyState::Trailer => {
-                    if let Some((line, len)) =
-                        head::crlf_line(input, HEAD_BYTES_MAX).map_err(bad)?
-                    {
-                        if line.is_empty() {
-                            self.left = BodyState::Nothing;
-                        }
+                BodyState::Trailer(left) => {
+                    if let Some((line, len)) = head::crlf_line(input, left).map_err(bad)? {
+                        self.left = if line.is_empty() {
+                            BodyState::Nothing
+                        } else {
+                            BodyState::Trailer(left.saturating_sub(len))
+                        };
                         input.advance(len);
                         continue;
                     }

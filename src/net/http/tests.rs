@@ -22,6 +22,9 @@ impl Site for Echo {
             if request.head.path == "/ignored" {
                 return Response::of_status(404);
             }
+            if request.head.path == "/drained" {
+                while let Ok(Some(_)) = body.next().await {}
+            }
             let text = match body.whole(100).await {
                 Ok(Some(bytes)) => String::from_utf8(bytes).unwrap(),
                 Ok(None) => "too long".to_owned(),
@@ -128,6 +131,32 @@ async fn bare_lf_in_chunked_framing_is_rejected() {
         let then = "GET /hidden HTTP/1.1\r\nHost: h\r\n\r\n";
         let answers = contents(&[head, body, then]).await;
         assert_eq!(answers, ["POST /c InvalidData"], "{body:?}");
+    }
+}
+
+#[tokio::test]
+async fn trailers_are_bounded() {
+    let head = "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
+    let line = "T: xyz\r\n";
+    let full = line.repeat(TRAILER_BYTES_MAX / line.len());
+    assert_eq!(contents(&[head, &full, "\r\n"]).await, ["POST /c "]);
+    let then = "\r\nGET /hidden HTTP/1.1\r\nHost: h\r\n\r\n";
+    assert_eq!(
+        contents(&[head, &full, line, then]).await,
+        ["POST /c InvalidData"]
+    );
+}
+
+#[tokio::test]
+async fn responses_have_a_date() {
+    assert_eq!(
+        http_date(784_111_777_000).unwrap(),
+        "Sun, 06 Nov 1994 08:49:37 GMT"
+    );
+    for request in ["GET / HTTP/1.0\r\n\r\n", "nonsense\r\n\r\n"] {
+        let response = talk(&[request]).await;
+        let is_date = |line: &str| line.starts_with("Date: ") && line.ends_with(" GMT");
+        assert!(response.lines().any(is_date), "{response}");
     }
 }
 
@@ -353,9 +382,10 @@ async fn endless_requests_do_not_lock_out_others() {
 
 #[tokio::test]
 async fn endless_bodies_do_not_lock_out_others() {
-    let head = "POST /ignored HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
+    let head =
+        "POST /drained HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffff\r\n";
     let first = format!("GET / HTTP/1.1\r\nHost: h\r\n\r\n{head}");
-    assert!(is_answered_beside(&first, &format!("T: {}\r\n", "x".repeat(4000))).await);
+    assert!(is_answered_beside(&first, "x").await);
 }
 
 #[tokio::test]
