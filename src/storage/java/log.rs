@@ -8,7 +8,6 @@ use base::ids::Zxid;
 
 use super::{JavaError, io, numbered};
 use crate::group;
-use crate::snapshot::Adler32;
 
 pub(super) const HEADER: [u8; 16] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 /// The byte that terminates every entry.
@@ -236,7 +235,7 @@ impl OpenLog {
             let end = if ends { &end[..] } else { &[] };
             return Ok(Entry::Torn([&head[..], &bytes[..], end].concat()));
         }
-        if i64::from(Adler32::of(&bytes)) != sum {
+        if i64::from(adler2::adler32_slice(&bytes)) != sum {
             return Err(self.damaged(start, "the checksum of the entry is wrong".to_owned()));
         }
         Ok(Entry::Whole(bytes))
@@ -288,10 +287,11 @@ fn ends_earlier(torn: &[u8]) -> bool {
     let Some((head, bytes)) = torn.split_at_checked(ENTRY_HEAD_BYTES) else {
         return false;
     };
-    let mut sum = Adler32::default();
+    let mut sum = adler2::Adler32::new();
     bytes.iter().any(|byte| {
-        let ends = *byte == END_OF_ENTRY && head.starts_with(&u64::from(sum.value()).to_be_bytes());
-        sum.update(&[*byte]);
+        let ends =
+            *byte == END_OF_ENTRY && head.starts_with(&u64::from(sum.checksum()).to_be_bytes());
+        sum.write_slice(&[*byte]);
         ends
     })
 }

@@ -9,7 +9,7 @@ use datatree::tree::Tree;
 
 use super::log::{END_OF_ENTRY, HEADER};
 use super::{JavaError, VERSION_DIR, io, numbered};
-use crate::snapshot::{Adler32, SnapshotWriter};
+use crate::snapshot::SnapshotWriter;
 
 const PIECE: usize = 1 << 20;
 
@@ -113,7 +113,7 @@ impl LogWriter {
     /// Appends a transaction in the format of this server's log: header, record, digest.
     pub fn append(&mut self, txn: &[u8]) -> Result<(), JavaError> {
         let len = i32::try_from(txn.len()).unwrap_or(i32::MAX);
-        let sum = i64::from(Adler32::of(txn));
+        let sum = i64::from(adler2::adler32_slice(txn));
         let pieces: [&[u8]; 4] = [&sum.to_be_bytes(), &len.to_be_bytes(), txn, &[END_OF_ENTRY]];
         for piece in pieces {
             self.file

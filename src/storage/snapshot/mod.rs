@@ -16,14 +16,12 @@
 //!
 //! Unlike the rest of storage, this module depends on the tree. It does not open files or sockets.
 
-mod adler;
 mod reader;
 mod state;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub use adler::Adler32;
 use jute::{Buffer, Text};
 use proto::Acl;
 pub use reader::{Limits, Snapshot, SnapshotError, SnapshotReader};

@@ -15,8 +15,8 @@ use jute::Text;
 use serde::Deserialize;
 
 use super::{
-    AclRecord, Adler32, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, SIGNATURE,
-    Seal, SessionRecord, VERSION,
+    AclRecord, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, SIGNATURE, Seal,
+    SessionRecord, VERSION,
 };
 
 /// Size limits for one item.
@@ -73,7 +73,7 @@ pub struct SnapshotReader {
     carry: Vec<u8>,
     /// The offset of the next item.
     offset: u64,
-    sum: Adler32,
+    sum: adler2::Adler32,
     digest: Option<(Zxid, u64)>,
     /// The zxid in a file's trailer.
     last: Option<Zxid>,
@@ -103,7 +103,7 @@ impl SnapshotReader {
             numbers,
             carry: Vec::new(),
             offset: 0,
-            sum: Adler32::default(),
+            sum: adler2::Adler32::new(),
             digest: None,
             last: None,
             has_root: false,
@@ -197,13 +197,13 @@ impl SnapshotReader {
                 }
                 Err(Failure::Wrong(found)) => return Err(self.error(found)),
             }
-            let item = &before[..before.len() - rest.len()];
-            self.offset += item.len() as u64;
-            if self.is_file {
-                self.sum.update(item);
-            }
+            self.offset += (before.len() - rest.len()) as u64;
         }
-        Ok(bytes.len() - rest.len())
+        let taken = bytes.len() - rest.len();
+        if self.is_file {
+            self.sum.write_slice(&bytes[..taken]);
+        }
+        Ok(taken)
     }
 
     fn take_item(&mut self, rest: &mut &[u8]) -> Result<(), Failure> {
@@ -364,7 +364,7 @@ impl SnapshotReader {
     }
 
     fn take_seal(&mut self, rest: &mut &[u8]) -> Result<(), SnapshotError> {
-        let sum = i64::from(self.sum.value());
+        let sum = i64::from(self.sum.checksum());
         let before = self.offset;
         let seal: Seal<'_> = self.part(rest)?;
         if seal.sum != sum || seal.end != END {
@@ -381,7 +381,7 @@ impl SnapshotReader {
         let before = *rest;
         let part = jute::read(rest).map_err(|e| self.error(e.to_string()))?;
         let bytes = &before[..before.len() - rest.len()];
-        self.sum.update(bytes);
+        self.sum.write_slice(bytes);
         self.offset += bytes.len() as u64;
         Ok(part)
     }

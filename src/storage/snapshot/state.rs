@@ -10,14 +10,13 @@ use datatree::tree::digest::{self, NodeDigest, StatFields};
 use jute::{Buffer, Text};
 
 use super::{
-    Adler32, DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, Seal,
-    SessionRecord, VERSION,
+    DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, Seal, SessionRecord, VERSION,
 };
 use crate::Restore;
 
 pub struct StateWriter<W> {
     out: W,
-    sum: Adler32,
+    sum: adler2::Adler32,
     /// Buffered output.
     piece: Vec<u8>,
     sessions: Vec<SessionRecord>,
@@ -32,7 +31,7 @@ impl<W: Write> StateWriter<W> {
     pub fn new(out: W) -> StateWriter<W> {
         StateWriter {
             out,
-            sum: Adler32::default(),
+            sum: adler2::Adler32::new(),
             piece: Vec::new(),
             sessions: Vec::new(),
             acls: Vec::new(),
@@ -65,7 +64,7 @@ impl<W: Write> StateWriter<W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.sum.update(&self.piece);
+        self.sum.write_slice(&self.piece);
         self.out.write_all(&self.piece)?;
         self.piece.clear();
         Ok(())
@@ -74,7 +73,7 @@ impl<W: Write> StateWriter<W> {
     fn seal(&mut self) -> io::Result<()> {
         self.flush()?;
         let seal = Seal {
-            sum: i64::from(self.sum.value()),
+            sum: i64::from(self.sum.checksum()),
             end: Text::from(END),
         };
         put(&mut self.piece, &seal);

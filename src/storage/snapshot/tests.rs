@@ -335,7 +335,7 @@ fn trailer_sections_are_optional() {
     let mut file = write(SnapshotWriter::file(&tree), &tree, 64);
     file.extend_from_slice(&GOLDEN_ZXID.0.to_be_bytes());
     let seal = Seal {
-        sum: i64::from(Adler32::of(&file)),
+        sum: i64::from(adler2::adler32_slice(&file)),
         end: Text::from(END),
     };
     ops::put(&mut file, &seal);

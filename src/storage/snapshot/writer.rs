@@ -14,8 +14,8 @@ use hashbrown::HashMap;
 use jute::{Buffer, Text};
 
 use super::{
-    AclRecord, Adler32, DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY,
-    SIGNATURE, Seal, SessionRecord, VERSION,
+    AclRecord, DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, SIGNATURE, Seal,
+    SessionRecord, VERSION,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct SnapshotWriter {
     keys: HashMap<AclList, i64, RandomState>,
     /// The key of a deny-all ACL, used for nodes whose ACL was created after the ACL table was written.
     closed_key: i64,
-    sum: Adler32,
+    sum: adler2::Adler32,
 }
 
 impl SnapshotWriter {
@@ -85,7 +85,7 @@ impl SnapshotWriter {
             acls,
             keys,
             closed_key,
-            sum: Adler32::default(),
+            sum: adler2::Adler32::new(),
         }
     }
 
@@ -108,7 +108,7 @@ impl SnapshotWriter {
 
     fn add_to_sum(&mut self, bytes: &[u8]) {
         if self.form == Form::File {
-            self.sum.update(bytes);
+            self.sum.write_slice(bytes);
         }
     }
 
@@ -194,7 +194,7 @@ impl SnapshotWriter {
         self.add_to_sum(&out[*summed..]);
         *summed = out.len();
         let seal = Seal {
-            sum: i64::from(self.sum.value()),
+            sum: i64::from(self.sum.checksum()),
             end: Text::from(END),
         };
         put(out, &seal);

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use config::SystemProperties;
-use storage::snapshot::Adler32;
 use storage::testing::golden_txns;
 
 use super::*;
@@ -114,7 +113,7 @@ fn write_digest(data: &Path, zxid: i64, sum: u64) {
     let last = bytes.len() - SEAL - 8;
     bytes[last..last + 8].copy_from_slice(&zxid.to_be_bytes());
     for seal in [record + RECORD, bytes.len() - SEAL] {
-        let sum = i64::from(Adler32::of(&bytes[..seal]));
+        let sum = i64::from(adler2::adler32_slice(&bytes[..seal]));
         bytes[seal..seal + 8].copy_from_slice(&sum.to_be_bytes());
     }
     fs::write(path, bytes).unwrap();
