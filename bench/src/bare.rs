@@ -2,7 +2,6 @@
 //! that the kernel and the load generator allow, which is an upper bound for a real server.
 
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::AsRawFd;
 
 use anyhow::{Context, Result, ensure};
 
@@ -26,7 +25,7 @@ pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
     let listener = TcpListener::bind(address).with_context(|| format!("cannot bind {address}"))?;
     listener.set_nonblocking(true)?;
     let mut epoll = Epoll::new()?;
-    epoll.add(listener.as_raw_fd(), LISTENER, false)?;
+    epoll.add(&listener, LISTENER, false)?;
     let mut peers: Vec<Option<Peer>> = vec![None];
     let mut free = Vec::new();
     let mut scratch = vec![0; SCRATCH_BYTES];
@@ -40,7 +39,7 @@ pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
                     stream.set_nonblocking(true)?;
                     stream.set_nodelay(true)?;
                     let token = free.pop().unwrap_or(peers.len());
-                    epoll.add(stream.as_raw_fd(), token, false)?;
+                    epoll.add(&stream, token, false)?;
                     if token == peers.len() {
                         peers.push(None);
                     }

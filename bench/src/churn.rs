@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use nix::errno::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::conn::Conn;
@@ -112,7 +113,7 @@ fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
     socket.set_nonblocking(true)?;
     socket.set_linger(Some(Duration::ZERO))?;
     match socket.connect(&server.into()) {
-        Err(e) if e.raw_os_error() != Some(libc::EINPROGRESS) => {
+        Err(e) if e.raw_os_error() != Some(Errno::EINPROGRESS as i32) => {
             return Err(e).context("cannot connect");
         }
         _ => {}

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result};
+use nix::unistd::{SysconfVar, sysconf};
 
 #[derive(Clone, Copy)]
 pub struct Sample {
@@ -37,8 +38,7 @@ pub fn sample(pid: u32) -> Result<Sample> {
         .collect();
     let ticks: u64 = fields.get(11).context("utime")?.parse::<u64>()?
         + fields.get(12).context("stime")?.parse::<u64>()?;
-    // SAFETY: no pointers are passed.
-    let ticks_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
+    let ticks_per_second = sysconf(SysconfVar::CLK_TCK)?.context("no CLK_TCK")?;
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let rss = status
         .lines()

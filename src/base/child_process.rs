@@ -46,8 +46,7 @@ pub fn run_under(launcher: &[&str], test: impl FnOnce()) {
 
 /// Runs `test` in a private mount namespace, where any user may mount a tmpfs.
 pub fn in_mount_namespace(test: impl FnOnce()) {
-    // SAFETY: the call takes no arguments and cannot fail.
-    let unshare: &[&str] = if unsafe { libc::geteuid() } == 0 {
+    let unshare: &[&str] = if nix::unistd::geteuid().is_root() {
         &["unshare", "--mount"]
     } else {
         &["unshare", "--mount", "--map-root-user"]

@@ -6,6 +6,8 @@
 use std::fs;
 use std::net::ToSocketAddrs;
 
+use nix::unistd::{SysconfVar, sysconf};
+
 use crate::{memory, version};
 
 /// The number of open file descriptors, or -1 if unknown.
@@ -165,9 +167,10 @@ impl Usage {
 }
 
 fn ticks_per_second() -> f64 {
-    // SAFETY: `sysconf` takes and returns plain integers.
-    let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
-    if ticks > 0 { ticks as f64 } else { 100.0 }
+    match sysconf(SysconfVar::CLK_TCK) {
+        Ok(Some(ticks @ 1..)) => ticks as f64,
+        _ => 100.0,
+    }
 }
 
 /// Logs `why` and ends the process at once.

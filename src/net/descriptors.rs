@@ -10,6 +10,8 @@ use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -26,44 +28,28 @@ const TABLE_MIN: u64 = 8192;
 
 /// Raises the soft limit to the hard limit. Returns the new limit.
 pub fn raise_limit() -> io::Result<u64> {
-    let mut limit = limit()?;
-    if limit.rlim_cur < limit.rlim_max {
-        limit.rlim_cur = limit.rlim_max;
-        // SAFETY: `setrlimit` only reads the given struct.
-        if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    if soft < hard {
+        setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
     }
-    Ok(limit.rlim_cur)
+    Ok(hard)
 }
 
 /// Grows the descriptor table up front. Each doubling of the table stalls a thread in the kernel for milliseconds, and
 /// clients should not see that latency.
 pub fn grow_table(limit: u64) {
     let last = limit.min(TABLE_MIN).saturating_sub(1) as libc::c_int;
-    // SAFETY: this closes only the descriptor that `fcntl` just created.
-    unsafe {
-        if let made @ 0.. = libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, last) {
-            libc::close(made);
-        }
-    }
+    let _ = fcntl(io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(last)).and_then(nix::unistd::close);
 }
 
-fn limit() -> io::Result<libc::rlimit> {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: `getrlimit` only writes the given struct.
-    match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } {
-        0 => Ok(limit),
-        _ => Err(io::Error::last_os_error()),
-    }
+/// The soft limit.
+fn limit() -> io::Result<u64> {
+    Ok(getrlimit(Resource::RLIMIT_NOFILE)?.0)
 }
 
 /// Fails if the descriptor of this socket belongs to the reserve.
 pub fn check_for_client(socket: &Socket) -> io::Result<()> {
-    if is_reserved(socket.as_raw_fd() as u64, limit()?.rlim_cur) {
+    if is_reserved(socket.as_raw_fd() as u64, limit()?) {
         Err(io::Error::from_raw_os_error(libc::EMFILE))
     } else {
         Ok(())
@@ -80,7 +66,7 @@ pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
 /// files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
-    if is_one_too_many(stream.as_raw_fd() as u64, limit()?.rlim_cur) {
+    if is_one_too_many(stream.as_raw_fd() as u64, limit()?) {
         Err(io::Error::from_raw_os_error(libc::EMFILE))
     } else {
         Ok((stream, remote))
@@ -164,6 +150,8 @@ mod tests {
 
     #[test]
     fn the_limit_is_raised() {
-        assert_eq!(raise_limit().unwrap(), limit().unwrap().rlim_max);
+        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        assert_eq!(raise_limit().unwrap(), hard);
+        assert_eq!(limit().unwrap(), hard);
     }
 }

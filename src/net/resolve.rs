@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 
+use nix::net::if_::if_nametoindex;
 use proto::membership::{ListenAddress, with_zone};
 
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +29,7 @@ pub fn resolve(address: &ListenAddress) -> Result<SocketAddr, Unresolved> {
     };
     // The system resolver accepts an interface name only on link-local addresses.
     if let Some((ip, Some(zone))) = with_zone(host) {
-        let interface = zone.parse().ok().or_else(|| interface_number(zone));
+        let interface = zone.parse().ok().or_else(|| if_nametoindex(zone).ok());
         let interface = interface.ok_or_else(|| unresolved(format!("no interface {zone}")))?;
         return Ok(SocketAddrV6::new(ip, address.port, 0, interface).into());
     }
@@ -37,13 +38,6 @@ pub fn resolve(address: &ListenAddress) -> Result<SocketAddr, Unresolved> {
         .map_err(|e| unresolved(e.to_string()))?
         .next()
         .ok_or_else(|| unresolved("no address found".to_owned()))
-}
-
-fn interface_number(name: &str) -> Option<u32> {
-    let name = std::ffi::CString::new(name).ok()?;
-    // SAFETY: the name is NUL-terminated.
-    let number = unsafe { libc::if_nametoindex(name.as_ptr()) };
-    (number > 0).then_some(number)
 }
 
 #[cfg(test)]

@@ -7,9 +7,8 @@ use base::hooks;
 pub(super) fn avoid_huge_pages_if_small(total_bytes: usize) {
     const SMALL_BYTES_MAX: usize = 512 << 20;
     if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {
-        let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
-        // SAFETY: the call takes only integers, and sets a flag of this process. A failure changes nothing.
-        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) };
+        // A failure changes nothing.
+        let _ = nix::sys::prctl::set_thp_disable(true);
     }
 }
 

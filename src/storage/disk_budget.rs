@@ -8,14 +8,13 @@
 //!
 //! All sizes are multiples of the log file size, which shrinks on a small disk. Java has no such guard.
 
-use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use base::injected_bug::{InjectedBug, is_enabled};
+use nix::fcntl::posix_fallocate;
+use nix::sys::statvfs::statvfs;
 
 const MIB: u64 = 1 << 20;
 
@@ -241,36 +240,28 @@ pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
 }
 
 fn space(dir: &Path) -> io::Result<Space> {
-    let path = CString::new(dir.as_os_str().as_bytes())?;
-    let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path is NUL-terminated, and the struct is read only after the call has filled it.
-    let stat = unsafe {
-        if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        stat.assume_init()
-    };
-    if stat.f_blocks == 0 {
+    let stat = statvfs(dir)?;
+    if stat.blocks() == 0 {
         // Some network and FUSE file systems do not report a size.
         return Err(io::ErrorKind::Unsupported.into());
     }
     // Others report an unlimited size.
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize).min(i64::MAX as u64);
+    let bytes = |blocks: u64| {
+        blocks
+            .saturating_mul(stat.fragment_size())
+            .min(i64::MAX as u64)
+    };
     Ok(Space {
-        total: bytes(stat.f_blocks),
-        free: bytes(stat.f_bavail),
+        total: bytes(stat.blocks()),
+        free: bytes(stat.blocks_available()),
     })
 }
 
 /// Allocates the blocks, because a sparse file would not reserve any space.
 fn make_ballast(path: &Path, len: u64) -> io::Result<()> {
     let file = File::create(path)?;
-    let len = libc::off_t::try_from(len).map_err(io::Error::other)?;
-    // SAFETY: a plain system call on an open descriptor.
-    match unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, len) } {
-        0 => Ok(()),
-        code => Err(io::Error::from_raw_os_error(code)),
-    }
+    let len = len.try_into().map_err(io::Error::other)?;
+    Ok(posix_fallocate(file, 0, len)?)
 }
 
 #[cfg(test)]

@@ -17,8 +17,7 @@ pub(super) struct ChownGuard {
 impl ChownGuard {
     /// `place` may already exist. Returns `None` if no chown is needed.
     pub fn of(place: &Path) -> Option<ChownGuard> {
-        // SAFETY: `geteuid` takes no arguments and cannot fail.
-        let is_root = unsafe { libc::geteuid() } == 0;
+        let is_root = nix::unistd::geteuid().is_root();
         let (place, around) = first_missing(place)?;
         (is_root && around.uid() != 0).then(|| ChownGuard {
             place: place.to_owned(),

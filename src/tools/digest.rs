@@ -2,11 +2,11 @@
 //! Java's `DigestAuthenticationProvider`, which takes the password from the command line, where others can read it.
 
 use std::io::{self, IsTerminal, Write};
-use std::mem::MaybeUninit;
 
 use base::json::Json;
 use clap::Args;
 use datatree::auth::digest::{self, Algorithm};
+use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
 use crate::{Stopped, is_json};
 
@@ -76,21 +76,15 @@ fn read_line() -> io::Result<String> {
 }
 
 /// The terminal echoes only newlines until this is dropped.
-struct HiddenInput(libc::termios);
+struct HiddenInput(Termios);
 
 impl HiddenInput {
     fn begin() -> io::Result<HiddenInput> {
-        let mut before = MaybeUninit::<libc::termios>::zeroed();
-        // SAFETY: the pointer is valid for the call, and a termios consists of integers, for which zero is valid.
-        let before = unsafe {
-            if libc::tcgetattr(libc::STDIN_FILENO, before.as_mut_ptr()) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            before.assume_init()
-        };
-        let mut hidden = before;
-        hidden.c_lflag = hidden.c_lflag & !libc::ECHO | libc::ECHONL;
-        set_terminal(&hidden)?;
+        let before = tcgetattr(io::stdin())?;
+        let mut hidden = before.clone();
+        hidden.local_flags.remove(LocalFlags::ECHO);
+        hidden.local_flags.insert(LocalFlags::ECHONL);
+        tcsetattr(io::stdin(), SetArg::TCSANOW, &hidden)?;
         Ok(HiddenInput(before))
     }
 }
@@ -98,14 +92,6 @@ impl HiddenInput {
 impl Drop for HiddenInput {
     fn drop(&mut self) {
         // Fails only if the terminal is gone.
-        let _ = set_terminal(&self.0);
-    }
-}
-
-fn set_terminal(modes: &libc::termios) -> io::Result<()> {
-    // SAFETY: the reference is valid for the call.
-    match unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, modes) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
+        let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0);
     }
 }

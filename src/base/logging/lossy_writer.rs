@@ -3,8 +3,11 @@
 //! resumes.
 
 use std::io::{self, Write};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::{EventText, Line, LogFormat, MY_ID, now_ms};
 
@@ -64,16 +67,12 @@ impl<W: Write + AsFd> Write for LossyWriter<W> {
 }
 
 fn has_space(out: &impl AsFd, timeout: Duration) -> bool {
-    let mut asked = libc::pollfd {
-        fd: out.as_fd().as_raw_fd(),
-        events: libc::POLLOUT,
-        revents: 0,
-    };
+    let mut polled = [PollFd::new(out.as_fd(), PollFlags::POLLOUT)];
+    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
     loop {
-        // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
-        let ready = unsafe { libc::poll(&mut asked, 1, timeout.as_millis() as libc::c_int) };
-        if ready >= 0 || io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
-            return ready != 0;
+        match poll(&mut polled, timeout) {
+            Err(Errno::EINTR) => {}
+            ready => return ready != Ok(0),
         }
     }
 }

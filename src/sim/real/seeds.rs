@@ -91,8 +91,7 @@ pub fn run_world_if_asked() {
     };
     let bug = variable(BUG).and_then(|name| InjectedBug::named(&name));
     let traces = variable(TRACE).is_some_and(|traces| traces == "true");
-    // SAFETY: the call has no precondition.
-    unsafe { libc::alarm(HANGS_AFTER_S) };
+    nix::unistd::alarm::set(HANGS_AFTER_S);
     // A new thread's stack has the same address regardless of the size of the environment.
     let _ = std::thread::spawn(move || super::run(seed, traces, bug)).join();
 }

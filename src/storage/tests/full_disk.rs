@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use base::child_process::{self, in_mount_namespace};
+use nix::sys::resource::{Resource, setrlimit};
 
 use super::*;
 use crate::testing::SmallDisk;
@@ -24,15 +25,9 @@ fn fill(storage: &mut Storage) -> (i64, StorageError) {
 /// Runs in the child process.
 fn append_until_a_write_fails(dir: &Path) {
     let (mut storage, _) = open_at(dir).unwrap();
-    let limit = libc::rlimit {
-        rlim_cur: 150_000,
-        rlim_max: 150_000,
-    };
-    // SAFETY: both calls only change this process's own settings.
-    unsafe {
-        libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
-        assert_eq!(libc::setrlimit(libc::RLIMIT_FSIZE, &limit), 0);
-    }
+    // SAFETY: ignoring a signal installs no code.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
+    setrlimit(Resource::RLIMIT_FSIZE, 150_000, 150_000).unwrap();
     let (last, error) = fill(&mut storage);
     assert_eq!(error.exit_code(), 10, "{error}");
     let mut bytes = Vec::new();

@@ -9,6 +9,10 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
 use base::child_process;
+use nix::sys::ptrace::{self, Options};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
 
 use super::*;
 
@@ -55,16 +59,9 @@ fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
         .stdout(Stdio::from(output.try_clone().unwrap()))
         .stderr(Stdio::null());
     // SAFETY: a plain system call between fork and exec.
-    unsafe {
-        command.pre_exec(
-            || match libc::ptrace(libc::PTRACE_TRACEME, 0, 0usize, 0usize) {
-                0 => Ok(()),
-                _ => Err(std::io::Error::last_os_error()),
-            },
-        );
-    }
+    unsafe { command.pre_exec(|| Ok(ptrace::traceme()?)) };
     let mut child = command.spawn().unwrap();
-    let reached = trace(child.id() as i32, at, fault);
+    let reached = trace(Pid::from_raw(child.id() as i32), at, fault);
     // `trace` has already reaped the child.
     let _ = child.wait();
     let mut text = String::new();
@@ -74,80 +71,64 @@ fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
 }
 
 /// Traces all threads of a process until it ends.
-fn trace(process: i32, at: usize, fault: Fault) -> bool {
-    let options = libc::PTRACE_O_TRACESYSGOOD | libc::PTRACE_O_TRACECLONE | libc::PTRACE_O_EXITKILL;
-    let (mut calls, mut is_set_up) = (0, false);
+///
+/// A `ptrace` call fails if the thread was killed meanwhile. The next `waitpid` then reports the exit.
+fn trace(process: Pid, at: usize, fault: Fault) -> bool {
+    let options =
+        Options::PTRACE_O_TRACESYSGOOD | Options::PTRACE_O_TRACECLONE | Options::PTRACE_O_EXITKILL;
+    // Only the processes that this thread traces, because `Command` in other tests waits for its own.
+    let traced = WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
+    // The process stops just after its exec.
+    waitpid(process, Some(traced)).unwrap();
+    ptrace::setoptions(process, options).unwrap();
+    ptrace::syscall(process, None).unwrap();
+    let mut calls = 0;
     // The thread whose call has to fail.
     let mut failing = None;
     loop {
-        let mut status = 0;
-        // SAFETY: this waits only for processes that this thread traces, as `Command` in other tests waits for its own.
-        let thread = unsafe { libc::waitpid(-1, &mut status, libc::__WALL | libc::__WNOTHREAD) };
-        assert!(thread > 0, "{}", std::io::Error::last_os_error());
-        if libc::WIFEXITED(status) || libc::WIFSIGNALED(status) {
-            if thread == process {
+        let (thread, signal) = match waitpid(None, Some(traced)).unwrap() {
+            WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..)
+                if thread == process =>
+            {
                 return calls > at;
             }
-            continue;
-        }
-        if !is_set_up {
-            is_set_up = true;
-            // SAFETY: the process is stopped just after its exec.
-            unsafe { libc::ptrace(libc::PTRACE_SETOPTIONS, thread, 0usize, options as usize) };
-        }
-        let signal = match libc::WSTOPSIG(status) {
-            IN_A_CALL => {
-                let now = registers(thread);
+            WaitStatus::PtraceSyscall(thread) => {
+                let Ok(mut now) = ptrace::getregs(thread) else {
+                    continue;
+                };
                 if let Fault::Error(code) = fault
                     && failing == Some(thread)
                 {
                     failing = None;
-                    change(thread, |now| now.rax = -i64::from(code) as u64);
+                    now.rax = -i64::from(code) as u64;
+                    let _ = ptrace::setregs(thread, now);
                 } else if now.rax as i64 == BEFORE_A_CALL && changes_a_file(&now) {
                     calls += 1;
                     match fault {
-                        Fault::Kill if calls == at + 1 => {
-                            // SAFETY: a plain system call for a process that this one has started.
-                            unsafe { libc::kill(process, libc::SIGKILL) };
-                        }
+                        Fault::Kill if calls == at + 1 => kill(process, Signal::SIGKILL).unwrap(),
                         Fault::Error(_) if calls == at + 1 => {
                             failing = Some(thread);
-                            change(thread, |now| now.orig_rax = u64::MAX);
+                            now.orig_rax = u64::MAX;
+                            let _ = ptrace::setregs(thread, now);
                         }
                         _ => {}
                     }
                 }
-                0
+                (thread, None)
             }
-            // A `ptrace` event, or a new thread.
-            libc::SIGTRAP | libc::SIGSTOP => 0,
-            signal => signal as usize,
+            // A thread that has started another, or the new thread.
+            WaitStatus::PtraceEvent(thread, ..) | WaitStatus::Stopped(thread, Signal::SIGSTOP) => {
+                (thread, None)
+            }
+            WaitStatus::Stopped(thread, signal) => (thread, Some(signal)),
+            _ => continue,
         };
-        // SAFETY: the thread is stopped. If the thread was killed meanwhile the call fails, and the next `waitpid`
-        // reports the exit.
-        unsafe { libc::ptrace(libc::PTRACE_SYSCALL, thread, 0usize, signal) };
+        let _ = ptrace::syscall(thread, signal);
     }
 }
 
-/// The stop signal of a traced thread at system call entry or exit.
-const IN_A_CALL: i32 = libc::SIGTRAP | 0x80;
 /// The value of the result register at system call entry.
 const BEFORE_A_CALL: i64 = -(libc::ENOSYS as i64);
-
-fn registers(thread: i32) -> libc::user_regs_struct {
-    // SAFETY: all zeros are valid registers.
-    let mut now: libc::user_regs_struct = unsafe { std::mem::zeroed() };
-    // SAFETY: the call fills the struct, or writes nothing for a thread that was killed.
-    unsafe { libc::ptrace(libc::PTRACE_GETREGS, thread, 0usize, &raw mut now) };
-    now
-}
-
-fn change(thread: i32, how: impl FnOnce(&mut libc::user_regs_struct)) {
-    let mut now = registers(thread);
-    how(&mut now);
-    // SAFETY: the thread is stopped, and the call only reads the struct.
-    unsafe { libc::ptrace(libc::PTRACE_SETREGS, thread, 0usize, &raw const now) };
-}
 
 fn changes_a_file(now: &libc::user_regs_struct) -> bool {
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
