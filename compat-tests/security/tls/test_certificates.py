@@ -127,14 +127,15 @@ def test_version_1_client_in_the_trust_store_cannot_issue(site):
 # -- revocation --
 
 
-@pytest.mark.parametrize("listed, is_accepted", [(b"\5", False), (b"\0\5", False), (b"\6", True), (b"\0\6", True)])
-def test_serial_number_may_be_padded_in_the_crl(site, listed, is_accepted):
+# Java compares padded serial numbers by value. For AWS-LC they are malformed, so the certificate or CRL does not count.
+@pytest.mark.parametrize("listed, is_accepted", [(b"\5", False), (b"\0\5", False), (b"\6", True), (b"\0\6", IS_JAVA)])
+def test_padded_serial_number_in_the_crl(site, listed, is_accepted):
     assert site.accepts(site.client_of(pki.crl(site.root, [listed]), serial=b"\5"), site.crl_server) == is_accepted
 
 
-@pytest.mark.parametrize("listed, response", [(b"\5", "refused"), (b"\6", "imok")])
-def test_serial_number_may_be_padded_in_the_certificate(site, listed, response):
-    client = site.client_of(pki.crl(site.root, [listed]), serial=b"\0\5")
+@pytest.mark.parametrize("serial, response", [(b"\0\5", "refused"), (b"\6", "imok")])
+def test_padded_serial_number_in_the_certificate(site, serial, response):
+    client = site.client_of(pki.crl(site.root, [b"\5"]), serial=serial)
     key_store = site.write(client.key.read_bytes() + pki.pem(client.certificate).encode(), "pem")
     flags = [f"-Dzookeeper.{key}={value}" for key, value in store_settings(key_store, "ca.pem").items() if value]
     program = ("-cp", java.classpath(logging=False), Path(__file__).with_name("Ruok.java"), site.crl_server.secure_port)
