@@ -1,16 +1,18 @@
 //! However a stream is chunked, both decoders yield the same frames, and no frame exceeds the limit.
 
-#![no_main]
-
 use bytes::BytesMut;
+use jute::Buffer;
 use jute::frame::{FrameCodec, HEADER_LEN, split};
-use libfuzzer_sys::fuzz_target;
 use tokio_util::codec::{Decoder, Encoder};
+
+use crate::seeds::{encoded, golden};
 
 const FRAME_LEN_MAX: usize = 64;
 
-fuzz_target!(|input: (u8, &[u8])| {
-    let (piece_len, stream) = input;
+pub fn run(input: &[u8]) {
+    let Some((&piece_len, stream)) = input.split_first() else {
+        return;
+    };
 
     let mut expected = Vec::new();
     let mut rest = stream;
@@ -54,4 +56,9 @@ fuzz_target!(|input: (u8, &[u8])| {
     }
     let length: usize = frames.iter().map(|frame| HEADER_LEN + frame.len()).sum();
     assert_eq!(written, stream[..length]);
-});
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let seed = |record: &Vec<u8>| encoded((3u8, Buffer::from(&record[..])));
+    golden("record").iter().map(seed).collect()
+}

@@ -1,11 +1,10 @@
 //! Decodes arbitrary bytes as every protocol record. Decoding must not panic, and a decoded record must round-trip.
 
-#![no_main]
-
-use libfuzzer_sys::fuzz_target;
 use proto::{client, quorum, txn};
 
-#[path = "../../../compat-tests/protocol/golden/records/list.rs"]
+use crate::seeds::golden;
+
+#[path = "../../protocol/golden/records/list.rs"]
 mod list;
 
 /// Whether `encoded` may contain the surrogates of a character above U+FFFF, which Java writes but does not read back.
@@ -36,6 +35,10 @@ macro_rules! check_all {
     )*};
 }
 
-fuzz_target!(|input: &[u8]| {
+pub fn run(input: &[u8]) {
     list::with_every_record!(check_all, input);
-});
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    golden("record")
+}

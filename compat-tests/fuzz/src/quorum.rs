@@ -1,10 +1,12 @@
 //! However a stream is chunked, it yields the same quorum packets, and no payload makes a decoder panic.
 
-#![no_main]
-
 use bytes::BytesMut;
-use libfuzzer_sys::fuzz_target;
-use proto::quorum::{ForwardedRequest, LearnerInfo, Progress, QuorumPacket, Revalidated, Touch};
+use proto::hand_over::HandOverMessage;
+use proto::lease::Lease;
+use proto::quorum::{
+    ForwardedRequest, LearnerInfo, PacketKind, Progress, QuorumPacket, Revalidated, Touch,
+};
+use proto::tree_check::TreeCheck;
 
 const LENGTH_MAX: usize = 1024;
 
@@ -26,7 +28,7 @@ fn receive(stream: &[u8], piece_len: usize) -> (Vec<QuorumPacket>, bool) {
     (packets, false)
 }
 
-fuzz_target!(|input: &[u8]| {
+pub fn run(input: &[u8]) {
     let Some((&piece_len, stream)) = input.split_first() else {
         return;
     };
@@ -43,5 +45,27 @@ fuzz_target!(|input: &[u8]| {
         let _ = Touch::decode_one(packet);
         let _ = Touch::server_byte_of(packet);
         let _ = Revalidated::decode(packet);
+        let _ = HandOverMessage::from_packet(packet);
+        let _ = Lease::from_packet(packet);
+        let _ = TreeCheck::from_packet(packet);
     }
-});
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let kinds = PacketKind::NAMED.iter().map(|(kind, _)| *kind);
+    let mut packets: Vec<_> = kinds
+        .map(|kind| QuorumPacket::with_data(kind, 1, vec![1; 24]))
+        .collect();
+    packets.extend([
+        QuorumPacket::new(PacketKind::PING, 1).with_trailer(&crate::election::trailer()),
+        TreeCheck::Request.to_packet(1),
+        Lease::keepalive(),
+    ]);
+    let seed = |packet: &QuorumPacket| {
+        let mut input = BytesMut::from(&[3][..]);
+        packet.encode(&mut input);
+        packet.encode(&mut input);
+        input.to_vec()
+    };
+    packets.iter().map(seed).collect()
+}
