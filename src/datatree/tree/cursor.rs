@@ -73,7 +73,7 @@ impl Cursor {
         let node = tree.slab.get(id);
         let was_visited = |word: &u64| word >> (id.0 % 64) & 1 == 1;
         node.is_live()
-            && node.czxid <= self.as_of.0
+            && (node.czxid <= self.as_of.0 || id == NodeId::ROOT)
             && !self.visited.get(id.0 as usize / 64).is_none_or(was_visited)
     }
 }
@@ -95,6 +95,18 @@ mod tests {
             time: 0,
         };
         tree.create(node).unwrap()
+    }
+
+    #[test]
+    fn root_is_visited_whatever_its_czxid() {
+        let mut tree = Tree::bare(false);
+        tree.slab.get_mut(NodeId::ROOT).czxid = 1;
+        let mut visited = Vec::new();
+        Cursor::new(&tree).advance(&tree, |path, _| {
+            visited.push(path.to_owned());
+            true
+        });
+        assert_eq!(visited, [""]);
     }
 
     #[test]

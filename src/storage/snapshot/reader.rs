@@ -281,7 +281,11 @@ impl SnapshotReader {
         if is_root == self.has_root && (is_root || self.tree.find(path).is_some()) {
             return Err(format!("{path:?} a second time"));
         }
-        let is_child = self.has_root && path.starts_with('/') && !path.ends_with('/');
+        // The parent of "//a" would be the root, as is that of "/a".
+        let is_child = self.has_root
+            && path.starts_with('/')
+            && !path.starts_with("//")
+            && !path.ends_with('/');
         if !is_root && !is_child {
             return Err(format!(
                 "{path:?}, which is not a valid path or precedes the root"

@@ -398,6 +398,7 @@ fn errors_report_the_offset() {
         ("/a/b", "no parent"),
         ("a", "not a valid path"),
         ("/a/", "not a valid path"),
+        ("//a", "not a valid path"),
     ] {
         let mut stream = stream.clone();
         node(&mut stream, path);
