@@ -1,9 +1,8 @@
 """What cargo runs: unit tests, lints, the simulators and the fuzz targets.
 
-SIM_SEEDS and SIM_REAL_SEEDS set the number of seeds, FUZZ_SECONDS the time for each fuzz target.
+SIM_SEEDS and SIM_REAL_SEEDS set the number of seeds.
 """
 
-import os
 import platform
 
 import pytest
@@ -115,6 +114,6 @@ def test_a_plain_build_has_no_test_hooks(run):
     assert {crate for crate in listed if crate.startswith("base:")} == {"base:"}
 
 
-@pytest.mark.parametrize("target", ["records", "frames", "quorum", "election"])
-def test_fuzz(run, target):
-    run(ROOT / "jute/fuzz/run.sh", os.environ.get("FUZZ_SECONDS", 20), target)
+@cargo_lock
+def test_fuzz(run):
+    run(ROOT / "compat-tests/fuzz/run", "check")

@@ -39,7 +39,8 @@ fn read(mut reader: SnapshotReader, bytes: &[u8], piece_len: usize) -> Option<Tr
     for piece in bytes.chunks(piece_len) {
         assert!(reader.push(piece).ok()? <= piece.len());
     }
-    Some(reader.finish(Zxid(1)).ok()?.tree)
+    // A writer skips the znodes that are newer than the tree.
+    Some(reader.finish(Zxid(i64::MAX)).ok()?.tree)
 }
 
 /// Checks that a learner can read the snapshot of a tree.
