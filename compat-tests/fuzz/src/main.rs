@@ -107,3 +107,14 @@ unsafe impl GlobalAlloc for Bounded {
         unsafe { System.dealloc(block, layout) }
     }
 }
+
+/// Replaces the C library's function, from which the standard `HashMap` takes its seed: a run must be repeatable.
+///
+/// # Safety
+/// `buffer` is valid for writing `len` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isize {
+    // SAFETY: the caller's promise.
+    unsafe { buffer.write_bytes(1, len) };
+    len as isize
+}
