@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, bail, ensure};
 
 use crate::conn::Conn;
-use crate::epoll::{Epoll, Timer, now_ns};
+use crate::epoll::{Epoll, Interrupt, Timer, now_ns};
 use crate::report::Meter;
 use crate::wire::{self, Reply};
 
@@ -99,6 +99,11 @@ impl<W: Workload> Run<'_, W> {
         let timer = Timer::new()?;
         let timer_token = self.conns.len();
         self.epoll.add(timer.fd(), timer_token, false)?;
+        // The first SIGINT ends the measurement, and a second one the process.
+        let interrupt = Interrupt::new()?;
+        let interrupt_token = timer_token + 1;
+        self.epoll.add(interrupt.fd(), interrupt_token, false)?;
+        let mut interrupt = Some(interrupt);
 
         let begun = now_ns();
         let measure_at = begun + self.limits.warmup_ns;
@@ -149,7 +154,10 @@ impl<W: Workload> Run<'_, W> {
             let wait_ms = if self.limits.poll { 0 } else { 50 };
             self.epoll.wait(wait_ms, &mut ready)?;
             for &(token, readable, _) in &ready {
-                if token == timer_token {
+                if token == interrupt_token {
+                    interrupt = None;
+                }
+                if token >= timer_token {
                     continue;
                 }
                 if readable {
@@ -164,7 +172,8 @@ impl<W: Workload> Run<'_, W> {
             }
             let enough = self.meter.is_measuring()
                 && self.limits.ops.is_some_and(|ops| self.meter.done >= ops);
-            if self.sending && (enough || end_at.is_some_and(|at| now >= at)) {
+            if self.sending && (enough || interrupt.is_none() || end_at.is_some_and(|at| now >= at))
+            {
                 self.sending = false;
                 self.meter.stop()?;
             }

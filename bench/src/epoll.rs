@@ -5,8 +5,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::epoll::{self, EpollCreateFlags, EpollEvent, EpollFlags};
+use nix::sys::epoll::{self, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use nix::time::{ClockId, clock_gettime};
 
@@ -37,8 +39,21 @@ impl Epoll {
         timeout_ms: u16,
         ready: &mut Vec<(usize, bool, bool)>,
     ) -> io::Result<()> {
+        self.collect(timeout_ms.into(), ready)
+    }
+
+    /// Like `wait`, without the cost of a timer.
+    pub fn wait_forever(&mut self, ready: &mut Vec<(usize, bool, bool)>) -> io::Result<()> {
+        self.collect(EpollTimeout::NONE, ready)
+    }
+
+    fn collect(
+        &mut self,
+        timeout: EpollTimeout,
+        ready: &mut Vec<(usize, bool, bool)>,
+    ) -> io::Result<()> {
         ready.clear();
-        let count = match self.epoll.wait(&mut self.events, timeout_ms) {
+        let count = match self.epoll.wait(&mut self.events, timeout) {
             Err(Errno::EINTR) => 0,
             other => other?,
         };
@@ -79,6 +94,30 @@ impl Timer {
     pub fn set(&self, at_ns: u64) -> io::Result<()> {
         let at = Expiration::OneShot(Duration::from_nanos(at_ns).into());
         Ok(self.0.set(at, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
+    }
+}
+
+/// While this exists, SIGINT makes a file descriptor readable instead of ending the process.
+pub struct Interrupt(SignalFd);
+
+impl Interrupt {
+    pub fn new() -> io::Result<Interrupt> {
+        let signals = SigSet::from(Signal::SIGINT);
+        let fd = SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
+        signals.thread_block()?;
+        Ok(Interrupt(fd))
+    }
+
+    pub fn fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Drop for Interrupt {
+    fn drop(&mut self) {
+        // A pending signal would end the process as soon as it is unblocked.
+        let _ = self.0.read_signal();
+        let _ = SigSet::from(Signal::SIGINT).thread_unblock();
     }
 }
 

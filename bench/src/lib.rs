@@ -8,12 +8,12 @@ mod conn;
 mod engine;
 mod epoll;
 mod fanout;
-mod floor;
 mod idle;
 mod lock;
 mod process;
 mod report;
 mod requests;
+mod tracepoint;
 mod tree_shape;
 mod wire;
 
@@ -29,6 +29,7 @@ use client::Client;
 use engine::Limits;
 use report::{Meter, Report};
 use requests::{Children, Fill, Multi, Numbered, ReadWrite, SetFilled, random_data};
+use tracepoint::Tracepoint;
 use wire::op;
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -61,9 +62,7 @@ enum Kind {
     Fill,
     /// setData of random nodes that `fill --nodes N` made
     SetFilled,
-    /// the echo and fdatasync of this machine; needs --dir
-    Floor,
-    /// serve at --server, answer everything at once and keep nothing, until ended: what a load finds at best
+    /// no load but a server at --server, which does only what the protocol requires: the floor for the other kinds
     Bare,
     /// remove everything that an interrupted run left
     Clean,
@@ -113,12 +112,21 @@ struct Args {
     keep: bool,
     #[arg(long, default_value_t = 30000)]
     session_timeout: i32,
-    /// The server's process, or all of them with commas: reports CPU time and memory, in sum
+    /// The server's process, or all of them with commas: reports CPU time, wake-ups and memory, in sum
     #[arg(long, value_delimiter = ',')]
     pid: Vec<u32>,
-    /// Where `floor` writes: the disk of the servers' data
+    /// Also count a tracepoint in --pid, such as syscalls=raw_syscalls:sys_enter. Needs root, and slows the server
+    #[arg(long, value_name = "NAME=GROUP:EVENT", requires = "pid")]
+    count: Vec<Tracepoint>,
+    /// `bare`: sync every write to a file in this directory before the response
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// `bare`: be the leader of three, and accept the two followers at this address
+    #[arg(long, value_name = "ADDRESS", value_parser = address, conflicts_with = "follow")]
+    lead: Option<SocketAddr>,
+    /// `bare`: be a follower of the leader with this --lead
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    follow: Option<SocketAddr>,
     /// Write the figures as JSON to this file, `-` for the standard output
     #[arg(long)]
     json: Option<String>,
@@ -164,8 +172,17 @@ fn drive(args: &Args) -> Result<()> {
     if args.kind == Kind::Bare {
         let address = addresses(args)?[0];
         epoll::raise_descriptor_limit(BARE_PEERS_MAX)?;
-        return bare::serve(address, &random_data(args.size));
+        let role = match (args.lead, args.follow) {
+            (Some(at), _) => bare::Role::Leader(at),
+            (_, Some(at)) => bare::Role::Follower(at),
+            _ => bare::Role::Standalone,
+        };
+        return bare::serve(address, role, args.dir.as_deref(), &random_data(args.size));
     }
+    ensure!(
+        args.dir.is_none() && args.lead.or(args.follow).is_none(),
+        "--dir, --lead and --follow are options of `bare`"
+    );
     let report = measure(args)?;
     let failure = report.failure();
     match args.json.as_deref() {
@@ -192,7 +209,7 @@ const BARE_PEERS_MAX: u64 = 2000;
 fn address(server: &str) -> Result<SocketAddr> {
     let mut found = server
         .to_socket_addrs()
-        .with_context(|| format!("--server {server}"))?;
+        .with_context(|| format!("cannot resolve {server}"))?;
     found
         .next()
         .with_context(|| format!("{server} has no address"))
@@ -211,7 +228,7 @@ fn clean(args: &Args, roots: &[&str]) -> Result<()> {
 }
 
 fn measure(args: &Args) -> Result<Report> {
-    let mut meter = Meter::new(&args.pid)?;
+    let mut meter = Meter::new(&args.pid, &args.count)?;
     let name = args
         .kind
         .to_possible_value()
@@ -219,36 +236,6 @@ fn measure(args: &Args) -> Result<Report> {
         .get_name()
         .to_string();
     let ns = |seconds: f64| (seconds * 1e9) as u64;
-    if args.kind == Kind::Floor {
-        let directory = args.dir.as_deref().context("floor needs --dir")?;
-        let mut request = Vec::new();
-        wire::set(
-            &mut request,
-            0,
-            &format!("{}/n00000000", args.root),
-            &random_data(args.size),
-        );
-        // The length of a setData reply: frame length, header, Stat.
-        let floor = floor::run(
-            directory,
-            request.len(),
-            4 + 16 + 68,
-            ns(args.warmup),
-            ns(args.seconds),
-            &mut meter,
-        )?;
-        let mut report = meter.report(&name, "writes");
-        (report.connections, report.depth) = (1, 1);
-        report.extra.push(("echo_p50_us", floor.echo_p50_us));
-        report
-            .extra
-            .push(("fdatasync_p50_us", floor.fdatasync_p50_us));
-        report
-            .extra
-            .push(("sum_of_p50_us", floor.echo_p50_us + floor.fdatasync_p50_us));
-        return Ok(report);
-    }
-
     let mut limits = Limits {
         servers: addresses(args)?,
         connections: args.connections,
@@ -375,7 +362,7 @@ fn measure(args: &Args) -> Result<Report> {
                 .context("set-filled needs the --nodes of the fill")?;
             engine::run(&limits, &mut SetFilled::new(nodes, args.size), &mut meter)?;
         }
-        Kind::Floor | Kind::Bare | Kind::Clean => bail!("handled before"),
+        Kind::Bare | Kind::Clean => bail!("handled before"),
     }
     if own_root && !args.keep {
         clean(args, &[root])?;

@@ -7,7 +7,8 @@ use anyhow::Result;
 use hdrhistogram::Histogram;
 
 use crate::epoll::now_ns;
-use crate::process::{self, Sample};
+use crate::process::{self, Sample, Switches, Ticks};
+use crate::tracepoint::{Counter, Tracepoint};
 
 /// Longer latencies are clamped to this value.
 const LATENCY_NS_MAX: u64 = 100_000_000_000;
@@ -35,10 +36,19 @@ pub struct Meter {
     own_before: Option<Sample>,
     own_after: Option<Sample>,
     per_second: Vec<u64>,
+    /// Each with its count at the start.
+    counters: Vec<(Counter, u64)>,
+    switches_before: Switches,
+    ticks_before: Ticks,
+    counts: Vec<(String, u64)>,
+    steal_percent: f64,
 }
 
 impl Meter {
-    pub fn new(pids: &[u32]) -> Result<Meter> {
+    pub fn new(pids: &[u32], tracepoints: &[Tracepoint]) -> Result<Meter> {
+        let counters = tracepoints
+            .iter()
+            .map(|tracepoint| Ok((Counter::open(tracepoint, pids)?, 0)));
         Ok(Meter {
             pids: pids.to_vec(),
             measuring: false,
@@ -52,10 +62,20 @@ impl Meter {
             own_before: None,
             own_after: None,
             per_second: Vec::new(),
+            counters: counters.collect::<Result<_>>()?,
+            switches_before: Switches::default(),
+            ticks_before: Ticks::default(),
+            counts: Vec::new(),
+            steal_percent: 0.0,
         })
     }
 
     pub fn start(&mut self) -> Result<()> {
+        for (counter, before) in &mut self.counters {
+            *before = counter.read()?;
+        }
+        self.switches_before = Switches::sample(&self.pids)?;
+        self.ticks_before = Ticks::sample()?;
         self.before = process::sum(&self.pids)?;
         self.own_before = Some(process::sample(std::process::id())?);
         self.start_ns = now_ns();
@@ -64,10 +84,25 @@ impl Meter {
     }
 
     pub fn stop(&mut self) -> Result<()> {
-        self.measuring = false;
+        // An interrupted warm-up ends without a measurement.
+        if !std::mem::take(&mut self.measuring) {
+            return Ok(());
+        }
         self.stop_ns = now_ns();
         self.after = process::sum(&self.pids)?;
         self.own_after = Some(process::sample(std::process::id())?);
+        self.steal_percent = Ticks::sample()?.steal_percent_since(&self.ticks_before);
+        if !self.pids.is_empty() {
+            let (wakeups, preemptions) = Switches::sample(&self.pids)?.since(&self.switches_before);
+            self.counts = vec![
+                ("wakeups".into(), wakeups),
+                ("preemptions".into(), preemptions),
+            ];
+        }
+        for (counter, before) in &self.counters {
+            self.counts
+                .push((counter.name.clone(), counter.read()? - before));
+        }
         Ok(())
     }
 
@@ -113,7 +148,8 @@ impl Meter {
             rss_before_kib: self.before.map(|s| s.rss_kib),
             rss_after_kib: self.after.map(|s| s.rss_kib),
             per_second: self.per_second,
-            extra: Vec::new(),
+            counts: self.counts,
+            steal_percent: self.steal_percent,
         }
     }
 }
@@ -132,8 +168,9 @@ pub struct Report {
     rss_before_kib: Option<u64>,
     rss_after_kib: Option<u64>,
     per_second: Vec<u64>,
-    /// Workload-specific metrics.
-    pub extra: Vec<(&'static str, f64)>,
+    /// Named events in the servers.
+    counts: Vec<(String, u64)>,
+    steal_percent: f64,
 }
 
 impl Report {
@@ -155,6 +192,13 @@ impl Report {
 
     fn per_op(&self, us: Option<f64>) -> Option<f64> {
         us.map(|us| us / self.done.max(1) as f64)
+    }
+
+    fn counts_per_op(&self) -> impl Iterator<Item = (&str, f64)> {
+        let ops = self.done.max(1) as f64;
+        self.counts
+            .iter()
+            .map(move |(name, count)| (name.as_str(), *count as f64 / ops))
     }
 
     pub fn line(&self) -> String {
@@ -190,9 +234,10 @@ impl Report {
                 b as f64 / 1e3 * 1.024
             );
         }
-        for (name, value) in &self.extra {
-            let _ = write!(line, "  {name} {value:.1}");
+        for (name, count) in self.counts_per_op() {
+            let _ = write!(line, "  {name} {count:.2}/op");
         }
+        let _ = write!(line, "  steal {:.1} %", self.steal_percent);
         for (code, n) in &self.errors {
             let _ = write!(line, "  ERROR {code} x {n}");
         }
@@ -228,12 +273,16 @@ impl Report {
             ("own_cpu_us_per_op", self.per_op(self.own_cpu_us)),
             ("rss_before_kib", self.rss_before_kib.map(|v| v as f64)),
             ("rss_after_kib", self.rss_after_kib.map(|v| v as f64)),
+            ("steal_percent", Some(self.steal_percent)),
         ];
         let given = optional
             .iter()
             .filter_map(|(name, value)| value.map(|v| (*name, v)));
-        for (name, value) in given.chain(self.extra.iter().copied()) {
+        for (name, value) in given {
             fields.push(format!("\"{name}\":{value:.3}"));
+        }
+        for (name, count) in self.counts_per_op() {
+            fields.push(format!("\"{name}_per_op\":{count:.3}"));
         }
         let seconds: Vec<String> = self.per_second.iter().map(u64::to_string).collect();
         fields.push(format!("\"each_second\":[{}]", seconds.join(",")));

@@ -16,12 +16,18 @@ pub mod op {
     pub const PING: i32 = 11;
     pub const MULTI: i32 = 14;
     pub const ADD_WATCH: i32 = 106;
+    pub const CREATE_SESSION: i32 = -10;
     pub const CLOSE: i32 = -11;
 }
 
 pub mod err {
     pub const NO_NODE: i32 = -101;
     pub const NODE_EXISTS: i32 = -110;
+}
+
+pub mod event {
+    pub const DELETED: i32 = 2;
+    pub const DATA_CHANGED: i32 = 3;
 }
 
 pub const XID_NOTIFICATION: i32 = -1;
@@ -91,7 +97,7 @@ pub fn strings(body: &[u8]) -> Result<Vec<&str>> {
     Ok(found)
 }
 
-fn put_i32(out: &mut Vec<u8>, v: i32) {
+pub fn put_i32(out: &mut Vec<u8>, v: i32) {
     out.extend_from_slice(&v.to_be_bytes());
 }
 
@@ -245,12 +251,11 @@ pub fn write_reply(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// The server's NodeDataChanged notification.
-pub fn data_changed_event(out: &mut Vec<u8>, path: &str) {
-    const DATA_CHANGED: i32 = 3;
+/// The server's watch notification.
+pub fn notification(out: &mut Vec<u8>, event: i32, path: &str) {
     const CONNECTED: i32 = 3;
     write_reply(out, XID_NOTIFICATION, 0, |out| {
-        put_i32(out, DATA_CHANGED);
+        put_i32(out, event);
         put_i32(out, CONNECTED);
         put_bytes(out, path.as_bytes());
     });

@@ -1,0 +1,40 @@
+//! The cheapest durable log: one write and one fdatasync per group, into a file whose blocks exist already. The file is
+//! used as a ring, and is never read.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+const FILE_BYTES: u64 = 16 << 20;
+const PAGE_BYTES: usize = 4096;
+
+pub struct Log {
+    file: File,
+    offset: u64,
+}
+
+impl Log {
+    pub fn create(directory: &Path) -> Result<Log> {
+        let path = directory.join("bare.log");
+        let file = File::create(&path);
+        let file = file.with_context(|| format!("cannot create {}", path.display()))?;
+        // Writes zeros, because the first write to a merely preallocated block changes metadata. Larger writes would
+        // make the kernel cache the file in large folios, each of which a later sync has to scan as a whole.
+        for offset in (0..FILE_BYTES).step_by(PAGE_BYTES) {
+            file.write_all_at(&[0; PAGE_BYTES], offset)?;
+        }
+        file.sync_all()?;
+        Ok(Log { file, offset: 0 })
+    }
+
+    pub fn sync(&mut self, group: &[u8]) -> Result<()> {
+        if self.offset + group.len() as u64 > FILE_BYTES {
+            self.offset = 0;
+        }
+        self.file.write_all_at(group, self.offset)?;
+        self.offset += group.len() as u64;
+        self.file.sync_data().context("cannot sync the log")
+    }
+}
