@@ -10,11 +10,12 @@ use std::sync::Arc;
 use jute::Buffer;
 use proto::OpCode;
 use proto::client::{GetSaslRequest, ReplyHeader, SetSaslResponse};
+use security::dns::canonical_host;
 use security::kerberos::{self, Initiator, Source};
 use security::sasl::digest_md5::{Client, Refusal, Service};
 use security::sasl::gssapi::{self, ClientStep};
 use security::sasl::jaas::{Credentials, Jaas};
-use security::sasl::service_name::{ServiceName, canonical_host};
+use security::sasl::service_name::ServiceName;
 use security::sasl::{Login, nonce};
 
 use crate::connection::Connection;
@@ -100,7 +101,7 @@ fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLog
         .cloned()
         .unwrap_or_else(|| format!("{service}/_HOST"));
     let server = ServiceName::parse(&server).map_err(|e| format!("the server's principal: {e}"))?;
-    select_krb5_conf(properties)?;
+    select_krb5_conf(properties).map_err(|e| e.to_string())?;
     Ok(KerberosLogin {
         initiator: Initiator::new(source).map_err(|e| e.to_string())?,
         server,
@@ -109,13 +110,9 @@ fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLog
 }
 
 /// Call before the process starts a thread, because the GSSAPI library is configured through the environment.
-pub fn select_krb5_conf(properties: &Properties) -> Result<(), String> {
-    let Some(conf) = properties.get(KRB5_CONF) else {
-        return Ok(());
-    };
-    // The library would skip a file that cannot be read.
-    std::fs::read(conf).map_err(|e| format!("{KRB5_CONF}: {conf}: {e}"))?;
-    kerberos::select_config(Path::new(conf)).map_err(|e| format!("{KRB5_CONF}: {e}"))
+pub fn select_krb5_conf(properties: &Properties) -> Result<(), kerberos::Error> {
+    let conf = properties.get(KRB5_CONF).map(Path::new);
+    conf.map_or(Ok(()), kerberos::select_config)
 }
 
 fn is_on(properties: &Properties, name: &str, default: bool) -> bool {

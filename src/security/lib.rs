@@ -1,5 +1,6 @@
 //! TLS and SASL as state machines over bytes, and Kerberos by MIT's library. Does not know what the bytes carry.
 
+pub mod dns;
 pub mod kerberos;
 pub mod sasl;
 pub mod tls;

@@ -62,34 +62,26 @@ fn jaas(config: &Sasl) -> Option<FileProblem> {
     let sections = names
         .chain([&config.clients_section])
         .filter_map(|name| jaas.as_ref()?.section(name));
-    sections
-        .filter(|section| section.uses_kerberos())
-        .find_map(|section| kerberos_is_elsewhere(section, &config.kerberos))
+    let mut logins = sections.filter(|section| section.uses_kerberos());
+    logins
+        .find_map(|section| kerberos_is_unavailable(section, &config.kerberos))
         .or_else(|| {
-            Some(FileProblem::Error(format!(
-                "{key}: {}",
-                sasl::accounts(config).err()?
-            )))
+            let error = sasl::accounts(config).err()?;
+            Some(FileProblem::Error(format!("{key}: {error}")))
         })
 }
 
-fn kerberos_is_elsewhere(section: &Section, config: &Kerberos) -> Option<FileProblem> {
+/// A warning if this machine lacks something that the section needs, so that the login cannot be checked.
+fn kerberos_is_unavailable(section: &Section, config: &Kerberos) -> Option<FileProblem> {
     let conf = || missing("java.security.krb5.conf", config.conf_file.as_deref()?);
     let keytab = || missing("keyTab", &section.keytab()?);
-    let unchecked = |why: String| {
-        Some(FileProblem::Warning(format!(
-            "the Kerberos logins were not checked: {why}"
-        )))
+    let library = || match sasl::select_krb5_conf(config).and_then(|()| kerberos::default_realm()) {
+        Err(e @ (kerberos::Error::Config(_) | kerberos::Error::NoLibrary(_))) => Some(
+            FileProblem::Warning(format!("the Kerberos logins were not checked: {e}")),
+        ),
+        _ => None,
     };
-    conf().or_else(keytab).or_else(|| {
-        if let Err(e) = sasl::select_krb5_conf(config) {
-            return unchecked(e.to_string());
-        }
-        match kerberos::default_realm() {
-            Err(e @ kerberos::Error::NoLibrary(_)) => unchecked(e.to_string()),
-            _ => None,
-        }
-    })
+    conf().or_else(keytab).or_else(library)
 }
 
 fn missing(key: &str, file: &Path) -> Option<FileProblem> {

@@ -50,9 +50,8 @@ use crate::tls::{Certificates, TlsContexts};
 /// returns the exit code.
 pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     signals::ignore_until_started();
-    if let Err(error) = sasl::select_krb5_conf(&config.sasl.kerberos) {
-        end_process(explain(error).into());
-    }
+    // Before the first thread. A server that needs Kerberos reports a failure when it reads the JAAS file.
+    let _ = sasl::select_krb5_conf(&config.sasl.kerberos);
     if data::has_other_voter(config)
         && let Err(e) = restart::enable()
     {

@@ -4,6 +4,7 @@
 //! `SaslQuorumAuthServer`. An unusable file is fatal. If only the section for clients is missing, the server starts and
 //! logs a warning.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use pipeline::sasl::Mechanism;
 use security::kerberos::local_name::LocalNames;
 use security::kerberos::principal::Principal;
 use security::kerberos::{self, Acceptor, Initiator, Source};
-use security::sasl::jaas::{Credentials, Jaas, KeytabLogin, Offer, Section, SectionError};
+use security::sasl::jaas::{Credentials, Jaas, KeytabLogin, Offer};
 use security::sasl::service_name::ServiceName;
 use security::sasl::{Accounts, Password};
 
@@ -42,9 +43,9 @@ pub fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
         }
         return Ok(SaslAccounts::default());
     };
-    let unusable = |why: String| ServerError::Config(format!("{}: {why}", path.display()));
-    let bytes = std::fs::read(path).map_err(|e| unusable(format!("cannot be read: {e}")))?;
-    let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(e.to_string()))?;
+    let bytes = std::fs::read(path)
+        .map_err(|e| unusable(path.display(), format!("cannot be read: {e}")))?;
+    let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(path.display(), e))?;
     let found = accounts_of(&jaas, path, config)?;
     let uses_md5 = found
         .members
@@ -78,17 +79,11 @@ fn accounts_of(jaas: &Jaas, path: &Path, config: &Sasl) -> Result<SaslAccounts, 
         .transpose()?;
     let clients = match jaas.section(&config.clients_section) {
         Some(section) => {
-            let read = |section: &Section| section.offer();
-            Some(
-                match usable(section, &config.clients_section, path, read)? {
-                    Offer::DigestMd5(accounts) => digest_md5(accounts, config),
-                    Offer::Gssapi(login) => {
-                        let place =
-                            format!("{}, section {}", path.display(), config.clients_section);
-                        gssapi(&login, &config.kerberos, &place)?
-                    }
-                },
-            )
+            let place = place(path, &config.clients_section);
+            Some(match section.offer().map_err(|e| unusable(&place, e))? {
+                Offer::DigestMd5(accounts) => digest_md5(accounts, config),
+                Offer::Gssapi(login) => gssapi(&login, &config.kerberos, &place)?,
+            })
         }
         None => {
             if config.is_expected_of_clients || members.is_none() {
@@ -117,7 +112,6 @@ fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
     Mechanism::DigestMd5(accounts)
 }
 
-/// `place` is the login's location in the JAAS file, for error messages.
 fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechanism, ServerError> {
     let default_realm = default_realm(config)?;
     let (service, acceptor) = acceptor(login, default_realm.as_deref(), place)?;
@@ -130,7 +124,7 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
         ..
     } = config;
     let names = LocalNames::new(name_rules, &default_realm, *removes_host, *removes_realm)
-        .map_err(|e| ServerError::Config(format!("security.auth_to_local: {e}")))?;
+        .map_err(|e| unusable("security.auth_to_local", e))?;
     tracing::info!(
         "Clients authenticate by Kerberos as {service}, with the keys of {}",
         login.keytab.display()
@@ -146,11 +140,10 @@ fn acceptor(
     default_realm: Option<&str>,
     place: &str,
 ) -> Result<(Principal, Acceptor), ServerError> {
-    let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
     let service = Principal::parse(&login.principal, default_realm)
-        .map_err(|e| unusable(format!("principal: {e}")))?;
-    let acceptor = Acceptor::new(&login.keytab, Some(&service.to_string()))
-        .map_err(|e| unusable(format!("keyTab {}: {e}", login.keytab.display())))?;
+        .map_err(|e| unusable(place, format!("principal: {e}")))?;
+    let acceptor = Acceptor::new(&login.keytab, &service.to_string())
+        .map_err(|e| unusable(place, format!("keyTab {}: {e}", login.keytab.display())))?;
     if login.has_ignored_accounts {
         tracing::warn!(
             "{place}: only Kerberos is offered, as with ZooKeeper; the DIGEST-MD5 accounts have no effect"
@@ -160,24 +153,16 @@ fn acceptor(
 }
 
 /// Call before the process starts a thread.
-pub(crate) fn select_krb5_conf(config: &Kerberos) -> Result<(), ServerError> {
-    let selected = config.conf_file.as_deref().map(kerberos::select_config);
-    selected
-        .unwrap_or(Ok(()))
-        .map_err(|e| ServerError::Config(format!("java.security.krb5.conf: {e}")))
+pub(crate) fn select_krb5_conf(config: &Kerberos) -> Result<(), kerberos::Error> {
+    let conf = config.conf_file.as_deref();
+    conf.map_or(Ok(()), kerberos::select_config)
 }
 
-/// Loads the GSSAPI library. An explicitly configured `krb5.conf` must exist, although the library would skip the file.
+/// Loads the GSSAPI library.
 fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
-    if let Some(path) = &config.conf_file
-        && let Err(e) = std::fs::read(path)
-    {
-        return Err(ServerError::Config(format!(
-            "java.security.krb5.conf: {} cannot be read: {e}",
-            path.display()
-        )));
-    }
-    let in_file = kerberos::default_realm().map_err(|e| ServerError::Config(e.to_string()))?;
+    let in_file = select_krb5_conf(config)
+        .and_then(|()| kerberos::default_realm())
+        .map_err(|e| ServerError::Config(e.to_string()))?;
     Ok(config.default_realm.clone().or(in_file))
 }
 
@@ -189,32 +174,26 @@ fn peer_auth(
     config: &Sasl,
 ) -> Result<Arc<PeerAuth>, ServerError> {
     let find = |name: &str| jaas.section(name).ok_or_else(|| missing(name, path));
-    let place = |name: &str| format!("{}, section {name}", path.display());
-    let realm = || {
-        // For a tool. The server has selected the file already.
-        select_krb5_conf(&config.kerberos)?;
-        default_realm(&config.kerberos)
-    };
 
-    let name = &members.learner_section;
-    let section = find(name)?;
-    let credentials = members
-        .learner_requires
-        .then(|| usable(section, name, path, Section::credentials));
-    let learner = match credentials.transpose()? {
-        None => None,
-        Some(Credentials::Password(login)) => Some(LearnerMechanism::DigestMd5(login)),
-        Some(Credentials::Kerberos(source)) => {
-            let learner = kerberos_learner(source, realm()?.as_deref(), members, &place(name))?;
-            Some(LearnerMechanism::Gssapi(Arc::new(learner)))
+    let section = find(&members.learner_section)?;
+    let learner = members.learner_requires.then(|| {
+        let place = place(path, &members.learner_section);
+        match section.credentials().map_err(|e| unusable(&place, e))? {
+            Credentials::Password(login) => Ok(LearnerMechanism::DigestMd5(login)),
+            Credentials::Kerberos(source) => {
+                kerberos_learner(source, &config.kerberos, members, &place)
+            }
         }
-    };
+    });
+    let learner = learner.transpose()?;
 
-    let name = &members.server_section;
-    let server = match usable(find(name)?, name, path, Section::offer)? {
+    let section = find(&members.server_section)?;
+    let place = place(path, &members.server_section);
+    let server = match section.offer().map_err(|e| unusable(&place, e))? {
         Offer::DigestMd5(accounts) => ServerMechanism::DigestMd5(accounts),
         Offer::Gssapi(login) => {
-            let (service, acceptor) = acceptor(&login, realm()?.as_deref(), &place(name))?;
+            let default_realm = default_realm(&config.kerberos)?;
+            let (service, acceptor) = acceptor(&login, default_realm.as_deref(), &place)?;
             tracing::info!("Members authenticate by Kerberos to {service}");
             ServerMechanism::Gssapi(Arc::new(KerberosServer::new(acceptor)))
         }
@@ -237,32 +216,32 @@ fn peer_auth(
 
 fn kerberos_learner(
     mut source: Source,
-    default_realm: Option<&str>,
+    config: &Kerberos,
     members: &QuorumSasl,
     place: &str,
-) -> Result<KerberosLearner, ServerError> {
-    let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
+) -> Result<LearnerMechanism, ServerError> {
+    let default_realm = default_realm(config)?;
     let server = ServiceName::parse(&members.service_principal)
-        .map_err(|e| ServerError::Config(format!("quorum.auth.kerberos.servicePrincipal: {e}")))?;
+        .map_err(|e| unusable("quorum.auth.kerberos.servicePrincipal", e))?;
     // The library does not know `java.security.krb5.realm`.
     if let Source::Keytab { principal, .. } = &mut source {
-        let full = Principal::parse(principal, default_realm);
+        let full = Principal::parse(principal, default_realm.as_deref());
         *principal = full
-            .map_err(|e| unusable(format!("principal: {e}")))?
+            .map_err(|e| unusable(place, format!("principal: {e}")))?
             .to_string();
     }
-    let initiator = Initiator::new(source).map_err(|e| unusable(e.to_string()))?;
-    Ok(KerberosLearner::new(initiator, server))
+    let initiator = Initiator::new(source).map_err(|e| unusable(place, e))?;
+    let learner = KerberosLearner::new(initiator, server);
+    Ok(LearnerMechanism::Gssapi(Arc::new(learner)))
 }
 
-fn usable<T>(
-    section: &Section,
-    name: &str,
-    path: &Path,
-    read: impl Fn(&Section) -> Result<T, SectionError>,
-) -> Result<T, ServerError> {
-    read(section)
-        .map_err(|e| ServerError::Config(format!("{}, section {name}: {e}", path.display())))
+/// Where a section is, for error messages.
+fn place(path: &Path, section: &str) -> String {
+    format!("{}, section {section}", path.display())
+}
+
+fn unusable(place: impl Display, why: impl Display) -> ServerError {
+    ServerError::Config(format!("{place}: {why}"))
 }
 
 fn missing(section: &str, path: &Path) -> ServerError {

@@ -110,10 +110,10 @@ fn origin_form<'a>(method: &str, target: &'a str) -> Result<&'a str, Refused> {
         Some(rest.find(['/', '?']).map_or("/", |at| &rest[at..]))
     });
     let target = without_host.unwrap_or(target);
-    match target.starts_with('/') {
-        true => Ok(target),
-        false if method == "OPTIONS" && target == "*" => Ok("/"),
-        false => Err(BAD_REQUEST),
+    match target {
+        "*" if method == "OPTIONS" => Ok("/"),
+        _ if target.starts_with('/') => Ok(target),
+        _ => Err(BAD_REQUEST),
     }
 }
 

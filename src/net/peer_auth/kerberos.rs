@@ -12,16 +12,17 @@ use base::locks::Mutex;
 use bytes::BytesMut;
 use proto::membership::Membership;
 use proto::quorum::QuorumAuthPacket;
+use security::dns::canonical_host;
 use security::kerberos::principal::Principal;
 use security::kerberos::{Acceptor, Initiator};
 use security::sasl::gssapi::{Client, ClientStep, Server, Step};
-use security::sasl::service_name::{ServiceName, canonical_host};
+use security::sasl::service_name::ServiceName;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{AuthError, receive, round_trip, send};
 use crate::fair_semaphore::FairSemaphore;
 
-/// Blocking threads of one direction that all peers share. As many again are spare, one for each peer.
+/// Blocking threads of one direction that all peers share. When those are busy, this many peers get one more each.
 const THREADS_MAX: usize = 4;
 
 /// The dialling side.
@@ -145,7 +146,7 @@ pub struct MemberHosts {
     canonicalizes: bool,
     /// The hosts of each `server.N` line.
     lines: Mutex<Vec<Vec<String>>>,
-    /// The canonical names of listed hosts. A name is looked up once, so that an election works while DNS is away.
+    /// The canonical names of listed hosts. A name is looked up once, so that an election works during a DNS outage.
     canonical: Mutex<BTreeMap<String, String>>,
 }
 
@@ -187,12 +188,12 @@ impl MemberHosts {
 
     /// A principal without a host is never a member (CVE-2023-44981). May block.
     fn authorizes(&self, principal: &Principal) -> bool {
-        let [_, instance] = principal.components() else {
+        let Some(instance) = principal.instance() else {
             return false;
         };
         let hosts = self.lines.lock().concat();
         let mut names = hosts.iter().map(|host| self.canonical(host));
-        names.any(|name| name == *instance || name.to_lowercase() == *instance)
+        names.any(|name| name == instance || name.to_lowercase() == instance)
     }
 
     fn canonical(&self, host: &str) -> String {
@@ -220,8 +221,7 @@ mod tests {
     }
 
     fn authorizes(hosts: &MemberHosts, name: &str) -> bool {
-        let components = name.split('/').map(str::to_owned).collect();
-        hosts.authorizes(&Principal::new(components, "R".to_owned()))
+        hosts.authorizes(&Principal::parse(name, Some("R")).unwrap())
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
         for name in ["zk/one", "other/one", "zk/Two", "zk/two"] {
             assert!(authorizes(&hosts, name), "{name}");
         }
-        for name in ["one", "zk", "one/zk", "zk/ONE", "zk/three", "zk/one/more"] {
+        for name in ["one", "zk", "one/zk", "zk/ONE", "zk/three"] {
             assert!(!authorizes(&hosts, name), "{name}");
         }
     }

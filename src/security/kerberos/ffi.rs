@@ -106,16 +106,17 @@ fn api() -> Result<&'static Api, Error> {
     API.as_ref().map_err(Error::clone)
 }
 
-/// Makes the library read `path` in place of `/etc/krb5.conf`. That changes the environment, so the first call must
-/// precede the second thread of the process. Does not load the library.
-pub fn select_config(path: &Path) -> Result<(), Error> {
+/// Fails if the variable must change while the process has several threads.
+pub(super) fn set_config_variable(path: &Path) -> Result<(), Error> {
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == path) {
         return Ok(());
     }
     let threads = std::fs::read_dir("/proc/self/task").map(Iterator::count);
     if threads.ok() != Some(1) || path.as_os_str().as_encoded_bytes().contains(&0) {
-        let why = format!("set {CONFIG_VARIABLE}={} instead", path.display());
-        return Err(Error::failed("select the Kerberos configuration", why));
+        return Err(Error::Config(format!(
+            "cannot be applied; set {CONFIG_VARIABLE}={} instead",
+            path.display()
+        )));
     }
     // SAFETY: no other thread exists that could read the environment.
     unsafe { std::env::set_var(CONFIG_VARIABLE, path) };

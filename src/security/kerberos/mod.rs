@@ -21,7 +21,6 @@ use base::locks::Mutex;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 pub(crate) use ffi::Context;
-pub use ffi::select_config;
 use ffi::{Credentials, Name, Profile, Usage};
 use principal::Principal;
 
@@ -38,6 +37,8 @@ pub enum Error {
     Failed { action: &'static str, why: String },
     #[error("{0:?} is not a supported principal name")]
     UnsupportedName(String),
+    #[error("java.security.krb5.conf: {0}")]
+    Config(String),
 }
 
 impl Error {
@@ -45,6 +46,16 @@ impl Error {
         let why = why.to_string();
         Error::Failed { action, why }
     }
+}
+
+/// Makes the library read `path` in place of `/etc/krb5.conf`. That changes the environment, so the first call must
+/// precede the second thread of the process. Later calls repeat the checks. Does not load the library.
+pub fn select_config(path: &Path) -> Result<(), Error> {
+    let selected = ffi::set_config_variable(path);
+    // The library would silently skip a file that cannot be read.
+    std::fs::read(path)
+        .map_err(|e| Error::Config(format!("{} cannot be read: {e}", path.display())))?;
+    selected
 }
 
 /// The `default_realm` of `krb5.conf`.
@@ -56,19 +67,19 @@ pub fn default_realm() -> Result<Option<String>, Error> {
 #[derive(Debug)]
 pub struct Acceptor {
     keytab: CString,
-    principal: Option<String>,
+    principal: String,
     /// A file in memory. The library's default is in `/var/tmp`, which a container may lack or mount read-only.
     replay_cache: OwnedFd,
 }
 
 impl Acceptor {
-    /// Fails unless the keytab has a key of `principal`. `None` accepts tickets for any principal in the keytab.
-    pub fn new(keytab: &Path, principal: Option<&str>) -> Result<Acceptor, Error> {
+    /// Fails unless the keytab has a key of `principal`.
+    pub fn new(keytab: &Path, principal: &str) -> Result<Acceptor, Error> {
         let replay_cache = memfd_create(c"kerberos-replay-cache", MFdFlags::MFD_CLOEXEC)
             .map_err(|e| Error::failed("create the replay cache", e))?;
         let acceptor = Acceptor {
             keytab: file_name(keytab)?,
-            principal: principal.map(str::to_owned),
+            principal: principal.to_owned(),
             replay_cache,
         };
         acceptor.credentials()?;
@@ -87,11 +98,11 @@ impl Acceptor {
     }
 
     fn credentials(&self) -> Result<Credentials, Error> {
-        let name = self.principal.as_deref().map(Name::new).transpose()?;
+        let name = Name::new(&self.principal)?;
         let descriptor = self.replay_cache.as_raw_fd();
         let replay_cache = c_string(format!("file2:/proc/self/fd/{descriptor}"))?;
         let store = [(c"keytab", &*self.keytab), (c"rcache", &*replay_cache)];
-        Credentials::acquire(Usage::Accept, name.as_ref(), &store)
+        Credentials::acquire(Usage::Accept, Some(&name), &store)
     }
 }
 
@@ -118,9 +129,10 @@ impl Initiator {
     /// Fails if a keytab has no key of the principal. Does not contact the KDC, so that a server starts while the KDC
     /// is down.
     pub fn new(source: Source) -> Result<Initiator, Error> {
+        // Reports a missing library or a malformed `krb5.conf` now, not at the first exchange.
         Profile::read()?;
         if let Source::Keytab { path, principal } = &source {
-            Acceptor::new(path, Some(principal))?;
+            Acceptor::new(path, principal)?;
         }
         Ok(Initiator { source })
     }

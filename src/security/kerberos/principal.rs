@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     components: Vec<String>,
     realm: String,
@@ -17,13 +17,8 @@ pub enum PrincipalError {
 }
 
 impl Principal {
-    pub fn new(components: Vec<String>, realm: String) -> Principal {
-        Principal { components, realm }
-    }
-
-    /// Parses a name from a configuration file. A name without a realm gets `default_realm`.
+    /// Parses a name from a configuration file or a ticket. A name without a realm gets `default_realm`.
     pub fn parse(text: &str, default_realm: Option<&str>) -> Result<Principal, PrincipalError> {
-        let malformed = || PrincipalError::Malformed(text.to_owned());
         let (name, realm) = match text.split_once('@') {
             Some((name, realm)) => (name, realm),
             None => {
@@ -32,18 +27,20 @@ impl Principal {
                 (text, realm)
             }
         };
-        let components = name.split('/').map(str::to_owned).collect();
-        let principal = Principal::new(components, realm.to_owned());
+        let principal = Principal {
+            components: name.split('/').map(str::to_owned).collect(),
+            realm: realm.to_owned(),
+        };
         if principal.is_well_formed() {
             Ok(principal)
         } else {
-            Err(malformed())
+            Err(PrincipalError::Malformed(text.to_owned()))
         }
     }
 
-    /// Whether the text form is unambiguous: a `/` or `@` inside a component could collide with another principal. Like
-    /// Java's `KerberosName`, this allows at most two components.
-    pub fn is_well_formed(&self) -> bool {
+    /// The library escapes a `/` or `@` inside a component with a backslash, and such a name could collide with another
+    /// principal. Control characters could forge log lines. Like Java's `KerberosName`, allows at most two components.
+    fn is_well_formed(&self) -> bool {
         let is_plain = |part: &String| {
             !part.is_empty() && !part.contains(|c: char| "/@\\".contains(c) || c.is_control())
         };
@@ -70,14 +67,8 @@ impl Principal {
 }
 
 impl fmt::Display for Principal {
-    /// Escapes control characters, which could forge log lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = format!("{}@{}", self.components.join("/"), self.realm);
-        if text.contains(char::is_control) {
-            write!(f, "{}", text.escape_debug())
-        } else {
-            f.write_str(&text)
-        }
+        write!(f, "{}@{}", self.components.join("/"), self.realm)
     }
 }
 
@@ -104,34 +95,16 @@ mod tests {
             Principal::parse("alice", None),
             Err(PrincipalError::NoRealm("alice".to_owned()))
         );
-        for text in [
-            "*", "", "@R", "a/@R", "/a@R", "a/b/c@R", "a@", "a@R@S", "a@R/S", "a\n@R", "a\\@R",
-        ] {
-            let parsed = Principal::parse(text, Some("R"));
-            assert!(parsed.is_err() || text == "*", "{text:?}: {parsed:?}");
-        }
     }
 
     #[test]
-    fn ambiguous_components_are_rejected() {
-        let of = |parts: &[&str]| {
-            Principal::new(
-                parts.iter().map(|part| (*part).to_owned()).collect(),
-                "R".to_owned(),
-            )
-        };
-        assert!(of(&["a", "b"]).is_well_formed());
-        for parts in [
-            &["a/b"][..],
-            &["a@R"],
-            &["a\\"],
-            &["a\n"],
-            &["a", "b", "c"],
-            &[],
-            &[""],
+    fn malformed_and_ambiguous_names_are_rejected() {
+        for text in [
+            "", "@R", "a/@R", "/a@R", "a/b/c@R", "a@", "a@R@S", "a@R/S", "a\n@R", "a\\@R",
+            "a\\/b@R",
         ] {
-            assert!(!of(parts).is_well_formed(), "{parts:?}");
+            let parsed = Principal::parse(text, Some("R"));
+            assert!(parsed.is_err(), "{text:?}: {parsed:?}");
         }
-        assert_eq!(of(&["a\nb"]).to_string(), "a\\nb@R");
     }
 }

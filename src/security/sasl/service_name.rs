@@ -2,10 +2,6 @@
 //!
 //! Corresponds to Java's `SecurityUtils.getServerPrincipal` and `SaslServerPrincipal`.
 
-use std::net::ToSocketAddrs;
-
-use crate::tls::context::reverse_lookup;
-
 /// Stands for the host name of the server that is dialled.
 const ANY_HOST: &str = "_HOST";
 
@@ -42,13 +38,6 @@ impl ServiceName {
     pub fn host(&self, dialled: impl FnOnce() -> String) -> String {
         self.host.clone().unwrap_or_else(dialled).to_lowercase()
     }
-}
-
-/// The name that reverse DNS gives to the address of `host`, like Java's `InetAddress.getCanonicalHostName`. Blocks.
-pub fn canonical_host(host: &str) -> Option<String> {
-    let addresses = (host, 0).to_socket_addrs().ok()?;
-    // The JVM prefers IPv4.
-    reverse_lookup(addresses.min_by_key(|address| address.is_ipv6())?.ip())
 }
 
 #[cfg(test)]

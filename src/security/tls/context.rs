@@ -1,7 +1,7 @@
 //! Builds the rustls configurations from the settings, and rebuilds them when a store changes. Open connections keep
 //! their old configuration. Corresponds to Java's `SSLContextAndOptions` and `FileChangeWatcher`.
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -23,6 +23,7 @@ use super::store::{self, KeyEntry, StoreError};
 use super::trust::{ClientVerifier, Purpose, ServerVerifier, Trust};
 use super::x509::Certificate;
 use super::{ciphers, names};
+use crate::dns::reverse_lookup;
 
 pub struct Context {
     settings: Tls,
@@ -412,32 +413,4 @@ impl rustls::client::ResolvesClientCert for Keys {
     fn has_certs(&self) -> bool {
         true
     }
-}
-
-/// Forward-confirmed reverse DNS lookup. Blocks.
-pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
-    let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
-    let mut name = [0u8; 1025];
-    // SAFETY: both pointers are valid for the lengths passed with them.
-    let failed = unsafe {
-        libc::getnameinfo(
-            raw.as_ptr().cast(),
-            raw.len(),
-            name.as_mut_ptr().cast(),
-            name.len() as libc::socklen_t,
-            std::ptr::null_mut(),
-            0,
-            libc::NI_NAMEREQD,
-        )
-    };
-    let end = name.iter().position(|b| *b == 0)?;
-    let name = std::str::from_utf8(&name[..end]).ok()?;
-    (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
-}
-
-/// The owner of an address can give it any reverse DNS name, so the name must resolve back to the address, as in
-/// `InetAddress.getHostName`. Blocks.
-pub(super) fn resolves_to(name: &str, address: IpAddr) -> bool {
-    let found = (name, 0).to_socket_addrs();
-    found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))
 }

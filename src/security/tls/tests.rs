@@ -15,7 +15,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::aws_lc::{self, Crl};
-use super::context::{Context, Current, resolves_to};
+use super::context::{Context, Current};
 use super::session::{Handshake, Session};
 use super::trust::Trust;
 use super::{names, pem, store};
@@ -635,15 +635,6 @@ fn revoked_certificates_are_found_in_their_list() {
     let judge = |name: &str| aws_lc::is_revoked(&trust.chain(&chain(name)).unwrap(), &list);
     assert_eq!(judge("revoked.pem"), Ok(true));
     assert_eq!(judge("bob.pem"), Ok(false));
-}
-
-#[test]
-fn the_name_of_an_address_has_to_resolve_to_it() {
-    let fits = |name, address: &str| resolves_to(name, address.parse().unwrap());
-    assert!(fits("localhost", "127.0.0.1"));
-    assert!(fits("localhost", "::ffff:127.0.0.1"));
-    assert!(!fits("localhost", "192.0.2.1"));
-    assert!(!fits("192.0.2.2", "192.0.2.1"));
 }
 
 #[test]

@@ -1,0 +1,53 @@
+//! Reverse DNS, for the host names in certificates and principals. Corresponds to the JDK's `InetAddress`.
+
+use std::net::{IpAddr, ToSocketAddrs};
+
+/// The name that reverse DNS gives to the address of `host`, like Java's `InetAddress.getCanonicalHostName`. Blocks.
+pub fn canonical_host(host: &str) -> Option<String> {
+    let addresses = (host, 0).to_socket_addrs().ok()?;
+    // The JVM prefers IPv4.
+    reverse_lookup(addresses.min_by_key(|address| address.is_ipv6())?.ip())
+}
+
+/// Forward-confirmed reverse DNS lookup. Blocks.
+pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
+    let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
+    let mut name = [0u8; 1025];
+    // SAFETY: both pointers are valid for the lengths passed with them.
+    let failed = unsafe {
+        libc::getnameinfo(
+            raw.as_ptr().cast(),
+            raw.len(),
+            name.as_mut_ptr().cast(),
+            name.len() as libc::socklen_t,
+            std::ptr::null_mut(),
+            0,
+            libc::NI_NAMEREQD,
+        )
+    };
+    let end = name.iter().position(|b| *b == 0)?;
+    let name = std::str::from_utf8(&name[..end]).ok()?;
+    (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
+}
+
+/// The owner of an address can give it any reverse DNS name, so the name must resolve back to the address, as in
+/// `InetAddress.getHostName`. Blocks.
+fn resolves_to(name: &str, address: IpAddr) -> bool {
+    let found = (name, 0).to_socket_addrs();
+    found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn the_name_of_an_address_has_to_resolve_to_it() {
+        let fits = |name, address: &str| resolves_to(name, address.parse().unwrap());
+        assert!(fits("localhost", "127.0.0.1"));
+        assert!(fits("localhost", "::ffff:127.0.0.1"));
+        assert!(!fits("localhost", "192.0.2.1"));
+        assert!(!fits("192.0.2.2", "192.0.2.1"));
+    }
+}
