@@ -17,7 +17,8 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update && apt-get install -y --no-install-recommends busybox-static clang docker.io libclang-dev
+      - run: apt-get update
+      - run: apt-get install -y --no-install-recommends busybox-static clang docker.io libclang-dev libgssapi-krb5-2
       - run: docker/release target/dist
       - uses: actions/upload-artifact@v4
         with:
