@@ -1,7 +1,7 @@
 //! All fuzz targets in one program, so that it is linked once. See `../run`.
 //!
-//! `FUZZ_TARGET` names the target, or is `list`. If `FUZZ_SEEDS` names a directory, the target's seeds are written there
-//! before libFuzzer starts.
+//! `FUZZ_TARGET` names the target, or is `list`. If `FUZZ_SEEDS` names a directory, the target's seeds are written
+//! there before libFuzzer starts.
 
 #![no_main]
 
