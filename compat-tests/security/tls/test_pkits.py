@@ -18,8 +18,13 @@ pytestmark = [pytest.mark.java, pytest.mark.openssl]
 ROOT = "TrustAnchorRootCertificate"
 BADLY_SIGNED = ("BadSignedCACert", "InvalidEESignatureTest3EE")
 
-# What Java accepts and Ferrokeeper refuses.
-STRICTER_WITH_CRLS = set()
+# What Java accepts and Ferrokeeper refuses, because AWS-LC does not support the scope of their CRLs.
+STRICTER_WITH_CRLS = {
+    "ValidIDPwithindirectCRLTest22EE",
+    "ValiddistributionPointTest7EE",
+    "ValidonlySomeReasonsTest18EE",
+    "ValidonlySomeReasonsTest19EE",
+}
 
 
 class Certificate:
