@@ -1,60 +1,59 @@
 """Two builds of Ferrokeeper, row by row: what a change gains or costs."""
 
-import os
+import contextlib
 import signal
 import time
 from itertools import cycle
 from math import comb
 from statistics import median
 
+from load import RUN_SECONDS_MAX, finish, start_zkload
+from programs import BEFORE
 from rows import FERRO
 from servers import Failed
 
-BEFORE = "before"
 FIGURES = {"per_second": "a second", "cpu_us_per_op": "us of CPU each"}
 # A shared machine changes its speed within a tenth of a second, by more than most changes of the code gain or cost.
 TURN_SECONDS = 0.02
-ROUND_SECONDS_MAX = 900
 
 
-def in_turns(load, servers, args):
-    """One round for both builds at once: each runs with its load for a moment, while the other one is paused with its.
-    Returns their figures. Their latencies mean nothing, because they include the pauses."""
-    loads = []
-    try:
-        for server in servers:
-            server.resume()
-        os.sync()
-        loads += (load.start(server, args) for server in servers)
-        take_turns(list(zip(servers, loads)))
-        results = [load.finish(process, ROUND_SECONDS_MAX) for process in loads]
-    finally:
-        for process in loads:
-            process.kill()
-            process.wait()
-        for server in servers:
-            if server.alive():
-                server.pause()
-    return [result | {"per_second": result["per_second"] * len(servers)} for result in results]
+def measure(comparison, row):
+    """Both builds run each round together, in turns. The latencies mean nothing, because they include the pauses."""
+    options, measured = comparison.options, {BEFORE: [], FERRO: []}
+    comparison.prepare(row)
+    for number in range(options.rounds):
+        # Neither build always begins.
+        kinds = [FERRO, BEFORE] if number % 2 else [BEFORE, FERRO]
+        clusters = [comparison.long_running(kind, row.members) for kind in kinds]
+        with contextlib.ExitStack() as stack:
+            start = lambda cluster: start_zkload(
+                comparison.programs, cluster, row.args, options.warmup, options.seconds
+            )
+            loads = [stack.enter_context(start(cluster)) for cluster in clusters]
+            take_turns(list(zip(clusters, loads)))
+            for kind, result in zip(kinds, map(finish, loads)):
+                measured[kind].append(result | {"per_second": result["per_second"] * len(kinds)})
+        # Two processes of one build differ by some percent for as long as they run.
+        comparison.end_running()
+    return measured
 
 
 def take_turns(sides):
     """Ends when all loads have. One that is done keeps its turns, or the other one would get more time."""
 
     def send(side, what):
-        server, load = side
-        for pid in server.pids().split(","):
-            os.kill(int(pid), what)
+        cluster, load = side
+        cluster.send(what)
         load.send_signal(what)
 
     for side in sides:
         send(side, signal.SIGSTOP)
-    deadline = time.monotonic() + ROUND_SECONDS_MAX
+    deadline = time.monotonic() + RUN_SECONDS_MAX
     for side in cycle(sides):
         if all(load.poll() is not None for _, load in sides):
             return
         if time.monotonic() > deadline:
-            raise Failed(f"the load generators did not end within {ROUND_SECONDS_MAX} s")
+            raise Failed(f"the load generators did not end within {RUN_SECONDS_MAX} s")
         send(side, signal.SIGCONT)
         time.sleep(TURN_SECONDS)
         send(side, signal.SIGSTOP)
@@ -69,17 +68,14 @@ def interval(values):
     return ordered[left_out], ordered[-1 - left_out]
 
 
-def table(rows, results):
+def table(results):
     """The change is the median over the rounds; then its interval."""
     lines = [
         "| row | " + " | ".join(f"{label}: before, now | change" for label in FIGURES.values()) + " |",
         "|---" + "|---:" * 2 * len(FIGURES) + "|",
     ]
-    for row in rows:
-        rounds = results["rows"][row.name]
-        if "failed" in rounds:
-            continue
-        cells = [row.name]
+    for name, rounds in results.items():
+        cells = [name]
         for figure in FIGURES:
             before, now = ([result[figure] for result in rounds[kind]] for kind in (BEFORE, FERRO))
             changes = [new / old - 1 for old, new in zip(before, now)]

@@ -1,134 +1,238 @@
-"""Measures row after row, one server after the other, round after round. Knows no single row, nor what its servers are."""
+"""Measures one row at a time, and in a row one kind of server after the other."""
 
+import contextlib
+import math
 import os
+import re
+import shutil
+import signal
+import struct
 import subprocess
+import time
 
-from against import BEFORE, in_turns
-from rows import FERRO, JAVA
-from servers import Bare, Failed, Load
+import load
+from programs import memory_gib
+from rows import DESCRIPTORS, ETCD, FERRO, FLOOR, JAVA, OFFERED_RATES, WARMUP_LOADS, open_loop
+from servers import Cluster, Failed
+
+# For the rows of load, whose trees have less than a million znodes. By the number of members.
+HEAP_GIB = {1: 4, 3: 3}
+HEAP_BYTES_PER_ZNODE = 800
+# Java is warm when its compilers take at most this share of its CPU time.
+JIT_PERCENT_MAX = 5
+# The JVM of the Java client is new in each measurement, and warms up this many times as long as zkload.
+CLIENT_WARMUP_FACTOR = 8
+# An open loop that completes less than this share of its rate is falling behind.
+SUSTAINED_SHARE = 0.9
 
 
-class Comparison:
-    def __init__(self, options, commands, results):
-        self.options, self.commands, self.results = options, commands, results
-        self.load = Load(commands["zkload"])
-        self.kinds = [kind for kind in (JAVA, BEFORE, FERRO) if kind in commands]
-        self.shared = {}
-        self.failures = []
+class Omitted(Exception):
+    """This machine cannot run the row with this kind of server."""
 
-    def new_server(self, kind, name):
-        raise NotImplementedError
 
-    def special(self):
-        """Works that start servers of their own, by the names of their rows."""
-        raise NotImplementedError
+class Comparison(contextlib.AbstractContextManager):
+    def __init__(self, options, programs):
+        self.options, self.programs = options, programs
+        self.running, self.cleanup = {}, contextlib.ExitStack()
+        self.trees = options.dir / "trees"
+        shutil.rmtree(self.trees, ignore_errors=True)
+        self.disk_delay = options.dir / "disk-delay"
+        self.disk_delay.write_bytes(bytes(8))
 
-    def estimate_special(self, row):
-        raise NotImplementedError
+    def __exit__(self, *_):
+        self.end_running()
+        shutil.rmtree(self.trees, ignore_errors=True)
 
-    def estimate(self, rows):
-        """Seconds that these rows will take, on a machine that does nothing else."""
-        o, total = self.options, 0
-        for row in rows:
-            if not row.args:
-                total += self.estimate_special(row)
-                continue
-            runs = 1 if BEFORE in self.kinds else len(self.kinds)
-            total += o.rounds * (runs * (o.warmup + o.seconds + 1) + (o.seconds + 2 if row.floor else 0))
-            total += o.warmup + o.seconds + 1 if row.bare else 0
-            total += o.java_warmup + 1 if JAVA in self.kinds else 0
-        return total
-
-    def note(self, row, kind, result):
-        self.results["rows"].setdefault(row.name, {}).setdefault(kind, []).append(result)
-
-    def fail(self, row, kind, why):
-        print(f"    FAILED: {why}", flush=True)
-        self.failures.append(f"{row.name}, {kind}: {why}")
-        self.results["rows"].setdefault(row.name, {}).setdefault("failed", {})[kind] = str(why)
-
-    # Works that share one long-lived pair of servers.
-
-    def shared_server(self, kind):
-        server = self.shared.get(kind)
-        if server is None or not server.alive():
-            server = self.shared[kind] = self.new_server(kind, "load")
-            server.start()
-            server.pause()
-        return server
-
-    def load_row(self, row):
-        o = self.options
-        broken = set()
-
-        def one(kind, warmup, seconds):
-            server = self.shared_server(kind)
-            server.resume()
-            try:
-                return self.load.run(server, row.args + ["--warmup", str(warmup), "--seconds", str(seconds)])
-            finally:
-                if server.alive():
-                    server.pause()
-
-        if JAVA in self.kinds:
-            # The JIT compiles what runs often: without this the first rounds would measure the interpreter.
-            try:
-                print(f"  {row.name}: warming {JAVA} up", flush=True)
-                one(JAVA, 0, o.java_warmup)
-            except Failed as why:
-                broken.add(JAVA)
-                self.fail(row, JAVA, why)
-        for n in range(o.rounds):
-            print(f"  {row.name}: round {n + 1} of {o.rounds}", flush=True)
-            for kind in self.kinds:
-                if kind in broken:
-                    continue
+    def measure(self, row):
+        """The results of each kind of server, and the reasons for those that are missing."""
+        measured = {}
+        kinds = [kind for kind in row.kinds if kind in self.programs.kinds]
+        self.prepare(row)
+        for _ in range(self.options.rounds if row.has_rounds else 1):
+            for kind in list(kinds):
                 try:
-                    self.note(row, kind, one(kind, o.warmup, o.seconds))
-                except Failed as why:
-                    broken.add(kind)
-                    self.fail(row, kind, why)
-            if row.floor:
-                args = ["floor", "--dir", o.dir, "--warmup", "1", "--seconds", str(o.seconds)]
-                for result in self.load.together(args, o.suite.servers):
-                    self.note(row, "floor", result)
-        if row.bare:
-            server = Bare(self.commands["zkload"], os.path.join(o.dir, "bare"))
-            try:
-                server.start()
-                args = row.args + ["--warmup", str(o.warmup), "--seconds", str(o.seconds)]
-                self.note(row, "bare", self.load.run(server, args))
-            finally:
-                server.remove()
+                    for result in getattr(self, row.method)(row, kind):
+                        print(f"  {kind}: {brief(result)}", flush=True)
+                        measured.setdefault(kind, []).append(result)
+                except (Omitted, Failed, OSError, subprocess.SubprocessError) as why:
+                    key = "omitted" if isinstance(why, Omitted) else "failed"
+                    print(f"  {kind}: {key}: {why}", flush=True)
+                    measured.setdefault(key, {})[kind] = str(why)
+                    measured.pop(kind, None)
+                    kinds.remove(kind)
+                    self.end_running()
+        return measured
 
-    def load_row_in_turns(self, row):
-        o = self.options
-        args = row.args + ["--warmup", str(o.warmup), "--seconds", str(o.seconds)]
-        for n in range(o.rounds):
-            print(f"  {row.name}: round {n + 1} of {o.rounds}", flush=True)
-            # Neither build always begins.
-            kinds = self.kinds[::-1] if n % 2 else self.kinds
-            servers = [self.shared_server(kind) for kind in kinds]
-            for kind, result in zip(kinds, in_turns(self.load, servers, args)):
-                self.note(row, kind, result)
-            # Two processes of one build differ by some percent, as long as they run.
-            self.end_shared()
+    def prepare(self, row):
+        if any(len(cluster.members) != row.members for cluster in self.running.values()):
+            self.end_running()
+        # The servers have mapped this file, so it must not be truncated.
+        with open(self.disk_delay, "r+b") as file:
+            file.write(struct.pack("II", row.is_disk_slow, 0))
 
-    def run(self, row):
-        print(f"{row.title}", flush=True)
-        # A row that runs again replaces its old results.
-        self.results["rows"][row.name] = {}
-        try:
-            of_load = self.load_row_in_turns if BEFORE in self.kinds else self.load_row
-            self.special().get(row.name, of_load)(row)
-        except (Failed, OSError, subprocess.SubprocessError, ValueError, KeyError) as why:
-            # The other rows are worth having all the same.
-            self.fail(row, "run", why)
+    def cluster(self, kind, size, heap_gib=1, wrapper=()):
+        preload = ["env", f"LD_PRELOAD={self.programs.disk_library}", f"FAULT_DISK={self.disk_delay}"]
+        command = [*wrapper, *preload, *self.programs.command(kind, heap_gib)]
+        return Cluster(kind, command, self.options.dir / kind, size)
 
-    def end_shared(self):
-        for server in self.shared.values():
-            server.remove()
-        self.shared = {}
+    # Rows of load. Java and Ferrokeeper keep running from row to row, and are paused while others are measured.
 
-    def end(self):
-        self.end_shared()
+    def long_running(self, kind, size):
+        if kind not in self.running:
+            cluster = self.running[kind] = self.cleanup.enter_context(self.cluster(kind, size, HEAP_GIB[size]))
+            cluster.start()
+            if kind == JAVA:
+                print("  warming Java up", flush=True)
+                # Three JVMs each compile the same code, on the same cores.
+                seconds = self.options.java_warmup * (2 if size > 1 else 1) / len(WARMUP_LOADS)
+                for args in WARMUP_LOADS:
+                    load.zkload(self.programs, cluster, args, 0, seconds)
+        return self.running[kind]
+
+    def end_running(self):
+        self.cleanup.close()
+        self.running.clear()
+
+    def under_load(self, row, kind, run):
+        """The result of `run(cluster)`, with a warm server."""
+        if kind in (ETCD, FLOOR):
+            with self.cluster(kind, row.members) as cluster:
+                cluster.start()
+                return run(cluster)
+        cluster = self.long_running(kind, row.members)
+        cluster.resume()
+        for _ in range(self.options.attempts):
+            result = run(cluster)
+            cluster.settle()
+            if result["jit_percent"] <= JIT_PERCENT_MAX:
+                break
+            print(f"  {kind}, still compiling: {brief(result)}", flush=True)
+        cluster.pause()
+        return result | heap(kind, HEAP_GIB[row.members])
+
+    def run_zkload(self, cluster, args):
+        return load.zkload(self.programs, cluster, args, self.options.warmup, self.options.seconds)
+
+    def zkload(self, row, kind):
+        def run(cluster):
+            if kind != ETCD:
+                return self.run_zkload(cluster, row.args)
+            command = [*self.programs.etcd_load, *row.args]
+            return load.client_load(command, cluster, self.options.warmup, self.options.seconds)
+
+        result = self.under_load(row, kind, run)
+        if row.is_disk_slow and result["p50_us"] < 1000:
+            raise Failed("the delay of fsync had no effect")
+        yield result
+
+    def java_client(self, row, kind):
+        command, warmup = [*self.programs.java_load, *row.args], CLIENT_WARMUP_FACTOR * self.options.warmup
+        yield self.under_load(
+            row, kind, lambda cluster: load.client_load(command, cluster, warmup, self.options.seconds)
+        )
+
+    def sweep(self, row, kind):
+        for rate in OFFERED_RATES:
+            result = self.under_load(row, kind, lambda cluster: self.run_zkload(cluster, open_loop(rate)))
+            if result["per_second"] < SUSTAINED_SHARE * rate:
+                return
+            yield {"rate": rate} | result
+
+    # Rows with servers of their own.
+
+    def clients(self, row, kind):
+        self.end_running()
+        with self.cluster(kind, 1, wrapper=["prlimit", f"--nofile={DESCRIPTORS}"]) as cluster:
+            cluster.start()
+            server, usage = cluster.members[0], load.Usage()
+            # This process may have the same limit as the server.
+            with load.sessions(server.port, DESCRIPTORS - 100) as held:
+                yield {"clients": held, "rss_bytes": server.rss_bytes()} | usage.result() | heap(kind, 1)
+
+    def tree(self, kind):
+        """The data directory of a large tree. Java gets an export: a snapshot without a log, which starts fastest."""
+        if not (self.trees / kind).exists():
+            self.trees.mkdir(exist_ok=True)
+            if kind == FERRO:
+                self.fill()
+            else:
+                config = self.trees / "zoo.cfg"
+                config.write_text(f"dataDir={self.tree(FERRO)}\nclientPort=2181\n")
+                subprocess.run([self.programs.ferrokeeper, "export", config, self.trees / kind], check=True)
+        return self.trees / kind
+
+    def fill(self):
+        args = ["fill", "--nodes", str(self.options.znodes), "--batch", "100", "--connections", "8", "--keep"]
+        with Cluster(FERRO, self.programs.command(FERRO), self.options.dir / "fill", 1) as cluster:
+            cluster.start()
+            print(f"  fill: {brief(load.zkload(self.programs, cluster, args, 0, 0.1))}", flush=True)
+            cluster.settle()
+            cluster.members[0].stop()
+            cluster.members[0].data.rename(self.trees / FERRO)
+
+    @contextlib.contextmanager
+    def filled(self, row, kind):
+        """A cluster that is not started yet, and its heap. A majority of the members have the large tree."""
+        self.end_running()
+        heap_gib = math.ceil(self.options.znodes * HEAP_BYTES_PER_ZNODE / 2**30)
+        if kind == JAVA and row.members * heap_gib > 0.8 * memory_gib():
+            raise Omitted(f"{row.members} x {heap_gib} GiB of heap do not fit into this machine")
+        with self.cluster(kind, row.members, heap_gib) as cluster:
+            for member in cluster.members[:2]:
+                shutil.copytree(self.tree(kind), member.data, dirs_exist_ok=True)
+            os.sync()
+            yield cluster, heap(kind, heap_gib)
+
+    def check_tree(self, member):
+        if (znodes := member.znodes()) < self.options.znodes:
+            raise Failed(f"member {member.number} serves {znodes} znodes of {self.options.znodes}")
+        return {"znodes": znodes}
+
+    def start(self, row, kind):
+        with self.filled(row, kind) as (cluster, result):
+            server, usage = cluster.members[0], load.Usage()
+            result |= {"start_s": round(cluster.start(), 3)} | usage.result() | self.check_tree(server)
+            cluster.settle()
+            result["rss_bytes"] = server.rss_bytes()
+            if kind == JAVA:
+                result["live_heap_bytes"] = live_heap_bytes(server)
+            yield result
+
+    def join(self, row, kind):
+        with self.filled(row, kind) as (cluster, result):
+            *others, joiner = cluster.members
+            cluster.client_members = others
+            cluster.start(others)
+            load.zkload(self.programs, cluster, row.args, 0, self.options.java_warmup * 2 if kind == JAVA else 2)
+            cluster.settle()
+            warmup = self.options.warmup
+            with load.start_zkload(self.programs, cluster, row.args, warmup, load.RUN_SECONDS_MAX) as process:
+                # zkload first creates its znodes and sessions.
+                time.sleep(warmup + 0.2)
+                seconds = cluster.start([joiner])
+                process.send_signal(signal.SIGINT)
+                result |= load.finish(process) | {"start_s": round(seconds, 3)} | self.check_tree(joiner)
+            cluster.settle()
+            quiet = load.zkload(self.programs, cluster, row.args, warmup, max(seconds, self.options.seconds))
+            yield result | {"quiet_p99_us": quiet["p99_us"], "quiet_steal_percent": quiet["steal_percent"]}
+
+
+def heap(kind, gib):
+    return {"heap_gib": gib} if kind == JAVA else {}
+
+
+def live_heap_bytes(server):
+    def jcmd(command):
+        return subprocess.run(["jcmd", str(server.process.pid), command], capture_output=True, text=True).stdout
+
+    jcmd("GC.run")
+    if not (used := re.search(r"used (\d+)K", jcmd("GC.heap_info"))):
+        raise Failed("jcmd does not report the heap")
+    return int(used[1]) * 1024
+
+
+def brief(result):
+    keys = (
+        "rate per_second p50_us p99_us quiet_p99_us cpu_us_per_op clients start_s rss_bytes jit_percent steal_percent"
+    )
+    return ", ".join(f"{key} {result[key]:,}" for key in keys.split() if result.get(key))

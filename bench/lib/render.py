@@ -1,354 +1,276 @@
-"""Table (Markdown) and plots (SVG, written by hand) from saved figures. Runs nothing."""
+"""Turns saved results into tables, the plot, and the generated blocks of README and handbook. Measures nothing."""
 
-import os
-from math import floor
-from math import log10 as log
-from statistics import median
+import json
+import re
+import textwrap
+from operator import itemgetter
 
-from rows import FERRO, JAVA, figure, judge, worst_second
+from plot import latency_plot
+from rows import CPU, ETCD, FERRO, FLOOR, JAVA, MEMORY_PER_ZNODE, P50, P99, ROWS, SERVES, THROUGHPUT, ZNODES, Metric
 
-COLOURS = {JAVA: "#c9704c", FERRO: "#2f6f9f"}
-NAMES = {JAVA: "Java ZooKeeper", FERRO: "Ferrokeeper"}
+KINDS = (JAVA, ETCD, FERRO, FLOOR)
+GROUPS = {3: "An ensemble of three", 1: "One server"}
+STEAL = Metric("steal", " %", itemgetter("steal_percent"))
+GENERATOR_CORES = Metric("generator", "", itemgetter("generator_cores"))
+OTHER_CORES = Metric("other", "", itemgetter("others_cores"))
+LIVE_HEAP = Metric("live heap", " B", lambda result: result["live_heap_bytes"] / result["znodes"])
+JIT = Metric("JIT", " %", itemgetter("jit_percent"))
 
-
-def write(suite, results, directory, name):
-    with open(os.path.join(directory, f"{name}.md"), "w") as f:
-        f.write(table(suite, results))
-    plots = [("throughput", throughput_plot), ("cpu", cpu_plot), ("latency", latency_plot)]
-    plots.append(("changes", changes_plot) if suite.name == "ensemble" else ("memory", memory_plot))
-    for suffix, draw in plots:
-        svg = draw(suite, results)
-        if svg:
-            with open(os.path.join(directory, f"{name}-{suffix}.svg"), "w") as f:
-                f.write(svg)
-
-
-def number(value, digits):
-    return "-" if value is None else f"{value:,.{digits}f}"
-
-
-def ratio_text(ferro, java):
-    if not java or not ferro:
-        return "-"
-    return f"{ferro / java:.1f}" if ferro >= java else f"1/{java / ferro:.1f}"
+README_LINES = [
+    ("ensemble/get", THROUGHPUT, "reads, 1,000 outstanding"),
+    ("ensemble/set", THROUGHPUT, "writes, 1,000 outstanding"),
+    ("ensemble/java-client", THROUGHPUT, "90 % reads through the Java client, 1,000 outstanding"),
+    ("ensemble/one-write", P50, "one write at a time: median latency"),
+    ("ensemble/one-write-slow", P50, "the same if an fsync takes 1 ms longer"),
+    ("ensemble/lock", THROUGHPUT, "a lock changing hands"),
+    ("ensemble/steady", CPU, "CPU time per request at 5,000 requests/s, half writes"),
+    ("standalone/start", MEMORY_PER_ZNODE, "one server with {znodes} znodes: memory per znode"),
+    ("standalone/start", SERVES, "one server with {znodes} znodes: start"),
+]
+FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
 
-def halting(machine):
-    """What a wake-up costs in a virtual machine depends on it."""
-    waits = machine.get("halt_poll_us")
-    if waits is None:
-        return ""
-    return f"Idle processors wait {waits} us for work before they halt. " if waits else "Idle processors halt at once. "
-
-
-def rounds(run):
-    """How often it was measured, as the beginning of a sentence."""
-    if run.get("rounds") == 1:
-        return "Each figure is from one round"
-    return f"Each figure is the median of {run.get('rounds', '')} alternating rounds"
-
-
-def table(suite, results):
-    machine, run = results.get("machine", {}), results.get("run", {})
-    lines = [
-        f"# Java ZooKeeper {machine.get('zookeeper', '')} and Ferrokeeper, {suite.title}",
-        "",
-        f"{machine.get('cpu', '')}, {machine.get('memory', '')}, Linux {machine.get('kernel', '')}; "
-        f"{machine.get('java', '')}, heap {machine.get('heap', '4g')}. {halting(machine)}{run.get('date', '')}.",
-        "",
-        f"{suite.setting} {rounds(run)} of {run.get('seconds', '')} s after warm-up.",
-        "",
-        "| work | figure | Java | Ferrokeeper | ratio | target | met |",
-        "|---|---|---:|---:|---:|---|---|",
-    ]
-    for row in suite.rows:
-        found = results["rows"].get(row.name)
-        if not found:
-            continue
-        title = row.title
-        for target in row.targets:
-            java, ferro, value, met = judge(target, found)
-            ratio = ratio_text(ferro, java)
-            if target.against == "floor" and value is not None:
-                ratio = f"{value:.2f} (floor {figure(found['floor'], 'sum_of_p50_us'):.1f} us)"
-            verdict = "-" if met is None else "yes" if met else "**no**"
-            lines.append(
-                f"| {title} | {target.label}, {target.unit} | {number(java, target.digits)} | "
-                f"{number(ferro, target.digits)} | {ratio} | {target.wanted()} | {verdict} |"
-            )
-            title = ""
-        for kind, why in found.get("failed", {}).items():
-            lines.append(f"| {title or row.title} | failed: {kind} | | | | {why} | **no** |")
-    extra = generator(suite, results) + bare(suite, results) + extras(suite, results)
-    return "\n".join(lines + extra) + "\n"
-
-
-def generator(suite, results):
-    """Where the load generator took a whole core, the throughput is as much its own as the server's."""
-
-    def cores(name, kind, which):
-        found = results["rows"].get(name, {}).get(kind)
-        busy = figure(found, lambda r: r[which] * r["per_second"] / 1e6 if r.get(which) is not None else None)
-        return "-" if busy is None else f"{busy:.2f}"
-
-    rows = [row for row in suite.load_rows if results["rows"].get(row.name)]
-    if not rows:
-        return []
-    lines = [
-        "",
-        "How many cores were busy, the server's and the load generator's (one thread, so 1.00 at most):",
-        "",
-        "| work | Java | its load | Ferrokeeper | its load |",
-        "|---|---:|---:|---:|---:|",
-    ]
-    for row in rows:
-        each = [
-            cores(row.name, kind, which) for kind in (JAVA, FERRO) for which in ("cpu_us_per_op", "own_cpu_us_per_op")
-        ]
-        lines.append(f"| {row.title} | " + " | ".join(each) + " |")
-    return lines
-
-
-def bare(suite, results):
-    """How much of what is possible here the servers reach."""
-    rows = [(row, results["rows"].get(row.name, {})) for row in suite.load_rows]
-    rows = [(row, found) for row, found in rows if found.get("bare")]
-    if not rows:
-        return []
-    lines = [
-        "",
-        "What a server could reach at most: the same load at one thread that answers at once and keeps nothing (no "
-        "session, no tree, no log: `zkload bare`). What it takes is the kernel's, and what bounds it is the generator's.",
-        "",
-        "| work | nothing done, /s | us/op | p50, us | Ferrokeeper reaches | Java reaches |",
-        "|---|---:|---:|---:|---:|---:|",
-    ]
-    for row, found in rows:
-        most = figure(found["bare"], "per_second")
-
-        def part(kind):
-            done = figure(found.get(kind), "per_second")
-            return "-" if done is None else f"{100 * done / most:.0f} %"
-
-        lines.append(
-            f"| {row.title} | {number(most, 0)} | {number(figure(found['bare'], 'cpu_us_per_op'), 2)} | "
-            f"{number(figure(found['bare'], 'p50_us'), 1)} | {part(FERRO)} | {part(JAVA)} |"
-        )
-    return lines
-
-
-def extras(suite, results):
-    """Figures without a target that belong to the picture."""
-    lines = []
-    for kind in (JAVA, FERRO):
-        filled = results["rows"].get("fill-1m", {}).get(kind)
-        if filled:
-            one = filled[0]
-            lines.append(
-                f"- {NAMES[kind]}, filling {one['znodes']:,} znodes: {one['fill_per_second']:,.0f}/s, "
-                f"{one['fill_cpu_us_per_op']:.1f} us of CPU each; RSS {one['rss_mb']:,.0f} MB, "
-                f"{one['rss_after_restart_mb']:,.0f} MB after a restart; restart after SIGKILL "
-                f"{one['restart_after_kill_s']:.2f} s."
-            )
-        empty = results["rows"].get("empty", {}).get(kind)
-        if empty:
-            lines.append(f"- {NAMES[kind]}, empty: serves {figure(empty, 'start_s'):.3f} s after exec.")
-    kept = figure(results["rows"].get("fill-5m", {}).get(FERRO), "rate_kept_same_nodes")
-    if kept is not None:
-        lines.append(f"- Set rate with 5 million znodes when only 10 thousand of them are written: {kept:.2f} times.")
-    for kind in (JAVA, FERRO):
-        steady = results["rows"].get("steady", {}).get(kind)
-        if steady:
-            lines.append(
-                f"- {NAMES[kind]}, steady writes while a follower joins: {figure(steady, 'per_second'):,.0f}/s asked and "
-                f"done, p50 {figure(steady, 'p50_us'):,.0f} us, p99.9 {figure(steady, 'p99_9_us'):,.0f} us, worst second "
-                f"{figure(steady, worst_second):.2f} of the average; the follower needed {figure(steady, 'join_s'):.1f} s."
-            )
-        failover = results["rows"].get("failover", {}).get(kind)
-        if failover:
-            times = [one["ms"] for one in failover]
-            lines.append(
-                f"- {NAMES[kind]}, failover: median {median(times):,.0f} ms, worst {max(times):,.0f} ms of "
-                f"{len(times)}."
-            )
-    floors = results["rows"].get("set-1x1", {}).get("floor")
-    if floors and suite.servers > 1:
-        lines.append(
-            f"- {suite.servers} processes that only echo and fdatasync in turn, at the same time on this disk: "
-            f"p50 {figure(floors, 'p50_us'):,.0f} us, p99.9 {figure(floors, 'p99_9_us'):,.0f} us."
-        )
-    others = others_cores(results)
-    if others is not None:
-        lines.append(
-            f"- Cores busy with anything else during the measurements: {others:.2f} at the median"
-            + (" (**too much: throughput and latency are unreliable**)." if others > 0.2 else ".")
-        )
-    return [""] + lines if lines else []
-
-
-def others_cores(results):
-    """A busy machine must not pass for a quiet one."""
-    seen = [
-        r["others_cores"]
-        for row in results["rows"].values()
-        for kind in (JAVA, FERRO)
-        for r in row.get(kind, [])
-        if "others_cores" in r
-    ]
-    return median(seen) if seen else None
-
-
-# Plots. White background, so that they can be read on dark pages too.
-
-
-def svg(width, height, parts):
-    head = (
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
-        f'viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="12">'
-    )
-    return "\n".join([head, f'<rect width="{width}" height="{height}" fill="#ffffff"/>', *parts, "</svg>"]) + "\n"
-
-
-def text(x, y, words, anchor="start", size=12, colour="#222222"):
-    return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" font-size="{size}" fill="{colour}">{words}</text>'
-
-
-def bar(x, y, width, height, colour):
-    return f'<rect x="{x:.1f}" y="{y:.1f}" width="{max(width, 1):.1f}" height="{height}" fill="{colour}"/>'
-
-
-def legend(x, y):
-    parts = []
-    for kind in (JAVA, FERRO):
-        parts += [bar(x, y - 9, 10, 10, COLOURS[kind]), text(x + 15, y, NAMES[kind])]
-        x += 130
-    return parts
-
-
-def pairs_plot(heading, rows):
-    """A pair of bars for each (title, java, ferro, unit), each pair on its own scale: the lengths show the ratio."""
-    rows = [r for r in rows if r[1] is not None or r[2] is not None]
-    if not rows:
-        return None
-    left, full, step = 230, 330, 44
-    parts = [text(15, 25, heading, size=15)] + legend(left, 48)
-    for n, (title, java, ferro, unit) in enumerate(rows):
-        y = 64 + n * step
-        parts.append(text(left - 10, y + 19, title, "end"))
-        most = max(v for v in (java, ferro) if v)
-        for k, (kind, value) in enumerate(((JAVA, java), (FERRO, ferro))):
-            if value is None:
-                continue
-            width = full * value / most
-            parts += [
-                bar(left, y + k * 16, width, 14, COLOURS[kind]),
-                text(left + width + 6, y + k * 16 + 11, f"{short(value)}{unit}", size=11),
-            ]
-    return svg(700, 64 + len(rows) * step + 10, parts)
-
-
-def short(value):
-    """Three digits that count, with k and M where that is not enough."""
-    if value >= 1e6:
-        return f"{value / 1e6:.3g} M"
-    if value >= 1e4:
-        return f"{value / 1e3:.3g} k"
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
-def load_figures(suite, results, which, unit):
-    out = []
-    for row in suite.load_rows:
-        found = results["rows"].get(row.name, {})
-        out.append((row.title, figure(found.get(JAVA), which), figure(found.get(FERRO), which), unit))
-    return out
-
-
-def throughput_plot(suite, results):
-    return pairs_plot("Operations per second (longer is better)", load_figures(suite, results, "per_second", "/s"))
-
-
-def cpu_plot(suite, results):
-    return pairs_plot(
-        "Server CPU time for an operation (shorter is better)", load_figures(suite, results, "cpu_us_per_op", " us")
-    )
-
-
-def changes_plot(_, results):
-    shown = [
-        ("failover", "ms", "leader killed to first write", " ms"),
-        ("join", "join_s", "wiped follower joins", " s"),
-        ("steady", "p99_9_us", "p99.9 of writes meanwhile", " us"),
-    ]
-    rows = []
-    for name, which, title, unit in shown:
-        found = results["rows"].get(name, {})
-        rows.append((title, figure(found.get(JAVA), which), figure(found.get(FERRO), which), unit))
-    subject = "Failover, and a follower" if "failover" in results["rows"] else "A follower"
-    return pairs_plot(f"{subject} that joins with 1 million znodes (shorter is better)", rows)
-
-
-def memory_plot(_, results):
-    shown = [
-        ("empty", "rss_mb", "RSS, empty", " MB"),
-        ("idle", "rss_mb", "RSS, 10,000 idle sessions", " MB"),
-        ("fill-1m", "rss_after_restart_mb", "RSS, 1 million, restarted", " MB"),
-        ("fill-1m", "disk_mb", "disk, 1 million znodes", " MB"),
-        ("fill-1m", "restart_s", "restart, 1 million znodes", " s"),
-    ]
-    rows = []
-    for name, which, title, unit in shown:
-        found = results["rows"].get(name, {})
-        rows.append((title, figure(found.get(JAVA), which), figure(found.get(FERRO), which), unit))
-    return pairs_plot("Memory, disk, restart (shorter is better)", rows)
-
-
-def latency_plot(suite, results):
-    """Latency against percentile on logarithmic axes, for the rows in which latency is a target."""
-    shown = [
-        (row.title, results["rows"][row.name])
-        for row in suite.load_rows
-        if row.name in ("get-50x20", "set-50x20", "set-1x1", "mixed-50") and results["rows"].get(row.name)
-    ]
-    shown = [(title, found) for title, found in shown if found.get(JAVA) or found.get(FERRO)]
-    if not shown:
-        return None
-    points = ["p50", "p90", "p99", "p99_9", "p99_99"]
-    width, height = 300, 190
-    parts = [text(15, 25, "Latency in the closed loop, by percentile (lower is better)", size=15)] + legend(15, 48)
-    for n, (title, found) in enumerate(shown):
-        left, top = 60 + n % 2 * (width + 60), 85 + n // 2 * (height + 60)
-        lines = {
-            kind: [figure(found.get(kind), f"{p}_us") for p in points] for kind in (JAVA, FERRO) if found.get(kind)
+def files(directory, root=None):
+    """The content that each generated file should have, or None if the file should not exist. With `root`, includes
+    the project's README and handbook."""
+    results = Results(json.loads((directory / "results.json").read_text()))
+    wanted = {directory / "README.md": results.page(), directory / "latency.svg": results.plot()}
+    if root:
+        elections = json.loads((directory / "elections.json").read_text())
+        pages = {
+            root / "README.md": {"summary": results.summary(), "elections": elections_block(elections)},
+            root / "src/handbook/performance.md": {"results": results.handbook()},
         }
-        values = [v for line in lines.values() for v in line]
-        low, high = decade(min(values)), decade(max(values)) + 1
-        parts.append(text(left, top - 8, title))
-        for power in range(low, high + 1):
-            y = top + height * (high - power) / (high - low)
-            parts.append(f'<line x1="{left}" y1="{y:.1f}" x2="{left + width}" y2="{y:.1f}" stroke="#dddddd"/>')
-            parts.append(text(left - 6, y + 4, short_time(10.0**power), "end", 10))
-        for k, point in enumerate(points):
-            x = left + width * k / (len(points) - 1)
-            parts.append(text(x, top + height + 16, point.replace("_", "."), "middle", 10))
-        for kind, line in lines.items():
-            xy = [
-                (left + width * k / (len(points) - 1), top + height * (high - log10(v)) / (high - low))
-                for k, v in enumerate(line)
-            ]
-            path = " ".join(f"{x:.1f},{y:.1f}" for x, y in xy)
-            parts.append(f'<polyline points="{path}" fill="none" stroke="{COLOURS[kind]}" stroke-width="2"/>')
-            parts += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{COLOURS[kind]}"/>' for x, y in xy]
-    return svg(60 + 2 * (width + 60), 85 + (len(shown) + 1) // 2 * (height + 60), parts)
+        wanted |= {path: fill_blocks(path, blocks) for path, blocks in pages.items()}
+    return wanted
 
 
-def log10(value):
-    return log(max(value, 1e-3))
+def write(directory, root=None):
+    for path, content in files(directory, root).items():
+        if content is None:
+            path.unlink(missing_ok=True)
+        # The handbook is part of the binary, so a needless write would cause a build.
+        elif not path.exists() or path.read_text() != content:
+            path.write_text(content)
 
 
-def decade(value):
-    return floor(log10(value))
+def fill_blocks(path, blocks):
+    text = path.read_text()
+    for name, content in blocks.items():
+        start, end = f"<!-- bench:{name}: generated by `bench/compare --render` -->\n", "<!-- bench:end -->\n"
+        block = re.compile(f"{re.escape(start)}.*?{re.escape(end)}", re.DOTALL)
+        text, count = block.subn(lambda _: f"{start}{content}\n{end}", text)
+        if count != 1:
+            raise ValueError(f"{path} needs exactly one block from {start!r} to {end!r}")
+    return text
 
 
-def short_time(us):
-    return f"{us / 1e6:g} s" if us >= 1e6 else f"{us / 1e3:g} ms" if us >= 1e3 else f"{us:g} us"
+class Results:
+    def __init__(self, saved):
+        self.setup, self.date, self.measured = saved["setup"], saved["date"], saved["rows"]
+        self.rows = [row for row in ROWS if row.name in self.measured]
+        self.names = {
+            JAVA: f"Java ZooKeeper {self.setup['zookeeper']}",
+            ETCD: f"etcd {self.setup.get('etcd')}",
+            FERRO: "Ferrokeeper",
+            FLOOR: "floor",
+        }
+
+    def rounds(self, name, kind):
+        return self.measured.get(name, {}).get(kind, [])
+
+    def kinds(self, names):
+        return [kind for kind in KINDS if any(self.rounds(name, kind) for name in names)]
+
+    def cells(self, name, metric, kinds):
+        return [self.cell(metric, self.rounds(name, kind)) for kind in kinds]
+
+    def cell(self, metric, rounds):
+        text = quantity(metric, metric.of(rounds))
+        # The resident memory of a JVM depends on the heap that it is given.
+        if metric == MEMORY_PER_ZNODE and (live := LIVE_HEAP.of(rounds)):
+            text += f" (live heap: {quantity(LIVE_HEAP, live)})"
+        return text
+
+    def title(self, name, template):
+        znodes = max((result.get("znodes", 0) for kind in KINDS for result in self.rounds(name, kind)), default=0)
+        return template.format(znodes=f"{znodes / 1e6:.2g} million" if znodes else "many")
+
+    def method(self):
+        """How the results were measured, in the few sentences that accompany every table."""
+        setup = self.setup
+        commit = f" at commit {setup['commit']}" if "commit" in setup else ""
+        counts = sorted({len(self.rounds(row.name, FERRO)) for row in self.rows if row.has_rounds} - {0}) or [1]
+        rounds = "one round" if counts == [1] else f"the median of {' or '.join(map(str, counts))} rounds"
+        etcd = " etcd's reads are serializable, like ZooKeeper's." if ETCD in self.kinds(self.measured) else ""
+        return (
+            f"Measured on {self.date}{commit} by `bench/compare`. All members and the load generator share one machine "
+            f"({setup['cpu']}, {setup['memory']}) and one disk, with fsync on and values of 100 bytes. The kinds of "
+            f"server run in turn, Java after a warm-up. A figure of load is {rounds} of {setup['seconds']:g} s.{etcd}"
+        )
+
+    def summary(self):
+        lines = [line for line in README_LINES if self.rounds(line[0], FERRO)]
+        kinds = [kind for kind in self.kinds([name for name, _, _ in lines]) if kind != FLOOR]
+        body = [[self.title(name, label), *self.cells(name, metric, kinds)] for name, metric, label in lines]
+        return paragraphs(
+            table(["an ensemble of three", *map(self.names.get, kinds)], body),
+            wrap(f"{self.method()} [All results](bench/results/README.md) include the targets that were missed."),
+            self.plot_block("bench/results/latency.svg"),
+        )
+
+    def handbook(self):
+        sections = [wrap(self.method())]
+        for heading, rows in self.groups():
+            sections += [f"## {heading}", self.figures(rows), self.notes(rows)]
+        return paragraphs(*sections)
+
+    def page(self):
+        setup = self.setup
+        # With few outstanding requests, most of the latency is the time to wake an idle processor.
+        polling = f" Idle processors poll for {setup['halt_poll_us']} us." if "halt_poll_us" in setup else ""
+        sections = [
+            "<!-- Generated by `bench/compare --render` from results.json. -->\n# Results",
+            wrap(f"{self.method()} Linux {setup['kernel']}, {setup['java']}.{polling}"),
+            "[The method](../README.md#compare-ferrokeeper-java-zookeeper-and-etcd) explains the rows and columns.",
+            "## Targets",
+            self.targets(),
+        ]
+        for heading, rows in self.groups():
+            sections += [f"## {heading}", self.figures(rows, with_steal=True), self.notes(rows)]
+        if self.curves():
+            sections += ["## Latency against offered load", self.plot_block("latency.svg"), self.curve_table()]
+        return paragraphs(*sections, "## Conditions", self.conditions()) + "\n"
+
+    def groups(self):
+        for members, heading in GROUPS.items():
+            if rows := [row for row in self.rows if row.members == members and row.metrics]:
+                yield heading, rows
+
+    def figures(self, rows, with_steal=False):
+        kinds = self.kinds([row.name for row in rows])
+        body = []
+        for row in rows:
+            title = self.title(row.name, row.title)
+            steal = highest(STEAL, [result for kind in kinds for result in self.rounds(row.name, kind)])
+            for metric in row.metrics:
+                if any(cells := self.cells(row.name, metric, kinds)):
+                    body.append([title, metric.label, *cells, *[steal] * with_steal])
+                    title = steal = ""
+        return table(["workload", "metric", *map(self.names.get, kinds), *["steal"] * with_steal], body, labels=2)
+
+    def notes(self, rows):
+        return "\n".join(
+            wrap(f'- {self.names[kind]} {verb} in "{self.title(row.name, row.title)}": {why}.', indent="  ")
+            for row in rows
+            for key, verb in (("omitted", "was not measured"), ("failed", "failed"))
+            for kind, why in self.measured[row.name].get(key, {}).items()
+        )
+
+    def targets(self):
+        body = []
+        for row in self.rows:
+            measured = self.measured[row.name]
+            # The targets do not apply to a smaller tree.
+            if any(result.get("znodes", ZNODES) < ZNODES for result in self.rounds(row.name, FERRO)):
+                continue
+            for metric in row.metrics:
+                bounds = [bound for bound in row.bounds if bound.metric == metric and bound.value(measured)]
+                if not bounds:
+                    continue
+                limits = (
+                    f"{'at least' if b.at_least else 'at most'} {relative(b, b.at_least or b.at_most)}" for b in bounds
+                )
+                body.append(
+                    [
+                        f"{row.name.partition('/')[0]}: {self.title(row.name, row.title)}",
+                        metric.label,
+                        ", or ".join(limits),
+                        ", ".join(relative(bound, bound.value(measured)) for bound in bounds),
+                        "yes" if any(bound.is_met(measured) for bound in bounds) else "**no**",
+                    ]
+                )
+        return table(["workload", "metric", "target", "measured", "met"], body, labels=3)
+
+    def conditions(self):
+        body = []
+        for row in self.rows:
+            java, own = self.rounds(row.name, JAVA), self.rounds(row.name, FERRO)
+            heap = f"{java[0]['heap_gib']} GiB" if java else ""
+            cores = [highest(GENERATOR_CORES, own), highest(OTHER_CORES, java + own)]
+            body.append([row.name, heap, highest(JIT, java), *cores])
+        return table(["row", "Java's heap", "Java's JIT", "cores of Ferrokeeper's load", "cores of other work"], body)
+
+    def curves(self):
+        return {kind: self.rounds("ensemble/latency", kind) for kind in self.kinds(["ensemble/latency"])}
+
+    def plot(self):
+        return latency_plot(self.curves(), self.names) if self.curves() else None
+
+    def plot_block(self, path):
+        caption = (
+            "An ensemble of three in an open loop. Each line ends at the highest rate that the ensemble sustained."
+        )
+        return self.curves() and paragraphs(f"![Latency against offered load]({path})", caption)
+
+    def curve_table(self):
+        metrics = (P50, P99, CPU, STEAL)
+        body = [
+            [self.names[kind], f"{point['rate']:,}/s", *(highest(metric, [point]) for metric in metrics)]
+            for kind, curve in self.curves().items()
+            for point in curve
+        ]
+        return table(["server", "offered", *(metric.label for metric in metrics)], body)
+
+
+def elections_block(saved):
+    def cell(result):
+        return (
+            f"{result['disconnected']} of {result['clients']} disconnected, {result['failed']:,} writes fail, "
+            f"longest pause {number(result['longest_pause_ms'])} ms"
+        )
+
+    body = [[FAULTS[fault], cell(kinds[JAVA]), cell(kinds[FERRO])] for fault, kinds in saved["faults"].items()]
+    return paragraphs(
+        table(["the leader is", f"Java ZooKeeper {saved['zookeeper']}", "Ferrokeeper"], body, labels=3),
+        f"Measured on {saved['date']} by `bench/elections faults` on {saved['cores']} cores: {saved['rounds']} rounds together.",
+    )
+
+
+def number(value):
+    """Three significant digits."""
+    rounded = float(f"{value:.3g}")
+    return f"{rounded:,.0f}" if rounded >= 100 else f"{rounded:g}"
+
+
+def quantity(metric, value):
+    if value is None:
+        return ""
+    # A count is exact.
+    return f"{value:,}" if isinstance(value, int) else number(value) + metric.unit
+
+
+def highest(metric, rounds):
+    values = [value for result in rounds if (value := metric.of([result])) is not None]
+    return quantity(metric, max(values, default=None))
+
+
+def relative(bound, value):
+    if not bound.base:
+        return number(value) + bound.metric.unit if bound.metric.unit else f"{value:,.0f}"
+    return f"{number(value)}x {'Java' if bound.base == JAVA else 'the floor'}"
+
+
+def table(header, body, labels=1):
+    """The first `labels` columns are text, the others numbers."""
+    rule = "|" + "---|" * labels + "---:|" * (len(header) - labels)
+    lines = ["| " + " | ".join(cells) + " |" for cells in (header, *body)]
+    return "\n".join([lines[0], rule, *lines[1:]])
+
+
+def wrap(text, indent=""):
+    return textwrap.fill(text, 120, subsequent_indent=indent, break_on_hyphens=False)
+
+
+def paragraphs(*parts):
+    return "\n\n".join(part for part in parts if part)

@@ -1,0 +1,70 @@
+"""Builds or finds the programs of a comparison, and describes them and the machine."""
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from rows import ETCD, FERRO, FLOOR, JAVA
+
+from harness import java
+from harness.project import CACHE, ROOT, TARGET
+from harness.server import disk_library
+
+BENCH = ROOT / "bench"
+# The kind of the other build, for `--against`.
+BEFORE = "before"
+
+
+class Programs:
+    def __init__(self, kinds, before=None):
+        self.kinds, self.before = kinds, before
+        self.ferrokeeper = os.path.abspath(os.environ.get("FERROKEEPER") or TARGET / "release/ferrokeeper")
+        if not os.environ.get("FERROKEEPER"):
+            subprocess.run(["cargo", "build", "--release", "-p", "ferrokeeper"], cwd=ROOT, check=True)
+        self.zkload = [self.ferrokeeper, "bench"]
+        self.disk_library = disk_library()
+        self.classpath = java.classpath(logging=False)
+        self.java_load = ["java", "-cp", self.classpath, BENCH / "java/Load.java"]
+        self.etcd, self.etcd_load = CACHE / "etcd/server", [CACHE / "etcd/etcdload"]
+        if ETCD in kinds:
+            subprocess.run(["go", "build", "-o", f"{CACHE}/etcd/", ".", "tool"], cwd=BENCH / "etcd", check=True)
+
+    def command(self, kind, heap_gib=1):
+        """The command of a server, without the arguments that differ between members."""
+        # A compiler thread that ends takes the record of its CPU time along.
+        jvm = [f"-Xms{heap_gib}g", f"-Xmx{heap_gib}g", "-XX:-UseDynamicNumberOfCompilerThreads"]
+        return {
+            JAVA: ["java", *jvm, "-cp", self.classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain"],
+            ETCD: [self.etcd],
+            FERRO: [self.ferrokeeper, "server"],
+            BEFORE: [self.before, "server"],
+            FLOOR: [*self.zkload, "bare"],
+        }[kind]
+
+
+def setup():
+    """What the results depend on."""
+    cpu = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    facts = {
+        "cpu": f"{os.cpu_count()} x {cpu[1] if cpu else os.uname().machine}",
+        "memory": f"{memory_gib():.0f} GiB",
+        "kernel": os.uname().release,
+        "java": first_line("java", "--version"),
+        "zookeeper": java.VERSIONS["java"],
+        "etcd": re.search(r"etcd/server/v3 v(\S+)", (BENCH / "etcd/go.mod").read_text())[1],
+        # The last change of the code, so that a commit of the results does not make them look outdated.
+        "commit": first_line("git", "log", "-1", "--format=%h", "--", "src", "jute", "bench/src", "Cargo.*", ":!*.md"),
+    }
+    polling = Path("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
+    if polling.exists():
+        facts["halt_poll_us"] = int(polling.read_text()) // 1000
+    return facts
+
+
+def first_line(*command):
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout.partition("\n")[0] or "unknown"
+
+
+def memory_gib():
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30

@@ -1,0 +1,41 @@
+"""The published figures are those of the saved results in bench/results. Measures nothing."""
+
+import importlib
+import json
+import re
+import shutil
+
+import pytest
+
+from harness.project import ROOT
+
+pytestmark = pytest.mark.standard
+
+RESULTS = ROOT / "bench/results"
+PAGES = ("README.md", "src/handbook/performance.md")
+
+
+@pytest.fixture
+def render(monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "bench/lib")
+    return importlib.import_module("render")
+
+
+def test_pages_agree_with_the_results(render):
+    for path, content in render.files(RESULTS, ROOT).items():
+        assert (path.read_text() if path.exists() else None) == content, f"{path}: run `bench/compare --render`"
+
+
+def test_pages_follow_a_changed_result(render, tmp_path):
+    shutil.copy(RESULTS / "elections.json", tmp_path)
+    results = json.loads((RESULTS / "results.json").read_text())
+    results["rows"]["ensemble/set"]["ferrokeeper"] = [{"per_second": 987_654_321.0}]
+    (tmp_path / "results.json").write_text(json.dumps(results))
+    files = render.files(tmp_path, ROOT)
+    for page in PAGES:
+        assert "988,000,000/s" in files[ROOT / page]
+
+
+def test_readme_has_no_figure_outside_the_generated_blocks():
+    text = re.sub(r"<!-- bench:\w+: .*?<!-- bench:end -->", "", (ROOT / "README.md").read_text(), flags=re.DOTALL)
+    assert not re.findall(r"[\d,.]*\d(?:/s| us| ms| MB|x faster| times faster)\b", text)
