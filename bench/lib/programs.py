@@ -22,7 +22,8 @@ class Programs:
         self.ferrokeeper = os.path.abspath(os.environ.get("FERROKEEPER") or TARGET / "release/ferrokeeper")
         if not os.environ.get("FERROKEEPER"):
             subprocess.run(["cargo", "build", "--release", "-p", "ferrokeeper"], cwd=ROOT, check=True)
-        self.zkload = [self.ferrokeeper, "bench"]
+        zkload = os.environ.get("ZKLOAD")
+        self.zkload = [os.path.abspath(zkload)] if zkload else [self.ferrokeeper, "bench"]
         self.disk_library = disk_library()
         self.classpath = java.classpath(logging=False)
         self.java_load = ["java", "-cp", self.classpath, BENCH / "java/Load.java"]
