@@ -54,8 +54,7 @@ def setup():
         "java": first_line("java", "--version"),
         "zookeeper": java.VERSIONS["java"],
         "etcd": re.search(r"etcd/server/v3 v(\S+)", (BENCH / "etcd/go.mod").read_text())[1],
-        # The last change of the code, so that a commit of the results does not make them look outdated.
-        "commit": first_line("git", "log", "-1", "--format=%h", "--", "src", "jute", "bench/src", "Cargo.*", ":!*.md"),
+        "commit": commit(),
     }
     polling = Path("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
     if polling.exists():
@@ -63,8 +62,15 @@ def setup():
     return facts
 
 
+def commit():
+    """The last change of the code. Later commits of the results and the handbook do not count."""
+    code = ["--", "src", "jute", "bench/src", "Cargo.*", ":!*.md"]
+    is_modified = first_line("git", "status", "--porcelain", *code)
+    return (first_line("git", "log", "-1", "--format=%h", *code) or "unknown") + ("-dirty" if is_modified else "")
+
+
 def first_line(*command):
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout.partition("\n")[0] or "unknown"
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout.partition("\n")[0]
 
 
 def memory_gib():

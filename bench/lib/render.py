@@ -11,8 +11,8 @@ from rows import CPU, ETCD, FERRO, FLOOR, JAVA, MEMORY_PER_ZNODE, P50, P99, ROWS
 KINDS = (JAVA, ETCD, FERRO, FLOOR)
 GROUPS = {3: "An ensemble of three", 1: "One server"}
 STEAL = Metric("steal", " %", itemgetter("steal_percent"))
-GENERATOR_CORES = Metric("generator", "", itemgetter("generator_cores"))
-OTHER_CORES = Metric("other", "", itemgetter("others_cores"))
+GENERATOR_CORES = Metric("generator", " cores", itemgetter("generator_cores"))
+OTHER_CORES = Metric("other", " cores", itemgetter("others_cores"))
 LIVE_HEAP = Metric("live heap", " B", lambda result: result["live_heap_bytes"] / result["znodes"])
 JIT = Metric("JIT", " %", itemgetter("jit_percent"))
 
@@ -199,7 +199,7 @@ class Results:
             heap = f"{java[0]['heap_gib']} GiB" if java else ""
             cores = [highest(GENERATOR_CORES, own), highest(OTHER_CORES, java + own)]
             body.append([row.name, heap, highest(JIT, java), *cores])
-        return table(["row", "Java's heap", "Java's JIT", "cores of Ferrokeeper's load", "cores of other work"], body)
+        return table(["row", "Java's heap", "Java's JIT", "Ferrokeeper's load generator", "other work"], body)
 
     def curves(self):
         return {kind: self.rounds("ensemble/latency", kind) for kind in self.kinds(["ensemble/latency"])}
@@ -246,8 +246,8 @@ def number(value):
 def quantity(metric, value):
     if value is None:
         return ""
-    # A count is exact.
-    return f"{value:,}" if isinstance(value, int) else number(value) + metric.unit
+    # A metric without a unit is a count, and exact.
+    return number(value) + metric.unit if metric.unit else f"{value:,.0f}"
 
 
 def highest(metric, rounds):
@@ -257,7 +257,7 @@ def highest(metric, rounds):
 
 def relative(bound, value):
     if not bound.base:
-        return number(value) + bound.metric.unit if bound.metric.unit else f"{value:,.0f}"
+        return quantity(bound.metric, value)
     return f"{number(value)}x {'Java' if bound.base == JAVA else 'the floor'}"
 
 
