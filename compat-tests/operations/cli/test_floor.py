@@ -1,0 +1,82 @@
+"""`ferrokeeper bench bare`, the floor of the benchmarks, and the counts that show what the floor does."""
+
+import contextlib
+import errno
+import json
+import signal
+import socket
+import struct
+import sys
+
+import pytest
+
+from harness.ports import free_ports
+from harness.project import FERROKEEPER, ROOT
+from harness.server import disk_library
+from harness.waiting import eventually
+
+BENCH = [FERROKEEPER, "bench"]
+
+
+def start_bare(sandbox, *options, env=None):
+    """Returns a function that waits until the server listens, and returns the address."""
+    (port,) = free_ports(1)
+    address = f"127.0.0.1:{port}"
+    sandbox.spawn([*BENCH, "bare", "--server", address, "--dir", sandbox.directory("bare"), *options], env=env)
+
+    def listens():
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+            return address
+
+    return lambda: eventually("the client port", listens)
+
+
+@pytest.fixture
+def ensemble(sandbox):
+    """The client addresses of two followers and their leader."""
+    quorum = f"127.0.0.1:{free_ports(1)[0]}"
+    members = [start_bare(sandbox, role, quorum) for role in ("--follow", "--follow", "--lead")]
+    return ",".join(address() for address in members)
+
+
+def test_ensemble_serves_workloads_and_logs_alike(sandbox, ensemble):
+    # The generator checks the order of responses, and that each contender is listed and notified.
+    for load in ("lock --connections 5", "mixed --reads 50 --connections 6 --depth 10", "watch --connections 4"):
+        options = "--ops 200 --seconds 3000 --warmup 0 --json -".split()
+        assert json.loads(sandbox.run([*BENCH, *load.split(), "--server", ensemble, *options]).stdout)["done"] >= 200
+    logs = [sandbox.path / name / "bare.log" for name in ("bare", "bare2", "bare3")]
+    eventually("equal logs", lambda: len({log.read_bytes() for log in logs}) == 1)
+    assert b"/zkload/lock/l-0000000199" in logs[0].read_bytes()
+
+
+def test_no_response_before_the_sync(sandbox):
+    faults = sandbox.path / "faults"
+    faults.write_bytes(struct.pack("II", 0, 0))
+    address = start_bare(sandbox, env={"LD_PRELOAD": disk_library(), "FAULT_DISK": faults})()
+    with open(faults, "r+b") as file:
+        file.write(struct.pack("II", 0, errno.EIO))
+    done = sandbox.run([*BENCH, "set", "--server", address], check=False)
+    assert "no answer to a session's handshake" in done.stderr
+
+
+def test_sigint_ends_the_measurement(sandbox):
+    options = ["--server", start_bare(sandbox)(), *"--warmup 0 --seconds 3000 --json result.json".split()]
+    load = sandbox.spawn([*BENCH, "create", "--connections", "1", *options])
+    eventually("a second create", lambda: b"/zkload/c00000/n00000001" in (sandbox.path / "bare/bare.log").read_bytes())
+    load.send_signal(signal.SIGINT)
+    assert load.wait() == 0
+    assert json.loads((sandbox.path / "result.json").read_text())["done"] > 0
+
+
+@pytest.mark.java
+@pytest.mark.tracepoints
+def test_counts(sandbox):
+    options = "--servers floor ferrokeeper --ops 300 --warmup 0 --dir .".split()
+    done = sandbox.run([sys.executable, ROOT / "bench/counts", *options], env={"FERROKEEPER": FERROKEEPER})
+    rows = [line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:]]
+    floor, ferrokeeper = ({row[0]: float(row[column]) for row in rows} for column in (1, 2))
+    # The client sends the ninth message. A follower that lags behind syncs and acknowledges several writes at once.
+    assert 7 < floor["- send"] < 8.1
+    assert 2 < floor["- fsync"] < 3.1
+    assert floor["allocations in Rust"] < 0.1 < ferrokeeper["allocations in Rust"]
+    assert ferrokeeper["wake-ups"] > 0 and ferrokeeper["allocations in C and C++"] > 0
