@@ -8,7 +8,6 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 const FILE_BYTES: u64 = 16 << 20;
-const PAGE_BYTES: usize = 4096;
 
 pub struct Log {
     file: File,
@@ -20,11 +19,8 @@ impl Log {
         let path = directory.join("bare.log");
         let file = File::create(&path);
         let file = file.with_context(|| format!("cannot create {}", path.display()))?;
-        // Writes zeros, because the first write to a merely preallocated block changes metadata. Larger writes would
-        // make the kernel cache the file in large folios, each of which a later sync has to scan as a whole.
-        for offset in (0..FILE_BYTES).step_by(PAGE_BYTES) {
-            file.write_all_at(&[0; PAGE_BYTES], offset)?;
-        }
+        // Writes zeros, because the first write to a merely preallocated block changes metadata.
+        file.write_all_at(&vec![0; FILE_BYTES as usize], 0)?;
         file.sync_all()?;
         Ok(Log { file, offset: 0 })
     }
