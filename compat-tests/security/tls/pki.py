@@ -83,6 +83,15 @@ def uri(text):
     return der(0x86, text.encode())
 
 
+def dns(text):
+    return der(0x82, text.encode())
+
+
+def name_constraints(permitted=(), excluded=()):
+    fields = [der(tag, *map(sequence, names)) for tag, names in ((0xA0, permitted), (0xA1, excluded)) if names]
+    return extension("2.5.29.30", sequence(*fields), critical=True)
+
+
 def distribution_point(names, *other_fields):
     return sequence(der(0xA0, der(0xA0, *names)), *other_fields)
 

@@ -1,6 +1,7 @@
 """Unusual certificates and CRLs: which clients get in, and under what identity. SERVER=java confirms the verdicts."""
 
 import itertools
+import re
 from pathlib import Path
 
 import pytest
@@ -122,6 +123,55 @@ def test_version_1_client_in_the_trust_store_cannot_issue(site):
     assert site.accepts(site.version_1_client)
     # Java takes every version 1 certificate in the trust store for a CA.
     assert site.accepts(site.issue("admin", site.version_1_client)) == IS_JAVA
+
+
+@pytest.mark.parametrize("is_self_signed", [False, True])
+def test_cross_signed_intermediate_may_come_first(site, is_self_signed):
+    trusted = site.issue("CA", site.root, IS_CA)
+    other = site.issue("CA", None if is_self_signed else site.issue("Other Root", None, IS_CA), IS_CA, key=trusted.key)
+    bob = site.issue("bob", trusted)
+    assert site.accepts(bob._replace(chain=(bob.certificate, other.certificate, trusted.certificate)))
+    assert not site.accepts(bob._replace(chain=(bob.certificate, other.certificate)))
+
+
+NETWORK = pki.der(0x87, bytes([10, 0, 0, 0, 255, 0, 0, 0]))
+
+
+@pytest.mark.parametrize(
+    "constraints, accepted, refused",
+    [
+        (
+            {"permitted": [pki.dns("example.org"), pki.dns("zk1")]},
+            ["a.example.org", "ZK1", "Bob Smith"],
+            ["bob", "a.b"],
+        ),
+        ({"excluded": [pki.dns("admin")]}, ["bob"], ["Admin"]),
+        ({"permitted": [NETWORK]}, ["10.1.2.3", "bob"], ["11.1.2.3", "::1"]),
+        ({"excluded": [NETWORK]}, ["11.1.2.3"], ["10.1.2.3"]),
+    ],
+    ids=["permitted names", "excluded name", "permitted network", "excluded network"],
+)
+def test_name_constraints_apply_to_the_common_name(site, constraints, accepted, refused):
+    ca = site.issue("Limited CA", site.root, IS_CA, pki.name_constraints(**constraints))
+    assert [one for one in accepted + refused if site.accepts(site.issue(one, ca))] == accepted
+
+
+def test_alternative_name_exempts_the_common_name_from_constraints(site):
+    ca = site.issue("Limited CA", site.root, IS_CA, pki.name_constraints([pki.dns("example.org")]))
+    host = pki.extension(pki.ALTERNATIVE_NAMES, pki.sequence(pki.dns("a.example.org")))
+    assert site.accepts(site.issue("bob", ca, host))
+
+
+def test_malformed_certificates_in_the_stores_are_reported(site):
+    path_length = pki.extension(pki.BASIC_CONSTRAINTS, pki.sequence(pki.der(pki.INTEGER, b"\0")))
+    padded_root, own = site.issue("Padded", None, IS_CA, serial=b"\0\5"), site.issue("Own", site.root, path_length)
+    key_store = site.write(own.key.read_bytes() + pki.pem(own.certificate).encode(), "pem")
+    settings = {"ssl.keyStore.location": key_store, "ssl.keyStore.password": None}
+    server = site.start(site.root, padded_root, settings=settings)
+    assert site.accepts(own) == IS_JAVA
+    if not IS_JAVA:
+        assert re.findall(r"(CN=.*) is malformed", server.log()) == ["CN=Own", "CN=Padded"]
+        site.server.wait_log("the certificate is malformed")
 
 
 # -- revocation --

@@ -46,9 +46,17 @@ pub enum Error {
 const OUT_OF_MEMORY: Error = Error::Other("out of memory");
 
 impl X509 {
+    /// Also returns `None` if an extension is invalid, because such a certificate cannot be part of a chain.
     pub fn parse(der: &[u8]) -> Option<X509> {
-        Some(X509 {
-            raw: Arc::new(decode(der, sys::d2i_X509, sys::X509_free)?),
+        let raw = decode(der, sys::d2i_X509, sys::X509_free)?;
+        // SAFETY: the certificate is alive.
+        let flags = unsafe {
+            let flags = sys::X509_get_extension_flags(raw.get());
+            sys::ERR_clear_error();
+            flags
+        };
+        (flags & sys::EXFLAG_INVALID as u32 == 0).then(|| X509 {
+            raw: Arc::new(raw),
             der: der.into(),
         })
     }

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use base::locks::{Mutex, RwLock};
 use config::{ClientAuth, Tls, TlsProtocols, TlsStore};
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
+use super::aws_lc::X509;
 use super::revocation::CrlCache;
 use super::session::Session;
 use super::session_cache::Resumable;
@@ -200,8 +201,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         |store: &TlsStore| Keys::new(store, store::read_keys(store)?, &provider).map(Arc::new);
     let trust_of = |store: &TlsStore| {
         let known = provider.signature_verification_algorithms;
-        let trust = Trust::new(store::read_trusted(store)?, known);
-        let trust = trust.map_err(|reason| store_error(store, reason))?;
+        let trust = new_trust(store, store::read_trusted(store)?, known)?;
         for subject in trust.implicit_cas() {
             tracing::warn!(
                 "{}: {subject} is a self-signed version 1 certificate, so it counts as a CA and can issue any name. \
@@ -307,7 +307,7 @@ fn client_of(
 ) -> Result<Arc<ClientConfig>, StoreError> {
     let provider = provider(cipher_suites);
     let known = provider.signature_verification_algorithms;
-    let trust = Trust::new(trusted, known).map_err(|reason| store_error(trust_store, reason))?;
+    let trust = new_trust(trust_store, trusted, known)?;
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(protocols))
         .map_err(|e| store_error(trust_store, e.to_string()))?
@@ -324,6 +324,27 @@ fn client_of(
     };
     client.resumption = Resumption::disabled();
     Ok(Arc::new(client))
+}
+
+fn new_trust(
+    store: &TlsStore,
+    trusted: Vec<CertificateDer<'static>>,
+    known: WebPkiSupportedAlgorithms,
+) -> Result<Trust, StoreError> {
+    warn_if_malformed(store, &trusted, "the certificates that it has issued");
+    Trust::new(trusted, known).map_err(|reason| store_error(store, reason))
+}
+
+/// Java reads some certificates that AWS-LC does not. `refused` says what fails as a result.
+fn warn_if_malformed(store: &TlsStore, certificates: &[CertificateDer<'_>], refused: &str) {
+    let malformed = certificates.iter().filter(|der| X509::parse(der).is_none());
+    for subject in malformed.filter_map(|der| names::subject_of(der).ok()) {
+        tracing::warn!(
+            "{}: {subject} is malformed, so Ferrokeeper refuses {refused}. Reissue the certificate. Common causes are \
+             a serial number padded with zeros, and a path length together with CA:FALSE",
+            store.path.display()
+        );
+    }
 }
 
 fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
@@ -364,6 +385,7 @@ impl Keys {
         let mut keys = Vec::new();
         let mut why = Vec::new();
         for KeyEntry { name, key, chain } in entries {
+            warn_if_malformed(store, &chain, "a chain that needs it");
             match certified(key, chain, provider) {
                 Ok(key) => keys.push(Arc::new(key)),
                 Err(e) => why.push(format!("the key '{name}' cannot be used: {e}")),

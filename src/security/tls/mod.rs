@@ -7,6 +7,7 @@
 
 mod aws_lc;
 mod ciphers;
+mod constraints;
 mod contents;
 pub mod context;
 mod der;

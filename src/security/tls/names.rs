@@ -142,7 +142,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
 }
 
 /// The most specific common name.
-fn common_name(subject: &Name<'_>) -> Option<String> {
+pub(super) fn common_name(subject: &Name<'_>) -> Option<String> {
     let all = subject.parts().flatten();
     let common = all.filter(|one| kind_of(one) == COMMON_NAME);
     common.filter_map(|one| string_of(&one.value)).next_back()

@@ -17,8 +17,8 @@ use rustls::{
 
 use super::aws_lc::{self, X509};
 use super::der::{BIT_STRING, Reader, SEQUENCE};
-use super::names;
 use super::x509::Certificate;
+use super::{constraints, names};
 
 /// As in Java. A longer chain is rejected immediately.
 const CERTIFICATES_MAX: usize = 10;
@@ -128,17 +128,18 @@ impl Trust {
             };
             return Err(CertificateError::Other(OtherError(Arc::new(why))));
         }
-        let leaf = X509::parse(own).ok_or(CertificateError::BadEncoding)?;
+        let leaf = X509::parse(own).ok_or(aws_lc::Error::Other("the certificate is malformed"))?;
         let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
-        let is_named = |anchor: &&X509| {
-            let mut shown = others.iter().chain([&leaf]);
-            shown.any(|one| one.names_as_issuer(anchor))
-        };
         // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being replaced.
         let mut why = aws_lc::Error::UnknownIssuer;
-        for anchor in self.anchors.iter().filter(is_named) {
-            match aws_lc::verify(&leaf, &others, anchor, now.as_secs().cast_signed()) {
-                Ok(chain) => return Ok(chain),
+        for anchor in &self.anchors {
+            let issuers = issuers_below(anchor, &others);
+            if !issuers.iter().any(|issuer| leaf.names_as_issuer(issuer)) {
+                continue;
+            }
+            match aws_lc::verify(&leaf, &issuers[1..], anchor, now.as_secs().cast_signed()) {
+                Ok(chain) if constraints::allow_common_name(&chain) => return Ok(chain),
+                Ok(_) => why = aws_lc::Error::Other("the common name violates a name constraint"),
                 Err(aws_lc::Error::UnknownIssuer) => {}
                 Err(other) => why = other,
             }
@@ -182,6 +183,18 @@ impl Trust {
             &self.known,
         )
     }
+}
+
+/// `anchor`, then those of `others` whose issuer names lead to `anchor`, the nearest first. AWS-LC takes the first
+/// issuer that fits and never backtracks, so a CA's cross-certificate from another root would end the search.
+fn issuers_below(anchor: &X509, others: &[X509]) -> Vec<X509> {
+    let (mut found, mut rest) = (vec![anchor.clone()], others.to_vec());
+    let mut next = 0;
+    while let Some(issuer) = found.get(next).cloned() {
+        found.extend(rest.extract_if(.., |one| one.names_as_issuer(&issuer)));
+        next += 1;
+    }
+    found
 }
 
 /// Checks that the key usage extensions allow this purpose. As in Java's `EndEntityChecker`, only the leaf counts.

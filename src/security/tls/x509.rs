@@ -33,6 +33,9 @@ pub struct Extensions<'a> {
     /// The legacy nsCertType bits. `None` allows all purposes.
     pub netscape_purposes: Option<u8>,
     pub alternative_names: Vec<GeneralName<'a>>,
+    /// The subtrees of the name constraints.
+    pub permitted: Vec<GeneralName<'a>>,
+    pub excluded: Vec<GeneralName<'a>>,
     /// URLs of the CRL distribution points.
     pub revocation_lists: Vec<&'a str>,
 }
@@ -117,6 +120,11 @@ impl<'a> Extensions<'a> {
                 self.forbids_signing = bits.get(1).is_none_or(|bits| bits & 0x80 == 0);
             }
             [0x55, 0x1d, 17] => self.alternative_names = value.enter(SEQUENCE)?.all()?,
+            [0x55, 0x1d, 30] => {
+                let mut constraints = value.enter(SEQUENCE)?;
+                self.permitted = subtrees(constraints.enter_if(field(0))?)?;
+                self.excluded = subtrees(constraints.enter_if(field(1))?)?;
+            }
             [0x55, 0x1d, 31] => self.revocation_lists = lists(value.enter(SEQUENCE)?)?,
             [0x55, 0x1d, 37] => {
                 let purposes = value.enter(SEQUENCE)?.all()?;
@@ -130,6 +138,14 @@ impl<'a> Extensions<'a> {
         }
         Some(())
     }
+}
+
+/// The base name of each subtree.
+fn subtrees(list: Option<Reader<'_>>) -> Option<Vec<GeneralName<'_>>> {
+    let all = list.map_or(Some(Vec::new()), Reader::all)?;
+    all.iter()
+        .map(|subtree| Reader::new(subtree.contents).any())
+        .collect()
 }
 
 /// The URLs among the distribution points.
