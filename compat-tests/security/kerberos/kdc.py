@@ -57,11 +57,11 @@ class Kdc:
             "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
         }
         self.run("kdb5_util", "create", "-s", "-r", REALM, "-P", "master-password")
-        process = sandbox.spawn(["krb5kdc", "-n", "-r", REALM], env=self.env)
+        self.process = sandbox.spawn(["krb5kdc", "-n", "-r", REALM], env=self.env)
         log = self.directory / "kdc.log"
 
         def serves():
-            assert process.poll() is None, "the KDC exited"
+            assert self.process.poll() is None, "the KDC exited"
             return log.exists() and "commencing operation" in log.read_text()
 
         eventually("the KDC to serve", serves)

@@ -3,6 +3,7 @@
 Each member has a loopback address of its own, which stands for its host name in principals.
 """
 
+import signal
 import time
 
 import pytest
@@ -37,10 +38,13 @@ class KerberosMember(Member):
     def line(self):
         return super().line.replace("127.0.0.1", self.host, 1)
 
-    def login(self, principal):
+    def keytab(self, principal):
         name = principal.replace("/", "-")
-        keytab = self.kdc.directory / f"{name}.keytab"
-        return jaas.keytab(keytab if keytab.exists() else self.kdc.keytab(name, principal), f"{principal}@{REALM}")
+        path = self.kdc.directory / f"{name}.keytab"
+        return path if path.exists() else self.kdc.keytab(name, principal)
+
+    def login(self, principal):
+        return jaas.keytab(self.keytab(principal), f"{principal}@{REALM}")
 
     def write_logins(self):
         sections = {"QuorumServer": self.login(self.server), "QuorumLearner": self.login(self.learner)}
@@ -189,6 +193,30 @@ def test_election_after_all_tickets_have_expired(new_ensemble, kdc):
     ensemble.wait_serving()
     write_through_each(ensemble, "renewed")
     assert kdc_log(kdc).count("AS_REQ") > logins
+
+
+@pytest.mark.manual
+def test_election_with_valid_tickets_does_not_wait_for_the_kdc(new_ensemble, kdc):
+    lifetime = 120
+    kdc.conf = kdc.write_krb5_conf(kdc.directory, f"ticket_lifetime = {lifetime}s")
+    ensemble = new_ensemble(THREE).start()
+    # From then on MIT's library wants to refresh the tickets.
+    half_life = time.time() + lifetime / 2 + 1
+    kdc.process.send_signal(signal.SIGSTOP)
+    eventually("half of the tickets' lifetime", lambda: time.time() > half_life)
+    ensemble.leader().kill()
+    ensemble.leader()
+    ensemble.wait_serving()
+
+
+def test_reinstalled_member_with_a_new_key_rejoins(new_ensemble):
+    ensemble = new_ensemble(THREE).start()
+    member = ensemble[1]
+    member.kill()
+    member.keytab(member.server).unlink()
+    member.spawn()
+    ensemble.wait_serving()
+    assert "Failed to authenticate using SASL" in member.log()
 
 
 def kdc_log(kdc):

@@ -477,6 +477,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("kerberos.shutdownTimeoutMs").no_effect(NO_RENEWAL_THREAD),
         prop("requireKerberosConfig").no_effect(NO_RENEWAL_THREAD),
         prop("server.realm").no_effect("krb5.conf maps a server's host to its realm"),
+        prop("java.security.krb5.kdc").named(&["java.security.krb5.kdc"]).no_effect("only krb5.conf names the KDC"),
         prop("kinit").no_effect(NO_RENEWAL_THREAD),
         prop("requireClientAuthScheme").no_effect(NEVER_READ),
         prop("jaasLoginRenew").no_effect(NEVER_READ),

@@ -15,7 +15,7 @@ use proto::quorum::QuorumAuthPacket;
 use security::dns::canonical_host;
 use security::kerberos::principal::Principal;
 use security::kerberos::{Acceptor, Initiator};
-use security::sasl::gssapi::{Client, ClientStep, Server, Step};
+use security::sasl::gssapi::{Client, ClientStep, Refusal, Server, Step};
 use security::sasl::service_name::ServiceName;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -58,10 +58,27 @@ impl KerberosLearner {
         let begin = move || {
             let host = learner.server.host(|| hosts.principal_host(&dialled));
             Client::begin(&learner.initiator, learner.server.service(), &host)
+                .map(|begun| (begun, host))
         };
-        let (mut client, mut token) = self.threads.run(remote, begin).await??;
+        let ((mut client, mut token), host) = self.threads.run(remote, begin).await??;
         let last = loop {
-            let challenge = round_trip(stream, &token, QuorumAuthPacket::IN_PROGRESS).await?;
+            let challenge = match round_trip(stream, &token, QuorumAuthPacket::IN_PROGRESS).await {
+                // A member that was reinstalled has a new key, and would reject this ticket until it expires.
+                Err(rejected @ AuthError::Protocol(_)) => {
+                    let learner = self.clone();
+                    let discard = move || {
+                        learner
+                            .initiator
+                            .discard_ticket(learner.server.service(), &host)
+                    };
+                    self.threads
+                        .run(remote, discard)
+                        .await?
+                        .map_err(Refusal::from)?;
+                    return Err(rejected);
+                }
+                other => other?,
+            };
             match self
                 .threads
                 .run(remote, move || client.step(&challenge))

@@ -97,6 +97,8 @@ api! {
     fn krb5_free_default_realm(context: Handle, realm: *mut c_char);
     fn krb5_get_host_realm(context: Handle, host: *const c_char, realms: *mut *mut *mut c_char) -> i32;
     fn krb5_free_host_realm(context: Handle, realms: *const *mut c_char) -> i32;
+    fn krb5_cc_resolve(context: Handle, name: *const c_char, cache: *mut Handle) -> i32;
+    fn krb5_cc_destroy(context: Handle, cache: Handle) -> i32;
     fn error_message(code: std::ffi::c_long) -> *const c_char;
 }
 
@@ -396,6 +398,17 @@ impl Profile {
             let copy = text(*realms);
             (self.api.krb5_free_host_realm)(self.handle, realms);
             copy
+        }
+    }
+
+    /// Empties a ticket cache. Credentials that refer to the cache stay safe to use.
+    pub fn destroy_cache(&self, name: &CStr) {
+        let mut cache = null_mut();
+        // SAFETY: the context is live. On success `cache` is a handle of ours, which the second call releases.
+        unsafe {
+            if (self.api.krb5_cc_resolve)(self.handle, name.as_ptr(), &mut cache) == 0 {
+                (self.api.krb5_cc_destroy)(self.handle, cache);
+            }
         }
     }
 }

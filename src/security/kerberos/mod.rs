@@ -109,7 +109,7 @@ impl Acceptor {
 /// Where an [`Initiator`] gets its ticket-granting ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Logs in at the first exchange, and again at the first exchange after half of the ticket's lifetime.
+    /// Logs in whenever an exchange finds no valid ticket in memory.
     Keytab { path: PathBuf, principal: String },
     /// A cache that `kinit` fills. Without a path, the user's default cache. With a principal, the cache must be that
     /// principal's.
@@ -146,32 +146,51 @@ impl Initiator {
         let realm = profile.realm_of(&c_string(host.as_str())?);
         let realm = realm.or_else(|| profile.default_realm());
         let target = format!("{service}/{host}@{}", realm.unwrap_or_default());
-        Context::initiate(self.credentials()?, Name::new(&target)?)
-    }
-
-    fn credentials(&self) -> Result<Credentials, Error> {
-        /// A login empties the ticket cache, so concurrent logins could remove each other's tickets.
-        static LOGIN: Mutex<()> = Mutex::new(());
-        let acquire = |name: Option<&Name>, store: &[(&CStr, &CStr)]| {
-            Credentials::acquire(Usage::Initiate, name, store)
+        let initiate = |own: Option<&str>, store: &[(&CStr, &CStr)]| {
+            let own = own.map(Name::new).transpose()?;
+            let credentials = Credentials::acquire(Usage::Initiate, own.as_ref(), store)?;
+            Context::initiate(credentials, Name::new(&target)?)
         };
         match &self.source {
             Source::Keytab { path, principal } => {
-                let keytab = file_name(path)?;
-                let cache = c_string(format!("MEMORY:{principal}"))?;
-                let store = [(c"client_keytab", &*keytab), (c"ccache", &*cache)];
-                let _login = LOGIN.lock();
-                acquire(Some(&Name::new(principal)?), &store)
+                /// A login empties the ticket cache, so concurrent logins could remove each other's tickets.
+                static LOGIN: Mutex<()> = Mutex::new(());
+                let cache = memory_cache(principal, service, &host)?;
+                let with_keytab = |keytab: &CStr| {
+                    let store = [(c"client_keytab", keytab), (c"ccache", &*cache)];
+                    initiate(Some(principal), &store)
+                };
+                // With the real keytab, the library would wait for the KDC after half of a ticket's lifetime.
+                let from_cache = || with_keytab(c"MEMORY:empty");
+                from_cache().or_else(|_| {
+                    let _login = LOGIN.lock();
+                    from_cache().or_else(|_| {
+                        profile.destroy_cache(&cache);
+                        with_keytab(&file_name(path)?)
+                    })
+                })
             }
-            Source::TicketCache { path, principal } => {
-                let name = principal.as_deref().map(Name::new).transpose()?;
-                match path {
-                    Some(path) => acquire(name.as_ref(), &[(c"ccache", &file_name(path)?)]),
-                    None => acquire(name.as_ref(), &[]),
-                }
-            }
+            Source::TicketCache { path, principal } => match path {
+                Some(path) => initiate(principal.as_deref(), &[(c"ccache", &file_name(path)?)]),
+                None => initiate(principal.as_deref(), &[]),
+            },
         }
     }
+
+    /// Makes the next exchange with `service/host` get a new ticket, because the service may have a new key. Leaves a
+    /// user's ticket cache alone.
+    pub fn discard_ticket(&self, service: &str, host: &str) -> Result<(), Error> {
+        if let Source::Keytab { principal, .. } = &self.source {
+            Profile::read()?.destroy_cache(&memory_cache(principal, service, host)?);
+        }
+        Ok(())
+    }
+}
+
+/// Each target has its own cache, so that a login or a rejection leaves the tickets for other targets alone.
+fn memory_cache(principal: &str, service: &str, host: &str) -> Result<CString, Error> {
+    let host = host.to_ascii_lowercase();
+    c_string(format!("MEMORY:{principal} {service}/{host}"))
 }
 
 /// The library's name for a keytab or a ticket cache. Without the prefix, a colon in the path would end a type.
