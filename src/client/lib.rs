@@ -174,7 +174,11 @@ impl Client {
         let session = session::Session::new(options, password, shared.clone(), incoming);
         let thread = std::thread::Builder::new()
             .name("client".to_owned())
-            .spawn(move || runtime.block_on(session.run()))?;
+            .spawn(move || {
+                runtime.block_on(session.run());
+                // A call that waits for DNS or the KDC cannot be cancelled.
+                runtime.shutdown_background();
+            })?;
         Ok(Client {
             shared,
             requests: Some(requests),

@@ -384,7 +384,11 @@ impl Session {
         match header.xid {
             NOTIFICATION => self.notified(header.zxid, body),
             AUTH if header.err.is_ok() => Ok(()),
-            AUTH => Err(End::AuthFailed),
+            AUTH => {
+                // An earlier connection's failure is not the reason.
+                *self.shared.last_failure.lock() = None;
+                Err(End::AuthFailed)
+            }
             PING | SET_WATCHES => Ok(()),
             xid => {
                 let Some((expected, request)) = self.pending.pop_front() else {

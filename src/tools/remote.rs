@@ -320,8 +320,10 @@ impl Remote {
             };
             match client.state() {
                 State::AuthFailed => {
-                    break "the server rejected the credentials (--auth takes digest:USER:PASSWORD)"
-                        .to_owned();
+                    // A Kerberos login can fail without the server.
+                    let of_auth =
+                        "the server rejected the credentials (--auth takes digest:USER:PASSWORD)";
+                    break client.last_failure().unwrap_or_else(|| of_auth.to_owned());
                 }
                 _ if code == ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH => {
                     break "the server requires authentication: see `ferrokeeper help security`"

@@ -1,5 +1,7 @@
 """Ferrokeeper's shell and tools as Kerberos clients, with a ticket cache or a keytab."""
 
+import os
+
 import pytest
 
 from harness import jaas
@@ -33,6 +35,14 @@ def test_shell_and_tools_log_in(sandbox, kind):
 
     status, output = whoami(from_cache(ticketCache=cache))
     assert status != 0 and "cannot log in to Kerberos" in output
+
+    status, output = run(from_cache(ticketCache=cache), "tree", "du", "/", "--server", f"127.0.0.1:{server.port}")
+    assert status != 0 and "cannot log in to Kerberos" in output
+
+    # Opening a FIFO blocks like a KDC that does not respond, but for ever.
+    os.mkfifo(sandbox.path / "blocked")
+    status, output = whoami(from_cache(ticketCache=sandbox.path / "blocked"), "-timeout", "1000")
+    assert status != 0 and "no SASL response" in output
 
     kdc.run("kinit", "-k", "-t", users, "-c", cache, "alice")
     assert "sasl: alice" in whoami(from_cache(ticketCache=cache))[1]
