@@ -1,7 +1,7 @@
 //! Transactions that are written, proposed and applied together.
 
 use crate::completion::Completion;
-use base::ids::{ConnId, LinkId, Zxid};
+use base::ids::{ConnId, Zxid};
 use base::locks::Mutex;
 use base::metrics::DetailedSummary;
 use bytes::Bytes;
@@ -33,8 +33,7 @@ pub(crate) enum GroupSource {
     #[default]
     Nobody,
     One(ConnId),
-    /// A learner, on behalf of its clients.
-    Link(LinkId),
+    /// Several connections, a learner, or the server itself.
     Many,
 }
 

@@ -790,7 +790,7 @@ impl Quorum for QuorumAdapter {
 
     fn write_soon(&self) {
         let member = self.0.clone();
-        let write = async move { member.pipeline.sync.schedule_flush(Wake::WriteHere) };
+        let write = async move { member.pipeline.sync.flush_for_link() };
         self.0.runtime.spawn(write);
     }
 

@@ -108,13 +108,8 @@ impl LearnerRequests<'_> {
             }
         }
         *time_left = time_left.saturating_sub(began.elapsed());
-        // A learner that sends several requests at once will have more to read during the write, so do not write
-        // inline.
-        let source = match packets {
-            [_] => GroupSource::Link(link),
-            _ => GroupSource::Many,
-        };
-        let wake = preparing.submitted(submitted, source);
+        preparing.submitted(submitted, GroupSource::Many);
+        let wake = Wake::after_link_batch(submitted);
         (decoded.map(|()| submitted), wake)
     }
 

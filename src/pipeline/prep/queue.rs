@@ -175,7 +175,7 @@ impl Queue {
     }
 }
 
-/// Counts consecutive groups that all came from one connection or link.
+/// Counts consecutive groups that all came from one connection.
 #[derive(Default)]
 pub(super) struct SingleWriterDetector {
     source: GroupSource,
@@ -184,7 +184,7 @@ pub(super) struct SingleWriterDetector {
 
 impl SingleWriterDetector {
     pub fn note(&mut self, source: GroupSource) {
-        let is_single = matches!(source, GroupSource::One(_) | GroupSource::Link(_));
+        let is_single = matches!(source, GroupSource::One(_));
         self.groups = if is_single && self.source == source {
             self.groups.saturating_add(1)
         } else {

@@ -2,9 +2,14 @@
 //! passes it to commit. Corresponds to Java's `SyncRequestProcessor`.
 //!
 //! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
-//! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
-//! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
-//! on a fast disk. Inline writes for another member run in a separate task, so that they do not block the link's task.
+//! during one write form the next group, so the slower the disk, the larger the groups. Under light load the thread
+//! that received the transactions writes inline, which saves a wake-up:
+//!
+//! - **A connection's task**, if no other connection is writing and the disk is fast. The thread's other connections
+//!   wait meanwhile.
+//! - **A link's thread**, if no logged transaction awaits its commit. Whatever arrives on the link meanwhile would have
+//!   to wait for this write anyway. The write runs in a separate task, so that another thread can take over the link if
+//!   the disk stalls.
 
 mod disk;
 mod stall_monitor;
@@ -25,9 +30,11 @@ use crate::prep::{LogJob, PrepProcessor, Proposed, Queue, Sealed, Wake};
 use disk::DiskTimer;
 use stall_monitor::{STALL_THRESHOLD, StallMonitor};
 
-/// A link's thread writes up to this many proposals inline, if the disk is fast. A larger batch suggests that more are
-/// coming, so the thread keeps reading instead.
-const INLINE_TXNS_MAX: usize = 2;
+/// A connection's task writes inline only while the disk usually takes at most this long.
+const CONNECTION_LATENCY_MAX: Duration = Duration::from_micros(250);
+/// The same for a link's thread. On a slower disk a wake-up hardly counts, and a leader's followers may be faster: the
+/// leader must then read their acknowledgements during its own write.
+const LINK_LATENCY_MAX: Duration = Duration::from_millis(2);
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// How long a member waits for disk space, and how often it polls.
@@ -113,7 +120,7 @@ impl SyncProcessor {
     pub fn schedule_flush(&self, wake: Wake) {
         let is_done = match wake {
             Wake::Nobody => true,
-            Wake::WriteHere => self.may_write_inline() && self.write_inline(),
+            Wake::WriteHere => self.may_write_inline(CONNECTION_LATENCY_MAX) && self.write_inline(),
             Wake::Disk => false,
         };
         if !is_done {
@@ -121,27 +128,36 @@ impl SyncProcessor {
         }
     }
 
-    /// Like [`SyncProcessor::schedule_flush`], for a task that must not block on the disk.
+    /// Like [`SyncProcessor::schedule_flush`], for a link's task, which must not block on the disk.
     pub fn schedule_flush_nonblocking(&self, wake: Wake) {
         let would_block = wake == Wake::WriteHere && !is_enabled(InjectedBug::LinkWaitsForDisk);
-        match self.commit.quorum() {
-            Some(quorum) if would_block && self.may_write_inline() => quorum.write_soon(),
-            Some(_) if would_block => self.schedule_flush(Wake::Disk),
-            _ => self.schedule_flush(wake),
+        let is_idle = || !self.log.is_locked() && !self.commit.awaits_commit();
+        match self.commit.quorum().filter(|_| would_block) {
+            Some(quorum) if self.may_write_inline(LINK_LATENCY_MAX) && is_idle() => {
+                quorum.write_soon();
+            }
+            Some(_) => self.schedule_flush(Wake::Disk),
+            None => self.schedule_flush(wake),
+        }
+    }
+
+    /// The body of a [`Quorum::write_soon`] task.
+    pub fn flush_for_link(&self) {
+        if !self.write_inline() {
+            self.schedule_flush(Wake::Disk);
         }
     }
 
     /// Queues the leader's proposals for the log. Pass the result to [`SyncProcessor::schedule_flush`].
     pub fn append(&self, txns: &[Txn]) -> Wake {
         let mut queue = self.prep.queue();
-        let is_single_writer = !queue.has_work() && txns.len() <= INLINE_TXNS_MAX;
-        txns.iter().for_each(|txn| queue.push_received(txn));
-        drop(queue);
-        if is_single_writer && self.may_write_inline() {
-            Wake::WriteHere
-        } else {
+        let wake = if queue.has_work() {
             Wake::Disk
-        }
+        } else {
+            Wake::after_link_batch(txns.len())
+        };
+        txns.iter().for_each(|txn| queue.push_received(txn));
+        wake
     }
 
     /// Bytes of the leader's transactions that are waiting for the log writer.
@@ -241,8 +257,9 @@ impl SyncProcessor {
         }
     }
 
-    fn may_write_inline(&self) -> bool {
-        self.context.settings.group_commit.flush_delay_ms == 0 && self.disk.is_fast()
+    fn may_write_inline(&self, latency_max: Duration) -> bool {
+        self.context.settings.group_commit.flush_delay_ms == 0
+            && self.disk.usual_latency() <= latency_max
     }
 
     /// Writes on this thread, unless another thread is writing. Returns whether the sync thread has nothing to do.

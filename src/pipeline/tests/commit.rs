@@ -1,5 +1,6 @@
 //! What a member proposes, logs and delivers, and which thread writes.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::ids::{Epoch, Zxid};
@@ -9,7 +10,7 @@ use super::member::*;
 use super::*;
 use crate::commit::Final;
 use crate::group::Group;
-use crate::prep::{LogJob, Wake};
+use crate::prep::LogJob;
 use crate::role::Role;
 
 #[test]
@@ -103,39 +104,36 @@ fn txns_logged_before_and_after_role_start_are_delivered() {
 }
 
 #[test]
-fn few_proposals_are_written_inline_on_fast_disk() {
+fn link_writes_inline_only_while_nothing_awaits_a_commit() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.rig.connect_responses(&peer);
     let mut txns = leader.commit();
-    for xid in 0..6 {
+    for xid in 0..13 {
         leader.rig.send(&peer, &create(xid, "/n-", 2));
         txns.extend(leader.commit());
     }
-    assert_eq!(learner.pipeline().sync.append(&txns[..1]), Wake::WriteHere);
-    // A write is already pending, which the first caller has undertaken to flush.
-    assert_eq!(learner.pipeline().sync.append(&txns[1..2]), Wake::Disk);
+    let is_inline = |learner: &Server, txns: &[Txn], latency_ms| {
+        let sync = &learner.pipeline().sync;
+        let latency = Duration::from_millis(latency_ms);
+        sync.disk.set_usual_latency(latency);
+        sync.schedule_flush_nonblocking(sync.append(txns));
+        learner.told.inline_writes.swap(0, Ordering::Relaxed) == 1
+    };
+    assert!(is_inline(&learner, &txns[..1], 1));
+    assert!(!is_inline(&learner, &txns[1..2], 1), "a write is pending");
     learner.write();
-    assert_eq!(
-        learner.pipeline().sync.append(&txns[2..5]),
-        Wake::Disk,
-        "many"
-    );
+    assert!(!is_inline(&learner, &txns[2..3], 1), "a commit is due");
     learner.write();
-    learner
-        .pipeline()
-        .sync
-        .disk
-        .set_usual_latency(Duration::from_millis(5));
-    assert_eq!(
-        learner.pipeline().sync.append(&txns[5..6]),
-        Wake::Disk,
-        "slow"
-    );
+    learner.deliver(&txns[2]);
+    assert!(!is_inline(&learner, &txns[3..12], 1), "a large batch");
     learner.write();
-    learner.deliver(&txns[5]);
-    assert_eq!(learner.pipeline().tree().applied_zxid(), txns[5].zxid);
+    learner.deliver(&txns[11]);
+    assert!(!is_inline(&learner, &txns[12..13], 5), "a slow disk");
+    learner.write();
+    learner.deliver(&txns[12]);
+    assert!(is_inline(&learner, &txns[13..], 1));
 }
 
 #[test]

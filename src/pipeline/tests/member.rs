@@ -21,6 +21,8 @@ pub(super) struct MockQuorum {
     pub(super) before: Mutex<Vec<LogJob>>,
     /// Number of `log_is_late` calls.
     pub(super) late: AtomicUsize,
+    /// Number of `write_soon` calls.
+    pub(super) inline_writes: AtomicUsize,
     /// Simulates a learner that is catching up from the log.
     pub(super) needs_log: AtomicBool,
 }
@@ -45,7 +47,9 @@ impl Quorum for MockQuorum {
 
     fn sync(&self) {}
 
-    fn write_soon(&self) {}
+    fn write_soon(&self) {
+        self.inline_writes.fetch_add(1, Ordering::Relaxed);
+    }
 
     fn log_is_late(&self) {
         self.late.fetch_add(1, Ordering::Relaxed);
