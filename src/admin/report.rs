@@ -46,7 +46,7 @@ pub(crate) fn report(status: &Status) -> String {
         .with("zxid", zxid.to_string())
         .with("nodes", nodes)
         .with("clients", clients.count())
-        .with("requests", pipeline.stats.received.load(Ordering::Relaxed))
+        .with("requests", pipeline.stats.received.get())
         .with("memory_used_bytes", memory.used())
         .with("memory_limit_bytes", memory.limit())
         .with("disk_free_bytes", disk_free)

@@ -9,7 +9,6 @@ use std::time::UNIX_EPOCH;
 
 use base::alarms::{Alarm, AlarmKind};
 use base::ids::{ConnId, ServerId, SessionId};
-use base::java_text::average;
 use base::memory::MemoryBudget;
 use base::metrics::{Metrics, Sink};
 use base::process;
@@ -367,17 +366,14 @@ impl StatusSource for Status {
 
     fn server(&self) -> ServerView {
         let stats = &self.pipeline.stats;
-        let answered = stats.answered.load(Ordering::Relaxed);
+        let latency_ms = stats.latency_ms.totals();
         let tree = self.pipeline.tree();
         ServerView {
-            latency_ms_min: match stats.latency_min_ms.load(Ordering::Relaxed) {
-                i64::MAX => 0,
-                min => min,
-            },
-            latency_ms_avg: average(stats.latency_total_ms.load(Ordering::Relaxed), answered),
-            latency_ms_max: stats.latency_max_ms.load(Ordering::Relaxed),
-            packets_received: stats.received.load(Ordering::Relaxed),
-            packets_sent: stats.sent.load(Ordering::Relaxed),
+            latency_ms_min: latency_ms.min,
+            latency_ms_avg: latency_ms.average(),
+            latency_ms_max: latency_ms.max,
+            packets_received: stats.received.get(),
+            packets_sent: stats.sent.get(),
             connections: self.pipeline.connections.count() as u64,
             requests_outstanding: self.pipeline.outstanding() as u64,
             zxid: tree.last_zxid().0,

@@ -4,16 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::metrics::{Metrics, Stages};
+use base::metrics::{Counter, Metrics, Stages, Summary};
 use proto::OpCode;
 
+#[derive(Default)]
 pub struct Stats {
-    pub received: AtomicU64,
-    pub sent: AtomicU64,
-    pub answered: AtomicU64,
-    pub latency_total_ms: AtomicI64,
-    pub latency_min_ms: AtomicI64,
-    pub latency_max_ms: AtomicI64,
+    pub received: Counter,
+    pub sent: Counter,
+    pub latency_ms: Summary,
     pub auth_failed: AtomicU64,
     /// TLS handshakes in progress.
     pub handshakes: AtomicU64,
@@ -72,51 +70,13 @@ impl ProposalBytes {
     }
 }
 
-impl Default for Stats {
-    fn default() -> Self {
-        Stats {
-            received: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
-            answered: AtomicU64::new(0),
-            latency_total_ms: AtomicI64::new(0),
-            latency_min_ms: AtomicI64::new(i64::MAX),
-            latency_max_ms: AtomicI64::new(0),
-            auth_failed: AtomicU64::new(0),
-            handshakes: AtomicU64::new(0),
-            non_mtls_local: AtomicU64::new(0),
-            non_mtls_remote: AtomicU64::new(0),
-            expired: AtomicU64::new(0),
-            repairs: AtomicU64::new(0),
-            proposal_bytes: ProposalBytes::default(),
-            metrics: Arc::default(),
-            stages: Stages::default(),
-        }
-    }
-}
-
 impl Stats {
-    pub fn received(&self, requests: u64) {
-        self.received.fetch_add(requests, Ordering::Relaxed);
-    }
-
-    pub fn sent(&self, packets: u64) {
-        if packets > 0 {
-            self.sent.fetch_add(packets, Ordering::Relaxed);
-        }
-    }
-
     /// Records `count` responses, the slowest of which took `latency_ms`.
     pub fn answered(&self, count: u64, latency_ms: i64) {
-        self.sent.fetch_add(count, Ordering::Relaxed);
-        self.answered.fetch_add(count, Ordering::Relaxed);
-        if latency_ms > 0 {
-            self.latency_total_ms
-                .fetch_add(latency_ms * count as i64, Ordering::Relaxed);
-            self.latency_max_ms.fetch_max(latency_ms, Ordering::Relaxed);
-        }
-        if latency_ms < self.latency_min_ms.load(Ordering::Relaxed) {
-            self.latency_min_ms.fetch_min(latency_ms, Ordering::Relaxed);
-        }
+        self.sent.add(count);
+        let sum = latency_ms * count as i64;
+        self.latency_ms
+            .record_many(sum, latency_ms, latency_ms, count);
     }
 
     pub fn synced(&self, txns: usize, took: Duration) {
@@ -134,17 +94,10 @@ impl Stats {
     }
 
     pub fn reset(&self) {
-        for counter in [
-            &self.received,
-            &self.sent,
-            &self.answered,
-            &self.auth_failed,
-        ] {
-            counter.store(0, Ordering::Relaxed);
-        }
-        self.latency_total_ms.store(0, Ordering::Relaxed);
-        self.latency_min_ms.store(i64::MAX, Ordering::Relaxed);
-        self.latency_max_ms.store(0, Ordering::Relaxed);
+        self.received.reset();
+        self.sent.reset();
+        self.latency_ms.reset();
+        self.auth_failed.store(0, Ordering::Relaxed);
         self.proposal_bytes.reset();
     }
 }

@@ -118,7 +118,7 @@ impl Housekeeper {
     }
 
     fn sample_hot_paths(&mut self, pipeline: &Pipeline, now: Instant) {
-        let received = pipeline.stats.received.load(Ordering::Relaxed);
+        let received = pipeline.stats.received.get();
         let (since, before) = std::mem::replace(&mut self.sampled, (now, received));
         // `srst` resets the counter.
         let requests = received.checked_sub(before).unwrap_or(received);

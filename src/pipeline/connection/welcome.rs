@@ -55,7 +55,7 @@ pub(crate) fn refuse_session(context: &Context, state: &mut State, legacy: bool)
 
 /// The connect response counts as a packet like any other.
 fn count_response(context: &Context, client: &Client) {
-    context.stats.sent(1);
+    context.stats.sent.increment();
     client.stats.sent.fetch_add(1, Ordering::Relaxed);
     client
         .stats

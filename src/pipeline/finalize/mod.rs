@@ -155,7 +155,7 @@ impl FinalProcessor {
         assert!(count > 0, "a chunk makes progress");
         chunk.dispatcher.end();
         chunk.metrics.flush();
-        stats.sent(chunk.dispatcher.sent);
+        stats.sent.add(chunk.dispatcher.sent);
         output.bytes += chunk.dispatcher.output_bytes;
         (count, chunk.tree.last_zxid())
     }

@@ -439,7 +439,7 @@ impl<'b> FrameReader<'_, 'b> {
             let (stats, frames) = (&self.context.stats, self.frames as u64);
             let bytes = self.input.len() - self.rest.len();
             stats.metrics.bytes_received_count.add(bytes as u64);
-            stats.received(frames);
+            stats.received.add(frames);
             let received = &self.router.client.stats.received;
             received.fetch_add(frames, Ordering::Relaxed);
         }

@@ -312,7 +312,7 @@ impl Connection {
                     return;
                 }
                 Detection::Word => {
-                    self.pipeline.stats.received(1);
+                    self.pipeline.stats.received.increment();
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
                     let (commands, remote) = (self.commands.clone(), self.client.remote);
                     if let Some(pool) = commands.pool(input) {
@@ -342,7 +342,7 @@ impl Connection {
     }
 
     fn respond_to_command(&mut self, text: String) {
-        self.pipeline.stats.sent(1);
+        self.pipeline.stats.sent.increment();
         self.pipeline.connections.enforce_response_budget();
         self.client.finish_with(text.into_bytes());
     }

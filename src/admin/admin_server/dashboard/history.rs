@@ -51,7 +51,7 @@ impl History {
         let stats = &status.pipeline.stats;
         let (mut read, mut write, mut sync) = <(Recent, Recent, Recent)>::default();
         let counters = || {
-            let received = stats.received.load(std::sync::atomic::Ordering::Relaxed);
+            let received = stats.received.get();
             (Instant::now(), received, status.metrics.commit_count.get())
         };
         let mut before = counters();

@@ -390,7 +390,7 @@ async fn unsent_four_letter_responses_are_bounded_without_sessions() {
     for pending_command in 1..=10 {
         let remote = SocketAddr::from(([10, 0, 0, 1], pending_command));
         others.push(says(&rig, remote, b"long", Arc::new(LongWords)));
-        let sent = || rig.pipeline.stats.sent.load(Ordering::Relaxed);
+        let sent = || rig.pipeline.stats.sent.get();
         until(|| sent() == u64::from(pending_command)).await;
         settle().await;
     }
