@@ -297,6 +297,29 @@ def test_clients_cannot_take_the_descriptors_reserved_for_files(start):
     eventually("a new client to be accepted", lambda: try_connect(server))
 
 
+def test_member_joins_a_leader_whose_ports_are_all_full(start_ensemble):
+    """3,328 is the lowest limit with a whole reserve, which has the same size as with a limit of 20,000."""
+    limit, reserve = 3328, 832
+    own_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (own_limit, own_limit))
+    settings = {"maxSessionTimeout": HOUR_MS, "maxClientCnxns": 0, "forceSync": "no"}
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True)
+    leader, follower = ensemble.leader(), ensemble.followers()[0]
+    follower.stop()
+    resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, (limit, limit))
+
+    with contextlib.ExitStack() as stack:
+        clients = list(iter(lambda: try_connect(leader), None))
+        assert limit - reserve - 100 < len(clients) < limit - reserve
+        for port in [leader.quorum_port, leader.election_port, leader.admin_port] * 300:
+            stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+        clients[0].create("/a")
+
+        follower.start()
+        assert follower.session().exists("/a")
+        assert leader.http("GET", "/commands/snapshot", headers={"Authorization": "ip"}).status == 200
+
+
 def open_descriptors(server):
     """What each descriptor of the server refers to, by number."""
     targets = {}

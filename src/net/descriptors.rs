@@ -2,8 +2,9 @@
 //! up all descriptors, the log could not open a new file and the server would stop.
 //!
 //! The kernel allocates the lowest free number. So the reserve is the highest numbers, and a client that gets one of
-//! those is rejected. The reserve stays free for files, quorum links, and the few connections on other ports. With a
-//! low limit even those connections could exhaust the reserve, so they get only a share.
+//! those is rejected. The reserve has room for the files, for all connections that a peer without credentials can hold
+//! on the other ports, and for the members. With a low limit those connections could exhaust the reserve, so they get
+//! only a share.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -15,10 +16,22 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Maximum number of descriptors withheld from clients.
-const RESERVE_MAX: u64 = 4096;
+use crate::{election, http, quorum};
+
+/// The reserve that suffices for everything but clients.
+const RESERVE: u64 = FILES_MAX + UNKNOWN_PEERS_MAX + MEMBERS;
 /// With a low limit, the reserve is a quarter of the limit.
-const RESERVE_PART: u64 = 4;
+const LOW_LIMIT_PART: u64 = 4;
+/// With a high limit, the reserve is this part of the limit, up to [`RESERVE_MAX`]: room for hundreds of observers.
+const HIGH_LIMIT_PART: u64 = 24;
+const RESERVE_MAX: u64 = 4096;
+/// The connection slots of the election port, the quorum port, the AdminServer and the metrics port.
+const UNKNOWN_PEERS_MAX: u64 = (election::HANDSHAKES_MAX
+    + election::UNLISTED_MAX
+    + quorum::SILENT_MAX
+    + 2 * http::CONNECTIONS_MAX) as u64;
+/// An election connection and a link for each of 32 members.
+const MEMBERS: u64 = 64;
 /// Descriptors withheld from all inbound connections. The log and the state each keep up to 64 files open.
 const FILES_MAX: u64 = 256;
 /// With a small reserve, the other ports still get a quarter of the reserve.
@@ -62,6 +75,20 @@ pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
     check_for_client(&another).map(|()| another)
 }
 
+/// Fails unless a task can open `count` files, and still leave the share of the log and the state, and half of the rest
+/// of the reserve.
+pub fn check_for_files(count: usize) -> io::Result<()> {
+    let limit = limit()?;
+    let open = base::process::open_file_descriptors().max(0) as u64;
+    let spare = limit.saturating_sub(open + (reserve(limit) + for_files(limit)) / 2);
+    if count as u64 > spare {
+        return Err(io::Error::other(format!(
+            "{count} file descriptors are needed, and {spare} of {limit} are available: raise the server's limit"
+        )));
+    }
+    Ok(())
+}
+
 /// Accepts a connection on a non-client port. Closes the connection and fails if too few descriptors would be left for
 /// files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
@@ -96,7 +123,8 @@ fn is_reserved(number: u64, limit: u64) -> bool {
 }
 
 fn reserve(limit: u64) -> u64 {
-    (limit / RESERVE_PART).min(RESERVE_MAX)
+    let enough = (limit / HIGH_LIMIT_PART).clamp(RESERVE, RESERVE_MAX);
+    enough.min(limit / LOW_LIMIT_PART)
 }
 
 fn for_files(limit: u64) -> u64 {
@@ -113,11 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reserve_is_a_quarter_of_the_limit_up_to_a_cap() {
-        for (limit, first) in [(400, 300), (1 << 20, (1 << 20) - RESERVE_MAX)] {
-            assert!(!is_reserved(first - 1, limit), "{limit}");
-            assert!(is_reserved(first, limit), "{limit}");
+    fn reserve_grows_with_the_limit() {
+        for (limit, reserve) in [(400, 100), (4096, 832), (65536, 2730), (1 << 20, 4096)] {
+            assert!(!is_reserved(limit - reserve - 1, limit), "{limit}");
+            assert!(is_reserved(limit - reserve, limit), "{limit}");
         }
+    }
+
+    #[test]
+    fn a_limit_of_20000_has_room_for_19000_clients_beside_open_tables() {
+        let (tables, others) = (2 * 64, 32);
+        assert!(!is_reserved(19_000 + tables + others, 20_000));
     }
 
     #[test]
@@ -146,6 +180,15 @@ mod tests {
             }
             assert_eq!(accepted.len(), 16, "{files}");
         }
+    }
+
+    #[test]
+    fn a_task_with_many_files_leaves_most_of_the_reserve() {
+        with_low_limit(|| {
+            let _clients = use_up_to(192);
+            assert!(check_for_files(8).is_ok());
+            assert!(check_for_files(9).is_err());
+        });
     }
 
     #[test]

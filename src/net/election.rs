@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use ask::About;
+pub(crate) use peers::UNLISTED_MAX;
 use base::ids::ServerId;
 use base::locks::Mutex;
 use base::logging::RepeatFilter;
@@ -76,7 +77,7 @@ impl ElectionNetConfig {
 }
 
 /// Limit on connections that have not sent an id yet. At the limit, a new connection evicts another.
-const HANDSHAKES_MAX: usize = 128;
+pub(crate) const HANDSHAKES_MAX: usize = 128;
 
 /// Sends notifications and maintains the connections. Clones share the same port.
 #[derive(Clone)]

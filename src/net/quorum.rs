@@ -50,7 +50,7 @@ const KEEPALIVE_PAUSE: Duration = Duration::from_millis(50);
 /// connection evicts a learner that is not served yet.
 const LEARNERS_MAX: usize = 1024;
 /// Limit on connections that have sent nothing. At the limit, a new connection evicts another.
-const SILENT_MAX: usize = 128;
+pub(crate) const SILENT_MAX: usize = 128;
 /// Packet size limit for a learner that is not served yet, which only sends its id and position.
 const GREETING_BYTES_MAX: usize = 4096;
 /// Limit on snapshot and history chunks generated concurrently. The same number of sources get one spare permit each. A

@@ -44,6 +44,17 @@ impl View {
         }
     }
 
+    /// The number of files that a view would keep open.
+    pub fn table_count(config: &StorageConfig) -> Result<usize, StorageError> {
+        let (log_root, state_root) = layout::find(config)?;
+        let dirs: [PathBuf; 2] = install::in_use(&log_root, &state_root)?.into();
+        let entries = dirs.iter().flat_map(|dir| std::fs::read_dir(dir.join("db")));
+        let paths = entries.flatten().flatten().map(|entry| entry.path());
+        Ok(paths
+            .filter(|path| path.extension().is_some_and(|end| end == "sst"))
+            .count())
+    }
+
     /// The zxid that the state reflects.
     pub fn marker(&self) -> i64 {
         self.state.marker()

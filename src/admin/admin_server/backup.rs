@@ -86,6 +86,8 @@ impl Backup {
         if !self.state.has_spare_space(bytes) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        let tables = View::table_count(&self.storage).map_err(io::Error::other)?;
+        net::descriptors::check_for_files(tables)?;
         let path = self
             .dir
             .join(format!("snapshot-{}.tmp", std::process::id()));

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 /// Limit on connected servers that are in no configuration, since anybody can claim to be one. At the limit, the oldest
 /// connection is evicted.
-const UNLISTED_MAX: usize = 128;
+pub(crate) const UNLISTED_MAX: usize = 128;
 
 pub(super) struct Peers {
     id: ServerId,

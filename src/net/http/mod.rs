@@ -28,7 +28,7 @@ use crate::peer_stream::PeerStream;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
 
 /// At the limit, a new connection evicts one that is silent, between two requests, or between two reads of a body.
-const CONNECTIONS_MAX: usize = 64;
+pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// Limit on requests handled concurrently. Trivial requests are exempt, so that liveness probes always get through. A
 /// request does not count while waiting for its body.
 const CONCURRENT_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
