@@ -18,6 +18,9 @@ use zab::{HistoryForm, LogShape};
 use crate::repair::EpochEnds;
 
 const CHUNK_BYTES: usize = 1 << 20;
+const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
+/// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and reads wait behind the write.
+const SNAPSHOT_PIECE_BYTES: usize = 8 << 10;
 
 /// The transactions (after, up_to] of the log, as packets for a learner.
 pub(super) struct History {
@@ -174,7 +177,7 @@ pub(super) struct SnapshotChunks {
     installs: u64,
     history: EpochEnds,
     writer: Option<SnapshotWriter>,
-    chunk: Vec<u8>,
+    piece: Vec<u8>,
 }
 
 pub(super) fn snapshot(pipeline: Arc<Pipeline>, log: &LogShape) -> SnapshotChunks {
@@ -183,7 +186,7 @@ pub(super) fn snapshot(pipeline: Arc<Pipeline>, log: &LogShape) -> SnapshotChunk
         pipeline,
         history: EpochEnds::of(log),
         writer: None,
-        chunk: Vec::new(),
+        piece: Vec::new(),
     }
 }
 
@@ -193,11 +196,9 @@ impl SnapshotChunks {
         let writer = self.writer.as_ref();
         writer.map_or(Zxid::ZERO, SnapshotWriter::zxid)
     }
-}
 
-impl Chunks for SnapshotChunks {
-    fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
-        // Lock for one chunk only, to bound how long writes wait.
+    /// Replaces `piece` with the next one. Before the first piece, appends the SNAP packet to `out`.
+    fn fill_piece(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let tree = self.pipeline.tree();
         // A chunk may run long after its link has closed, when this server already learns from another.
         if self.pipeline.checkpoints.installs() != self.installs {
@@ -213,10 +214,21 @@ impl Chunks for SnapshotChunks {
             );
             writer
         });
-        self.chunk.clear();
-        let more = writer.fill(&tree, hooks::scaled(CHUNK_BYTES / 4), &mut self.chunk);
-        out.extend_from_slice(&self.chunk);
-        Ok(more)
+        self.piece.clear();
+        Ok(writer.fill(&tree, hooks::scaled(SNAPSHOT_PIECE_BYTES), &mut self.piece))
+    }
+}
+
+impl Chunks for SnapshotChunks {
+    fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
+        while out.len() < hooks::scaled(SNAPSHOT_CHUNK_BYTES) {
+            let more = self.fill_piece(out)?;
+            out.extend_from_slice(&self.piece);
+            if !more {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
