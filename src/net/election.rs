@@ -21,13 +21,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use ask::About;
-pub(crate) use peers::UNLISTED_MAX;
 use base::ids::ServerId;
 use base::locks::Mutex;
 use base::logging::RepeatFilter;
 use bytes::{BufMut, Bytes, BytesMut};
 pub use inbox::ElectionInbox;
 use peers::Peers;
+pub(crate) use peers::UNLISTED_MAX;
 use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
 use tokio::runtime::Handle;

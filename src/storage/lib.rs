@@ -85,6 +85,9 @@ pub use record::NodeRecord;
 use state::Pace;
 pub use state::{Checkpoint, State};
 
+/// How often a long startup logs its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Data directories and storage settings.
 #[derive(Clone, Debug)]
 pub struct StorageConfig {
@@ -145,8 +148,8 @@ impl StorageConfig {
     }
 }
 
-/// Receives the stored data on open, in this order: ACLs, sessions, nodes (parents before children), the marker, then
-/// the transactions after the marker. An error aborts startup.
+/// Receives the stored data on open, in this order: ACLs, sessions, nodes (sorted by path), the marker, then the
+/// transactions after the marker. An error aborts startup.
 pub trait Restore {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String>;
     fn session(&mut self, id: i64, timeout_ms: i32);
@@ -298,6 +301,7 @@ fn replay(
     let (mut replayed, mut bytes) = (0, 0);
     let mut last = state.durable_zxid();
     let mut reader = log.read_from(last + 1);
+    let mut reported = Instant::now();
     while let Some((zxid, txn)) = reader.next()? {
         if !Zxid(zxid).follows(Zxid(last)) {
             return Err(hole(dir, last, zxid));
@@ -309,6 +313,13 @@ fn replay(
         })?;
         replayed += 1;
         bytes += txn.len() as u64;
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
+            let end = log.last_zxid();
+            tracing::info!(
+                "replaying the log: {replayed} transactions, at zxid 0x{zxid:x} of 0x{end:x}"
+            );
+        }
     }
     state.set_replay_bytes(bytes);
     Ok(replayed)

@@ -9,6 +9,8 @@
 //! tables at a time, so scattered changes in a large tree are rewritten a few times rather than once per level. One of
 //! the modules that use RocksDB directly. Corresponds to Java's `FileSnap`.
 
+mod load;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,17 +18,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use base::locks::{Mutex, RwLock};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompactionStyle, DBCompressionType, ErrorKind,
-    IngestExternalFileOptions, LogLevel, Options, ReadOptions, SstFileWriter,
-    UniversalCompactOptions, properties,
+    IngestExternalFileOptions, LogLevel, Options, SstFileWriter, UniversalCompactOptions,
+    properties,
 };
 
-use crate::batch::{ACL, CheckpointBatch, MARKER, NODE, SESSION};
+use crate::batch::{CheckpointBatch, MARKER};
 use crate::disk_budget::DiskBudget;
 use crate::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
 use crate::layout::Locks;
 use crate::log::{CompactionSpace, LogHandle};
 use crate::metrics::DbMetrics;
-use crate::record::NodeRecord;
 use crate::{Restore, disk_budget, memory};
 
 /// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
@@ -442,7 +443,7 @@ impl State {
     /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
     pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
         let store = self.store.read();
-        let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
+        let bytes = load::restore((&store.db, &store.dir), self.durable_zxid(), into)?;
         self.progress.lock().stored_bytes = bytes;
         // Reserve compaction space now, because clients may write before the first call of `schedule_compactions`.
         let bytes = bytes.min(store.int_property(properties::TOTAL_SST_FILES_SIZE));
@@ -492,7 +493,7 @@ impl StateView {
     }
 
     pub(super) fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
-        restore((&self.db, &self.dir), self.marker, into).map(drop)
+        load::restore((&self.db, &self.dir), self.marker, into).map(drop)
     }
 }
 
@@ -504,64 +505,6 @@ fn read_marker(db: &DB, dir: &Path) -> Result<i64, StorageError> {
             Err(_) => Err(damaged(dir, "its marker is malformed".to_owned())),
         },
         Err(e) => Err(open_failed(dir, &e)),
-    }
-}
-
-/// Returns the number of bytes read.
-fn restore(
-    (db, dir): (&DB, &Path),
-    marker: i64,
-    into: &mut dyn Restore,
-) -> Result<u64, StorageError> {
-    let mut read = ReadOptions::default();
-    read.fill_cache(false);
-    // The readahead applies to each overlapping table.
-    read.set_readahead_size(1 << 20);
-    let mut iter = db.raw_iterator_opt(read);
-    iter.seek([ACL]);
-    let mut bytes = 0;
-    while let Some((key, value)) = iter.item() {
-        bytes += (key.len() + value.len()) as u64;
-        restore_one(dir, key, value, into)?;
-        iter.next();
-    }
-    // Without this check, a corrupt block would look like the end of the tree.
-    iter.status()
-        .map_err(|e| failed("reading the state", dir, &e))?;
-    into.marker(marker);
-    Ok(bytes)
-}
-
-fn restore_one(
-    dir: &Path,
-    key: &[u8],
-    value: &[u8],
-    into: &mut dyn Restore,
-) -> Result<(), StorageError> {
-    let refused = |why| StorageError::Restore {
-        place: dir.to_path_buf(),
-        why,
-    };
-    match key.split_first() {
-        Some((&NODE, path)) => {
-            let path = std::str::from_utf8(path).ok();
-            let (Some(path), Some(node)) = (path, NodeRecord::decode(value)) else {
-                return Err(damaged(dir, "a node is malformed".to_owned()));
-            };
-            into.node(path, node).map_err(refused)
-        }
-        Some((&SESSION, id)) => {
-            let (Ok(id), Ok(timeout)) = (id.try_into(), value.try_into()) else {
-                return Err(damaged(dir, "a session is malformed".to_owned()));
-            };
-            into.session(i64::from_be_bytes(id), i32::from_be_bytes(timeout));
-            Ok(())
-        }
-        Some((&ACL, id)) => match id.try_into() {
-            Ok(id) => into.acl(u32::from_be_bytes(id), value).map_err(refused),
-            Err(_) => Err(damaged(dir, "an ACL list is malformed".to_owned())),
-        },
-        _ => Err(damaged(dir, "it has a key of an unknown kind".to_owned())),
     }
 }
 

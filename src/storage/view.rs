@@ -48,7 +48,9 @@ impl View {
     pub fn table_count(config: &StorageConfig) -> Result<usize, StorageError> {
         let (log_root, state_root) = layout::find(config)?;
         let dirs: [PathBuf; 2] = install::in_use(&log_root, &state_root)?.into();
-        let entries = dirs.iter().flat_map(|dir| std::fs::read_dir(dir.join("db")));
+        let entries = dirs
+            .iter()
+            .flat_map(|dir| std::fs::read_dir(dir.join("db")));
         let paths = entries.flatten().flatten().map(|entry| entry.path());
         Ok(paths
             .filter(|path| path.extension().is_some_and(|end| end == "sst"))

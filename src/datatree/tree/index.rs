@@ -73,6 +73,23 @@ impl PathIndex {
         self.tables[hash.table()].insert(Entry::new(hash.tag(), id));
     }
 
+    /// Adds an entry without the cache miss of [`PathIndex::insert`]. The index must have only such entries, and is
+    /// unusable until [`PathIndex::place_appended`].
+    pub(super) fn append(&mut self, hash: PathHash, id: NodeId) {
+        self.tables[hash.table()].append(Entry::new(hash.tag(), id));
+    }
+
+    /// Moves all entries to their slots. One table at a time fits into the CPU's cache.
+    pub(super) fn place_appended(&mut self) {
+        // In place, because the allocator would hold the old tables until all of them are freed.
+        let mut appended = Vec::new();
+        for table in &mut self.tables {
+            table.entries[..table.used].clone_into(&mut appended);
+            table.entries.fill(Entry::EMPTY);
+            appended.iter().for_each(|entry| table.place(*entry));
+        }
+    }
+
     pub(super) fn remove(&mut self, hash: PathHash, id: NodeId) {
         let table = &mut self.tables[hash.table()];
         match table.find(hash.tag(), |found| found == id) {
@@ -158,8 +175,8 @@ impl Table {
     }
 
     fn insert(&mut self, entry: Entry) {
-        if (self.used + 1) * LOAD_FACTOR_MAX.1 > self.entries.len() * LOAD_FACTOR_MAX.0 {
-            self.grow();
+        if self.is_full() {
+            self.resize(self.grown_length());
         }
         self.used += 1;
         self.place(entry);
@@ -173,10 +190,23 @@ impl Table {
         self.entries[at] = entry;
     }
 
-    fn grow(&mut self) {
-        let length =
-            (self.entries.len() * GROWTH.0 / GROWTH.1).max(self.entries.len() + LENGTH_MIN);
-        self.resize(length);
+    /// Stores the entry in the next slot, whatever its home.
+    fn append(&mut self, entry: Entry) {
+        if self.is_full() {
+            let mut entries = vec![Entry::EMPTY; self.grown_length()];
+            entries[..self.used].copy_from_slice(&self.entries[..self.used]);
+            self.entries = entries.into_boxed_slice();
+        }
+        self.entries[self.used] = entry;
+        self.used += 1;
+    }
+
+    fn is_full(&self) -> bool {
+        (self.used + 1) * LOAD_FACTOR_MAX.1 > self.entries.len() * LOAD_FACTOR_MAX.0
+    }
+
+    fn grown_length(&self) -> usize {
+        (self.entries.len() * GROWTH.0 / GROWTH.1).max(self.entries.len() + LENGTH_MIN)
     }
 
     fn resize(&mut self, length: usize) {

@@ -220,11 +220,16 @@ impl Tree {
         if matches!(path, b"" | b"/") {
             return Some(NodeId::ROOT);
         }
-        self.index.find(self.index.hash(path), |id| {
-            let node = self.slab.get(id);
-            let dir = self.dir(node.parent);
-            dir.is_some_and(|dir| path::is_joined(path, &dir.path, node.name()))
-        })
+        self.index
+            .find(self.index.hash(path), |id| self.has_path(id, path))
+    }
+
+    /// The node must not be the root.
+    #[inline]
+    fn has_path(&self, id: NodeId, path: &[u8]) -> bool {
+        let node = self.slab.get(id);
+        let dir = self.dir(node.parent);
+        dir.is_some_and(|dir| path::is_joined(path, &dir.path, node.name()))
     }
 
     /// Like [`Tree::find`], but skips the path comparison, so a hash collision may return the wrong node. Faster, and
@@ -755,7 +760,14 @@ impl Tree {
     }
 
     /// Links a fully initialized node to its parent and adds the node to every index.
-    fn insert(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
+    fn insert(&mut self, parent: NodeId, path: &str, node: Node) -> NodeId {
+        let id = self.link(parent, path, node);
+        self.index.insert(self.index.hash(path), id);
+        id
+    }
+
+    /// Like [`Tree::insert`], but leaves out the path index.
+    fn link(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
         let (name_len, data_len) = (node.name().len(), node.data_len());
         let kind = self.kind(&node);
         self.ensure_dir(parent);
@@ -777,8 +789,6 @@ impl Tree {
         dir.name_bytes += name_len;
         dir.listing.take();
         self.resize(parent, 1, data_len as i64);
-        let hash = self.index.hash(path);
-        self.index.insert(hash, id);
         self.bytes += (path.len() + data_len) as u64;
         self.longest_data = self.longest_data.max(data_len);
         match kind {

@@ -55,6 +55,48 @@ impl StoredNode<'static> {
     }
 }
 
+/// Restores nodes that arrive sorted by path into a [`Tree::bare`]. Faster than [`Tree::restore_node`], because the path
+/// index is built at the end. So the tree cannot look up a path until [`SortedRestore::finish`].
+#[derive(Default)]
+pub struct SortedRestore {
+    /// The nodes whose path is a prefix of the last path, with their path's length. Not only ancestors, because "/a-b"
+    /// sorts between "/a" and "/a/b".
+    prefixes: Vec<(usize, NodeId)>,
+}
+
+impl SortedRestore {
+    /// Fails like [`Tree::restore_node`].
+    pub fn node(
+        &mut self,
+        tree: &mut Tree,
+        path: &str,
+        stored: StoredNode<'_>,
+    ) -> Result<(), String> {
+        let prefixes = &mut self.prefixes;
+        while let Some(&(len, id)) = prefixes.last()
+            && !path
+                .as_bytes()
+                .get(..len)
+                .is_some_and(|prefix| tree.has_path(id, prefix))
+        {
+            prefixes.pop();
+        }
+        let id = tree.restore_unindexed(path, stored, |_, parent| {
+            let at = prefixes.binary_search_by_key(&parent.len(), |(len, _)| *len);
+            at.ok().map(|at| prefixes[at].1)
+        })?;
+        if id != NodeId::ROOT {
+            tree.index.append(tree.index.hash(path), id);
+            prefixes.push((path.len(), id));
+        }
+        Ok(())
+    }
+
+    pub fn finish(self, tree: &mut Tree) {
+        tree.index.place_appended();
+    }
+}
+
 impl Tree {
     /// All interned ACLs except id 0.
     pub fn acl_lists(&self) -> impl Iterator<Item = (u32, &AclList)> {
@@ -78,6 +120,19 @@ impl Tree {
     /// Parents must be restored before their children. The error describes why the store cannot have been written by
     /// this server.
     pub fn restore_node(&mut self, path: &str, stored: StoredNode<'_>) -> Result<(), String> {
+        let id = self.restore_unindexed(path, stored, Tree::find)?;
+        if id != NodeId::ROOT {
+            self.index.insert(self.index.hash(path), id);
+        }
+        Ok(())
+    }
+
+    fn restore_unindexed(
+        &mut self,
+        path: &str,
+        stored: StoredNode<'_>,
+        find_parent: impl FnOnce(&Tree, &str) -> Option<NodeId>,
+    ) -> Result<NodeId, String> {
         self.acls
             .take_id(stored.acl)
             .map_err(|e| format!("{path}: {e}"))?;
@@ -93,12 +148,12 @@ impl Tree {
             let parent = if parent_path.is_empty() {
                 Some(NodeId::ROOT)
             } else {
-                self.find(parent_path)
+                find_parent(self, parent_path)
             };
             let parent = parent.ok_or_else(|| format!("{path} has no parent"))?;
             let mut node = Node::new(name, stored.data);
             node.owner = stored.owner;
-            self.insert(parent, path, node)
+            self.link(parent, path, node)
         };
         let node = self.slab.get_mut(id);
         node.czxid = stored.czxid;
@@ -119,7 +174,7 @@ impl Tree {
         // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
         self.extend_fuzzy_range(stored.mzxid.max(stored.pzxid));
         self.slab.get(id).set_clean();
-        Ok(())
+        Ok(id)
     }
 
     /// Records that the tree already reflects this transaction, because the snapshot was fuzzy.
@@ -189,7 +244,54 @@ impl Tree {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::collections::BTreeSet;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
+
+    fn restore_sorted<'a>(paths: impl IntoIterator<Item = &'a str>) -> Result<Tree, String> {
+        let (mut tree, mut sorted) = (Tree::bare(false), SortedRestore::default());
+        for path in paths {
+            sorted.node(&mut tree, path, StoredNode::default())?;
+        }
+        sorted.finish(&mut tree);
+        Ok(tree)
+    }
+
+    proptest! {
+        /// The names include characters that sort before and after the slash, and prefixes of each other.
+        #[test]
+        fn sorted_restore_builds_the_same_tree(leaves in vec("(/[-aé]{1,3}){1,4}", 0..200)) {
+            let mut paths = BTreeSet::from(["/"]);
+            for leaf in &leaves {
+                paths.extend(leaf.match_indices('/').skip(1).map(|(end, _)| &leaf[..end]));
+                paths.insert(leaf);
+            }
+            let mut expected = Tree::bare(false);
+            for path in &paths {
+                expected.restore_node(path, StoredNode::default()).unwrap();
+            }
+            let tree = restore_sorted(paths.iter().copied()).unwrap();
+            for path in paths {
+                let id = tree.find(path).unwrap();
+                prop_assert_eq!(tree.path_of(id), path);
+                prop_assert_eq!(tree.below(id), expected.below(expected.find(path).unwrap()));
+                prop_assert_eq!(tree.find(&format!("{path}x")), None);
+            }
+            prop_assert_eq!(tree.digest_sum(), expected.digest_sum());
+        }
+    }
+
+    #[test]
+    fn sorted_restore_detects_a_missing_parent() {
+        // The previous node's path is as long as the parent's, or a prefix of the parent's.
+        for paths in [["/", "/a", "/b/c"], ["/", "/a", "/ab/c"]] {
+            let error = restore_sorted(paths).err();
+            assert_eq!(error, Some(format!("{} has no parent", paths[2])));
+        }
+    }
 
     #[test]
     fn acl_used_only_by_root_is_restored() {

@@ -3,7 +3,7 @@
 use base::ids::{SessionId, Zxid};
 use datatree::ops::{self, Unwatched};
 use datatree::tree::acl::{AclList, from_wire};
-use datatree::tree::stored::StoredNode;
+use datatree::tree::stored::{SortedRestore, StoredNode};
 use datatree::tree::{Kind, Tree};
 use proto::Acl;
 use storage::{LogHandle, NodeRecord, Restore, StorageError};
@@ -11,7 +11,8 @@ use storage::{LogHandle, NodeRecord, Restore, StorageError};
 /// Builds a tree from the records that the storage reads on opening.
 pub struct Restoring {
     tree: Tree,
-    nodes: u64,
+    /// Present from the first node until the marker.
+    nodes: Option<SortedRestore>,
 }
 
 impl Restoring {
@@ -20,7 +21,7 @@ impl Restoring {
         let tree = Tree::bare(extended_types);
         Restoring {
             tree: if digest { tree } else { tree.without_digest() },
-            nodes: 0,
+            nodes: None,
         }
     }
 
@@ -43,8 +44,8 @@ impl Restore for Restoring {
     }
 
     fn node(&mut self, path: &str, node: NodeRecord<'_>) -> Result<(), String> {
-        self.nodes += 1;
-        self.tree.restore_node(
+        self.nodes.get_or_insert_default().node(
+            &mut self.tree,
             path,
             StoredNode {
                 czxid: node.czxid,
@@ -63,14 +64,15 @@ impl Restore for Restoring {
     }
 
     fn marker(&mut self, zxid: i64) {
-        if self.nodes == 0 {
+        if let Some(nodes) = self.nodes.take() {
+            nodes.finish(&mut self.tree);
+            self.tree.restored(Zxid(zxid));
+            ops::rebuild_quota_index(&mut self.tree);
+        } else {
             // No checkpoint exists: the log, if any, starts from a fresh tree.
             let new = Tree::new(self.tree.extended_types());
             let digest = self.tree.digest().is_some();
             self.tree = if digest { new } else { new.without_digest() };
-        } else {
-            self.tree.restored(Zxid(zxid));
-            ops::rebuild_quota_index(&mut self.tree);
         }
     }
 

@@ -1,0 +1,234 @@
+//! Reads the whole state, in key order.
+//!
+//! Reading, checking, decompressing and merging the tables takes about as long as building the tree. So a second thread
+//! reads ahead, by a few small batches. More threads would not help: only one can build the tree.
+
+use std::path::Path;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use base::hooks;
+use rocksdb::{DB, Range, ReadOptions};
+
+use super::{damaged, failed};
+use crate::batch::{ACL, NODE, SESSION};
+use crate::error::StorageError;
+use crate::record::NodeRecord;
+use crate::{PROGRESS_INTERVAL, Restore};
+
+/// A batch ends with the entry that reaches this size.
+const BATCH_BYTES: usize = 256 << 10;
+const QUEUED_BATCHES_MAX: usize = 4;
+
+/// Passes the contents to `into`, ending with the marker. Returns the number of bytes read.
+pub(super) fn restore(
+    (db, dir): (&DB, &Path),
+    marker: i64,
+    into: &mut dyn Restore,
+) -> Result<u64, StorageError> {
+    let report = |nodes, percent| tracing::info!("reading the state: {nodes} znodes, {percent} %");
+    let bytes = restore_entries((db, dir), into, PROGRESS_INTERVAL, report)?;
+    into.marker(marker);
+    Ok(bytes)
+}
+
+/// Calls `report` once per `interval`, with the nodes so far and the percentage of the state.
+fn restore_entries(
+    (db, dir): (&DB, &Path),
+    into: &mut dyn Restore,
+    interval: Duration,
+    mut report: impl FnMut(u64, u64),
+) -> Result<u64, StorageError> {
+    std::thread::scope(|scope| {
+        // An early return drops the receiver, which ends the reader.
+        let (sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
+        std::thread::Builder::new()
+            .name("state-reader".to_owned())
+            .spawn_scoped(scope, move || read_ahead(db, &sender))
+            .map_err(|e| StorageError::io("starting a thread to read", dir, e))?;
+        let (mut bytes, mut nodes, mut reported) = (0, 0, Instant::now());
+        for batch in batches {
+            let batch = batch.map_err(|e| failed("reading the state", dir, &e))?;
+            for (key, value) in batch.entries() {
+                restore_entry(dir, key, value, into)?;
+                nodes += u64::from(key.starts_with(&[NODE]));
+            }
+            bytes += batch.bytes.len() as u64;
+            if reported.elapsed() >= interval
+                && let Some((key, _)) = batch.entries().last()
+            {
+                reported = Instant::now();
+                report(nodes, percent_before(db, key));
+            }
+        }
+        Ok(bytes)
+    })
+}
+
+/// Consecutive keys and values.
+struct Batch {
+    bytes: Vec<u8>,
+    /// The offsets at which each key begins, its value begins, and its value ends.
+    offsets: Vec<[usize; 3]>,
+}
+
+impl Batch {
+    fn new() -> Batch {
+        Batch {
+            // The last entry usually fits too.
+            bytes: Vec::with_capacity(BATCH_BYTES * 5 / 4),
+            offsets: Vec::new(),
+        }
+    }
+
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.offsets
+            .push([start, start + key.len(), self.bytes.len()]);
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let offsets = self.offsets.iter();
+        offsets.map(|&[key, value, end]| (&self.bytes[key..value], &self.bytes[value..end]))
+    }
+}
+
+fn read_ahead(db: &DB, batches: &SyncSender<Result<Batch, rocksdb::Error>>) {
+    let mut read = ReadOptions::default();
+    read.fill_cache(false);
+    // The readahead applies to each overlapping table.
+    read.set_readahead_size(1 << 20);
+    let mut iter = db.raw_iterator_opt(read);
+    iter.seek([ACL]);
+    let mut batch = Batch::new();
+    while let Some((key, value)) = iter.item() {
+        batch.push(key, value);
+        if batch.bytes.len() >= hooks::scaled(BATCH_BYTES) {
+            let full = std::mem::replace(&mut batch, Batch::new());
+            if batches.send(Ok(full)).is_err() {
+                return;
+            }
+        }
+        iter.next();
+    }
+    // Without the status, a corrupt block would look like the end of the tree.
+    let _ = batches.send(iter.status().map(|()| batch));
+}
+
+fn restore_entry(
+    dir: &Path,
+    key: &[u8],
+    value: &[u8],
+    into: &mut dyn Restore,
+) -> Result<(), StorageError> {
+    let refused = |why| StorageError::Restore {
+        place: dir.to_path_buf(),
+        why,
+    };
+    match key.split_first() {
+        Some((&NODE, path)) => {
+            let path = std::str::from_utf8(path).ok();
+            let (Some(path), Some(node)) = (path, NodeRecord::decode(value)) else {
+                return Err(damaged(dir, "a node is malformed".to_owned()));
+            };
+            into.node(path, node).map_err(refused)
+        }
+        Some((&SESSION, id)) => {
+            let (Ok(id), Ok(timeout)) = (id.try_into(), value.try_into()) else {
+                return Err(damaged(dir, "a session is malformed".to_owned()));
+            };
+            into.session(i64::from_be_bytes(id), i32::from_be_bytes(timeout));
+            Ok(())
+        }
+        Some((&ACL, id)) => match id.try_into() {
+            Ok(id) => into.acl(u32::from_be_bytes(id), value).map_err(refused),
+            Err(_) => Err(damaged(dir, "an ACL list is malformed".to_owned())),
+        },
+        _ => Err(damaged(dir, "it has a key of an unknown kind".to_owned())),
+    }
+}
+
+/// The share of the tables' bytes that precede `key`.
+fn percent_before(db: &DB, key: &[u8]) -> u64 {
+    let ranges = [Range::new(&[], key), Range::new(key, &[u8::MAX])];
+    match db.get_approximate_sizes(&ranges)[..] {
+        [before, after] => before * 100 / (before + after).max(1),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::{CheckpointBatch, Storage, StorageConfig};
+
+    const NODES: u64 = 4000;
+
+    /// Accepts this many nodes.
+    struct Accept(u64);
+
+    impl Restore for Accept {
+        fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn session(&mut self, _: i64, _: i32) {}
+
+        fn node(&mut self, path: &str, _: NodeRecord<'_>) -> Result<(), String> {
+            self.0 = self.0.checked_sub(1).ok_or(format!("{path} is refused"))?;
+            Ok(())
+        }
+
+        fn marker(&mut self, _: i64) {}
+
+        fn txn(&mut self, _: i64, _: &[u8]) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    /// A state of more batches than the queue holds, in which every node is stored twice.
+    fn filled(dir: &Path) -> Storage {
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(dir)
+        };
+        let storage = crate::open(&config, &mut Accept(0)).unwrap();
+        let node = NodeRecord {
+            data: Some(&[7; 1000]),
+            ..NodeRecord::default()
+        };
+        for _ in 0..2 {
+            let mut batch = CheckpointBatch::new(0);
+            (0..NODES).for_each(|n| batch.put_node(&format!("/{n:04}"), &node));
+            storage.state.write(batch).unwrap();
+        }
+        storage
+    }
+
+    #[test]
+    fn progress_follows_the_nodes_that_were_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = filled(dir.path());
+        let store = storage.state.store.read();
+        let mut reports = Vec::new();
+        let report = |nodes, percent| reports.push((nodes, percent));
+        let state = (&store.db, dir.path());
+        restore_entries(state, &mut Accept(NODES), Duration::ZERO, report).unwrap();
+        assert!(reports.len() > 2 * QUEUED_BATCHES_MAX, "{reports:?}");
+        assert_eq!(reports.last().unwrap().0, NODES);
+        for (nodes, percent) in reports {
+            let exact = nodes * 100 / NODES;
+            assert!(percent.abs_diff(exact) < 10, "{percent} % at {exact} %");
+        }
+    }
+
+    #[test]
+    fn refused_node_ends_the_reader() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = filled(dir.path()).state.restore(&mut Accept(1));
+        assert!(error.unwrap_err().to_string().contains("/0001 is refused"));
+    }
+}
