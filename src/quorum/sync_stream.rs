@@ -19,7 +19,7 @@ use crate::repair::EpochEnds;
 
 const CHUNK_BYTES: usize = 1 << 20;
 const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
-/// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and reads wait behind the write.
+/// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays later reads.
 const SNAPSHOT_PIECE_BYTES: usize = 8 << 10;
 
 /// The transactions (after, up_to] of the log, as packets for a learner.

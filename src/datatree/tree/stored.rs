@@ -55,8 +55,8 @@ impl StoredNode<'static> {
     }
 }
 
-/// Restores nodes that arrive sorted by path into a [`Tree::bare`]. Faster than [`Tree::restore_node`], because the path
-/// index is built at the end. So the tree cannot look up a path until [`SortedRestore::finish`].
+/// Restores nodes that arrive sorted by path into a [`Tree::bare`]. Faster than [`Tree::restore_node`], because the
+/// path index is built at the end. So the tree cannot look up a path until [`SortedRestore::finish`].
 #[derive(Default)]
 pub struct SortedRestore {
     /// The nodes whose path is a prefix of the last path, with their path's length. Not only ancestors, because "/a-b"
