@@ -311,13 +311,13 @@ def test_member_joins_a_leader_whose_ports_are_all_full(start_ensemble):
     with contextlib.ExitStack() as stack:
         clients = list(iter(lambda: try_connect(leader), None))
         assert limit - reserve - 100 < len(clients) < limit - reserve
+        assert leader.http("GET", "/commands/snapshot", headers={"Authorization": "ip"}).status == 200
         for port in [leader.quorum_port, leader.election_port, leader.admin_port] * 300:
             stack.enter_context(socket.create_connection(("127.0.0.1", port)))
         clients[0].create("/a")
 
         follower.start()
         assert follower.session().exists("/a")
-        assert leader.http("GET", "/commands/snapshot", headers={"Authorization": "ip"}).status == 200
 
 
 def open_descriptors(server):

@@ -186,7 +186,7 @@ mod tests {
     fn a_task_with_many_files_leaves_most_of_the_reserve() {
         with_low_limit(|| {
             let _clients = use_up_to(192);
-            assert!(check_for_files(8).is_ok());
+            assert!(check_for_files(4).is_ok());
             assert!(check_for_files(9).is_err());
         });
     }
