@@ -60,7 +60,7 @@ def take_turns(sides):
 
 
 def interval(values):
-    """Where the true median lies, 95 times in 100. With fewer than 6 values it is less sure: the lowest and the highest."""
+    """The 95 % confidence interval of the median. With fewer than 6 values, the lowest and the highest."""
     ordered, count = sorted(values), len(values)
     left_out = 0
     while 40 * sum(comb(count, below) for below in range(left_out + 2)) <= 2**count:

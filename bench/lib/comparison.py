@@ -12,10 +12,10 @@ import time
 
 import load
 from programs import memory_gib
-from rows import DESCRIPTORS, ETCD, FERRO, FLOOR, JAVA, OFFERED_RATES, WARMUP_LOADS, open_loop
+from rows import CLIENTS_TRIED, DESCRIPTORS, ETCD, FERRO, FLOOR, JAVA, OFFERED_RATES, WARMUP_LOADS, open_loop
 from servers import Cluster, Failed
 
-# For the rows of load, whose trees have less than a million znodes. By the number of members.
+# For the rows of load, in which Java's tree has less than a million znodes. By the number of members.
 HEAP_GIB = {1: 4, 3: 3}
 HEAP_BYTES_PER_ZNODE = 800
 # Java is warm when its compilers take at most this share of its CPU time.
@@ -60,7 +60,9 @@ class Comparison(contextlib.AbstractContextManager):
                     measured.setdefault(key, {})[kind] = str(why)
                     measured.pop(kind, None)
                     kinds.remove(kind)
-                    self.end_running()
+                    # A failure of etcd or the floor must not cost Java its warm-up.
+                    if kind in self.running:
+                        self.end_running()
         return measured
 
     def prepare(self, row):
@@ -145,8 +147,7 @@ class Comparison(contextlib.AbstractContextManager):
         with self.cluster(kind, 1, wrapper=["prlimit", f"--nofile={DESCRIPTORS}"]) as cluster:
             cluster.start()
             server, usage = cluster.members[0], load.Usage()
-            # This process may have the same limit as the server.
-            with load.sessions(server.port, DESCRIPTORS - 100) as held:
+            with load.sessions(server.port, CLIENTS_TRIED) as held:
                 yield {"clients": held, "rss_bytes": server.rss_bytes()} | usage.result() | heap(kind, 1)
 
     def tree(self, kind):
@@ -206,6 +207,7 @@ class Comparison(contextlib.AbstractContextManager):
             load.zkload(self.programs, cluster, row.args, 0, self.options.java_warmup * 2 if kind == JAVA else 2)
             cluster.settle()
             warmup = self.options.warmup
+            before = load.zkload(self.programs, cluster, row.args, warmup, 2 * self.options.seconds)
             with load.start_zkload(self.programs, cluster, row.args, warmup, load.RUN_SECONDS_MAX) as process:
                 # zkload first creates its znodes and sessions.
                 time.sleep(warmup + 0.2)
@@ -213,7 +215,9 @@ class Comparison(contextlib.AbstractContextManager):
                 process.send_signal(signal.SIGINT)
                 result |= load.finish(process) | {"start_s": round(seconds, 3)} | self.check_tree(joiner)
             cluster.settle()
-            quiet = load.zkload(self.programs, cluster, row.args, warmup, max(seconds, self.options.seconds))
+            after = load.zkload(self.programs, cluster, row.args, warmup, 2 * self.options.seconds)
+            # A high baseline would flatter the join: compactions can raise the first, and a third member the second.
+            quiet = min(before, after, key=lambda baseline: baseline["p99_us"])
             yield result | {"quiet_p99_us": quiet["p99_us"], "quiet_steal_percent": quiet["steal_percent"]}
 
 

@@ -32,7 +32,7 @@ MEMORY_PER_ZNODE = Metric("resident memory per znode", " B", lambda result: resu
 SERVES = Metric("time until it serves", " s", itemgetter("start_s"))
 P99_QUIET = Metric("p99 without a join", " us", itemgetter("quiet_p99_us"))
 P99_JOIN = Metric("p99 during the join", " us", itemgetter("p99_us"))
-P99_GROWTH = Metric("p99 with over without", "x", lambda result: result["p99_us"] / result["quiet_p99_us"])
+P99_GROWTH = Metric("ratio of the two", "x", lambda result: result["p99_us"] / result["quiet_p99_us"])
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Bound:
 
 @dataclass(frozen=True)
 class Row:
-    """`method` names the method of `Comparison` that measures one server. A metric with several bounds has to meet one."""
+    """`method` is the method of `Comparison` that measures one server. Of a metric's bounds, one has to be met."""
 
     name: str
     title: str
@@ -88,6 +88,8 @@ def open_loop(rate):
 STEADY_RATE = 5000
 OFFERED_RATES = (1000, 2000, 5000, 10_000, 20_000, 35_000, 50_000, 100_000, 200_000, 400_000)
 DESCRIPTORS = 20_000
+# The process that opens the sessions may have the same limit as the server.
+CLIENTS_TRIED = DESCRIPTORS - 100
 ZNODES = 10_000_000
 # Together these take a JVM through the code of all rows.
 WARMUP_LOADS = (load("mixed", 50, 20, "--reads", "50"), load("create", 50, 4), load("lock", 20, 1), open_loop(2000))
@@ -135,7 +137,7 @@ ROWS = [
     Row("standalone/sessions", "open and close sessions, 50 at a time", load("churn", 50, 1)),
     Row(
         "standalone/clients",
-        f"{DESCRIPTORS:,} file descriptors",
+        f"{CLIENTS_TRIED:,} clients, {DESCRIPTORS:,} file descriptors",
         metrics=(CLIENTS, MEMORY),
         bounds=(Bound(CLIENTS, at_least=19_000),),
         method="clients",
