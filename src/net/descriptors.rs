@@ -2,9 +2,8 @@
 //! up all descriptors, the log could not open a new file and the server would stop.
 //!
 //! The kernel allocates the lowest free number. So the reserve is the highest numbers, and a client that gets one of
-//! those is rejected. The reserve has room for the files, for all connections that a peer without credentials can hold
-//! on the other ports, and for the members. With a low limit those connections could exhaust the reserve, so they get
-//! only a share.
+//! those is rejected. The reserve has room for the files, for all silent connections that the other ports accept, and
+//! for the members. With a low limit those connections could exhaust the reserve, so they get only a share.
 
 use std::io;
 use std::mem::MaybeUninit;
