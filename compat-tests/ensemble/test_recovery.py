@@ -72,6 +72,22 @@ def test_leader_disk_stalls(start_mix):
     trees.compare(ensemble)
 
 
+@mixes(extended=["ferrokeeper"])
+def test_leader_disk_stalls_on_a_large_write(start_mix):
+    """The leader goes on reading the link that brought the write. Without a `syncLimit`, nothing else would help."""
+    ensemble = start_with_disk_faults(start_mix, {"syncLimit": 1_000_000})
+    leader = ensemble.leader()
+    writer = connected(ensemble.followers()[0], 60_000)
+    for number in range(300):
+        writer.create(f"/small-{number}")
+    leader.set_disk_faults(slow_ms=HOUR_MS)
+    writer.create("/large", b"x" * 65_000)
+    writer.create("/after")
+    assert ensemble.leader() is leader
+    leader.set_disk_faults()
+    trees.compare(ensemble)
+
+
 @mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper"])
 def test_rolling_restart(start_scenario):
     scenario = start_scenario()

@@ -301,7 +301,7 @@ impl Pipeline {
         packets: &[QuorumPacket],
         time_left: &mut Duration,
     ) -> Result<usize, PacketError> {
-        let flush = |wake| self.sync.schedule_flush_nonblocking(wake);
+        let flush = |wake| self.sync.schedule_flush(wake);
         self.learner_requests()
             .prepare(link, packets, time_left, flush)
     }
@@ -320,7 +320,7 @@ impl Pipeline {
         timeout_ms: i32,
         server_byte: Option<u8>,
     ) -> bool {
-        let flush = |wake| self.sync.schedule_flush_nonblocking(wake);
+        let flush = |wake| self.sync.schedule_flush(wake);
         self.learner_requests()
             .revalidate(link, (id, timeout_ms), server_byte, flush)
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use pipeline::prep::Wake;
 use storage::{Log, StorageError};
 use zab::{Input, Write};
 
@@ -13,10 +12,7 @@ impl QuorumPeer {
     /// Submits this step's transactions as one batch, so that the log thread is woken only once.
     pub(super) fn append(&self, core: &mut Core) {
         if !core.appended.is_empty() {
-            core.wake = match (core.wake, self.pipeline.sync.append(&core.appended)) {
-                (Wake::Nobody, wake) => wake,
-                _ => Wake::Disk,
-            };
+            self.pipeline.sync.append(&core.appended);
             core.appended.clear();
         }
     }

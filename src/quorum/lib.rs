@@ -70,7 +70,7 @@ use order::ZxidOrder;
 use pipeline::Pipeline;
 use pipeline::commit::Quorum;
 use pipeline::forward::ServingPeriod;
-use pipeline::prep::{LogJob, Wake};
+use pipeline::prep::LogJob;
 use pipeline::role::Role;
 use proto::lease::Lease;
 use proto::membership::change::Limits;
@@ -169,8 +169,6 @@ struct Core {
     deferred: VecDeque<DeferredAction>,
     /// Transactions that this step appends to a learner's log, as one batch.
     appended: Vec<Txn>,
-    /// Which thread must write them.
-    wake: Wake,
     /// Links with packets buffered in this step.
     unflushed: Vec<Arc<Link>>,
     accepting: Option<links::Accepting>,
@@ -368,7 +366,6 @@ impl QuorumPeer {
         self.append(&mut core);
         let proposal_bytes = core.peer.proposal_bytes();
         core.proposals_charge.resize_in_steps(proposal_bytes);
-        let wake = std::mem::take(&mut core.wake);
         let unflushed = std::mem::take(&mut core.unflushed);
         let deadline = core.peer.deadline();
         let sooner = match (deadline, core.wake_at) {
@@ -377,9 +374,6 @@ impl QuorumPeer {
         };
         let has_deferred = !core.deferred.is_empty();
         drop(core);
-        if wake == Wake::Disk {
-            self.pipeline.sync.schedule_flush(wake);
-        }
         for link in &unflushed {
             link.flush();
         }
@@ -391,9 +385,6 @@ impl QuorumPeer {
         }
         if has_deferred {
             run_deferred(self);
-        }
-        if wake == Wake::WriteHere {
-            self.pipeline.sync.schedule_flush_nonblocking(wake);
         }
     }
 
@@ -786,18 +777,6 @@ impl Quorum for QuorumAdapter {
         let mut core = self.0.core.lock();
         self.0.ask_for_syncs(&mut core);
         self.0.finish(core);
-    }
-
-    fn write_soon(&self) {
-        let member = self.0.clone();
-        let write = async move { member.pipeline.sync.flush_for_link() };
-        self.0.runtime.spawn(write);
-    }
-
-    /// The thread that is blocked writing the log may be the one that was polling sockets and timers. Spawning an empty
-    /// task wakes another worker to take over.
-    fn log_is_late(&self) {
-        self.0.runtime.spawn(async {});
     }
 }
 

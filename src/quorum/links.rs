@@ -14,6 +14,7 @@ use datatree::ops;
 use net::peer_stream::{PeerStream, is_probe};
 use net::quorum::{self, Events, Link};
 use net::slots::ConnectionSlot;
+use pipeline::prep::Wake;
 use pipeline::role::Role;
 use proto::quorum::{PacketKind, QuorumPacket};
 use tokio::io::AsyncReadExt;
@@ -412,6 +413,9 @@ impl Events for Outbound {
         self.member.read_leader_extensions(packets);
         self.member.snapshot.read_announcement(packets);
         self.member.packets(link, packets);
+        if is_enabled(InjectedBug::LinkWaitsForDisk) {
+            self.member.pipeline.sync.schedule_flush(Wake::WriteHere);
+        }
         Ok(())
     }
 

@@ -16,7 +16,6 @@ use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Dialling, LinkLimits, Links};
 use pipeline::Pipeline;
-use pipeline::prep::Wake;
 use proto::membership::change;
 use storage::snapshot::Limits;
 use storage::{Epochs, LogHandle};
@@ -277,7 +276,6 @@ impl QuorumPeer {
                 out: Vec::new(),
                 deferred: VecDeque::new(),
                 appended: Vec::new(),
-                wake: Wake::Nobody,
                 unflushed: Vec::new(),
                 accepting: None,
                 dialing: None,

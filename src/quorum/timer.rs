@@ -1,8 +1,8 @@
 //! The thread that ticks the state machine, and so sends the pings.
 //!
-//! Silence deposes a leader within the failure timeout, so a ping must not wait for the runtime: one worker may be
-//! blocked on the disk, and the other may be applying a large transaction. This thread does neither. It takes the core,
-//! writes to sockets without blocking, and leaves deferred work to the runtime.
+//! Silence deposes a leader within the failure timeout, so a ping must not wait for the runtime: its workers may be
+//! reading the log or applying a large transaction. This thread does neither. It takes the core, writes to sockets
+//! without blocking, and leaves deferred work to the runtime.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -149,7 +149,7 @@ fn pipeline_settings(config: &Config, sasl: Option<Mechanism>) -> Settings {
 /// The runtime for everything but clients: links between members, the AdminServer and signals.
 fn runtime(config: &Config) -> io::Result<Runtime> {
     let mut builder = if config.is_distributed() {
-        // Multi-threaded, because one worker may block on the disk.
+        // Multi-threaded, because one worker may be applying transactions for a long time.
         Builder::new_multi_thread()
     } else {
         Builder::new_current_thread()

@@ -186,12 +186,6 @@ impl CommitProcessor {
         took
     }
 
-    /// Whether a group that was logged recently is not delivered yet.
-    pub(crate) fn awaits_commit(&self) -> bool {
-        let member = self.member.get();
-        member.is_some_and(|member| member.uncommitted.has_cached())
-    }
-
     /// An empty group, with the buffers of an applied one if possible.
     pub(crate) fn spare_group(&self) -> Group {
         self.spare.take()

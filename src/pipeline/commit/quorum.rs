@@ -20,9 +20,4 @@ pub trait Quorum: Send + Sync {
     fn may_purge(&self, purge: Purge) -> bool;
     /// Local clients have issued syncs: see [`Forwarder::take_syncs`](crate::forward::Forwarder::take_syncs).
     fn sync(&self);
-    /// Spawns a task on the current thread that calls [`flush_for_link`](crate::sync::SyncProcessor::flush_for_link).
-    fn write_soon(&self);
-    /// The current write is stalled. If it runs in a [`Quorum::write_soon`] task, the other tasks of that thread must
-    /// move to another thread.
-    fn log_is_late(&self);
 }

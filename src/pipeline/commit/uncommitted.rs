@@ -107,10 +107,6 @@ impl Uncommitted {
         Ok(group)
     }
 
-    pub fn has_cached(&self) -> bool {
-        !self.cached.lock().is_empty()
-    }
-
     pub fn forget_after(&self, zxid: Zxid) {
         let mut cached = self.cached.lock();
         cached.retain(|logged| logged.group.last <= zxid);

@@ -108,8 +108,7 @@ impl LearnerRequests<'_> {
             }
         }
         *time_left = time_left.saturating_sub(began.elapsed());
-        preparing.submitted(submitted, GroupSource::Many);
-        let wake = Wake::after_link_batch(submitted);
+        let wake = preparing.submitted(submitted, GroupSource::Many);
         (decoded.map(|()| submitted), wake)
     }
 

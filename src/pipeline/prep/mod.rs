@@ -52,19 +52,6 @@ pub enum Wake {
     WriteHere,
 }
 
-impl Wake {
-    /// The flush for transactions that arrived on a link in one read. A large batch suggests that more are coming, so
-    /// the link's thread keeps reading.
-    pub(crate) fn after_link_batch(txns: usize) -> Wake {
-        const INLINE_TXNS_MAX: usize = 8;
-        match txns {
-            0 => Wake::Nobody,
-            1..=INLINE_TXNS_MAX => Wake::WriteHere,
-            _ => Wake::Disk,
-        }
-    }
-}
-
 impl PrepProcessor {
     /// Starts in the standalone role, for a tree whose last zxid is `last`.
     pub(crate) fn new(last: Zxid, admission: Arc<Admission>) -> PrepProcessor {

@@ -2,14 +2,10 @@
 //! passes it to commit. Corresponds to Java's `SyncRequestProcessor`.
 //!
 //! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
-//! during one write form the next group, so the slower the disk, the larger the groups. Under light load the thread
-//! that received the transactions writes inline, which saves a wake-up:
-//!
-//! - **A connection's task**, if no other connection is writing and the disk is fast. The thread's other connections
-//!   wait meanwhile.
-//! - **A link's thread**, if no logged transaction awaits its commit. Whatever arrives on the link meanwhile would have
-//!   to wait for this write anyway. The write runs in a separate task, so that another thread can take over the link if
-//!   the disk stalls.
+//! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
+//! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
+//! on a fast disk. A link's thread never writes: a stalled disk would block the tasks that the runtime cannot move to
+//! another thread, and with them the acknowledgements and heartbeats.
 
 mod disk;
 mod stall_monitor;
@@ -18,23 +14,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard};
 use proto::Txn;
 use storage::{Log, StorageError};
 
-use crate::commit::{CommitProcessor, Quorum};
+use crate::commit::CommitProcessor;
 use crate::context::Context;
 use crate::group::Group;
 use crate::prep::{LogJob, PrepProcessor, Proposed, Queue, Sealed, Wake};
 use disk::DiskTimer;
 use stall_monitor::{STALL_THRESHOLD, StallMonitor};
 
-/// A connection's task writes inline only while the disk usually takes at most this long.
-const CONNECTION_LATENCY_MAX: Duration = Duration::from_micros(250);
-/// The same for a link's thread. On a slower disk a wake-up hardly counts, and a leader's followers may be faster: the
-/// leader must then read their acknowledgements during its own write.
-const LINK_LATENCY_MAX: Duration = Duration::from_millis(2);
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// How long a member waits for disk space, and how often it polls.
@@ -97,7 +87,7 @@ impl SyncProcessor {
                 .name(name.to_owned())
                 .stack_size(HELPER_STACK_BYTES)
                 .spawn_scoped(scope, move || match quorum {
-                    Some(quorum) => self.monitor_stalls(quorum),
+                    Some(_) => self.monitor_stalls(),
                     None => self.commit.run_apply(),
                 })
                 .expect("cannot spawn a thread at startup");
@@ -120,7 +110,7 @@ impl SyncProcessor {
     pub fn schedule_flush(&self, wake: Wake) {
         let is_done = match wake {
             Wake::Nobody => true,
-            Wake::WriteHere => self.may_write_inline(CONNECTION_LATENCY_MAX) && self.write_inline(),
+            Wake::WriteHere => self.may_write_inline() && self.write_inline(),
             Wake::Disk => false,
         };
         if !is_done {
@@ -128,36 +118,12 @@ impl SyncProcessor {
         }
     }
 
-    /// Like [`SyncProcessor::schedule_flush`], for a link's task, which must not block on the disk.
-    pub fn schedule_flush_nonblocking(&self, wake: Wake) {
-        let would_block = wake == Wake::WriteHere && !is_enabled(InjectedBug::LinkWaitsForDisk);
-        let is_idle = || !self.log.is_locked() && !self.commit.awaits_commit();
-        match self.commit.quorum().filter(|_| would_block) {
-            Some(quorum) if self.may_write_inline(LINK_LATENCY_MAX) && is_idle() => {
-                quorum.write_soon();
-            }
-            Some(_) => self.schedule_flush(Wake::Disk),
-            None => self.schedule_flush(wake),
-        }
-    }
-
-    /// The body of a [`Quorum::write_soon`] task.
-    pub fn flush_for_link(&self) {
-        if !self.write_inline() {
-            self.schedule_flush(Wake::Disk);
-        }
-    }
-
-    /// Queues the leader's proposals for the log. Pass the result to [`SyncProcessor::schedule_flush`].
-    pub fn append(&self, txns: &[Txn]) -> Wake {
+    /// Queues the leader's proposals for the sync thread.
+    pub fn append(&self, txns: &[Txn]) {
         let mut queue = self.prep.queue();
-        let wake = if queue.has_work() {
-            Wake::Disk
-        } else {
-            Wake::after_link_batch(txns.len())
-        };
         txns.iter().for_each(|txn| queue.push_received(txn));
-        wake
+        drop(queue);
+        self.has_work.notify_one();
     }
 
     /// Bytes of the leader's transactions that are waiting for the log writer.
@@ -257,9 +223,8 @@ impl SyncProcessor {
         }
     }
 
-    fn may_write_inline(&self, latency_max: Duration) -> bool {
-        self.context.settings.group_commit.flush_delay_ms == 0
-            && self.disk.usual_latency() <= latency_max
+    fn may_write_inline(&self) -> bool {
+        self.context.settings.group_commit.flush_delay_ms == 0 && self.disk.is_fast()
     }
 
     /// Writes on this thread, unless another thread is writing. Returns whether the sync thread has nothing to do.
@@ -404,12 +369,11 @@ impl SyncProcessor {
     }
 
     /// The stall monitor's thread: see [`stall_monitor`].
-    fn monitor_stalls(&self, quorum: &dyn Quorum) {
+    fn monitor_stalls(&self) {
         let mut busy = Duration::ZERO;
         while self.stall_monitor.wait(!busy.is_zero()) {
             busy = self.is_busy_for();
             if busy >= STALL_THRESHOLD {
-                quorum.log_is_late();
                 self.propose_early();
             }
         }

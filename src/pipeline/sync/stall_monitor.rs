@@ -1,5 +1,5 @@
-//! Keeps one member's stalled disk from stalling the ensemble. A leader proposes the transactions that are waiting for
-//! its disk anyway, and the followers commit them. A follower keeps reporting live sessions to its leader.
+//! Keeps the leader's stalled disk from stalling the ensemble. The leader proposes the transactions that are waiting
+//! for its disk anyway, and the followers commit them.
 //!
 //! Normally the log writer proposes a group just before writing it, so that groups grow while the disk is busy. While
 //! there are writes, a monitor thread checks whether the current one is taking too long for that. Corresponds to Java's
@@ -52,18 +52,6 @@ impl StallMonitor {
     pub fn close(&self) {
         *self.thread.lock() = Thread::Closed;
         self.changed.notify_one();
-    }
-
-    /// Simulates a period without writes.
-    #[cfg(test)]
-    pub fn fall_asleep(&self) {
-        self.is_quiet.store(true, Ordering::Relaxed);
-        *self.thread.lock() = Thread::Parked;
-    }
-
-    #[cfg(test)]
-    pub fn is_asleep(&self) -> bool {
-        *self.thread.lock() == Thread::Parked
     }
 
     /// Blocks until the next check is due. Returns false on shutdown.

@@ -1,6 +1,5 @@
 //! What a member proposes, logs and delivers, and which thread writes.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::ids::{Epoch, Zxid};
@@ -101,39 +100,6 @@ fn txns_logged_before_and_after_role_start_are_delivered() {
     learner.deliver(&txns[4]);
     assert!(learner.pipeline().tree().get("/d").is_some());
     assert_eq!(learner.pipeline().outstanding(), 0);
-}
-
-#[test]
-fn link_writes_inline_only_while_nothing_awaits_a_commit() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
-    let peer = leader.rig.peer();
-    leader.rig.send(&peer, &connect());
-    leader.rig.connect_responses(&peer);
-    let mut txns = leader.commit();
-    for xid in 0..13 {
-        leader.rig.send(&peer, &create(xid, "/n-", 2));
-        txns.extend(leader.commit());
-    }
-    let is_inline = |learner: &Server, txns: &[Txn], latency_ms| {
-        let sync = &learner.pipeline().sync;
-        let latency = Duration::from_millis(latency_ms);
-        sync.disk.set_usual_latency(latency);
-        sync.schedule_flush_nonblocking(sync.append(txns));
-        learner.told.inline_writes.swap(0, Ordering::Relaxed) == 1
-    };
-    assert!(is_inline(&learner, &txns[..1], 1));
-    assert!(!is_inline(&learner, &txns[1..2], 1), "a write is pending");
-    learner.write();
-    assert!(!is_inline(&learner, &txns[2..3], 1), "a commit is due");
-    learner.write();
-    learner.deliver(&txns[2]);
-    assert!(!is_inline(&learner, &txns[3..12], 1), "a large batch");
-    learner.write();
-    learner.deliver(&txns[11]);
-    assert!(!is_inline(&learner, &txns[12..13], 5), "a slow disk");
-    learner.write();
-    learner.deliver(&txns[12]);
-    assert!(is_inline(&learner, &txns[13..], 1));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A member's pipeline, with a mock quorum and a mock leader that only record their calls.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{Epoch, LinkId, Zxid};
 use proto::Txn;
@@ -19,10 +19,6 @@ pub(super) struct MockQuorum {
     pub(super) proposed: Mutex<Vec<Txn>>,
     pub(super) durable: Mutex<Vec<i64>>,
     pub(super) before: Mutex<Vec<LogJob>>,
-    /// Number of `log_is_late` calls.
-    pub(super) late: AtomicUsize,
-    /// Number of `write_soon` calls.
-    pub(super) inline_writes: AtomicUsize,
     /// Simulates a learner that is catching up from the log.
     pub(super) needs_log: AtomicBool,
 }
@@ -46,14 +42,6 @@ impl Quorum for MockQuorum {
     }
 
     fn sync(&self) {}
-
-    fn write_soon(&self) {
-        self.inline_writes.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn log_is_late(&self) {
-        self.late.fetch_add(1, Ordering::Relaxed);
-    }
 }
 
 /// Session, cxid, operation, record.

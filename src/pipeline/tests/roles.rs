@@ -1,6 +1,5 @@
 //! Only a leader or a standalone server prepares transactions, and each transaction completes only its own request.
 
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 
 use base::child_process::in_mount_namespace;
@@ -295,36 +294,6 @@ fn sync_gets_no_response_after_role_ends() {
     learner.rig.send(&peer, &asked);
     assert_eq!(learner.rig.answers(&peer), []);
     assert!(member::has_ended(&peer));
-}
-
-/// The stalled writer's thread may be the one that polls the sockets. Without a replacement thread, the leader would
-/// get no heartbeats for this server's clients and would expire their sessions.
-#[test]
-fn learner_reports_stalled_disk() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
-    let peer = leader.rig.peer();
-    leader.rig.send(&peer, &connect());
-    let txns = leader.commit();
-    learner.pipeline().sync.stall_monitor.fall_asleep();
-    learner.follow(&txns);
-    assert!(
-        !learner.pipeline().sync.stall_monitor.is_asleep(),
-        "somebody looks"
-    );
-
-    let log = learner.log.take().unwrap();
-    let pipeline = learner.pipeline();
-    std::thread::scope(|scope| {
-        scope.spawn(|| pipeline.sync.run(log).unwrap());
-        let _stop = Stop(pipeline);
-        let told = learner.told.clone();
-        pipeline.sync.log_job(Box::new(move |_| {
-            // Simulate a stalled disk.
-            wait_until(|| told.late.load(Ordering::Relaxed) > 0);
-            Ok(())
-        }));
-        wait_until(|| learner.told.late.load(Ordering::Relaxed) > 0);
-    });
 }
 
 #[test]
