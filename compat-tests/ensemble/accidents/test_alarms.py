@@ -72,7 +72,7 @@ def test_lost_voters_raise_alarms(sandbox):
     leader, (first, second) = ensemble.start().leader(), ensemble.followers()
 
     first.kill()
-    assert_shown_everywhere(sandbox, leader, "no_spare_voter", "warning", f"without server {first.sid}")
+    assert_shown_everywhere(sandbox, leader, "no_spare_voter", "warning", f"lacks server {first.sid}")
     assert readiness(leader) == (200, "ready")
     assert status(sandbox, leader).returncode == 0
 
