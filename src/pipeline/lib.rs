@@ -301,9 +301,7 @@ impl Pipeline {
         packets: &[QuorumPacket],
         time_left: &mut Duration,
     ) -> Result<usize, PacketError> {
-        let flush = |wake| self.sync.schedule_flush(wake);
-        self.learner_requests()
-            .prepare(link, packets, time_left, flush)
+        self.learner_requests().prepare(link, packets, time_left)
     }
 
     /// Tracks the session of a createSession that a learner has forwarded.
@@ -320,9 +318,8 @@ impl Pipeline {
         timeout_ms: i32,
         server_byte: Option<u8>,
     ) -> bool {
-        let flush = |wake| self.sync.schedule_flush(wake);
         self.learner_requests()
-            .revalidate(link, (id, timeout_ms), server_byte, flush)
+            .revalidate(link, (id, timeout_ms), server_byte)
     }
 
     /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.
@@ -334,6 +331,7 @@ impl Pipeline {
         LearnerRequests {
             context: &self.context,
             prep: &self.prep,
+            sync: &self.sync,
             forwarder: &self.forwarder,
         }
     }

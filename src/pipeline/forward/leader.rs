@@ -19,6 +19,7 @@ use crate::completion::Completion;
 use crate::context::Context;
 use crate::group::GroupSource;
 use crate::prep::{Prep, PrepProcessor, Request, Wake};
+use crate::sync::SyncProcessor;
 
 /// Requests prepared per acquisition of the locks.
 const REQUESTS_MAX: usize = 256;
@@ -27,6 +28,7 @@ const REQUESTS_MAX: usize = 256;
 pub(crate) struct LearnerRequests<'a> {
     pub context: &'a Context,
     pub prep: &'a PrepProcessor,
+    pub sync: &'a SyncProcessor,
     pub forwarder: &'a Forwarder,
 }
 
@@ -50,18 +52,17 @@ impl LearnerRequests<'_> {
     /// learner waits for one. If a packet cannot be decoded, the packets before it still take effect.
     ///
     /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number of packets consumed,
-    /// at least one. Calls `flush`, with no lock held, after each batch.
+    /// at least one.
     pub fn prepare(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
         time_left: &mut Duration,
-        flush: impl Fn(Wake),
     ) -> Result<usize, PacketError> {
         let mut taken = 0;
         for batch in packets.chunks(REQUESTS_MAX) {
             let (prepared, wake) = self.prepare_batch(link, batch, time_left);
-            flush(wake);
+            self.sync.schedule_flush(wake);
             taken += prepared?;
             if time_left.is_zero() {
                 break;
@@ -187,13 +188,12 @@ impl LearnerRequests<'_> {
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    /// `server_byte` is set if the learner submits the fence. Otherwise this leader does, and calls `flush`.
+    /// `server_byte` is set if the learner submits the fence. Otherwise this leader does.
     pub fn revalidate(
         &self,
         link: LinkId,
         (id, timeout_ms): (SessionId, i32),
         server_byte: Option<u8>,
-        flush: impl FnOnce(Wake),
     ) -> bool {
         let known = self.context.sessions.get(id);
         let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {
@@ -205,7 +205,7 @@ impl LearnerRequests<'_> {
         session.set_owner(Owner::Link(link));
         session.set_server_byte(server_byte);
         if server_byte.is_none() && self.forwarder.fences() {
-            flush(self.submit_fence(link, id));
+            self.sync.schedule_flush(self.submit_fence(link, id));
         }
         true
     }

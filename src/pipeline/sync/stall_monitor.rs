@@ -70,3 +70,26 @@ impl StallMonitor {
         *thread != Thread::Closed
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_unparks_idle_monitor() {
+        let monitor = StallMonitor::default();
+        assert!(monitor.wait(false), "the first quiet period");
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| monitor.wait(false));
+            while *monitor.thread.lock() != Thread::Parked && !waiting.is_finished() {
+                std::thread::yield_now();
+            }
+            let was_parked = !waiting.is_finished();
+            monitor.write_begins();
+            let state = *monitor.thread.lock();
+            monitor.close();
+            assert!(was_parked);
+            assert!(state == Thread::Checking);
+        });
+    }
+}
