@@ -1,6 +1,7 @@
 """An ensemble survives servers that crash, stop, freeze or stall on their disk, and so do its sessions."""
 
 import contextlib
+import os
 import signal
 
 import pytest
@@ -86,6 +87,23 @@ def test_leader_disk_stalls_on_a_large_write(start_mix):
     assert ensemble.leader() is leader
     leader.set_disk_faults()
     trees.compare(ensemble)
+
+
+@mixes(extended=["ferrokeeper"])
+def test_sessions_expire_while_the_data_directory_hangs(start_mix):
+    """The log's disk works, so the leader stays. Opening a FIFO blocks like a file on a frozen volume."""
+    ensemble = start_mix()
+    leader, follower = ensemble.leader(), ensemble.followers()[0]
+    writer = connected(follower)
+    mark = eventually("the leader's commit mark", lambda: next(leader.data.rglob("commit-mark"), None))
+    fifo = mark.with_name("fifo")
+    os.mkfifo(fifo)
+    fifo.replace(mark)
+    silent = connected(follower, 4000)
+    silent.create("/lock", flags=EPHEMERAL)
+    eventually("the silent session's expiry", lambda: not writer.exists("/lock"))
+    assert ensemble.leader() is leader
+    leader.kill()
 
 
 @mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper"])

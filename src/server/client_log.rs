@@ -7,16 +7,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
-use std::time::Duration;
-
-use pipeline::Pipeline;
 
 /// Size limit per file. There are two files, and the older is deleted when the newer is full.
 const FILE_BYTES_MAX: u64 = 8 << 20;
-const CADENCE: Duration = Duration::from_secs(1);
 
 /// The client of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,32 +27,30 @@ fn older(file: &Path) -> PathBuf {
     file.with_extension("old")
 }
 
-/// Starts a thread that appends new clients to the file until `stop` is set.
-pub fn spawn_writer(
-    data_dir: &Path,
-    pipeline: Arc<Pipeline>,
-    stop: Arc<AtomicBool>,
-) -> io::Result<JoinHandle<()>> {
-    let file = file(data_dir);
-    let mut is_told = false;
-    base::process::thread("visitors", move || {
-        loop {
-            let is_last = stop.load(Ordering::Relaxed);
-            let lines = pipeline.client_log.take();
-            if let Err(e) = append(&file, &lines)
-                && !std::mem::replace(&mut is_told, true)
-            {
-                tracing::warn!(
-                    "{}: {e}; `ferrokeeper log` will not know some clients",
-                    file.display()
-                );
-            }
-            if is_last {
-                return;
-            }
-            std::thread::park_timeout(CADENCE);
+pub(crate) struct Writer {
+    file: PathBuf,
+    has_warned: bool,
+}
+
+impl Writer {
+    pub fn new(data_dir: &Path) -> Writer {
+        Writer {
+            file: file(data_dir),
+            has_warned: false,
         }
-    })
+    }
+
+    /// Logs only the first failure.
+    pub fn append(&mut self, lines: &str) {
+        if let Err(e) = append(&self.file, lines)
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            tracing::warn!(
+                "{}: {e}; `ferrokeeper log` will not know some clients",
+                self.file.display()
+            );
+        }
+    }
 }
 
 fn append(path: &Path, lines: &str) -> io::Result<()> {
@@ -88,21 +79,21 @@ pub fn read(data_dir: &Path) -> HashMap<i64, ClientLogEntry> {
         // A missing file only leaves clients unnamed.
         let Ok(file) = File::open(path) else { continue };
         let lines = BufReader::new(file).lines().map_while(Result::ok);
-        client_log.extend(lines.filter_map(|line| visitor(&line)));
+        client_log.extend(lines.filter_map(|line| parse_entry(&line)));
     }
     client_log
 }
 
 /// Returns `None` for a line that a crash left too short to parse.
-fn visitor(line: &str) -> Option<(i64, ClientLogEntry)> {
+fn parse_entry(line: &str) -> Option<(i64, ClientLogEntry)> {
     let (session, rest) = line.strip_prefix("0x")?.split_once(' ')?;
     let session = u64::from_str_radix(session, 16).ok()? as i64;
     let (address, users) = rest.split_once(' ').unwrap_or((rest, ""));
-    let visitor = ClientLogEntry {
+    let entry = ClientLogEntry {
         address: address.to_owned(),
         users: users.to_owned(),
     };
-    Some((session, visitor))
+    Some((session, entry))
 }
 
 #[cfg(test)]

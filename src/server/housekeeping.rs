@@ -1,4 +1,5 @@
-//! The thread for periodic work. Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
+//! The two threads for periodic work. Only one writes files, so sessions expire and alarms fire while a disk hangs.
+//! Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use quorum::QuorumPeer;
 
 use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;
-use crate::footprint;
+use crate::{client_log, footprint};
 
 /// Interval of housekeeping, such as closing connections that have not completed a handshake.
 const SWEEP: Duration = Duration::from_secs(1);
@@ -32,6 +33,25 @@ pub(crate) fn run(
         let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
         std::thread::park_timeout(housekeeper.until_due(pipeline).min(until_overdue));
         housekeeper.act(pipeline, member);
+    }
+}
+
+/// Does the periodic work that may block on the disk, until `stop` is set and the thread is unparked.
+pub(crate) fn write_files(
+    pipeline: &Pipeline,
+    member: Option<&Arc<QuorumPeer>>,
+    stop: &AtomicBool,
+    mut client_log: client_log::Writer,
+) {
+    let mut is_last = false;
+    while !is_last {
+        std::thread::park_timeout(SWEEP);
+        is_last = stop.load(Ordering::Relaxed);
+        if let Some(member) = member {
+            member.note_committed();
+            member.check_restored_sessions();
+        }
+        client_log.append(&pipeline.client_log.take());
     }
 }
 
@@ -93,9 +113,7 @@ impl Housekeeper {
             .session_tracker()
             .check_connections(self.handshake_timeout);
         if let Some(member) = member {
-            member.note_committed();
             member.send_heartbeat_if_due();
-            member.check_restored_sessions();
             member.compare_trees();
         }
         pipeline.sync.poll_free_space_if_idle();

@@ -51,10 +51,15 @@ impl Threads {
                 housekeeping::run(&pipeline, member.as_ref(), &stop, handshake_timeout, alarms)
             })?
         };
-        let client_log =
-            client_log::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
+        let files = {
+            let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
+            let client_log = client_log::Writer::new(&config.data_dir);
+            thread("files", move || {
+                housekeeping::write_files(&pipeline, member.as_ref(), &stop, client_log)
+            })?
+        };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
-        let mut periodic = vec![housekeeping, client_log];
+        let mut periodic = vec![housekeeping, files];
         periodic.extend(tls.watch(stop.clone())?);
         Ok(Threads {
             pipeline: pipeline.clone(),
