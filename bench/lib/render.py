@@ -6,7 +6,22 @@ import textwrap
 from operator import itemgetter
 
 from plot import latency_plot
-from rows import CPU, ETCD, FERRO, FLOOR, JAVA, MEMORY_PER_ZNODE, P50, P99, ROWS, SERVES, THROUGHPUT, ZNODES, Metric
+from rows import (
+    CPU,
+    ETCD,
+    FERRO,
+    FLOOR,
+    JAVA,
+    MEMORY_PER_ZNODE,
+    P50,
+    P99,
+    P99_GROWTH,
+    ROWS,
+    SERVES,
+    THROUGHPUT,
+    ZNODES,
+    Metric,
+)
 
 KINDS = (JAVA, ETCD, FERRO, FLOOR)
 GROUPS = {3: "An ensemble of three", 1: "One server"}
@@ -15,6 +30,8 @@ GENERATOR_CORES = Metric("generator", " cores", itemgetter("generator_cores"))
 OTHER_CORES = Metric("other", " cores", itemgetter("others_cores"))
 LIVE_HEAP = Metric("live heap", " B", lambda result: result["live_heap_bytes"] / result["znodes"])
 JIT = Metric("JIT", " %", itemgetter("jit_percent"))
+# With more steal than this, the slowest 1 % of the requests may all have waited for the host.
+P99_STEAL_PERCENT_MAX = 1
 
 README_LINES = [
     ("ensemble/get", THROUGHPUT, "reads, 1,000 outstanding"),
@@ -201,7 +218,7 @@ class Results:
                         metric.label,
                         ", or ".join(limits),
                         ", ".join(relative(bound, bound.value(measured)) for bound in bounds),
-                        "yes" if any(bound.is_met(measured) for bound in bounds) else "**no**",
+                        verdict(bounds, measured),
                     ]
                 )
         return table(["workload", "metric", "target", "measured", "met"], body, labels=3)
@@ -236,6 +253,15 @@ class Results:
             for point in curve
         ]
         return table(["server", "offered", *(metric.label for metric in metrics)], body)
+
+
+def verdict(bounds, measured):
+    if not any(bound.is_met(measured) for bound in bounds):
+        return "**no**"
+    # Stalls of the host raise both values of the p99, which moves their ratio towards 1.
+    if bounds[0].metric == P99_GROWTH and STEAL.of(measured[FERRO]) > P99_STEAL_PERCENT_MAX:
+        return "**not shown**: too much steal"
+    return "yes"
 
 
 def elections_block(saved):
