@@ -10,6 +10,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use client::shell;
 use config::Positional;
 use tools::Tool;
+use tools::salvage::CopyArgs;
 
 use crate::handbook::{PAGES, Page};
 
@@ -31,6 +32,7 @@ pub enum Command {
     Export {
         file: PathBuf,
         to: PathBuf,
+        copy: CopyArgs,
         definitions: Vec<String>,
     },
     Tool {
@@ -107,6 +109,8 @@ enum Action {
         file: PathBuf,
         /// The directory that the Java server will use as dataDir and dataLogDir
         to: PathBuf,
+        #[command(flatten)]
+        copy: CopyArgs,
     },
     /// A client with the commands of zkCli.sh: see `cli --help`
     Cli,
@@ -174,10 +178,11 @@ impl Command {
                 return Ok(Command::CheckConfig { file, definitions });
             }
             Some(Action::Import { file }) => return Ok(Command::Import { file, definitions }),
-            Some(Action::Export { file, to }) => {
+            Some(Action::Export { file, to, copy }) => {
                 return Ok(Command::Export {
                     file,
                     to,
+                    copy,
                     definitions,
                 });
             }

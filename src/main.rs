@@ -83,9 +83,11 @@ fn main() -> ExitCode {
         Ok(Command::Export {
             file,
             to,
+            copy,
             definitions,
         }) => migrate(&file, &properties(&definitions), "exported", |config| {
-            migrate::export(config, &to, &to)
+            tools::raise_descriptor_limit();
+            migrate::export(&copy.select(config), &to, &to)
         }),
         Ok(Command::Tool { tool, definitions }) => {
             begin_logging("warn");

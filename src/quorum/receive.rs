@@ -125,12 +125,17 @@ impl QuorumPeer {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
         })?;
-        let mut install = write_aside(&snapshot.tree, zxid, &self.places)?;
+        let install = write_aside(&snapshot.tree, zxid, &self.places)?;
         self.record_repair_of_wrong_tree()?;
-        self.keep_replaced_data(&mut install);
+        self.keep_replaced_data(&install)?;
+        let damage = self.places.damage();
         let is_newer = zxid.0 > log.last_zxid();
         let checkpointer = self.pipeline.checkpointer(&self.state, &self.log);
         checkpointer.install(snapshot.tree, install, log)?;
+        if let Some(damage) = damage {
+            self.places.repairs().record(&damage)?;
+            self.publish_repairs();
+        }
         if is_newer {
             // The sessions now come from the leader, not from a backup. They must survive even if this server leads
             // next.

@@ -33,6 +33,17 @@ impl QuorumPeer {
         Ok(())
     }
 
+    /// The text of the alarm `lost_data`, if the cause is damage.
+    pub(super) fn damage_advice(&self) -> Option<String> {
+        let damage = self.places.damage()?;
+        Some(format!(
+            "{damage}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
+             Check that the volumes are mounted, and start all other voters. If no voter has intact data, stop all \
+             members, run `ferrokeeper salvage zoo.cfg` on each, and start them. See `ferrokeeper help recovery \
+             corrupted-data`"
+        ))
+    }
+
     /// Sets the counter and the alarm from the durable record.
     pub(super) fn publish_repairs(&self) {
         let Some(last) = self.places.repairs().last() else {
@@ -44,7 +55,7 @@ impl QuorumPeer {
             let LastRepair { why, unix_ms, .. } = last;
             let text = format!(
                 "this member has replaced its data, because {why}. Check the disk and the memory. If they are sound, \
-                 save the directory ferrokeeper/quarantine and report a bug."
+                 report a bug. The old data stays in ferrokeeper/quarantine until you delete it."
             );
             let alarm = Alarm::new(AlarmKind::Repaired, text);
             self.pipeline
@@ -54,23 +65,27 @@ impl QuorumPeer {
     }
 
     /// Decides whether the stores that the leader's snapshot replaces go into the quarantine.
-    pub(super) fn keep_replaced_data(&self, install: &mut Install) {
-        if let Some(why) = self.snapshot.diverged.lock().take() {
-            return install.keep_old(Reason::Diverged, &why);
+    pub(super) fn keep_replaced_data(&self, install: &Install) -> Result<(), StorageError> {
+        if self.places.damage().is_some() {
+            return install.replace_damaged(&mut self.epochs.lock());
         }
         let committed = self.pipeline.tree().applied_zxid();
         let has = self.snapshot.leader_history.lock().has(committed);
+        let diverged = self.snapshot.diverged.lock().take();
+        if let Some(why) = diverged.filter(|_| has != Some(false)) {
+            return install.keep_old(Reason::Diverged, &why);
+        }
         let lacks = match has {
-            Some(true) => return,
+            Some(true) => return Ok(()),
             Some(false) => "lacks",
-            // A mere possibility must not displace a copy that may be the last one of a write.
-            None if self.places.has_copy(Reason::Replaced) => return,
+            // A mere possibility arises on ordinary days, and must not fill the disk with copies.
+            None if self.places.has_copy(Reason::Replaced) => return Ok(()),
             None => "may lack",
         };
         let why = format!(
             "the leader {lacks} transactions that this member had committed, up to zxid {committed}"
         );
-        install.keep_old(Reason::Replaced, &why);
+        install.keep_old(Reason::Replaced, &why)?;
         // Beside Java and after an import, this member's idea of what was committed may be wrong.
         let identity = self.epochs.lock().record().identity;
         if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
@@ -81,6 +96,7 @@ impl QuorumPeer {
             let alarm = Alarm::new(AlarmKind::DataMayBeLost, text);
             self.pipeline.alarms.raise(alarm.lasting(ALARM_DURATION));
         }
+        Ok(())
     }
 }
 

@@ -14,7 +14,7 @@ const LOST_DATA: &str = "this member has lost its data, and does not vote until 
 
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
     best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
-    member has a directory `ferrokeeper/quarantine`, copy that directory now: the server deletes it when space is short";
+    member has a directory `ferrokeeper/quarantine`, the writes may be there";
 
 /// Long enough for somebody to notice after a night.
 const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
@@ -26,7 +26,7 @@ impl QuorumPeer {
         if has_lost_data {
             reached("lost data");
         }
-        let text = has_lost_data.then(|| LOST_DATA.to_owned());
+        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(LOST_DATA.to_owned()));
         self.pipeline.alarms.set(AlarmKind::LostData, text);
     }
 

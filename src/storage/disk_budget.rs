@@ -130,11 +130,6 @@ impl DiskBudget {
         }
     }
 
-    /// Deletes the copies in this disk's quarantine.
-    pub(super) fn release_quarantine(&self) {
-        crate::quarantine::release(&self.dir);
-    }
-
     /// Creates the ballast file if it is missing and the disk has space.
     pub(super) fn ensure_ballast(&self) {
         let path = self.ballast();

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use base::atomic_file;
 use proto::identity::MemberRecord;
 
-use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::error::{ADVICE_DAMAGED, StorageError, unless_damaged};
 use crate::{identity, mark};
 
 /// This server's accepted and current epochs, with related marks and flags.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Epochs {
     dir: PathBuf,
     accepted: Option<i64>,
@@ -25,6 +25,8 @@ pub struct Epochs {
     is_restored: bool,
     is_fuzzy: bool,
     record: MemberRecord,
+    /// The files describe damaged stores, and only the accepted epoch is written. See `repair`.
+    is_interim: bool,
 }
 
 impl Epochs {
@@ -40,6 +42,7 @@ impl Epochs {
             committed: mark::read_hint(&dir.join(COMMITTED)),
             is_restored: dir.join(RESTORED).exists(),
             record: identity::read(dir)?,
+            is_interim: false,
         };
         if let (Some(accepted), Some(current)) = (epochs.accepted, epochs.current)
             && current > accepted
@@ -52,6 +55,44 @@ impl Epochs {
             });
         }
         Ok(epochs)
+    }
+
+    /// What is readable of a member's promises, for a member that has lost its history.
+    pub(super) fn interim(dir: &Path) -> Result<Self, StorageError> {
+        let epoch = |name| unless_damaged(read(&dir.join(name)));
+        Ok(Self {
+            dir: dir.to_path_buf(),
+            accepted: epoch("acceptedEpoch")?.max(epoch("currentEpoch")?),
+            record: MemberRecord {
+                has_lost_data: true,
+                is_recovering: false,
+                standalone: None,
+                ..unless_damaged(identity::read(dir))?
+            },
+            is_interim: true,
+            ..Self::default()
+        })
+    }
+
+    /// Like [`Epochs::interim`], with the marks that a reader of the damaged stores needs.
+    pub(super) fn salvage(dir: &Path) -> Result<Self, StorageError> {
+        Ok(Self {
+            committed: mark::read_hint(&dir.join(COMMITTED)),
+            exact_from: mark::read_hint(&dir.join(EXACT)),
+            is_fuzzy: dir.join(FUZZY).exists(),
+            ..Self::interim(dir)?
+        })
+    }
+
+    /// Replaces the files that describe the damaged stores. Durable on return.
+    pub(super) fn end_interim(&mut self) -> Result<(), StorageError> {
+        self.is_interim = false;
+        identity::write(&self.dir, &self.record)?;
+        self.set_accepted(self.accepted.unwrap_or(0))?;
+        self.set_fuzzy(self.is_fuzzy)?;
+        ["currentEpoch", COMMITTED, EXACT, RESTORED]
+            .iter()
+            .try_for_each(|name| self.set_flag(name, false))
     }
 
     pub fn accepted(&self) -> Option<i64> {
@@ -69,7 +110,9 @@ impl Epochs {
 
     /// Durable on return.
     pub fn set_record(&mut self, record: MemberRecord) -> Result<(), StorageError> {
-        identity::write(&self.dir, &record)?;
+        if !self.is_interim {
+            identity::write(&self.dir, &record)?;
+        }
         self.record = record;
         Ok(())
     }
@@ -140,6 +183,9 @@ impl Epochs {
     }
 
     fn set_flag(&self, name: &str, is_set: bool) -> Result<(), StorageError> {
+        if self.is_interim {
+            return Ok(());
+        }
         let path = self.dir.join(name);
         let changed = if is_set {
             atomic_file::replace(&path, b"")
@@ -158,7 +204,9 @@ impl Epochs {
 
     /// Durable on return.
     pub fn set_current(&mut self, epoch: i64) -> Result<(), StorageError> {
-        write(&self.dir.join("currentEpoch"), epoch)?;
+        if !self.is_interim {
+            write(&self.dir.join("currentEpoch"), epoch)?;
+        }
         self.current = Some(epoch);
         Ok(())
     }
@@ -169,30 +217,6 @@ pub(super) fn exist(dir: &Path) -> bool {
     ["acceptedEpoch", "currentEpoch"]
         .iter()
         .any(|name| dir.join(name).exists())
-}
-
-/// Records the loss of data, and rewrites what is readable of the promises. The current epoch describes the history,
-/// and goes away with the stores.
-pub(super) fn prepare_repair(dir: &Path) -> Result<(), StorageError> {
-    let mut record = unless_damaged(identity::read(dir))?;
-    record.has_lost_data = true;
-    // Both describe the history too.
-    record.is_recovering = false;
-    record.standalone = None;
-    identity::write(dir, &record)?;
-    let accepted = unless_damaged(read(&dir.join("acceptedEpoch")))?;
-    let current = unless_damaged(read(&dir.join("currentEpoch")))?;
-    write(
-        &dir.join("acceptedEpoch"),
-        accepted.max(current).unwrap_or(0),
-    )
-}
-
-fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Result<T, StorageError> {
-    match read {
-        Err(StorageError::Damaged { .. }) => Ok(T::default()),
-        read => read,
-    }
 }
 
 const COMMITTED: &str = "commit-mark";

@@ -142,15 +142,15 @@ pub enum StorageError {
 }
 
 /// What to do about a damaged log or state.
-pub(super) const ADVICE_DAMAGED: &str = "The server does not serve incomplete data. A member that has been \
-    synchronised with other voters repairs itself at startup. For any other server, such as a standalone one: check \
-    the disk, move `ferrokeeper` in dataDir and dataLogDir away, and restore both directories from a backup with \
-    `ferrokeeper restore`.";
+pub(super) const ADVICE_DAMAGED: &str = "The server does not serve incomplete data by itself. Check the disk, unless \
+    the files were copied from a running server. `ferrokeeper salvage zoo.cfg` continues from what can be read, and \
+    keeps the old files. If a backup is newer, use `ferrokeeper restore`. See `ferrokeeper help recovery \
+    corrupted-data`.";
 
 /// What to do when the two directories do not belong together.
-pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir, and that their volumes are mounted: both have to \
-    be those that this server used before. If one is lost for good, see `ferrokeeper help recovery` for a member, and \
-    use `ferrokeeper restore` for a standalone server.";
+pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir, and that their volumes are mounted. If you have \
+    changed dataLogDir, move the directory `ferrokeeper` from the old one to the new one. If a volume is lost or was \
+    restored, `ferrokeeper salvage zoo.cfg` continues from what can be read, and keeps the old files.";
 
 /// Failures of the machine, which RocksDB may quote in an error of the kind "Corruption".
 const NOT_DAMAGE: [&str; 6] = [
@@ -262,6 +262,14 @@ impl StorageError {
             return Self::NoSpace { place, why };
         }
         Self::Io { doing, place, why }
+    }
+}
+
+/// Treats damaged content as absent.
+pub(super) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Result<T, StorageError> {
+    match read {
+        Err(StorageError::Damaged { .. }) => Ok(T::default()),
+        read => read,
     }
 }
 

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::atomic_file;
+use base::locks::Mutex;
 
 use crate::batch::CheckpointBatch;
 use crate::disk_budget::DiskBudget;
@@ -23,9 +24,9 @@ use crate::error::{ADVICE_DAMAGED, StorageError};
 use crate::layout::Locks;
 use crate::log::Log;
 use crate::quarantine::{self, Quarantined, Reason};
-use crate::repair::Repairs;
+use crate::repair::{self, Repairs};
 use crate::state::{Checkpoint, Pace, State};
-use crate::{StorageConfig, mark};
+use crate::{Epochs, StorageConfig, layout, mark};
 
 const GENERATION: &str = "generation";
 /// The files and directories of generation 0. They live directly in the root, whereas later generations each have a
@@ -40,6 +41,7 @@ pub struct StoreDirs {
     pub(super) config: StorageConfig,
     pub(super) locks: Arc<Locks>,
     pub(super) repairs: Repairs,
+    pub(super) damage: Arc<Mutex<Option<String>>>,
 }
 
 /// Returns the directories of the current generation and removes all other generations.
@@ -47,7 +49,8 @@ pub(super) fn current(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), St
     let generation = read(state)?;
     // If the current generation is missing, another one may hold the only copy of the data. In that case remove nothing
     // and let the open fail.
-    let is_there = store(log, generation).join("ack-mark").exists();
+    let is_there = store(log, generation).join("ack-mark").exists()
+        && store(state, generation).join("db").exists();
     if is_there && let Err(e) = retire_others(log, state, generation) {
         let (log, state) = (log.display(), state.display());
         tracing::warn!("cannot remove obsolete stores in {log} and {state}: {e}");
@@ -59,6 +62,26 @@ pub(super) fn current(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), St
 pub(super) fn in_use(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), StorageError> {
     let generation = read(state)?;
     Ok((store(log, generation), store(state, generation)))
+}
+
+/// Like `in_use`, but the `generation` file may be wrong. Of several generations, the later ones are aborted installs.
+pub(super) fn likely_in_use(log: &Path, state: &Path) -> (PathBuf, PathBuf) {
+    let existing = [generations(state), generations(log)].concat();
+    let named = read(state)
+        .ok()
+        .filter(|named| store(state, *named).join("db").exists());
+    let generation = named.or(existing.first().copied()).unwrap_or(0);
+    (store(log, generation), store(state, generation))
+}
+
+/// The generations that have a database in `root`, oldest first.
+fn generations(root: &Path) -> Vec<u64> {
+    let entries = fs::read_dir(root).into_iter().flatten().flatten();
+    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let mut found: Vec<u64> = numbers.chain([0]).collect();
+    found.retain(|number| store(root, *number).join("db").exists());
+    found.sort_unstable();
+    found
 }
 
 fn read(state: &Path) -> Result<u64, StorageError> {
@@ -85,7 +108,7 @@ fn store(root: &Path, generation: u64) -> PathBuf {
 
 /// Removes all generations but `generation`, or moves them into the copy that [`Install::keep_old`] asked for.
 fn retire_others(log: &Path, state: &Path, generation: u64) -> io::Result<()> {
-    for reason in [Reason::Diverged, Reason::Replaced] {
+    for reason in [Reason::Damaged, Reason::Diverged, Reason::Replaced] {
         let copy = Quarantined::of(log, state, reason);
         if !copy.is_incomplete() {
             continue;
@@ -93,10 +116,12 @@ fn retire_others(log: &Path, state: &Path, generation: u64) -> io::Result<()> {
         if read(&copy.counterpart(state)).is_ok_and(|old| old == generation) {
             // The process ended before the switch.
             copy.discard()?;
-        } else if let Err(e) = move_others(&copy, [log, state], generation) {
-            tracing::warn!("cannot keep the previous data: {e}");
-            copy.discard()?;
+        } else {
+            move_others(&copy, [log, state], generation)?;
         }
+    }
+    for dir in repair::interim_dirs(log, state) {
+        quarantine::remove(&dir)?;
     }
     for root in [log, state] {
         for entry in others(root, generation)? {
@@ -141,7 +166,6 @@ pub struct Install {
     zxid: i64,
     /// Taken by [`Install::switch`].
     stores: Option<(Log, State)>,
-    keeps_old: Option<(Reason, String)>,
 }
 
 impl StoreDirs {
@@ -154,28 +178,32 @@ impl StoreDirs {
         Quarantined::of(&self.log, &self.state, reason).exists()
     }
 
-    /// Deletes the copies in the quarantine if a new state of `bytes` might not fit otherwise.
-    pub fn make_space_for(&self, bytes: u64) {
-        for (root, bytes) in [(&self.state, bytes), (&self.log, 0)] {
-            let room = DiskBudget::of(root);
-            if !room.has_space_for(bytes) {
-                room.release_quarantine();
-            }
+    /// What is wrong with the server's stores, while interim stores stand in for them.
+    pub fn damage(&self) -> Option<String> {
+        self.damage.lock().clone()
+    }
+
+    fn next_generation(&self) -> Result<u64, StorageError> {
+        if self.damage().is_none() {
+            return Ok(read(&self.state)? + 1);
         }
+        // Any generation may hold the data.
+        let existing = [generations(&self.state), generations(&self.log)].concat();
+        Ok(existing
+            .into_iter()
+            .chain(read(&self.state))
+            .max()
+            .unwrap_or(0)
+            + 1)
     }
 
     /// Creates new stores for a tree at `zxid`. They take effect with [`Install::switch`].
     pub fn begin_install(&self, zxid: i64) -> Result<Install, StorageError> {
-        let in_use = read(&self.state)?;
-        let generation = in_use + 1;
+        let generation = self.next_generation()?;
         let (log_dir, state_dir) = (store(&self.log, generation), store(&self.state, generation));
         for dir in [&log_dir, &state_dir] {
             // Remove leftovers of an aborted install.
-            let removed = match fs::remove_dir_all(dir) {
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
-                removed => removed,
-            };
-            removed
+            quarantine::remove(dir)
                 .and_then(|()| fs::create_dir(dir))
                 .and_then(|()| atomic_file::sync_parent(dir))
                 .map_err(|e| StorageError::io("creating", dir, e))?;
@@ -192,7 +220,6 @@ impl StoreDirs {
             generation,
             zxid,
             stores: Some((log, state)),
-            keeps_old: None,
         })
     }
 
@@ -209,8 +236,19 @@ impl Install {
     }
 
     /// Makes [`Install::switch`] move the old stores into the quarantine. `why` follows the word "because".
-    pub fn keep_old(&mut self, reason: Reason, why: &str) {
-        self.keeps_old = Some((reason, why.to_owned()));
+    pub fn keep_old(&self, reason: Reason, why: &str) -> Result<(), StorageError> {
+        let StoreDirs { log, state, .. } = &self.places;
+        let begun = Quarantined::of(log, state, reason).begin(why);
+        begun.map_err(|e| StorageError::io("quarantining the data", state, e))
+    }
+
+    /// If interim stores are in use, gives up the damaged ones. Call when the new stores are complete.
+    pub fn replace_damaged(&self, epochs: &mut Epochs) -> Result<(), StorageError> {
+        let Some(damage) = self.places.damage() else {
+            return Ok(());
+        };
+        self.keep_old(Reason::Damaged, &damage)?;
+        epochs.end_interim()
     }
 
     /// Starts writing the tree as a single checkpoint.
@@ -248,11 +286,6 @@ impl Install {
             .places
             .open_state(self.generation, &new_log, Pace::Background)?;
         let (log_root, state_root) = (&self.places.log, &self.places.state);
-        if let Some((reason, why)) = &self.keeps_old
-            && let Err(e) = Quarantined::of(log_root, state_root, *reason).begin(why)
-        {
-            tracing::warn!("cannot keep the previous data, although {why}: {e}");
-        }
         let path = state_root.join(GENERATION);
         atomic_file::replace(&path, format!("{}\n", self.generation).as_bytes())
             .map_err(|e| StorageError::io("writing", &path, e))?;
@@ -260,6 +293,10 @@ impl Install {
         if let Err(e) = retire_others(log_root, state_root, self.generation) {
             let (log, state) = (log_root.display(), state_root.display());
             tracing::warn!("cannot remove the old stores in {log} and {state}: {e}");
+        }
+        // After the switch, so that the old stores never pass for a pair.
+        if self.places.damage.lock().take().is_some() {
+            layout::make_pair(log_root, state_root)?;
         }
         if self.places.config.warm_log {
             log.warm();

@@ -22,7 +22,6 @@ use crate::error::{ADVICE_PAIR, DirectoryKind, StorageError};
 use crate::java::{self, ImportedFiles};
 use crate::lock::DirectoryLock;
 use crate::mark::AckMark;
-use crate::quarantine;
 
 /// The newest format that this program reads and writes.
 const FORMAT: u32 = 1;
@@ -37,129 +36,138 @@ pub(super) struct Layout {
 
 /// Held while either store is open.
 #[derive(Debug)]
-pub(super) struct Locks {
-    _state: DirectoryLock,
-    _log: DirectoryLock,
+pub struct Locks {
+    _state: Option<DirectoryLock>,
+    _log: Option<DirectoryLock>,
 }
 
-/// Checks, creates and locks both directories.
-pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
+impl Locks {
+    /// Locks those of the two directories that exist.
+    pub fn take(config: &StorageConfig) -> Result<Locks, StorageError> {
+        let (log, state) = roots(config);
+        let take = |kind, dir: &Path| dir.is_dir().then(|| lock(kind, dir)).transpose();
+        Ok(Locks {
+            _log: take(DirectoryKind::Log, &log)?,
+            _state: take(DirectoryKind::State, &state)?,
+        })
+    }
+}
+
+/// Creates and locks both directories.
+pub(super) fn claim(config: &StorageConfig) -> Result<Layout, StorageError> {
     check_swapped(config)?;
     if !config.allow_java_files {
         Importing::check_ended(&config.data_dir)?;
     }
-    let log = directory(DirectoryKind::Log, &config.data_log_dir, config)?;
+    let log = directory(DirectoryKind::Log, log_base(config), config)?;
     let state = directory(DirectoryKind::State, &config.data_dir, config)?;
-    let locks = lock_both(&log, &state)?;
-    match (
-        read_format(DirectoryKind::State, &state)?,
-        read_format(DirectoryKind::Log, &log)?,
-    ) {
-        (Some(state_id), Some(log_id)) if state_id == log_id => {
-            if !config.allow_java_files {
-                check_no_newer_java_data(config)?;
-            }
-        }
-        (Some(_), Some(_)) => {
-            return Err(StorageError::Damaged {
-                what: "the pair of directories",
-                place: log,
-                why: format!(
-                    "this log belongs to a different state store than {}",
-                    state.display()
-                ),
-                advice: ADVICE_PAIR,
-            });
-        }
-        // The log's FORMAT is written first, so a state without a log means that the log was lost.
-        (Some(_), None) => {
-            return Err(StorageError::Damaged {
-                what: "the log",
-                place: log,
-                why: format!("the log that belongs to {} is missing", state.display()),
-                advice: ADVICE_PAIR,
-            });
-        }
-        // Either the first startup was interrupted, or the state was lost. The purge mark shows whether the log is
-        // enough to rebuild the state.
-        (None, Some(id)) => write_format(DirectoryKind::State, &state, &id)?,
-        (None, None) => {
-            let id = new_id().map_err(|e| StorageError::io("generating the store ID", &log, e))?;
-            AckMark::create(&log, 0)?;
-            write_format(DirectoryKind::Log, &log, &id)?;
-            write_format(DirectoryKind::State, &state, &id)?;
-        }
+    if log_base(config) != config.data_log_dir {
+        tracing::warn!(
+            "dataLogDir is not used, because the log is still in dataDir. Stop the server, and move {} into {}",
+            log.display(),
+            config.data_log_dir.join("ferrokeeper").display()
+        );
+    }
+    let locks = Locks::take(config)?;
+    if !config.allow_java_files && is_there(&config.data_dir) {
+        check_no_newer_java_data(config)?;
     }
     Ok(Layout { state, log, locks })
 }
 
-pub(super) fn lock_both(log: &Path, state: &Path) -> Result<Locks, StorageError> {
-    Ok(Locks {
-        _log: lock(DirectoryKind::Log, log)?,
-        _state: lock(DirectoryKind::State, state)?,
+/// Like [`claim`], and checks that the directories belong together.
+pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
+    let layout = claim(config)?;
+    // If only the log exists, either the first startup was interrupted, or the state was lost. The purge mark shows
+    // whether the log is enough to rebuild the state.
+    if !is_pair(&layout.log, &layout.state)? {
+        if !layout.log.join("FORMAT").exists() {
+            AckMark::create(&layout.log, 0)?;
+        }
+        make_pair(&layout.log, &layout.state)?;
+    }
+    Ok(layout)
+}
+
+/// False if there is no state yet. Fails if there is a state without its log, whose `FORMAT` is written first.
+fn is_pair(log: &Path, state: &Path) -> Result<bool, StorageError> {
+    let shown = state.display();
+    let why = match (
+        read_format(DirectoryKind::State, state)?,
+        read_format(DirectoryKind::Log, log)?,
+    ) {
+        (None, _) => return Ok(false),
+        (state_id, log_id) if state_id == log_id => return Ok(true),
+        (_, Some(_)) => format!("this log belongs to a different state store than {shown}"),
+        (_, None) => format!("the log that belongs to {shown} is missing"),
+    };
+    Err(StorageError::Damaged {
+        what: "the log",
+        place: log.to_path_buf(),
+        why,
+        advice: ADVICE_PAIR,
     })
+}
+
+/// Writes both `FORMAT` files, with the existing store id if there is one.
+pub(super) fn make_pair(log: &Path, state: &Path) -> Result<(), StorageError> {
+    let known = store_id(DirectoryKind::State, state).or(store_id(DirectoryKind::Log, log));
+    let id = known.map_or_else(new_id, Ok);
+    let id = id.map_err(|e| StorageError::io("generating the store ID", log, e))?;
+    write_format(DirectoryKind::Log, log, &id)?;
+    write_format(DirectoryKind::State, state, &id)
+}
+
+/// Whether the log is another server's. Store ids are random, so ids that mostly agree are one id, damaged.
+pub(super) fn are_unrelated(log: &Path, state: &Path) -> bool {
+    let ids = store_id(DirectoryKind::Log, log).zip(store_id(DirectoryKind::State, state));
+    ids.is_some_and(|(a, b)| a.chars().zip(b.chars()).filter(|(a, b)| a != b).count() > a.len() / 2)
+}
+
+fn store_id(kind: DirectoryKind, dir: &Path) -> Option<String> {
+    let id = read_format(kind, dir).ok()??;
+    id.bytes()
+        .all(|byte| byte.is_ascii_hexdigit())
+        .then_some(id)
 }
 
 /// The root directories of the log and of the state, which need not exist.
 pub(super) fn roots(config: &StorageConfig) -> (PathBuf, PathBuf) {
-    let root = |kind, base: &Path| base.join("ferrokeeper").join(name(kind));
     (
-        root(DirectoryKind::Log, &config.data_log_dir),
-        root(DirectoryKind::State, &config.data_dir),
+        log_base(config).join("ferrokeeper/log"),
+        config.data_dir.join("ferrokeeper/state"),
     )
 }
 
-/// What the two `FORMAT` files say about each other.
-pub(super) enum Formats {
-    Intact,
-    /// One file is corrupt or missing, and both stores are there.
-    Damaged,
-    /// A directory is missing, newer, or belongs to another server or program.
-    Unrelated,
-}
-
-pub(super) fn formats(log: &Path, state: &Path) -> Formats {
-    /// The ids of different stores are random, and agree in far fewer of their 16 digits.
-    const FLIPPED_DIGITS_MAX: usize = 4;
-    let is_flipped = |one: &str, other: &str| {
-        let is_valid = |id: &str| id.len() == 16 && id.bytes().all(|b| b.is_ascii_hexdigit());
-        let flipped = one.chars().zip(other.chars()).filter(|(a, b)| a != b);
-        is_valid(one) != is_valid(other) || flipped.count() <= FLIPPED_DIGITS_MAX
-    };
-    let has_stores = || {
-        [log, state]
-            .map(quarantine::newest_store)
-            .iter()
-            .all(Option::is_some)
-    };
-    match (
-        read_format(DirectoryKind::Log, log),
-        read_format(DirectoryKind::State, state),
-    ) {
-        (Ok(Some(one)), Ok(Some(other))) if one == other => Formats::Intact,
-        (Ok(Some(one)), Ok(Some(other))) if is_flipped(&one, &other) => Formats::Damaged,
-        (Ok(Some(_)), Err(StorageError::Foreign { .. }))
-        | (Err(StorageError::Foreign { .. }), Ok(Some(_)))
-            if has_stores() =>
-        {
-            Formats::Damaged
-        }
-        _ => Formats::Unrelated,
+/// If dataLogDir was added later, the log stays in dataDir until the operator moves the log.
+fn log_base(config: &StorageConfig) -> &Path {
+    if has_store(&config.data_dir, "log") && !has_store(&config.data_log_dir, "log") {
+        &config.data_dir
+    } else {
+        &config.data_log_dir
     }
 }
 
 /// Locates the log and state directories for a reader, without creating or locking anything.
 pub(super) fn find(config: &StorageConfig) -> Result<(PathBuf, PathBuf), StorageError> {
+    check_swapped(config)?;
     Importing::check_ended(&config.data_dir)?;
     let (log, state) = roots(config);
-    let log_id = read_format(DirectoryKind::Log, &log)?;
-    let state_id = read_format(DirectoryKind::State, &state)?;
-    match (log_id, state_id) {
-        (Some(log_id), Some(state_id)) if log_id == state_id => Ok((log, state)),
-        _ => Err(StorageError::Foreign {
-            dir: state,
-            why: "this server's data is missing or incomplete".to_owned(),
-        }),
+    if !is_pair(&log, &state)? {
+        let why = "this server's data is missing or incomplete".to_owned();
+        return Err(StorageError::Foreign { dir: state, why });
+    }
+    Ok((log, state))
+}
+
+/// The finding, if opening the stores has failed because files are corrupt or missing. Otherwise returns `error`.
+pub(super) fn damage(config: &StorageConfig, error: StorageError) -> Result<String, StorageError> {
+    Importing::check_ended(&config.data_dir)?;
+    match error {
+        StorageError::Foreign { dir, why } if is_any_there(config) => {
+            Ok(format!("{} is damaged: {why}", dir.display()))
+        }
+        error => error.damage().ok_or(error),
     }
 }
 
@@ -242,19 +250,18 @@ pub fn check_no_newer_java_data(config: &StorageConfig) -> Result<(), StorageErr
 /// the server must not start with a new, empty tree.
 fn check_swapped(config: &StorageConfig) -> Result<(), StorageError> {
     let canonical = |dir: &Path| dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
-    if canonical(&config.data_dir) == canonical(&config.data_log_dir) {
-        return Ok(());
-    }
-    for (kind, base, other) in [
+    let (data_dir, log_dir) = (config.data_dir.as_path(), config.data_log_dir.as_path());
+    for (kind, base, other, proper) in [
+        (DirectoryKind::Log, log_dir, DirectoryKind::State, data_dir),
         (
-            DirectoryKind::Log,
-            &config.data_log_dir,
             DirectoryKind::State,
+            data_dir,
+            DirectoryKind::Log,
+            log_base(config),
         ),
-        (DirectoryKind::State, &config.data_dir, DirectoryKind::Log),
     ] {
         let found = base.join("ferrokeeper").join(name(other));
-        if found.join("FORMAT").exists() {
+        if found.join("FORMAT").exists() && canonical(base) != canonical(proper) {
             return Err(StorageError::Swapped { kind, found });
         }
     }
@@ -382,13 +389,13 @@ fn unexpected_file(dir: &Path) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-pub(super) fn write_format(kind: DirectoryKind, dir: &Path, id: &str) -> Result<(), StorageError> {
+fn write_format(kind: DirectoryKind, dir: &Path, id: &str) -> Result<(), StorageError> {
     let path = dir.join("FORMAT");
     let text = format!("ferrokeeper {}\nformat {FORMAT}\nstore {id}\n", name(kind));
     atomic_file::replace(&path, text.as_bytes()).map_err(|e| StorageError::io("writing", &path, e))
 }
 
-pub(super) fn new_id() -> io::Result<String> {
+fn new_id() -> io::Result<String> {
     let mut bytes = [0u8; 8];
     getrandom::fill(&mut bytes).map_err(|e| io::Error::other(e.to_string()))?;
     Ok(format!("{:016x}", u64::from_be_bytes(bytes)))

@@ -10,7 +10,8 @@
 //! - The state is never ahead of the log, and the log has no gap after the marker.
 //! - Lost or corrupt data is reported as an error, never as a shorter log or a partial tree.
 //! - A snapshot install replaces both stores atomically: see `install`.
-//! - A member replaces damaged stores with empty ones (`repair`), and keeps the damaged ones (`quarantine`).
+//! - Damaged stores stay in place until a snapshot replaces them (`repair`), and are then kept (`quarantine`). The
+//!   tools read what is left of them (`salvage`).
 //! - After a failed write nothing more is written, and the process must restart.
 //!
 //! All calls block, so they belong on dedicated threads. The stores know nothing of trees, sessions or sockets: a
@@ -40,6 +41,7 @@ mod metrics;
 pub mod quarantine;
 mod record;
 pub mod repair;
+pub mod salvage;
 
 /// Options shared by both stores, which minimise RocksDB's threads, files and log output.
 macro_rules! quiet {
@@ -77,7 +79,7 @@ pub use error::fatal;
 pub use error::{DirectoryKind, StorageError};
 pub use install::{Install, StoreDirs};
 pub use layout::is_any_there;
-pub use layout::{Importing, check_no_newer_java_data};
+pub use layout::{Importing, Locks, check_no_newer_java_data};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
 pub use memory::release_memory;
 pub use metrics::DbMetrics;
@@ -188,10 +190,22 @@ impl Storage {
 
 /// Opens or creates the stores and passes their contents to `into`.
 pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, StorageError> {
+    let layout = layout::prepare(config)?;
+    let epochs = Epochs::open(&layout.state)?;
+    let dirs = install::current(&layout.log, &layout.state)?;
+    open_stores(config, layout, dirs, epochs, into)
+}
+
+fn open_stores(
+    config: &StorageConfig,
+    layout: layout::Layout,
+    (log_dir, state_dir): (PathBuf, PathBuf),
+    epochs: Epochs,
+    into: &mut dyn Restore,
+) -> Result<Storage, StorageError> {
     let begin = Instant::now();
     memory::tune_malloc();
     background::init_thread_pools();
-    let layout = layout::prepare(config)?;
     let room = DiskBudget::of(&layout.log);
     let config = &StorageConfig {
         log_file_bytes: config.log_file_bytes.min(room.file_bytes()),
@@ -200,9 +214,7 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
     if !config.force_sync {
         tracing::warn!("forceSync is off: acknowledged writes are lost when the machine fails");
     }
-    let epochs = Epochs::open(&layout.state)?;
     let locks = Arc::new(layout.locks);
-    let (log_dir, state_dir) = install::current(&layout.log, &layout.state)?;
     let ran_out_of_space = room.ran_out_of_space();
     room.begin(disk_budget::bytes_of(&log_dir.join("db"), ".log"));
     let mut log = Log::open(&log_dir, config, Arc::clone(&locks), room)?;
@@ -248,6 +260,7 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
         epochs,
         places: StoreDirs {
             repairs: repair::Repairs::read(&layout.state),
+            damage: Arc::default(),
             log: layout.log,
             state: layout.state,
             config: config.clone(),

@@ -8,6 +8,7 @@
 //! The first failed write poisons the log: RocksDB does not recover while open, and the contents of the disk are
 //! unknown. One of the modules that use RocksDB directly. Corresponds to Java's `FileTxnLog`.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 use base::locks::{Mutex, RwLock};
 use base::logging::RepeatFilter;
-use rocksdb::{DB, DBRawIterator, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
+use rocksdb::{DB, DBRawIterator, Env, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
 use crate::StorageConfig;
 use crate::disk_budget::{self, DiskBudget, Headroom};
@@ -72,6 +73,8 @@ struct Marking {
 #[derive(Clone)]
 pub struct LogHandle {
     shared: Arc<Shared>,
+    /// Readers stay within these zxids, and so away from the damaged parts of a salvaged log.
+    readable: RangeInclusive<i64>,
 }
 
 struct Shared {
@@ -201,8 +204,7 @@ impl Log {
     }
 
     pub fn handle(&self) -> LogHandle {
-        let shared = Arc::clone(&self.shared);
-        LogHandle { shared }
+        LogHandle::new(Arc::clone(&self.shared))
     }
 
     pub fn last_zxid(&self) -> i64 {
@@ -358,6 +360,11 @@ impl Drop for Log {
 }
 
 impl LogHandle {
+    fn new(shared: Arc<Shared>) -> LogHandle {
+        let readable = 0..=i64::MAX;
+        LogHandle { shared, readable }
+    }
+
     /// Opens a read-only, point-in-time view of a log that another process may be writing.
     pub(super) fn view(dir: &Path, config: &StorageConfig) -> Result<LogHandle, StorageError> {
         // Read the mark before the log, because the writer advances the mark after each sync.
@@ -381,27 +388,42 @@ impl LogHandle {
         };
         let room = DiskBudget::of(dir);
         let shared = Shared::new(store, last, config, room, None);
-        Ok(LogHandle { shared })
+        Ok(LogHandle::new(shared))
     }
 
     /// Opens what is readable of a log that is not in use and may be damaged. The marks are not checked.
-    pub(super) fn salvage(dir: &Path) -> Result<LogHandle, StorageError> {
-        let (config, db_dir) = (StorageConfig::new(dir), dir.join("db"));
-        let mut options = options::options(&db_dir, config.log_file_bytes);
+    pub(super) fn salvage(dir: &Path, needs_all_tables: bool) -> Result<LogHandle, StorageError> {
+        let db_dir = dir.join("db");
+        let mut options = options::options(&db_dir, StorageConfig::new(dir).log_file_bytes);
         options.create_if_missing(false);
-        options.set_paranoid_checks(false);
+        options.set_paranoid_checks(needs_all_tables);
+        options.set_track_and_verify_wals_in_manifest(false);
+        options.set_max_open_files(-1);
         let db = DB::open_for_read_only(&options, &db_dir, false)
             .map_err(|e| open_failed(&db_dir, &e))?;
-        let purged = mark::read_purged(dir).unwrap_or(0);
-        let last = last_key(&db, &db_dir).ok().flatten().unwrap_or(purged);
+        LogHandle::unmarked(db, dir, mark::read_purged(dir).unwrap_or(0))
+    }
+
+    /// A log in memory that stands in for the one in `dir`, and begins and ends at `zxid`.
+    pub(super) fn empty(dir: &Path, zxid: i64) -> Result<LogHandle, StorageError> {
+        let mut options = rocksdb::Options::default();
+        options.create_if_missing(true);
+        options.set_env(&Env::mem_env().map_err(|e| open_failed(dir, &e))?);
+        let db = DB::open(&options, "/empty").map_err(|e| open_failed(dir, &e))?;
+        LogHandle::unmarked(db, dir, zxid)
+    }
+
+    fn unmarked(db: DB, dir: &Path, purged: i64) -> Result<LogHandle, StorageError> {
         let store = Store {
             db,
             dir: dir.to_path_buf(),
-            mark: AckMark::unused(dir)?,
+            mark: AckMark::unused()?,
             purged: AtomicI64::new(purged),
         };
-        let shared = Shared::new(store, last, &config, DiskBudget::of(dir), None);
-        Ok(LogHandle { shared })
+        let (config, room) = (StorageConfig::new(dir), DiskBudget::of(dir));
+        Ok(LogHandle::new(Shared::new(
+            store, purged, &config, room, None,
+        )))
     }
 
     /// The last zxid of the most recent successful `append`.
@@ -738,8 +760,10 @@ fn damaged(place: &Path, why: String) -> StorageError {
 }
 
 fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageError {
-    let corrupt = error.kind() == ErrorKind::Corruption;
-    StorageError::store(doing, "the log", dir, corrupt, error.to_string())
+    let why = error.to_string();
+    let misses_table = why.contains("No such file") && why.contains("for random read");
+    let corrupt = error.kind() == ErrorKind::Corruption || misses_table;
+    StorageError::store(doing, "the log", dir, corrupt, why)
 }
 
 fn open_failed(dir: &Path, error: &rocksdb::Error) -> StorageError {

@@ -57,9 +57,9 @@ impl AckMark {
     }
 
     /// A stand-in for a reader that ignores the mark, which may be missing. Every write fails.
-    pub(super) fn unused(dir: &Path) -> Result<Self, StorageError> {
-        let file = File::open(dir).map_err(|e| StorageError::io("opening", dir, e))?;
-        let path = dir.to_path_buf();
+    pub(super) fn unused() -> Result<Self, StorageError> {
+        let path = PathBuf::from("/dev/null");
+        let file = File::open(&path).map_err(|e| StorageError::io("opening", &path, e))?;
         Ok(Self { path, file })
     }
 

@@ -4,17 +4,15 @@
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason incomplete ferrokeeper/state/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    ferrokeeper/log/
 //! ```
-//! A copy has the layout of a data directory, and there is one copy for each [`Reason`]. The stores are renamed, so a
-//! copy takes no additional space. The disk budget deletes all copies when the server needs the space. The file
-//! `incomplete` is durable before the first rename, and lets the next startup finish the copy. Java has no counterpart.
+//! A copy has the layout of a data directory. Earlier copies are renamed to `<reason>-1` and so on, and only the
+//! operator deletes them. The file `incomplete` is durable before an install switches, and lets the next startup finish
+//! the copy. Java has no counterpart.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
-
-use crate::{LogHandle, StorageError};
 
 const QUARANTINE: &str = "quarantine";
 const INCOMPLETE: &str = "incomplete";
@@ -30,12 +28,12 @@ const METADATA: [&str; 7] = [
     "exact-mark",
 ];
 
-/// Why stores are kept. A new copy replaces the previous copy of the same reason.
+/// Why stores are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// A file was corrupt or missing.
     Damaged,
-    /// The tree differed from that of the other members.
+    /// The tree differed from that of the other members. Such a copy is only evidence, and replaces the previous one.
     Diverged,
     /// The stores held transactions that the replacement lacks.
     Replaced,
@@ -76,14 +74,12 @@ impl Quarantined {
         self.dir(&self.state).join(INCOMPLETE).exists()
     }
 
-    pub(super) fn why(&self) -> String {
-        let text = fs::read(self.dir(&self.state).join(REASON)).unwrap_or_default();
-        String::from_utf8_lossy(&text).trim().to_owned()
-    }
-
-    /// Replaces the previous copy with an incomplete one that has only the metadata. Durable on return.
+    /// Starts an incomplete copy that has only the metadata. Durable on return.
     pub(super) fn begin(&self, why: &str) -> io::Result<()> {
-        self.discard()?;
+        match self.reason {
+            Reason::Diverged => self.discard()?,
+            Reason::Damaged | Reason::Replaced => self.rename_previous()?,
+        }
         for root in [&self.log, &self.state] {
             let target = self.counterpart(root);
             fs::create_dir_all(&target)?;
@@ -103,30 +99,35 @@ impl Quarantined {
         atomic_file::replace(&dir.join(INCOMPLETE), b"")
     }
 
-    /// Durably moves `entry`, a file or directory in `root`, into the copy. If the copy has an entry of that name, that
-    /// one is the original, and `entry` is deleted.
-    pub(super) fn take(&self, root: &Path, entry: &Path) -> io::Result<()> {
-        let name = entry.file_name().unwrap_or_default();
-        let target = self.counterpart(root).join(name);
-        if target.exists() {
-            remove(entry)?;
-        } else {
-            fs::rename(entry, &target)?;
-            atomic_file::sync_parent(&target)?;
+    fn rename_previous(&self) -> io::Result<()> {
+        let dirs = [self.dir(&self.state), self.dir(&self.log)];
+        let numbered =
+            |dir: &Path, number| dir.with_file_name(format!("{}-{number}", self.reason.name()));
+        let mut number = 1;
+        while dirs.iter().any(|dir| numbered(dir, number).exists()) {
+            number += 1;
         }
+        let mut existing = dirs.iter().filter(|dir| dir.exists());
+        existing.try_for_each(|dir| fs::rename(dir, numbered(dir, number)))
+    }
+
+    /// Durably moves `entry`, a file or directory in `root`, into the copy.
+    pub(super) fn take(&self, root: &Path, entry: &Path) -> io::Result<()> {
+        let target = self
+            .counterpart(root)
+            .join(entry.file_name().unwrap_or_default());
+        fs::rename(entry, &target)?;
+        atomic_file::sync_parent(&target)?;
         atomic_file::sync_parent(entry)
     }
 
     pub(super) fn finish(&self) -> io::Result<()> {
-        atomic_file::remove(&self.dir(&self.state).join(INCOMPLETE))?;
-        let dir = self.dir(&self.log);
+        let dir = self.dir(&self.state);
         tracing::warn!(
-            "the previous data is kept while the disk has space, because {}. `ferrokeeper log {}` lists the \
-             transactions",
-            self.why(),
+            "the previous data stays in {} until you delete it. See `ferrokeeper help recovery quarantine`",
             dir.display()
         );
-        Ok(())
+        atomic_file::remove(&dir.join(INCOMPLETE))
     }
 
     pub(super) fn discard(&self) -> io::Result<()> {
@@ -146,32 +147,15 @@ impl Quarantined {
     }
 }
 
-/// Deletes all copies on the disk of the store in `root`.
-pub(super) fn release(root: &Path) {
-    let dir = root.with_file_name(QUARANTINE);
-    if !dir.exists() {
-        return;
-    }
-    match remove(&dir) {
-        Ok(()) => tracing::warn!("deleted {}: the server needs the space", dir.display()),
-        Err(e) => tracing::warn!("cannot delete {}: {e}", dir.display()),
-    }
+/// The directory with the copies, for a dataDir or a dataLogDir.
+pub fn dir(base: &Path) -> PathBuf {
+    base.join("ferrokeeper").join(QUARANTINE)
 }
 
-/// Opens the log of the copy in `dir` for reading, or returns `None` if `dir` is not a copy. The log may end early.
-pub fn open_log(dir: &Path) -> Option<Result<LogHandle, StorageError>> {
-    let is_copy = dir.canonicalize().ok()?.parent()?.ends_with(QUARANTINE);
-    let log = newest_store(&dir.join("ferrokeeper/log")).filter(|_| is_copy)?;
-    Some(LogHandle::salvage(&log))
-}
-
-/// The directory of the highest generation in `root`. The `generation` file may be damaged, or on another disk.
-pub(super) fn newest_store(root: &Path) -> Option<PathBuf> {
-    let entries = fs::read_dir(root).ok()?.flatten();
-    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u64>().ok());
-    let newest = numbers.max();
-    let dir = newest.map_or_else(|| root.to_path_buf(), |n| root.join(n.to_string()));
-    dir.join("db").is_dir().then_some(dir)
+/// Why the copy in `dir` was made, or `None` if `dir` is not a copy.
+pub(super) fn reason_of(dir: &Path) -> Option<String> {
+    let text = fs::read(dir.join(REASON)).ok()?;
+    Some(String::from_utf8_lossy(&text).trim().to_owned())
 }
 
 /// Removes a file or a directory tree, which need not exist.

@@ -1,18 +1,19 @@
-//! Self-repair: a member whose files are damaged moves them into the quarantine, and starts with empty stores.
+//! Self-repair: a member whose files are damaged leaves them in place, and runs on empty interim stores.
 //!
-//! The member keeps its accepted epoch and its identity, and records that it has lost data. So the member does not vote
-//! until a leader has sent a snapshot. Every repair happens before the stores are opened: damage that a running server
-//! finds is written to a file, and the process restarts.
+//! The member counts as one that has lost data, and so does not vote and asks for a snapshot. Only the install of that
+//! snapshot moves the damaged stores into the quarantine. Until then nothing but the accepted epoch is written: the
+//! tools still find the data, and the next startup judges the files anew. Damage that a running server finds is
+//! written to a file, and the process restarts.
 //!
 //! ```text
 //! <dataDir>/ferrokeeper/last-repair     the number of repairs, and the time and cause of the last one
+//! <dataDir>/ferrokeeper/interim-state/  the empty state; `interim-log` is in dataLogDir
 //! <dataDir>/ferrokeeper/damage          what a running server found; in dataLogDir if the damage is in the log
 //! ```
-//! A repair can hide a bug or a failing disk, so there is at most one an hour. A full disk, a permission, a lock, a
-//! missing directory and a newer format are not damage. Java refuses to start on damaged files.
+//! A repair can hide a bug or a failing disk, so there is at most one an hour. A full disk, a permission, a lock
+//! and a newer format are not damage. Java refuses to start on damaged files.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,68 +22,30 @@ use base::locks::Mutex;
 use base::timestamp::wall_ms;
 use base::{atomic_file, hooks};
 
-use crate::error::{ADVICE_DAMAGED, DirectoryKind};
-use crate::layout::{self, Formats};
+use crate::error::ADVICE_DAMAGED;
 use crate::mark::AckMark;
-use crate::quarantine::{Quarantined, Reason};
-use crate::{Restore, Storage, StorageConfig, StorageError, epochs};
+use crate::{Epochs, Restore, Storage, StorageConfig, StorageError, epochs, layout, quarantine};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(3600);
 const LAST_REPAIR: &str = "last-repair";
 const DAMAGE: &str = "damage";
-/// What stays in place during a repair.
-const KEPT: [&str; 5] = ["LOCK", "FORMAT", "ballast", "acceptedEpoch", "identity"];
 
-/// Like [`crate::open`], but repairs damaged stores. Only for a member that can get the data from another voter.
-/// `new_target` is called for each attempt.
+/// Like [`crate::open`], but opens interim stores in place of damaged ones. Only for a member that can get the data
+/// from another voter. `new_target` is called for each attempt.
 pub fn open<R: Restore>(
     config: &StorageConfig,
     new_target: impl Fn() -> R,
 ) -> Result<(Storage, R), StorageError> {
-    let attempt = || {
-        let mut target = new_target();
-        crate::open(config, &mut target).map(|storage| (storage, target))
-    };
     let (log, state) = layout::roots(config);
-    let copy = Quarantined::of(&log, &state, Reason::Damaged);
-    if copy.is_incomplete() {
-        let _locks = layout::lock_both(&log, &state)?;
-        empty_stores(&log, &state, &copy)?;
-    }
-    let error = match take_report(&log, &state).map_or_else(attempt, Err) {
-        Ok(opened) => return Ok(opened),
-        Err(error) => error,
-    };
-    repair(&log, &state, &copy, error)?;
-    attempt()
-}
-
-/// Returns `error` if a repair is not the answer.
-fn repair(
-    log: &Path,
-    state: &Path,
-    copy: &Quarantined,
-    error: StorageError,
-) -> Result<(), StorageError> {
-    // Without epochs, the state's volume is not mounted, or no other member has ever had this data.
-    let may_be_damage = error.damage().is_some() || matches!(error, StorageError::Foreign { .. });
-    if !may_be_damage || !epochs::exist(state) {
-        return Err(error);
-    }
-    let _locks = layout::lock_both(log, state)?;
-    let damage = match layout::formats(log, state) {
-        Formats::Intact => error.damage(),
-        Formats::Damaged => Some(format!(
-            "the FORMAT file in {} or in {} is damaged",
-            log.display(),
-            state.display()
-        )),
-        Formats::Unrelated => None,
-    };
-    let Some(damage) = damage else {
-        return Err(error);
-    };
-    let repairs = Repairs::read(state);
+    let mut target = new_target();
+    let damage =
+        match take_report(&log, &state).map_or_else(|| crate::open(config, &mut target), Err) {
+            Ok(storage) => return Ok((storage, target)),
+            // The state's volume is not mounted, or no other member has ever had this data.
+            Err(error) if !epochs::exist(&state) => return Err(error),
+            Err(error) => layout::damage(config, error)?,
+        };
+    let repairs = Repairs::read(&state);
     let wait = repairs.wait();
     if !wait.is_zero() {
         return Err(StorageError::RepairedRecently {
@@ -91,39 +54,35 @@ fn repair(
             record: repairs.path,
         });
     }
-    copy.begin(&damage).map_err(|e| failed(state, e))?;
-    empty_stores(log, state, copy)
-}
-
-/// Every step can be repeated after a crash.
-fn empty_stores(log: &Path, state: &Path, copy: &Quarantined) -> Result<(), StorageError> {
     hooks::reached("self-repair");
-    epochs::prepare_repair(state)?;
-    let repairs = Repairs::read(state);
-    if repairs.wait().is_zero() {
-        repairs.record(&copy.why())?;
-    }
-    for root in [log, state] {
-        move_entries(root, copy).map_err(|e| failed(root, e))?;
-    }
-    AckMark::create(log, 0)?;
-    let id = layout::new_id().map_err(|e| failed(log, e))?;
-    layout::write_format(DirectoryKind::Log, log, &id)?;
-    layout::write_format(DirectoryKind::State, state, &id)?;
-    copy.finish().map_err(|e| failed(state, e))
+    target = new_target();
+    Ok((open_interim(config, damage, &mut target)?, target))
 }
 
-fn move_entries(root: &Path, copy: &Quarantined) -> io::Result<()> {
-    let entries = fs::read_dir(root)?.map(|entry| Ok(entry?.path()));
-    let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
-    // The order of a listing depends on the file system, and the simulator must be deterministic.
-    entries.sort();
-    entries.retain(|entry| !KEPT.iter().any(|name| entry.ends_with(name)));
-    entries.iter().try_for_each(|entry| copy.take(root, entry))
+/// Opens empty stores beside the existing ones. The next install must call [`crate::Install::replace_damaged`].
+pub fn open_interim(
+    config: &StorageConfig,
+    damage: String,
+    into: &mut dyn Restore,
+) -> Result<Storage, StorageError> {
+    let layout = layout::claim(config)?;
+    let [log, state] = interim_dirs(&layout.log, &layout.state);
+    for dir in [&log, &state] {
+        let created = quarantine::remove(dir).and_then(|()| fs::create_dir(dir));
+        created.map_err(|e| StorageError::io("creating", dir, e))?;
+    }
+    AckMark::create(&log, 0)?;
+    let epochs = Epochs::interim(&layout.state)?;
+    let storage = crate::open_stores(config, layout, (log, state), epochs, into)?;
+    *storage.places.damage.lock() = Some(damage);
+    Ok(storage)
 }
 
-fn failed(place: &Path, error: io::Error) -> StorageError {
-    StorageError::io("moving the damaged data aside", place, error)
+pub(super) fn interim_dirs(log: &Path, state: &Path) -> [PathBuf; 2] {
+    [
+        log.with_file_name("interim-log"),
+        state.with_file_name("interim-state"),
+    ]
 }
 
 static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();

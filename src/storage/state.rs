@@ -387,15 +387,6 @@ impl State {
         }
     }
 
-    /// Deletes the copies in the quarantine. Call when a disk is low on space. A repaired member keeps the copies until
-    /// a snapshot has arrived, because no other member may have the data.
-    pub fn release_quarantine(&self) {
-        if self.log.last_zxid() > 0 {
-            self.log.release_quarantine();
-            self.room.release_quarantine();
-        }
-    }
-
     /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree has since been replaced.
     pub fn write(&self, mut batch: CheckpointBatch) -> Result<bool, StorageError> {
         let mut checkpoint = self.begin(batch.zxid(), batch.installs())?;

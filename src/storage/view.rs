@@ -8,12 +8,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proto::identity::EnsembleId;
+use proto::identity::{EnsembleId, MemberRecord};
 
 use crate::disk_budget::{self, DiskBudget};
 use crate::epochs::Epochs;
 use crate::layout;
 use crate::log::LogHandle;
+use crate::salvage::Salvaged;
 use crate::state::StateView;
 use crate::{Restore, StorageConfig, StorageError, identity, install};
 
@@ -24,8 +25,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct View {
     pub log: LogHandle,
     pub epochs: Epochs,
-    state: StateView,
-    state_dir: PathBuf,
+    /// Set if the data may be incomplete.
+    pub salvaged: Option<Salvaged>,
+    /// `None` if no checkpoint could be salvaged.
+    pub(super) state: Option<StateView>,
+    pub(super) state_dir: PathBuf,
 }
 
 impl View {
@@ -59,12 +63,16 @@ impl View {
 
     /// The zxid that the state reflects.
     pub fn marker(&self) -> i64 {
-        self.state.marker()
+        self.state.as_ref().map_or(0, StateView::marker)
     }
 
     /// Passes the state to `into`, ending with the marker. The caller reads the log after the marker.
     pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
-        self.state.restore(into)
+        match &self.state {
+            Some(state) => state.restore(into)?,
+            None => into.marker(0),
+        }
+        Ok(())
     }
 
     /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
@@ -89,6 +97,11 @@ impl View {
         }
     }
 
+    /// See [`data_identity`].
+    pub fn identity(&self) -> Option<EnsembleId> {
+        identity_in(self.epochs.record())
+    }
+
     /// The last zxid of a member's log that is known to be committed.
     pub fn committed(&self) -> i64 {
         self.epochs.committed().unwrap_or(0).max(self.marker())
@@ -97,13 +110,16 @@ impl View {
 
 /// The identity of the ensemble or standalone server whose history the stores hold, if that is settled.
 pub fn data_identity(config: &StorageConfig) -> Result<Option<EnsembleId>, StorageError> {
-    let record = identity::read(&layout::find(config)?.1)?;
-    let confirmed = record.identity.filter(|identity| identity.is_confirmed);
-    let of_standalone = record.standalone.map(|run| run.id);
-    Ok(of_standalone.or(confirmed.map(|identity| identity.id)))
+    Ok(identity_in(&identity::read(&layout::find(config)?.1)?))
 }
 
-fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
+fn identity_in(record: &MemberRecord) -> Option<EnsembleId> {
+    let confirmed = record.identity.filter(|identity| identity.is_confirmed);
+    let of_standalone = record.standalone.map(|run| run.id);
+    of_standalone.or(confirmed.map(|identity| identity.id))
+}
+
+pub(super) fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     let (log_root, state_root) = layout::find(config)?;
     let (log_dir, state_dir) = install::in_use(&log_root, &state_root)?;
     let state = StateView::open(&state_dir)?;
@@ -116,7 +132,8 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     Ok(View {
         log,
         epochs,
-        state,
+        salvaged: None,
+        state: Some(state),
         state_dir,
     })
 }
@@ -125,34 +142,16 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::salvage::Scan;
     use crate::testing::golden_txns;
     use crate::{group, open};
-
-    #[derive(Default)]
-    struct Nothing(i64);
-
-    impl Restore for Nothing {
-        fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {
-            Ok(())
-        }
-        fn session(&mut self, _: i64, _: i32) {}
-        fn node(&mut self, _: &str, _: crate::NodeRecord<'_>) -> Result<(), String> {
-            Ok(())
-        }
-        fn marker(&mut self, zxid: i64) {
-            self.0 = zxid;
-        }
-        fn txn(&mut self, _: i64, _: &[u8]) -> Result<(), String> {
-            Ok(())
-        }
-    }
 
     #[test]
     fn view_sees_appends_and_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let config = StorageConfig::new(dir.path());
         assert!(View::open(&config).is_err(), "there is nothing yet");
-        let mut store = open(&config, &mut Nothing::default()).unwrap();
+        let mut store = open(&config, &mut Scan::default()).unwrap();
         let txns = golden_txns();
         let mut zxids = Vec::new();
         for (zxid, txn) in txns.iter().take(5) {
@@ -163,9 +162,8 @@ mod tests {
         }
         for _ in 0..2 {
             let view = View::open(&config).unwrap();
-            let mut nothing = Nothing(-1);
-            view.restore(&mut nothing).unwrap();
-            assert_eq!((nothing.0, view.marker()), (0, 0));
+            view.restore(&mut Scan::default()).unwrap();
+            assert_eq!(view.marker(), 0);
             let mut found = Vec::new();
             let mut reader = view.log.read_from(0);
             while let Some((zxid, _)) = reader.next().unwrap() {
@@ -188,7 +186,7 @@ mod tests {
             warm_log: false,
             ..StorageConfig::new(dir.path())
         };
-        let mut store = open(&config, &mut Nothing::default()).unwrap();
+        let mut store = open(&config, &mut Scan::default()).unwrap();
         let txns = golden_txns();
         for (zxid, txn) in &txns[..3] {
             let mut bytes = Vec::new();

@@ -12,7 +12,7 @@ use server::ServerError;
 use storage::java::{self, JavaError};
 use storage::snapshot::Limits;
 use storage::view::View;
-use storage::{LogHandle, quarantine};
+use storage::{LogHandle, StorageConfig, salvage};
 
 use crate::migrate::storage_config;
 use crate::refused;
@@ -72,7 +72,8 @@ pub fn of_server(
     wanted: &Filter,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
-    let view = View::open(&storage_config(config))?;
+    let view = View::open_or_salvage(&storage_config(config))?;
+    crate::salvage::check_and_warn(config, &view)?;
     of_log(&view.log, wanted, tell)
 }
 
@@ -97,8 +98,8 @@ pub fn of_files(
     wanted: &Filter,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
-    if let Some(log) = quarantine::open_log(dir) {
-        return of_log(&log?, wanted, tell);
+    if dir.join("ferrokeeper/log").is_dir() && java::files(dir).is_empty() {
+        return of_log(&salvage::open_log(&StorageConfig::new(dir))?, wanted, tell);
     }
     let limits = Limits { field_bytes_max };
     let (first, mut log) = java::all_logs(dir, limits).map_err(refused)?;

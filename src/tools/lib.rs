@@ -14,6 +14,7 @@ pub mod migrate;
 pub mod progress;
 pub mod recover;
 pub mod remote;
+pub mod salvage;
 mod staging;
 mod status;
 pub mod text;
@@ -50,6 +51,8 @@ pub enum Tool {
     Backup(backup::command::BackupArgs),
     /// Create the data of a new server from a backup
     Restore(RestoreArgs),
+    /// Let a stopped server start from what can be read of damaged, incomplete or copied files. Keeps the old files
+    Salvage(salvage::SalvageArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     Log(LogArgs),
     /// Make the digest of a password, for superDigest or an ACL
@@ -81,6 +84,8 @@ pub struct RecoverArgs {
     /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    copy: salvage::CopyArgs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -168,10 +173,7 @@ fn zxids(text: &str) -> Result<(i64, i64), String> {
 }
 
 pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> ExitCode {
-    // `backup` and `log` keep all of a server's tables open, and there may be thousands.
-    if let Err(e) = descriptors::raise_limit() {
-        tracing::warn!("cannot raise the limit of file descriptors: {e}");
-    }
+    raise_descriptor_limit();
     // Before the first thread. A tool that needs Kerberos reports a failure when it logs in.
     let _ = client::sasl::select_krb5_conf(client);
     progress::enable();
@@ -187,6 +189,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         ),
         Tool::Backup(arguments) => backup::command::run(arguments, properties, client),
         Tool::Restore(arguments) => run_restore(arguments, properties),
+        Tool::Salvage(arguments) => salvage::run(arguments, properties),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::Log(arguments) => tell(arguments, properties),
         Tool::Top(arguments) => top::run(arguments, properties, client),
@@ -202,6 +205,13 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
             }
             ExitCode::from(exit_code)
         }
+    }
+}
+
+/// A view keeps all of a server's tables open, and there may be thousands.
+pub fn raise_descriptor_limit() {
+    if let Err(e) = descriptors::raise_limit() {
+        tracing::warn!("cannot raise the limit of file descriptors: {e}");
     }
 }
 
@@ -290,6 +300,7 @@ fn run_recover(arguments: &RecoverArgs, properties: &SystemProperties) -> Result
     let options = recover::Options {
         keep: arguments.keep.iter().copied().map(ServerId).collect(),
         force: arguments.force,
+        copy: arguments.copy.clone(),
     };
     let mut out = io::stdout();
     if arguments.dry_run {

@@ -24,8 +24,8 @@ use storage::{Epochs, Importing, LogHandle, Replay, StorageConfig, group};
 
 use crate::chown::ChownGuard;
 use crate::progress::Progress;
-use crate::refused;
 use crate::staging::Staging;
+use crate::{refused, salvage};
 
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
     StorageConfig {
@@ -312,7 +312,7 @@ pub(super) fn import_from(
     })
 }
 
-fn is_voter(config: &Config) -> bool {
+pub(super) fn is_voter(config: &Config) -> bool {
     let own = config.server_id.map(ServerId);
     let own = own.and_then(|id| config.membership.servers.get(&id));
     own.is_some_and(|own| own.role == Role::Participant)
@@ -369,34 +369,23 @@ fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
 
 /// Writes this server's data to `to/version-2`, from which a Java server can start.
 pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, ServerError> {
-    if !storage::is_any_there(&storage_config(config)) {
-        // Opening the stores would create new, empty ones.
-        let dir = config.data_dir.display();
-        return Err(refused(format!("this server has no data in {dir}")));
-    }
-    Importing::check_ended(&config.data_dir)?;
+    // Locking may create files.
+    let _own = chown_guards(config);
+    let (view, _locks) = salvage::open_stopped(config)?;
+    salvage::check_and_warn(config, &view)?;
     for dir in [to, log_to] {
         java::check_unused(dir).map_err(refused)?;
     }
-    // Otherwise the export would lack writes that Java has acknowledged since the import.
-    storage::check_no_newer_java_data(&storage_config(config))?;
-    // Chown the server's own stores too, because opening them for writing creates files.
-    let _own = chown_guards(config);
     let _chown_guards = [to, log_to].map(|dir| ChownGuard::of(&dir.join("version-2")));
-    let phase = Progress::new("reading the tree", 0);
-    let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
-    let store = storage::open(&storage_config(config), &mut restoring)?;
-    if store.epochs.is_restored() {
+    if view.epochs.is_restored() {
         return Err(refused(
             "this data is from a backup, and a Java server would revive its sessions and their locks. Let this \
              member serve for a few seconds, and export again",
         ));
     }
-    let mut tree = restoring.finish();
-    let handle = store.log.handle();
-    replay_until_exact(&mut tree, &handle, &store.epochs)?;
+    let mut tree = salvage::first_tree(config, &view, config.tree_digest_enabled)?;
     let (mut txns, mut last) = (0, tree.last_zxid().0);
-    let mut reader = handle.read_from(last + 1);
+    let mut reader = view.log.read_from(last + 1);
     // The tree may come from a leader's fuzzy snapshot.
     while last < tree.exact_from().0
         && let Some((zxid, txn)) = reader.next()?
@@ -411,7 +400,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     let progress = Progress::new("copying transactions", 0);
     // Include the snapshot's last transaction. Java can only truncate its log at a transaction that the log contains,
     // and a leader may truncate back to the snapshot.
-    reader = handle.read_from(snapshot.0);
+    reader = view.log.read_from(snapshot.0);
     while let Some((zxid, txn)) = reader.next()? {
         progress.at(txns);
         let log = match &mut log {
@@ -425,12 +414,12 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         log.finish().map_err(refused)?;
     }
     drop(progress);
-    phase.set_label("writing the snapshot");
+    let _progress = Progress::new("writing the snapshot", 0);
     java::write_snapshot(for_snapshot.dir(), &tree).map_err(refused)?;
     // Java refuses to start with an epoch older than that of its last transaction. Raising the epoch is safe: a member
     // with that transaction has the whole history of that epoch's leader.
     let raised = |epoch: Option<i64>| epoch.map(|epoch| epoch.max(Zxid(last).epoch().0));
-    let [accepted, current] = [store.epochs.accepted(), store.epochs.current()].map(raised);
+    let [accepted, current] = [view.epochs.accepted(), view.epochs.current()].map(raised);
     java::write_epochs(for_snapshot.dir(), None, current).map_err(refused)?;
     java::write_epochs(to, accepted, None).map_err(refused)?;
     java::remove_current_epoch(to).map_err(refused)?;

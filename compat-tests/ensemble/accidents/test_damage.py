@@ -1,7 +1,11 @@
 """A member with damaged files repairs itself, and data that may be the last copy of a write is kept aside."""
 
+import re
 import shutil
 
+import pytest
+
+from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
 from operations.admin import prometheus
 
@@ -12,7 +16,8 @@ THREE = ["ferrokeeper"] * 3
 def create_nodes(server):
     session = server.session()
     for name in sorted(NODES):
-        session.create(f"/{name}", bytes(100))
+        # In a table of the log, these two end the blocks before and with the damage. The last block is cached.
+        session.create(f"/{name}", bytes(20_000 if name in ("node-5", "node-6") else 100))
 
 
 def assert_nodes(ensemble, nodes):
@@ -38,6 +43,21 @@ def quarantine(server):
     return server.data / "ferrokeeper/quarantine"
 
 
+def tool(sandbox, *arguments, check=True):
+    return sandbox.run([FERROKEEPER, *arguments], check=check)
+
+
+def assert_tools_read(sandbox, server, name, *options):
+    backup, export = sandbox.path / f"{name}-backup", sandbox.path / f"{name}-export"
+    dump = tool(sandbox, "tree", "dump", "--from", server.config, *options)
+    backed_up = tool(sandbox, "backup", server.config, backup, *options)
+    for done in (dump, backed_up, tool(sandbox, "export", server.config, export, *options)):
+        assert re.search(r"reaches up to zxid 0x\w+, last changed at 2.* are missing", done.stderr), done
+    assert "/node-49" in dump.stdout
+    assert "/node-49" in tool(sandbox, "tree", "dump", "--from", backup).stdout
+    assert any(b"/node-49" in file.read_bytes() for file in export.glob("version-2/*"))
+
+
 def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensemble):
     ensemble = start_ensemble(THREE)
     leader, (damaged, lagging) = ensemble.leader(), ensemble.followers()
@@ -51,14 +71,15 @@ def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensem
     damaged.configure()
     damaged.spawn()
     lagging.spawn()
-    assert "the log" in damaged.wait_alarm("repaired")
-    damaged.wait_alarm("lost_data")
+    assert "the log" in damaged.wait_alarm("lost_data")
     # Only the old leader has the nodes, so these two must not form a quorum.
     lagging.wait_alarm("no_quorum")
     assert (damaged.mode(), lagging.mode()) == (None, None)
+    assert not quarantine(damaged).exists()
     leader.spawn()
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
+    assert "the log" in damaged.wait_alarm("repaired")
     assert prometheus.scrape(damaged).samples["ferrokeeper_repairs_total"] == 1
     assert "/node-49" in ferrokeeper("log", quarantine(damaged) / "damaged")
     assert not quarantine(lagging).exists()
@@ -93,14 +114,64 @@ def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_e
     assert "restarting for a self-repair" in leader.log()
 
 
-def test_standalone_server_with_a_damaged_log_refuses_to_start(start_server):
+def test_standalone_server_with_a_damaged_log_starts_after_a_salvage(start_server, sandbox):
     server = start_server(kind="ferrokeeper")
     create_nodes(server)
     server.kill()
     damage_log(server)
     assert server.spawn().wait_exit() == 1
-    assert "`ferrokeeper restore`" in server.log()
+    assert "`ferrokeeper salvage zoo.cfg`" in server.log()
+    assert_tools_read(sandbox, server, "in-place")
+    tool(sandbox, "salvage", server.config, "--dry-run")
     assert not quarantine(server).exists()
+
+    for options in ([], ["--quarantine", "damaged"]):
+        tool(sandbox, "salvage", server.config, *options)
+        server.start()
+        found = set(server.session().children("/")) - {"zookeeper"}
+        assert {name for name in NODES if name < "node-50"} <= found <= NODES
+        server.session().create("/later")
+        assert "in use" in tool(sandbox, "salvage", server.config, check=False).stderr
+        server.stop()
+    assert "intact" in ferrokeeper("salvage", server.config)
+    assert_tools_read(sandbox, server, "copy", "--quarantine", "damaged-1")
+
+
+def test_tools_write_no_empty_tree_for_unreadable_data(start_server, sandbox):
+    server = start_server(kind="ferrokeeper")
+    create_nodes(server)
+    server.stop()
+    for file in server.data.glob("ferrokeeper/*/db/0*"):
+        file.write_bytes(b"damaged!")
+    target = sandbox.path / "target"
+    for command in (["backup", server.config, target], ["export", server.config, target], ["salvage", server.config]):
+        done = tool(sandbox, *command, check=False)
+        assert (done.returncode, "has no data" in done.stderr) == (1, True), done
+    assert not target.exists()
+
+
+@pytest.mark.parametrize("command", ["salvage", "recover"])
+def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_ensemble, sandbox, command):
+    ensemble = start_ensemble(THREE)
+    create_nodes(ensemble.leader())
+    ensemble.wait_equal_zxid()
+    for member in ensemble:
+        member.stop()
+    for member in ensemble:
+        shutil.rmtree(member.data / "ferrokeeper/log")
+        assert "`ferrokeeper salvage zoo.cfg`" in member.spawn().wait_alarm("lost_data")
+    ensemble[1].stop()
+    assert_tools_read(sandbox, ensemble[1], "in-place")
+
+    chosen = list(ensemble) if command == "salvage" else [ensemble[1]]
+    for member in chosen:
+        member.stop()
+        tool(sandbox, *(["salvage"] if command == "salvage" else ["ensemble", "recover", "--yes"]), member.config)
+    for member in chosen:
+        member.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+    assert all((quarantine(member) / "damaged").exists() for member in ensemble)
 
 
 def test_committed_writes_that_the_leader_lacks_are_kept_aside(start_ensemble, sandbox):

@@ -18,7 +18,6 @@ const RECORD_BYTES: usize = 64;
 /// Stages an external tree, consistent as of `zxid`, next to the live stores, for [`super::Checkpointer::install`]. An
 /// error changes nothing.
 pub fn write_aside(tree: &Tree, zxid: Zxid, places: &StoreDirs) -> Result<Install, StorageError> {
-    places.make_space_for(tree.data_bytes() + (tree.node_count() * RECORD_BYTES) as u64);
     let install = places.begin_install(zxid.0)?;
     write_whole(tree, &install)?;
     Ok(install)

@@ -275,12 +275,8 @@ impl Checkpointer<'_> {
         self.log.purge(zxid, retained_txns, may_purge).map(drop)
     }
 
-    /// If a disk is nearly full, deletes the quarantine. If that is the log's disk, also purges all of the log that a
-    /// restart does not need.
+    /// If the log's disk is nearly full, purges all of the log that a restart does not need.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
-        if self.disk_space.is_low() {
-            self.state.release_quarantine();
-        }
         if self.disk_space.is_log_disk_low() {
             self.purge_up_to(self.state.durable_zxid(), 0)
         } else {

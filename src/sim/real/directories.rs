@@ -53,7 +53,10 @@ pub fn state(dir: &Path) -> PathBuf {
 }
 
 pub fn was_repaired(dir: &Path) -> bool {
-    dir.join(STORES).join("last-repair").exists()
+    let traces = ["interim-state", "last-repair"];
+    traces
+        .iter()
+        .any(|name| dir.join(STORES).join(name).exists())
 }
 
 /// Leaves `myid` and the configuration, as an operator does who moves the data away.

@@ -10,13 +10,16 @@ use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::{LogHandle, Shared, Store, checked, damaged, key};
 use crate::StorageError;
+use crate::error::unless_damaged;
 use crate::group::Txns;
 
 impl LogHandle {
     /// Iterates over the transactions from `zxid` on, as of now.
     pub fn read_from(&self, zxid: i64) -> LogReader<'_> {
+        let zxid = zxid.max(*self.readable.start());
         LogReader {
             from: zxid,
+            to: *self.readable.end(),
             position: 0,
             groups: self.shared.groups(zxid),
         }
@@ -45,6 +48,21 @@ impl LogHandle {
             last = next;
         }
         Ok(None)
+    }
+
+    /// Narrows a salvaged log to the transactions after `zxid`, up to the first gap or damage.
+    pub(crate) fn run_after(mut self, zxid: i64) -> Result<LogHandle, StorageError> {
+        let (mut reader, mut last) = (self.read_from(zxid + 1), zxid);
+        while let Some((next, _)) = unless_damaged(reader.next())?
+            && Zxid(next).follows(Zxid(last))
+        {
+            last = next;
+        }
+        drop(reader);
+        self.shared.store().purged.store(zxid, Ordering::Release);
+        self.shared.last.store(last, Ordering::Release);
+        self.readable = zxid + 1..=last;
+        Ok(self)
     }
 
     /// Summarises the log as a base zxid followed by runs of contiguous zxids. Each epoch must start at its first zxid
@@ -130,6 +148,7 @@ impl Groups<'_> {
 /// See `LogHandle::read_from`.
 pub struct LogReader<'a> {
     from: i64,
+    to: i64,
     position: usize,
     groups: Groups<'a>,
 }
@@ -138,6 +157,9 @@ impl LogReader<'_> {
     /// The next transaction and its zxid; `None` at the end of the log.
     #[expect(clippy::should_implement_trait, reason = "lends what it returns")]
     pub fn next(&mut self) -> Result<Option<(i64, &[u8])>, StorageError> {
+        if self.from > self.to {
+            return Ok(None);
+        }
         loop {
             let Some((last, group)) = self.groups.current()? else {
                 return Ok(None);
@@ -155,6 +177,7 @@ impl LogReader<'_> {
                     let start = self.position + 4;
                     self.position += len;
                     if zxid >= self.from {
+                        self.from = zxid.saturating_add(1);
                         let end = self.position;
                         let (_, group) =
                             self.groups.current()?.expect("the iterator has not moved");

@@ -92,10 +92,6 @@ impl LogHandle {
         }
     }
 
-    pub(crate) fn release_quarantine(&self) {
-        self.shared.room.release_quarantine();
-    }
-
     pub(crate) fn ensure_ballast(&self) {
         self.shared.room.ensure_ballast();
     }

@@ -87,10 +87,7 @@ fn a_tail_torn_below_the_mark_is_damage() {
         );
         let text = error.to_string();
         assert!(text.contains("0x14 was acknowledged"), "{text}");
-        assert!(
-            text.contains("restore both directories from a backup"),
-            "{text}"
-        );
+        assert!(text.contains("`ferrokeeper salvage zoo.cfg`"), "{text}");
         // Reopening must give the same error.
         let again = refusal(case.path());
         assert!(

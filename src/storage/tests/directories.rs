@@ -262,15 +262,17 @@ fn a_log_moved_to_a_directory_of_its_own_is_found_there() {
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=3, 10);
     drop(storage);
+    let config = StorageConfig {
+        data_log_dir: log_dir.path().to_owned(),
+        ..config(dir.path())
+    };
+    let unmoved = open(&config, &mut Restored::default());
+    assert_eq!(unmoved.map(|storage| storage.log.last_zxid()).unwrap(), 3);
     let target = log_dir.path().join("ferrokeeper/log");
     fs::create_dir_all(&target).unwrap();
     let source = dir.path().join("ferrokeeper/log");
     copy_tree(&source, &target);
     fs::remove_dir_all(source).unwrap();
-    let config = StorageConfig {
-        data_log_dir: log_dir.path().to_owned(),
-        ..config(dir.path())
-    };
     let storage = open(&config, &mut Restored::default()).unwrap();
     assert_eq!(storage.log.last_zxid(), 3);
 }

@@ -9,6 +9,7 @@ mod full_disk;
 mod install;
 mod log;
 mod repair;
+mod salvage;
 mod state;
 #[cfg(target_arch = "x86_64")]
 mod steps;

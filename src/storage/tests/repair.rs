@@ -30,7 +30,7 @@ fn own(dir: &Path, name: &str) -> PathBuf {
 /// The zxids in the log of a copy.
 fn kept(dir: &Path, reason: &str) -> Vec<i64> {
     let copy = own(dir, "quarantine").join(reason);
-    let log = quarantine::open_log(&copy).unwrap().unwrap();
+    let log = crate::salvage::open_log(&config(&copy)).unwrap();
     let (mut reader, mut zxids) = (log.read_from(0), Vec::new());
     while let Some((zxid, _)) = reader.next().unwrap() {
         zxids.push(zxid);
@@ -38,12 +38,17 @@ fn kept(dir: &Path, reason: &str) -> Vec<i64> {
     zxids
 }
 
-fn assert_repaired_once(storage: &Storage, case: &str) {
+fn assert_interim(storage: &Storage, case: &str) {
     assert_eq!(storage.log.last_zxid(), 0, "{case}");
     assert!(storage.epochs.record().has_lost_data, "{case}");
     let epochs = (storage.epochs.accepted(), storage.epochs.current());
     assert_eq!(epochs, (Some(3), None), "{case}");
-    assert_eq!(storage.places.repairs().last().unwrap().count, 1, "{case}");
+}
+
+fn install_snapshot(storage: &mut Storage) {
+    let install = storage.places.begin_install(20).unwrap();
+    install.replace_damaged(&mut storage.epochs).unwrap();
+    install.switch(&mut storage.log, &storage.state).unwrap();
 }
 
 #[test]
@@ -67,10 +72,19 @@ fn damage_of_any_kind_of_file_is_repaired() {
         flip(&own(case.path(), name), at);
         for _ in 0..2 {
             let storage = open_member(case.path()).unwrap_or_else(|e| panic!("{name}: {e}"));
-            assert_repaired_once(&storage, name);
+            assert_interim(&storage, name);
             let keeps_record = !storage.epochs.record().had_data.is_empty();
             assert_eq!(keeps_record, name != "state/identity");
         }
+        assert!(!own(case.path(), "quarantine").exists(), "{name}");
+        let view = view::View::salvage(&config(case.path())).unwrap();
+        assert_eq!(view.log.last_zxid(), 10, "{name}");
+
+        install_snapshot(&mut open_member(case.path()).unwrap());
+        assert!(!own(case.path(), "interim-log").exists(), "{name}");
+        let (storage, _) = open_at(case.path()).unwrap();
+        assert_eq!(storage.log.last_zxid(), 20, "{name}");
+        assert!(storage.epochs.record().has_lost_data, "{name}");
         assert_eq!(
             kept(case.path(), "damaged"),
             Vec::from_iter(1..=10),
@@ -80,15 +94,35 @@ fn damage_of_any_kind_of_file_is_repaired() {
 }
 
 #[test]
-fn missing_volume_foreign_log_and_newer_format_are_not_damage() {
-    let other = member();
-    let accidents: [&dyn Fn(&Path); 4] = [
-        &|dir| fs::remove_dir_all(own(dir, "log")).unwrap(),
+fn member_has_its_data_again_when_the_log_volume_returns() {
+    let dir = member();
+    let (log, away) = (own(dir.path(), "log"), dir.path().join("away"));
+    fs::rename(&log, &away).unwrap();
+    let mut storage = open_member(dir.path()).unwrap();
+    assert_interim(&storage, "");
+    storage
+        .epochs
+        .set_record(storage.epochs.record().clone())
+        .unwrap();
+    storage.epochs.set_accepted(4).unwrap();
+    drop(storage);
+    fs::remove_dir_all(&log).unwrap();
+    fs::rename(away, log).unwrap();
+    let Storage { log, epochs, .. } = open_member(dir.path()).unwrap();
+    assert_eq!(
+        (log.last_zxid(), epochs.accepted(), epochs.current()),
+        (10, Some(4), Some(3))
+    );
+    assert!(!epochs.record().has_lost_data);
+}
+
+#[test]
+fn missing_state_volume_and_newer_format_are_not_damage() {
+    let accidents: [&dyn Fn(&Path); 2] = [
         &|dir| {
             fs::remove_dir_all(own(dir, "state")).unwrap();
             mark::write_purged(&own(dir, "log"), 4).unwrap();
         },
-        &|dir| _ = fs::copy(own(other.path(), "log/FORMAT"), own(dir, "log/FORMAT")).unwrap(),
         &|dir| fs::write(own(dir, "log/FORMAT"), "ferrokeeper log\nformat 2\n").unwrap(),
     ];
     let image = member();
@@ -116,19 +150,22 @@ fn second_repair_within_an_hour_is_refused() {
         own(dir.path(), "log/ack-mark"),
         own(dir.path(), "last-repair"),
     );
-    flip(&mark, 9);
-    drop(open_member(dir.path()).unwrap());
+    open_member(dir.path())
+        .unwrap()
+        .places
+        .repairs()
+        .record("a test")
+        .unwrap();
     flip(&mark, 9);
     let error = open_member(dir.path()).err().unwrap();
     assert!(
         matches!(error, StorageError::RepairedRecently { .. }),
         "{error}"
     );
-    assert_eq!(kept(dir.path(), "damaged").len(), 10);
 
     fs::write(record, "1\n1000\nlong ago\n").unwrap();
     let storage = open_member(dir.path()).unwrap();
-    assert_eq!(storage.places.repairs().last().unwrap().count, 2);
+    assert_interim(&storage, "");
 }
 
 #[test]
@@ -143,40 +180,30 @@ fn damage_reported_at_run_time_is_repaired_at_the_next_start() {
     );
     crate::repair::report(&error);
     let storage = open_member(dir.path()).unwrap();
-    assert_repaired_once(&storage, "");
-    assert!(
-        storage
-            .places
-            .repairs()
-            .last()
-            .unwrap()
-            .why
-            .contains("a block")
-    );
+    assert_interim(&storage, "");
+    assert!(storage.places.damage().unwrap().contains("a block"));
 }
 
 #[test]
-fn interrupted_repair_is_finished() {
-    let image = member();
-    for moved in 0..3 {
-        let dir = crash_image(image.path());
-        let (log, state) = layout::roots(&config(dir.path()));
-        let copy = Quarantined::of(&log, &state, Reason::Damaged);
-        copy.begin("a test").unwrap();
-        for name in ["ack-mark", "db"].into_iter().take(moved) {
-            copy.take(&log, &log.join(name)).unwrap();
-        }
-        assert_repaired_once(&open_member(dir.path()).unwrap(), "");
-        assert_eq!(kept(dir.path(), "damaged").len(), 10);
-    }
+fn repair_that_ends_before_the_switch_is_repeated() {
+    let dir = member();
+    flip(&own(dir.path(), "log/ack-mark"), 9);
+    let mut storage = open_member(dir.path()).unwrap();
+    let install = storage.places.begin_install(20).unwrap();
+    install.replace_damaged(&mut storage.epochs).unwrap();
+    let image = crash_image(dir.path());
+    let mut storage = open_member(image.path()).unwrap();
+    assert_interim(&storage, "");
+    install_snapshot(&mut storage);
+    assert_eq!(kept(image.path(), "damaged").len(), 10);
 }
 
 #[test]
-fn install_keeps_the_old_stores_until_the_space_is_needed() {
+fn later_installs_delete_no_copy() {
     let dir = member();
     let mut storage = open_member(dir.path()).unwrap();
-    let mut install = storage.places.begin_install(20).unwrap();
-    install.keep_old(Reason::Replaced, "a test");
+    let install = storage.places.begin_install(20).unwrap();
+    install.keep_old(Reason::Replaced, "a test").unwrap();
     install.switch(&mut storage.log, &storage.state).unwrap();
     // An ordinary install neither makes nor displaces a copy.
     let install = storage.places.begin_install(30).unwrap();
@@ -185,10 +212,12 @@ fn install_keeps_the_old_stores_until_the_space_is_needed() {
     let copy = crash_image(&own(dir.path(), "quarantine/replaced"));
     assert_eq!(open_at(copy.path()).unwrap().1.replayed, [6, 7, 8, 9, 10]);
 
-    storage.places.make_space_for(1);
-    assert!(storage.places.has_copy(Reason::Replaced));
-    storage.places.make_space_for(1 << 60);
-    assert!(!storage.places.has_copy(Reason::Replaced));
+    for zxid in [40, 50] {
+        let install = storage.places.begin_install(zxid).unwrap();
+        install.keep_old(Reason::Replaced, "a test").unwrap();
+        install.switch(&mut storage.log, &storage.state).unwrap();
+    }
+    assert_eq!(kept(dir.path(), "replaced-1"), Vec::from_iter(1..=10));
 }
 
 #[test]

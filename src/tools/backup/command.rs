@@ -15,6 +15,7 @@ use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
 use crate::remote::RemoteArgs;
+use crate::salvage::CopyArgs;
 use crate::{Stopped, text, time};
 
 const EXAMPLES: &str = "\
@@ -40,6 +41,8 @@ pub struct BackupArgs {
     /// Save the whole tree again, so that a restore has less of the log to replay
     #[arg(long)]
     full: bool,
+    #[command(flatten)]
+    copy: CopyArgs,
     #[command(flatten)]
     remote: RemoteArgs,
 }
@@ -78,7 +81,13 @@ pub(crate) fn run(
         .unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
     let summary = match file {
-        Some(file) => super::take(&Config::load(file, properties)?.0, dir, whole)?,
+        Some(file) => {
+            let (config, _) = Config::load(file, properties)?;
+            super::take(&arguments.copy.select(&config), dir, whole)?
+        }
+        None if arguments.copy.quarantine.is_some() => {
+            return Err(Stopped::wrong("--quarantine needs a configuration file"));
+        }
         None => {
             let server = RemoteServer::connect(&arguments.remote.open(properties, client)?)?;
             super::take_from(&server, dir, whole)?

@@ -7,19 +7,18 @@ use base::ids::Zxid;
 use base::timestamp::wall_ms;
 use client::four_letter;
 use config::Config;
-use datatree::tree::Tree;
-use pipeline::checkpoint::recovery::Restoring;
 use pipeline::checkpoint::stored_bytes;
 use server::ServerError;
 use storage::snapshot::Limits;
-use storage::view::{View, data_identity};
+use storage::view::View;
 use storage::{check_no_newer_java_data, java};
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use super::{check_space, count_after, logged_ms};
-use crate::migrate::{replay_until_exact, storage_config};
+use crate::migrate::storage_config;
 use crate::progress::Progress;
 use crate::refused;
+use crate::salvage::{check_and_warn, first_tree};
 
 pub(super) struct LocalServer<'a> {
     config: &'a Config,
@@ -35,10 +34,11 @@ impl LocalServer<'_> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let (asked_ms, served) = (wall_ms(), served(config));
-        let view = View::open(&storage_config(config))?;
+        let view = View::open_or_salvage(&storage_config(config))?;
         // Otherwise stale data would be recorded as complete up to the present.
         check_no_newer_java_data(&storage_config(config))?;
-        if config.is_distributed() && view.epochs.is_fuzzy() {
+        check_and_warn(config, &view)?;
+        if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
             return Err(refused(
                 "this member received a snapshot from its leader and may still lack the transactions that complete \
                  it. Back up again once the member is serving, or back up another member",
@@ -61,22 +61,14 @@ impl LocalServer<'_> {
             count_after(&self.view.log, last.0)
         }
     }
-
-    /// The earliest non-fuzzy tree that can be built from the stores.
-    fn stored_tree(&self, has_digest: bool) -> Result<Tree, ServerError> {
-        let _progress = Progress::new("reading the tree", 0);
-        let mut restoring = Restoring::new(self.config.extended_types_enabled, has_digest);
-        self.view.restore(&mut restoring)?;
-        let mut tree = restoring.finish();
-        replay_until_exact(&mut tree, &self.view.log, &self.view.epochs)?;
-        Ok(tree)
-    }
 }
 
 impl Source for LocalServer<'_> {
     fn extent(&self) -> Result<Extent, ServerError> {
         let (config, logged) = (self.config, self.view.log.last_zxid());
         let (committed, until_ms) = match self.served {
+            // No later run can add the end of a salvaged log.
+            _ if self.view.salvaged.is_some() => (logged, 0),
             // A standalone server is never behind.
             _ if !config.is_distributed() => (logged, self.asked_ms),
             Some(served) if served.has_leader => {
@@ -91,7 +83,7 @@ impl Source for LocalServer<'_> {
             committed: committed.max(self.view.committed()).min(logged),
             until_ms,
             asked_ms: self.asked_ms,
-            identity: data_identity(&storage_config(config))?,
+            identity: self.view.identity(),
             is_member: config.is_distributed(),
             extended_types: config.extended_types_enabled,
             limits: Limits {
@@ -119,7 +111,7 @@ impl Source for LocalServer<'_> {
     }
 
     fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
-        let tree = self.stored_tree(true)?;
+        let tree = first_tree(self.config, &self.view, true)?;
         Ok(tree.digest_sum().map(|sum| (tree.last_zxid(), sum)))
     }
 
@@ -128,7 +120,7 @@ impl Source for LocalServer<'_> {
         to: &Path,
         has: &dyn Fn(Zxid) -> bool,
     ) -> Result<Snapshot, ServerError> {
-        let tree = self.stored_tree(self.config.tree_digest_enabled)?;
+        let tree = first_tree(self.config, &self.view, self.config.tree_digest_enabled)?;
         let zxid = tree.last_zxid();
         if !has(zxid) {
             let _progress = Progress::new("writing the snapshot", 0);

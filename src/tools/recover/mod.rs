@@ -3,6 +3,7 @@
 //! The whole log is kept, because its uncommitted end may have been acknowledged. The command only changes the member's
 //! record (`zab::recovery`), the epochs and, for `--keep`, the list of members. The next start does the rest. On a
 //! second survivor the same command joins the recovered ensemble. Every step can be repeated after a crash.
+//! Damaged stores are salvaged first.
 
 mod members;
 mod verdict;
@@ -19,8 +20,8 @@ use proto::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use server::ServerError;
+use storage::Locks;
 use storage::view::View;
-use storage::{Epochs, Importing, LogHandle, NodeRecord, Restore, Storage};
 use verdict::{Response, Survey};
 use zab::quorum::Quorum;
 
@@ -28,6 +29,7 @@ use crate::backup::{count_after, logged_ms};
 use crate::chown::ChownGuard;
 use crate::migrate::{chown_guards, storage_config, unseen_epoch};
 use crate::refused;
+use crate::salvage::{self, CopyArgs, no_data};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -35,13 +37,15 @@ pub struct Options {
     pub keep: Vec<ServerId>,
     /// Recover even if the other members' reports speak against it.
     pub force: bool,
+    pub copy: CopyArgs,
 }
 
 /// A recovery that has been checked. `Display` tells the operator what the recovery does. The data stays locked.
 pub struct Plan<'a> {
     config: &'a Config,
     proposal: Proposal,
-    store: Storage,
+    view: View,
+    locks: Locks,
     /// Dropped after the stores, which create files until they are closed.
     _chown_guards: [Option<ChownGuard>; 2],
 }
@@ -61,12 +65,12 @@ struct Proposal {
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, ServerError> {
     let id = check_member(config)?;
     let chown_guards = chown_guards(config);
-    let store = storage::open(&storage_config(config), &mut Discard)?;
-    let (log, marker) = (store.log.handle(), store.opened.marker);
+    let (view, locks) = salvage::open_stopped(&options.copy.select(config))?;
     Ok(Plan {
         config,
-        proposal: propose(config, id, options, &store.epochs, &log, marker)?,
-        store,
+        proposal: propose(config, id, options, &view)?,
+        view,
+        locks,
         _chown_guards: chown_guards,
     })
 }
@@ -74,14 +78,15 @@ pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, Serve
 /// The text of [`plan`], also while the server is running.
 pub(crate) fn preview(config: &Config, options: &Options) -> Result<String, ServerError> {
     let id = check_member(config)?;
-    let view = View::open(&storage_config(config))?;
-    let proposal = propose(config, id, options, &view.epochs, &view.log, view.marker())?;
-    Ok(proposal.to_string())
+    let view = View::open_or_salvage(&storage_config(&options.copy.select(config)))?;
+    Ok(propose(config, id, options, &view)?.to_string())
 }
 
 impl Plan<'_> {
-    pub fn execute(mut self) -> Result<(), ServerError> {
-        let (survey, epochs) = (&self.proposal.survey, &mut self.store.epochs);
+    pub fn execute(self) -> Result<(), ServerError> {
+        drop(self.locks);
+        let mut store = salvage::make_usable(self.config, &self.view)?;
+        let (survey, epochs) = (&self.proposal.survey, &mut store.epochs);
         let mut kept = self.proposal.kept;
         if let Some((_, identity)) = self.proposal.joins {
             epochs.set_record(zab::recovery::joined(identity))?;
@@ -90,7 +95,7 @@ impl Plan<'_> {
             let epoch = unseen_epoch(Zxid::new(survey.highest_epoch(), 0), wall_ms());
             // Each `RandomState` has different keys.
             let fresh = EnsembleId(RandomState::new().hash_one(()));
-            let record = zab::recovery::recovered(epochs.record(), fresh, survey.old_identity());
+            let record = zab::recovery::recovered(&survey.own.record, fresh, survey.old_identity());
             epochs.set_accepted(epoch.0)?;
             // As after a restore, all sessions end: a lock may have changed hands in a transaction that is lost.
             epochs.set_restored(true)?;
@@ -108,33 +113,27 @@ impl Plan<'_> {
 fn check_member(config: &Config) -> Result<ServerId, ServerError> {
     let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
         return Err(refused(
-            "this is a standalone server, which needs no quorum: start the server, or restore a backup",
+            "this is a standalone server, which needs no quorum: start the server. If its files are damaged, run \
+             `ferrokeeper salvage zoo.cfg`",
         ));
     };
-    // Opening the stores would create new, empty ones.
     if !storage::is_any_there(&storage_config(config)) {
-        return Err(no_data(config));
+        return Err(no_data(&config.data_dir));
     }
-    Importing::check_ended(&config.data_dir)?;
     storage::check_no_newer_java_data(&storage_config(config))?;
     Ok(ServerId(id))
-}
-
-fn no_data(config: &Config) -> ServerError {
-    refused(format!(
-        "this server has no data in {}. Recover on a member that has, or restore a backup here first",
-        config.data_dir.display()
-    ))
 }
 
 fn propose(
     config: &Config,
     id: ServerId,
     options: &Options,
-    epochs: &Epochs,
-    log: &LogHandle,
-    marker: i64,
+    view: &View,
 ) -> Result<Proposal, ServerError> {
+    if view.salvaged.is_some() {
+        salvage::check_and_warn(config, view)?;
+    }
+    let View { log, epochs, .. } = view;
     let last = Zxid(log.last_zxid());
     let mut kept = match options.keep.as_slice() {
         [] => None,
@@ -173,7 +172,7 @@ fn propose(
             .map(|voters| members::shrink(config, voters))
             .transpose()?;
     } else if last == Zxid::ZERO {
-        return Err(no_data(config));
+        return Err(no_data(&config.data_dir));
     } else {
         let objection = survey.objection(&config.membership, kept.as_ref());
         if let Some(objection) = objection.filter(|_| !options.force) {
@@ -190,7 +189,7 @@ fn propose(
         joins: successor.map(|(id, identity, _)| (id, identity)),
         kept,
         last_ms: logged_ms(log, last)?,
-        uncommitted: count_after(log, epochs.committed().unwrap_or(0).max(marker))?,
+        uncommitted: count_after(log, view.committed())?,
         is_fuzzy: epochs.is_fuzzy(),
         survey,
     })
@@ -283,26 +282,5 @@ impl fmt::Display for Proposal {
 impl fmt::Display for Plan<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.proposal.fmt(f)
-    }
-}
-
-/// Reading the state checks the state for damage. The tree is not needed.
-struct Discard;
-
-impl Restore for Discard {
-    fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn session(&mut self, _: i64, _: i32) {}
-
-    fn node(&mut self, _: &str, _: NodeRecord<'_>) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn marker(&mut self, _: i64) {}
-
-    fn txn(&mut self, _: i64, _: &[u8]) -> Result<(), String> {
-        Ok(())
     }
 }

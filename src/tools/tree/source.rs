@@ -6,14 +6,17 @@ use base::ids::Zxid;
 use clap::Args;
 use client::Client;
 use client::tls::Properties;
-use config::SystemProperties;
+use config::{Config, SystemProperties};
 use datatree::tree::{Kind, Tree, acl};
 use proto::{Acl, Stat};
+use storage::view::View;
 
 use super::{Warnings, incomplete, live};
 use crate::backup::restore::{self, Target};
+use crate::migrate::storage_config;
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
+use crate::salvage::{self, CopyArgs};
 use crate::{Stopped, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -21,8 +24,9 @@ pub struct SourceArgs {
     /// The top of the subtree
     #[arg(default_value = "/", value_parser = super::path)]
     path: String,
-    /// Read the backup in this directory instead of a server. Needs memory for the backup's whole tree
-    #[arg(long, value_name = "DIR")]
+    /// Read the backup in this directory, or the files of the server with this configuration file. Needs memory for
+    /// the whole tree
+    #[arg(long, value_name = "DIR|FILE")]
     from: Option<PathBuf>,
     /// Read the backup as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, as of its end
     #[arg(long, value_parser = time::parse, requires = "from", conflicts_with = "zxid")]
@@ -30,6 +34,8 @@ pub struct SourceArgs {
     /// Read the backup as of this transaction, and including it: 0x100000007
     #[arg(long, value_parser = crate::zxid, requires = "from")]
     zxid: Option<i64>,
+    #[command(flatten)]
+    copy: CopyArgs,
     #[command(flatten)]
     pub(super) remote: RemoteArgs,
 }
@@ -41,6 +47,15 @@ impl SourceArgs {
         client: &Properties,
     ) -> Result<Source, Stopped> {
         let origin = match &self.from {
+            Some(file) if file.is_file() => {
+                if self.zxid.or(self.time).is_some() {
+                    return Err(Stopped::wrong("--zxid and --time need a backup"));
+                }
+                read_stores(&self.copy.select(&Config::load(file, properties)?.0))?
+            }
+            _ if self.copy.quarantine.is_some() => {
+                return Err(Stopped::wrong("--quarantine needs --from zoo.cfg"));
+            }
             None => Origin::Server(self.remote.open(properties, client)?.session()?),
             Some(dir) => {
                 let (tree, zxid) = restore::in_memory(dir, Target::of(self.zxid, self.time))?;
@@ -52,6 +67,13 @@ impl SourceArgs {
             origin,
         })
     }
+}
+
+fn read_stores(config: &Config) -> Result<Origin, server::ServerError> {
+    let view = View::open_or_salvage(&storage_config(config))?;
+    salvage::check_and_warn(config, &view)?;
+    let tree = salvage::last_tree(config, &view)?;
+    Ok(Origin::Backup(Box::new(tree), Zxid(view.log.last_zxid())))
 }
 
 pub(super) struct Source {
