@@ -396,8 +396,8 @@ impl LogHandle {
         let db_dir = dir.join("db");
         let mut options = options::options(&db_dir, StorageConfig::new(dir).log_file_bytes);
         options.create_if_missing(false);
+        // WAL tracking must stay on: otherwise a read-only RocksDB crashes on a manifest that tracks a WAL.
         options.set_paranoid_checks(needs_all_tables);
-        options.set_track_and_verify_wals_in_manifest(false);
         options.set_max_open_files(-1);
         let db = DB::open_for_read_only(&options, &db_dir, false)
             .map_err(|e| open_failed(&db_dir, &e))?;

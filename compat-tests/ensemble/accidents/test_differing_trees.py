@@ -9,7 +9,6 @@ from ensemble.test_observer_masters import EnsembleOnOwnAddresses
 from harness import trees
 from harness.ports import free_port
 from harness.project import FERROKEEPER
-from harness.server import ferrokeeper
 from harness.waiting import eventually
 
 # Both values have the same Adler-32, so the checksums of Java's files do not show the change.
@@ -27,7 +26,7 @@ def with_value(ensemble):
 
 def export(config, directory, value):
     """Exports the data, and returns the files that contain the value."""
-    ferrokeeper("export", config, directory)
+    subprocess.run([FERROKEEPER, "export", config, directory], check=True)
     return [file for file in directory.rglob("*") if file.is_file() and value in file.read_bytes()]
 
 
