@@ -8,6 +8,7 @@ use base::alarms::Alarms;
 use base::ids::SessionId;
 use base::locks::{Mutex, RwLock, RwLockReadGuard};
 use base::timestamp::wall_ms;
+use datatree::access::User;
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
@@ -86,6 +87,11 @@ impl Context {
     }
 
     #[inline]
+    pub fn user<'a>(&'a self, ids: &'a [Id]) -> User<'a> {
+        let providers = &self.rules.providers;
+        User { providers, ids }
+    }
+
     pub fn rules(&self) -> &Rules {
         &self.rules
     }

@@ -5,9 +5,9 @@
 //! again for the result.
 
 use base::ids::{ServerId, SessionId, Zxid};
-use datatree::auth::perm;
+use datatree::access::Right;
 use datatree::ops::put;
-use datatree::tree::{Tree, path};
+use datatree::tree::Tree;
 use proto::ErrorCode;
 use proto::hand_over::{HandOverRequest, HandOverResponse, Refusal, successor};
 
@@ -74,12 +74,10 @@ fn execute(
     let leadership = context.leadership.get().ok_or(ErrorCode::UNIMPLEMENTED)?;
     let request: HandOverRequest =
         jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
-    // The rights of a reconfiguration.
-    let config = tree.node(tree.find(path::CONFIG).ok_or(ErrorCode::NO_NODE)?);
-    let providers = &context.rules.providers;
-    if !providers.check(tree.acl(config), perm::WRITE, &state.ids) {
-        return Err(ErrorCode::NO_AUTH);
-    }
+    let allowed = context
+        .user(&state.ids)
+        .authorize(Right::ManageMembers, tree);
+    allowed.map_err(|_| ErrorCode::NO_AUTH)?;
     let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
     let mut response = leadership.take_result(session.0);
     if request.begins {

@@ -54,7 +54,7 @@ def test_restore_into_another_server(start_server, source_kind, target_kind):
     create(target, "/overwritten")
     expected = read_tree(source)
 
-    user = {"Authorization": "digest a:b"}
+    user = {"Authorization": "digest u:p"}
     snapshot = get(source, "/commands/snapshot?streaming=true", user)
     assert (snapshot.status, snapshot.headers["content-type"]) == (200, "application/octet-stream")
     assert int(snapshot.headers["snapshot_size"]) == len(snapshot.body)

@@ -1,9 +1,9 @@
-//! Authenticates a command by its `Authorization` header, and checks the root znode's ACL. Corresponds to Java's
-//! `Commands.handleAuthentication` and `handleAuthorization`.
+//! Authenticates a command by its `Authorization` header. Corresponds to Java's `Commands.handleAuthentication`.
 
 use std::net::IpAddr;
 
-use datatree::auth::{AuthOutcome, Id, Providers, perm, scheme};
+use datatree::access::{Forbidden, NEEDS_SUPER_USER};
+use datatree::auth::{AuthOutcome, Id, Providers, scheme};
 use net::http::Request;
 use pipeline::Pipeline;
 use security::tls::names;
@@ -12,14 +12,14 @@ use security::tls::names;
 pub(crate) enum Denied {
     Missing,
     NotAuthenticated,
-    NotAuthorized,
+    Forbidden(Forbidden),
 }
 
 impl Denied {
     pub fn status(self) -> u16 {
         match self {
             Denied::Missing | Denied::NotAuthenticated => 401,
-            Denied::NotAuthorized => 403,
+            Denied::Forbidden(_) => 403,
         }
     }
 
@@ -27,7 +27,8 @@ impl Denied {
         match self {
             Denied::Missing => "Auth info is missing for the command",
             Denied::NotAuthenticated => "Not authenticated",
-            Denied::NotAuthorized => "Not authorized",
+            Denied::Forbidden(Forbidden::NoAdministrator) => "Not authorized",
+            Denied::Forbidden(Forbidden::ProtectedZnodes) => NEEDS_SUPER_USER,
         }
     }
 }
@@ -99,32 +100,6 @@ pub(super) fn is_served(pipeline: &Pipeline, ids: &[Id]) -> bool {
 
 fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &[Id]) -> bool {
     is_super(ids) || providers.satisfies_enforcement(enforced_schemes, ids)
-}
-
-/// Requires all permissions on the root znode. Each is checked separately.
-pub(crate) fn authorize(pipeline: &Pipeline, ids: &[Id]) -> Result<(), Denied> {
-    if !is_served(pipeline, ids) {
-        return Err(Denied::NotAuthorized);
-    }
-    let tree = pipeline.tree();
-    let root = tree.get("/").ok_or(Denied::NotAuthorized)?;
-    let list = tree.acl(root);
-    let rights = [
-        perm::READ,
-        perm::WRITE,
-        perm::CREATE,
-        perm::DELETE,
-        perm::ADMIN,
-    ];
-    let providers = &pipeline.rules().providers;
-    if rights
-        .iter()
-        .all(|right| providers.check(list, *right, ids))
-    {
-        Ok(())
-    } else {
-        Err(Denied::NotAuthorized)
-    }
 }
 
 #[cfg(test)]

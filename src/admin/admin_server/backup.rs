@@ -17,6 +17,8 @@ use storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use storage::view::View;
 use storage::{State, StorageConfig, StoreDirs};
 
+use super::auth::Denied;
+
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -140,7 +142,13 @@ impl Backup {
 
     /// Reads a snapshot and replaces the tree with it. The old tree is served until the upload has proved valid, so
     /// both trees are charged to the memory budget. Fails with [`io::ErrorKind::OutOfMemory`] if they do not fit.
-    pub async fn restore(&self, body: &mut Body<'_>) -> io::Result<Zxid> {
+    ///
+    /// `authorized` is awaited after the upload, which may take so long that the tree has gained protected znodes.
+    pub(super) async fn restore(
+        &self,
+        body: &mut Body<'_>,
+        authorized: impl Future<Output = Result<(), Denied>>,
+    ) -> io::Result<Result<Zxid, Denied>> {
         let _busy = self.begin()?;
         let tree = Tree::bare(self.extended_types);
         let tree = if self.has_digest {
@@ -160,6 +168,9 @@ impl Backup {
                 return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
             }
         }
+        if let Err(denied) = authorized.await {
+            return Ok(Err(denied));
+        }
         let (pipeline, state) = (self.pipeline.clone(), self.state.clone());
         let places = self.places.clone();
         let put = move || {
@@ -168,7 +179,7 @@ impl Backup {
             pipeline
                 .restore(snapshot.tree, zxid, places, state)
                 .map_err(io::Error::other)?;
-            Ok(zxid)
+            Ok(Ok(zxid))
         };
         tokio::task::spawn_blocking(put)
             .await

@@ -298,7 +298,7 @@ fn alarms(asked: &ViewRequest) -> Vec<Object> {
 /// by listing children.
 fn hot(asked: &ViewRequest) -> Object {
     let pipeline = &asked.status.pipeline;
-    if !asked.may_do_everything() {
+    if !asked.may_operate() {
         return Object::default().with("shows_paths", false);
     }
     let paths = pipeline.hot_paths.top(pipeline::hot_paths::WINDOW_MAX);
@@ -441,7 +441,7 @@ fn letters(perms: i32) -> String {
 /// could discover them by listing children.
 fn transactions(asked: &ViewRequest) -> Object {
     let status = &asked.status;
-    let shows_paths = asked.may_do_everything();
+    let shows_paths = asked.may_operate();
     let applied = status.pipeline.tree().applied_zxid();
     let epoch_begin = Zxid::new(applied.epoch(), 1);
     let from = (applied.0 - TXNS_MAX + 1).max(epoch_begin.0);

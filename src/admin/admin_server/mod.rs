@@ -3,7 +3,7 @@
 //!
 //! Corresponds to Java's `JettyAdminServer`.
 
-pub(crate) mod auth;
+mod auth;
 mod backup;
 pub mod dashboard;
 mod host;
@@ -24,6 +24,7 @@ use base::alarms::{Alarm, AlarmKind};
 use base::json::Object;
 use config::{Admin, Config};
 use dashboard::Dashboard;
+use datatree::access::{Forbidden, Right};
 use host::Hosts;
 use limiter::Limiter;
 use net::http::head::Head;
@@ -185,11 +186,16 @@ impl AdminServer {
         if command.needs_server && self.status.state().is_none() {
             return json(200, &commands::bare(name, Some(commands::NOT_SERVING)));
         }
-        if command.needs_auth()
-            && let Err(denied) = self.authorize(request)
+        let right = match command.action {
+            Action::Snapshot if is_streaming(request) => Some(Right::ReadTree),
+            Action::Snapshot | Action::Shed => Some(Right::Operate),
+            Action::Restore => Some(Right::ReplaceTree),
+            Action::Reply(_) | Action::List(_) | Action::Children => None,
+        };
+        if let Some(right) = right
+            && let Err(denied) = self.authorize(request, right).await
         {
-            tracing::warn!(remote = %request.remote, "{name}: {}", denied.text());
-            return json(denied.status(), &commands::bare(name, Some(denied.text())));
+            return deny(name, request, denied);
         }
         if is_post != command.is_post() {
             let method = if command.is_post() { "POST" } else { "GET" };
@@ -222,17 +228,14 @@ impl AdminServer {
                 }
             }
             Action::Snapshot => self.snapshot(command, request).await,
-            Action::Restore => self.restore(command, body).await,
+            Action::Restore => self.restore(command, request, body).await,
             Action::Shed => match shed::shed(&self.status.pipeline, body).await {
                 Ok(done) => json(200, &commands::finished(done, command.name(), None)),
                 Err(why) => json(400, &commands::bare(command.name(), Some(why))),
             },
             Action::Children => match self.dashboard.children(request).await {
                 Ok(list) => json(200, &commands::finished(list, command.name(), None)),
-                Err(denied) => json(
-                    denied.status(),
-                    &commands::bare(command.name(), Some(denied.text())),
-                ),
+                Err(denied) => deny(name, request, denied),
             },
         }
     }
@@ -249,18 +252,25 @@ impl AdminServer {
         move || json::print(&commands::run(command, reply, &arguments, &*status))
     }
 
-    fn authorize(&self, request: &Request) -> Result<(), Denied> {
-        let pipeline = &self.status.pipeline;
+    async fn authorize(&self, request: &Request, right: Right) -> Result<(), Denied> {
+        let pipeline = self.status.pipeline.clone();
         let ids = auth::identities(
             request,
             &pipeline.rules().providers,
             self.settings.trusts_forwarded_for,
         )?;
-        if self.dashboard.serves(request, &ids) {
-            auth::authorize(pipeline, &ids)
-        } else {
-            Err(Denied::NotAuthorized)
+        let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
+        if !self.dashboard.serves(request, &ids) {
+            return refused;
         }
+        let check = move || pipeline.user(&ids).authorize(right, pipeline.tree());
+        let checked = self
+            .status
+            .pools
+            .cheap
+            .run(request.remote.ip(), check)
+            .await;
+        checked.map_or(refused, |result| result.map_err(Denied::Forbidden))
     }
 
     async fn snapshot(&self, command: &Command, request: &Request) -> Response {
@@ -274,8 +284,7 @@ impl AdminServer {
             metrics.snapshot_rate_limited_count.increment();
             return without_members(429);
         }
-        let streaming = request.head.arguments.get("streaming");
-        let streaming = streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"));
+        let streaming = is_streaming(request);
         // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
         let slot = if streaming {
             self.sent.enter(request.remote.ip())
@@ -286,7 +295,19 @@ impl AdminServer {
             return without_members(503);
         }
         let backup = self.backup.clone();
+        let released = || self.status.pipeline.tree().released_protected_acls();
+        let released_before = released();
         let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
+        if streaming {
+            // The file may have protected znodes that were created since the first check, and even deleted again.
+            let mut allowed = self.authorize(request, Right::ReadTree).await;
+            if released() != released_before {
+                allowed = self.authorize(request, Right::ReadHistory).await;
+            }
+            if let Err(denied) = allowed {
+                return deny(command.name(), request, denied);
+            }
+        }
         match taken.map_err(std::io::Error::other).flatten() {
             Ok(taken) => {
                 let response = match taken.file.zip(slot) {
@@ -309,7 +330,7 @@ impl AdminServer {
         }
     }
 
-    async fn restore(&self, command: &Command, body: &mut Body<'_>) -> Response {
+    async fn restore(&self, command: &Command, request: &Request, body: &mut Body<'_>) -> Response {
         let metrics = &self.status.metrics;
         let without_members = |status| json(status, &commands::bare(command.name(), None));
         if !self.settings.restore_enabled {
@@ -324,8 +345,10 @@ impl AdminServer {
             return without_members(429);
         }
         let began = std::time::Instant::now();
-        match self.backup.restore(body).await {
-            Ok(zxid) => {
+        let authorized = self.authorize(request, Right::ReplaceTree);
+        match self.backup.restore(body, authorized).await {
+            Ok(Err(denied)) => deny(command.name(), request, denied),
+            Ok(Ok(zxid)) => {
                 metrics
                     .restore_time
                     .record(began.elapsed().as_millis() as i64);
@@ -343,6 +366,17 @@ impl AdminServer {
             }
         }
     }
+}
+
+fn is_streaming(request: &Request) -> bool {
+    let streaming = request.head.arguments.get("streaming");
+    streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"))
+}
+
+fn deny(command: &str, request: &Request, denied: Denied) -> Response {
+    let why = denied.text();
+    tracing::warn!(remote = %request.remote, "{command}: {why}");
+    json(denied.status(), &commands::bare(command, Some(why)))
 }
 
 type Reply = fn(&dyn commands::AdminSource, &commands::Arguments, &mut Object);

@@ -41,14 +41,6 @@ impl Command {
         self.names[0]
     }
 
-    /// Whether the client needs all permissions on the root znode.
-    pub fn needs_auth(&self) -> bool {
-        matches!(
-            self.action,
-            Action::Snapshot | Action::Restore | Action::Shed
-        )
-    }
-
     /// Whether this [`Action::Reply`] scans the data directories, and so may block on a hung disk.
     pub fn reads_directories(&self) -> bool {
         matches!(self.name(), "dirs" | "server_stats")

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
-use datatree::auth::{Acl, AclEntry, Id, Providers, perm};
+use datatree::access::{NEEDS_SUPER_USER, User};
 use datatree::tree::acl;
 use jute::Buffer;
 use pipeline::admin::AdminRequest;
@@ -27,8 +27,6 @@ use crate::status::Status;
 
 /// A chunk of the log exceeds this by at most one transaction.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Bounds the work of a request. A tree with more distinct ACLs needs the super user.
-const CHECKED_ACLS_MAX: usize = 1000;
 /// A tool that stops reading its snapshot must not keep other backups out.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -109,9 +107,14 @@ pub fn enable(status: &Status, data: Arc<Backup>, log: LogHandle) {
     });
 }
 
-pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+/// The request is authorized up to the zxid `applied`. Whatever the log truncates or appends later lies beyond.
+pub(super) fn execute(
+    status: &Status,
+    request: &AdminRequest,
+    applied: i64,
+) -> Result<Vec<u8>, AdminError> {
     match status.remote_backups.get() {
-        Some(backups) => backups.respond(request),
+        Some(backups) => backups.respond(request, applied),
         None => Err(refused(
             "admin.snapshot.enabled is false, so this server does not send its data: back up on its machine, with \
              `ferrokeeper backup zoo.cfg DIR`",
@@ -120,42 +123,14 @@ pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>
 }
 
 impl RemoteBackups {
-    fn respond(&self, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
-        let reader = Reader {
-            providers: &self.data.pipeline.rules().providers,
-            ids: &request.ids,
-        };
-        let applied = self.check_tree(reader)?;
+    fn respond(&self, request: &AdminRequest, applied: i64) -> Result<Vec<u8>, AdminError> {
+        let reader = self.data.pipeline.user(&request.ids);
         let Request { part, from, to } = jute::from_slice(&request.body)?;
         match part {
             Part::POSITION => Ok(jute::to_vec(&self.position()?)?),
             Part::LOG => self.log_chunk(reader, from, to.min(applied)),
             Part::SNAPSHOT => self.snapshot_chunk(request, from),
             _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
-        }
-    }
-
-    /// A backup shows everything. Rights on the root do not justify that: the root is open by default, even where
-    /// applications protect their subtrees.
-    ///
-    /// Returns the applied zxid, up to which the check holds. Whatever the log truncates or appends later lies beyond.
-    fn check_tree(&self, reader: Reader<'_>) -> Result<i64, AdminError> {
-        let tree = self.data.pipeline.tree();
-        let applied = tree.applied_zxid().0;
-        if reader.sees_all() {
-            return Ok(applied);
-        }
-        // Deleting a znode needs no right on that znode, and must not make its past values public.
-        if tree.had_protected_nodes() {
-            return Err(needs_super_user());
-        }
-        let lists = tree.acl_lists().map(|(_, list)| list.clone());
-        let lists: Vec<_> = lists.take(CHECKED_ACLS_MAX + 1).collect();
-        drop(tree);
-        if lists.len() <= CHECKED_ACLS_MAX && lists.iter().all(|list| reader.sees(list)) {
-            Ok(applied)
-        } else {
-            Err(needs_super_user())
         }
     }
 
@@ -176,17 +151,17 @@ impl RemoteBackups {
         })
     }
 
-    fn log_chunk(&self, reader: Reader<'_>, after: i64, up_to: i64) -> Result<Vec<u8>, AdminError> {
+    fn log_chunk(&self, reader: User<'_>, after: i64, up_to: i64) -> Result<Vec<u8>, AdminError> {
         let Some(mut log) = self.log.read_after(after.min(up_to)) else {
             return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
         };
-        let (mut txns, sees_all) = (Vec::new(), reader.sees_all());
+        let (mut txns, sees_all) = (Vec::new(), reader.passes_every_acl());
         while txns.len() < CHUNK_BYTES
             && let Some((zxid, txn)) = log.next().map_err(refused)?
             && zxid <= up_to
         {
-            if !sees_all && !reader.sees_txn(txn)? {
-                return Err(needs_super_user());
+            if !sees_all && !sees_txn(reader, txn)? {
+                return Err(refused(NEEDS_SUPER_USER));
             }
             group::push(&mut txns, txn);
         }
@@ -270,13 +245,6 @@ impl Download {
     }
 }
 
-/// The client that asks for a backup.
-#[derive(Clone, Copy)]
-struct Reader<'a> {
-    providers: &'a Providers,
-    ids: &'a [Id],
-}
-
 /// What the records of all kinds of create begin with.
 #[derive(Deserialize)]
 struct Created<'a> {
@@ -288,50 +256,30 @@ struct Created<'a> {
     acl: Option<Vec<proto::Acl<'a>>>,
 }
 
-impl Reader<'_> {
-    /// True of a super user, and of every client under `skipACL`.
-    fn sees_all(self) -> bool {
-        self.sees(&[AclEntry::world(0)])
+/// The log also has znodes that were gone before this process loaded the tree.
+fn sees_txn(reader: User<'_>, mut txn: &[u8]) -> Result<bool, jute::Error> {
+    let header: TxnHeader = jute::read(&mut txn)?;
+    if header.op != OpCode::MULTI {
+        return sees_record(reader, header.op, txn);
     }
-
-    /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of passwords.
-    fn sees(self, list: &Acl) -> bool {
-        let visible = self.providers.visible_acl(list, self.ids);
-        self.providers.check(list, perm::READ, self.ids) && visible.as_deref() == Some(list)
-    }
-
-    /// The log also has znodes that were gone before this process loaded the tree.
-    fn sees_txn(self, mut txn: &[u8]) -> Result<bool, jute::Error> {
-        let header: TxnHeader = jute::read(&mut txn)?;
-        if header.op != OpCode::MULTI {
-            return self.sees_record(header.op, txn);
+    for part in jute::read::<MultiTxn<'_>>(&mut txn)?.txns {
+        if !sees_record(reader, part.op, part.data.or_empty())? {
+            return Ok(false);
         }
-        for part in jute::read::<MultiTxn<'_>>(&mut txn)?.txns {
-            if !self.sees_record(part.op, part.data.or_empty())? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
-
-    fn sees_record(self, op: OpCode, mut record: &[u8]) -> Result<bool, jute::Error> {
-        let list = match op {
-            OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
-                jute::read::<Created<'_>>(&mut record)?.acl
-            }
-            OpCode::SET_ACL => jute::read::<SetAclTxn<'_>>(&mut record)?.acl,
-            _ => return Ok(true),
-        };
-        let list: Vec<_> = list.iter().flatten().map(acl::from_wire).collect();
-        Ok(self.sees(&list))
-    }
+    Ok(true)
 }
 
-fn needs_super_user() -> AdminError {
-    refused(
-        "a backup shows all data, and ACLs protect znodes here, or did so recently: add --auth \
-         digest:super:PASSWORD, and see `ferrokeeper help security administrator-access`",
-    )
+fn sees_record(reader: User<'_>, op: OpCode, mut record: &[u8]) -> Result<bool, jute::Error> {
+    let list = match op {
+        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
+            jute::read::<Created<'_>>(&mut record)?.acl
+        }
+        OpCode::SET_ACL => jute::read::<SetAclTxn<'_>>(&mut record)?.acl,
+        _ => return Ok(true),
+    };
+    let list: Vec<_> = list.iter().flatten().map(acl::from_wire).collect();
+    Ok(reader.sees(&list))
 }
 
 fn cannot_take(error: &io::Error) -> AdminError {
@@ -349,40 +297,17 @@ fn refused(why: impl ToString) -> AdminError {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use datatree::auth::AuthSettings;
+    use datatree::auth::{AuthSettings, Id, Providers};
     use storage::testing::golden_txns;
 
     use super::*;
-
-    #[test]
-    fn reader_must_see_the_data_and_the_unmasked_acl() {
-        let providers = &Providers::new(AuthSettings::default()).unwrap();
-        let alice = |perms| AclEntry::new(perms, "digest", "alice:hash");
-        let (stranger, as_alice) = ([], [Id::new("digest", "alice:hash")]);
-        for (list, seen) in [
-            (vec![AclEntry::world(perm::READ)], [true, true]),
-            (vec![alice(perm::ALL)], [false, true]),
-            (
-                vec![alice(perm::ALL), AclEntry::world(perm::READ)],
-                [false, true],
-            ),
-            (vec![alice(perm::READ)], [false, false]),
-            (vec![alice(perm::ADMIN)], [false, false]),
-        ] {
-            let sees = |ids| Reader { providers, ids }.sees(&list);
-            assert_eq!([sees(&stranger[..]), sees(&as_alice[..])], seen, "{list:?}");
-        }
-    }
 
     #[test]
     fn every_kind_of_transaction_can_be_checked() {
         let providers = &Providers::new(AuthSettings::default()).unwrap();
         let ids = &[Id::new("super", "")];
         for (zxid, txn) in golden_txns() {
-            assert!(
-                Reader { providers, ids }.sees_txn(&txn).unwrap(),
-                "{zxid:x}"
-            );
+            assert!(sees_txn(User { providers, ids }, &txn).unwrap(), "{zxid:x}");
         }
     }
 }

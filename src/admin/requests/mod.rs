@@ -1,24 +1,24 @@
 //! Executes the administrative requests that tools send in a session. A new command is a module and an arm in
 //! `execute`. Java has no counterpart.
 //!
-//! Every command needs all permissions on the root znode, like the AdminServer's protected commands, and runs in one of
-//! the `pools` with no lock held.
+//! Every command needs a [`Right`], and runs in one of the `pools` with no lock held.
 
 pub mod backup;
+mod drain;
 mod log_level;
-mod members;
 mod top;
 
 use std::sync::{Arc, Weak};
 
+use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
 use pipeline::admin::{AdminRequest, Administration};
 use pipeline::job::{self, Job};
 use proto::ErrorCode;
 use proto::admin::{AdminCommand, AdminError};
 use tokio::runtime::Handle;
 
-use crate::admin_server::auth;
 use crate::admin_server::dashboard::users;
+use crate::commands::AdminSource;
 use crate::status::Status;
 
 /// Executes the pipeline's administrative requests on the current runtime.
@@ -60,14 +60,22 @@ async fn run(status: Weak<Status>, request: AdminRequest) {
 }
 
 fn execute(status: &Arc<Status>, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
-    if auth::authorize(&status.pipeline, &request.ids).is_err() {
-        return Err(AdminError::Code(ErrorCode::NO_AUTH));
-    }
+    let right = match request.command {
+        AdminCommand::BACKUP => Right::ReadHistory,
+        AdminCommand::DRAIN | AdminCommand::SETTINGS => Right::ManageMembers,
+        _ => Right::Operate,
+    };
+    let (user, tree) = (status.pipeline.user(&request.ids), status.pipeline.tree());
+    let applied = tree.applied_zxid().0;
+    user.authorize(right, tree).map_err(|why| match why {
+        Forbidden::NoAdministrator => AdminError::Code(ErrorCode::NO_AUTH),
+        Forbidden::ProtectedZnodes => AdminError::Refused(NEEDS_SUPER_USER.to_owned()),
+    })?;
     match request.command {
-        AdminCommand::BACKUP => backup::execute(status, request),
+        AdminCommand::BACKUP => backup::execute(status, request, applied),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
-        AdminCommand::DRAIN => members::drain(&status.pipeline, request),
-        AdminCommand::SETTINGS => members::settings(status, request),
+        AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
+        AdminCommand::SETTINGS => Ok(status.initial_configuration().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
     }

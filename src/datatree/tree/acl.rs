@@ -59,8 +59,8 @@ pub struct AclTable {
     pub(super) heaviest: usize,
     /// Ids whose ACL changed since the last checkpoint.
     pub(super) dirty: Vec<u32>,
-    /// See `Tree::had_protected_nodes`.
-    pub(super) has_released_protected: bool,
+    /// See `Tree::released_protected_acls`.
+    pub(super) released_protected: u64,
 }
 
 pub const OPEN: u32 = 0;
@@ -77,7 +77,7 @@ impl Default for AclTable {
             memory_bytes: 0,
             heaviest: 0,
             dirty: Vec::new(),
-            has_released_protected: false,
+            released_protected: 0,
         };
         table.put(OPEN, open, 1);
         table
@@ -97,6 +97,10 @@ impl AclTable {
             .get(id as usize)
             .and_then(|s| s.as_ref())
             .map(|s| &s.list)
+    }
+
+    pub(super) fn has_one_node(&self, id: u32) -> bool {
+        matches!(self.slots.get(id as usize), Some(Some(slot)) if slot.nodes == 1)
     }
 
     /// Interns the ACL, increments the reference count and returns the id.
@@ -170,7 +174,7 @@ impl AclTable {
         slot.nodes -= 1;
         if slot.nodes == 0 {
             let is_public = |entry: &AclEntry| entry.perms & perm::READ != 0 && entry.is_world();
-            self.has_released_protected |= !slot.list.iter().any(is_public);
+            self.released_protected += u64::from(!slot.list.iter().any(is_public));
             self.drop_list(id);
             self.free.push(id);
         }

@@ -103,10 +103,15 @@ impl Tree {
         self.acls.lists()
     }
 
-    /// Whether, since this tree was loaded, an ACL that kept some clients from reading has lost its last node. The log
-    /// may still have the data of such nodes.
-    pub fn had_protected_nodes(&self) -> bool {
-        self.acls.has_released_protected
+    /// The id of the node's ACL, if no other node has that ACL.
+    pub(crate) fn unshared_acl_id(&self, path: &str) -> Option<u32> {
+        Some(self.get(path)?.acl).filter(|id| self.acls.has_one_node(*id))
+    }
+
+    /// How often, since this tree was loaded, an ACL that kept some clients from reading has lost its last node. The
+    /// log may still have the data of such nodes.
+    pub fn released_protected_acls(&self) -> u64 {
+        self.acls.released_protected
     }
 
     pub fn restore_acl(&mut self, id: u32, list: AclList) {

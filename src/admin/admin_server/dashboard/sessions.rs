@@ -16,7 +16,7 @@ const USERS_BYTES_MAX: usize = 1 << 10;
 /// One page of clients, sorted by `order` and starting at `offset`.
 pub(super) fn sessions(asked: &ViewRequest) -> Object {
     let pipeline = &asked.status.pipeline;
-    let shows_users = asked.may_do_everything();
+    let shows_users = asked.may_operate();
     let offset: usize = asked.argument("offset").parse().unwrap_or(0);
     let lately = asked.lately.0.lock();
     let (since, before) = &lately[0];

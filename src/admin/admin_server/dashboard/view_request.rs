@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use datatree::access::Right;
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
 use datatree::tree::{Node, Tree};
 use pipeline::Pipeline;
@@ -35,8 +36,10 @@ impl ViewRequest {
         self.is_served && providers.check(tree.acl(node), perm::READ, &self.ids)
     }
 
-    pub fn may_do_everything(&self) -> bool {
-        self.is_served && auth::authorize(&self.status.pipeline, &self.ids).is_ok()
+    pub fn may_operate(&self) -> bool {
+        let pipeline = &self.status.pipeline;
+        let user = pipeline.user(&self.ids);
+        self.is_served && user.authorize(Right::Operate, pipeline.tree()).is_ok()
     }
 
     pub fn may_find(&self, path: &str) -> bool {

@@ -1,0 +1,131 @@
+//! Decides who may take an administrative action, at any port. The port authenticates the user, and names the
+//! [`Right`] that the action needs. The handbook has the table, under "Administrator access".
+//!
+//! Corresponds to Java's `Commands.handleAuthorization`, which checks only the root. That is too little for an action
+//! on all data: the root is open by default, even where applications protect their subtrees.
+
+use std::ops::Deref;
+
+use crate::auth::{Acl, AclEntry, Id, Providers, perm};
+use crate::tree::{Tree, path};
+
+/// Bounds the work of a check. A tree with more distinct ACLs needs the super user.
+const CHECKED_ACLS_MAX: usize = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// All permissions on the root.
+    Operate,
+    /// `Operate`, and the permissions to read the data and the ACL of every znode.
+    ReadTree,
+    /// `ReadTree`, also for deleted znodes. A delete needs no permission on the znode, and must not publish its past.
+    ReadHistory,
+    /// All permissions on every znode, except for the configuration, which is read-only by default.
+    ReplaceTree,
+    /// The permission to write the configuration. A reconfig itself is a write of that znode, which prep checks.
+    ManageMembers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forbidden {
+    /// By the ACL of the root, or of the configuration.
+    NoAdministrator,
+    ProtectedZnodes,
+}
+
+/// Explains [`Forbidden::ProtectedZnodes`].
+pub const NEEDS_SUPER_USER: &str = "this command covers all data, and ACLs protect znodes here, or did so recently. \
+    Use the super user (--auth digest:super:PASSWORD, or the header Authorization: digest super:PASSWORD), and see \
+    `ferrokeeper help security administrator-access`";
+
+#[derive(Clone, Copy)]
+pub struct User<'a> {
+    pub providers: &'a Providers,
+    pub ids: &'a [Id],
+}
+
+impl User<'_> {
+    /// If `tree` is a lock guard, the lock is released before the ACLs of all znodes are checked.
+    pub fn authorize(self, right: Right, tree: impl Deref<Target = Tree>) -> Result<(), Forbidden> {
+        if self.passes_every_acl() {
+            return Ok(());
+        }
+        let (path, perms) = match right {
+            Right::ManageMembers => (path::CONFIG, perm::WRITE),
+            _ => ("/", perm::ALL),
+        };
+        if !tree
+            .get(path)
+            .is_some_and(|node| self.has(perms, tree.acl(node)))
+        {
+            return Err(Forbidden::NoAdministrator);
+        }
+        let exempt = match right {
+            Right::Operate | Right::ManageMembers => return Ok(()),
+            Right::ReadHistory if tree.released_protected_acls() > 0 => {
+                return Err(Forbidden::ProtectedZnodes);
+            }
+            Right::ReadTree | Right::ReadHistory => None,
+            Right::ReplaceTree => tree.unshared_acl_id(path::CONFIG),
+        };
+        let lists = tree.acl_lists().filter(|(id, _)| Some(*id) != exempt);
+        let lists = Vec::from_iter(
+            lists
+                .take(CHECKED_ACLS_MAX + 1)
+                .map(|(_, list)| list.clone()),
+        );
+        drop(tree);
+        let allows = |list: &Acl| match right {
+            Right::ReplaceTree => self.has(perm::ALL, list),
+            _ => self.sees(list),
+        };
+        if lists.len() > CHECKED_ACLS_MAX || !lists.iter().all(|list| allows(list)) {
+            return Err(Forbidden::ProtectedZnodes);
+        }
+        Ok(())
+    }
+
+    /// True of a super user, and of every user under `skipACL`.
+    pub fn passes_every_acl(self) -> bool {
+        self.has(perm::READ, &[AclEntry::world(0)])
+    }
+
+    /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of passwords.
+    pub fn sees(self, list: &Acl) -> bool {
+        let visible = self.providers.visible_acl(list, self.ids);
+        self.has(perm::READ, list) && visible.as_deref() == Some(list)
+    }
+
+    /// Checks each permission separately, because a check of several passes with any one of them (CVE-2025-58457).
+    fn has(self, perms: i32, list: &Acl) -> bool {
+        let mut bits = (0..perm::ALL.count_ones()).map(|bit| perms & (1 << bit));
+        bits.all(|bit| bit == 0 || self.providers.check(list, bit, self.ids))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::auth::AuthSettings;
+
+    #[test]
+    fn reader_must_see_the_data_and_the_unmasked_acl() {
+        let providers = &Providers::new(AuthSettings::default()).unwrap();
+        let alice = |perms| AclEntry::new(perms, "digest", "alice:hash");
+        let (stranger, as_alice) = ([], [Id::new("digest", "alice:hash")]);
+        for (list, seen) in [
+            (vec![AclEntry::world(perm::READ)], [true, true]),
+            (vec![alice(perm::ALL)], [false, true]),
+            (
+                vec![alice(perm::ALL), AclEntry::world(perm::READ)],
+                [false, true],
+            ),
+            (vec![alice(perm::READ)], [false, false]),
+            (vec![alice(perm::ADMIN)], [false, false]),
+        ] {
+            let sees = |ids| User { providers, ids }.sees(&list);
+            assert_eq!([sees(&stranger[..]), sees(&as_alice[..])], seen, "{list:?}");
+        }
+    }
+}
