@@ -21,7 +21,7 @@ pub enum CallError {
 pub(super) type Call<T> = Result<T, CallError>;
 
 /// The mode of a new znode, sent as the flag value of Java's `CreateMode`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CreateKind {
     pub ephemeral: bool,
     pub sequential: bool,

@@ -33,6 +33,9 @@ pub enum Write<'a> {
         acl: Vec<Acl<'a>>,
         kind: CreateKind,
     },
+    Delete {
+        path: &'a str,
+    },
     SetData {
         path: &'a str,
         data: Option<&'a [u8]>,
@@ -47,9 +50,11 @@ pub struct WriteError {
 }
 
 impl Client {
+    /// The stat may have a mark instead of an owner: see [`SHOW_KIND`].
     pub fn begin_get_acl(&self, path: &str) -> Response<(Vec<Acl<'static>>, Stat)> {
         let path = self.prepend_chroot(path).into();
-        self.begin_call(OpCode::GET_ACL, &GetAclRequest { path }, |body| {
+        let request = (GetAclRequest { path }, SHOW_KIND);
+        self.begin_call(OpCode::GET_ACL, &request, |body| {
             let response: GetAclResponse<'_> = jute::from_slice(body)?;
             let acl = response.acl.into_iter().map(Acl::into_owned).collect();
             Ok((acl, response.stat))
@@ -118,41 +123,39 @@ impl Client {
     }
 
     fn encode(&self, write: &Write<'_>, body: &mut Vec<u8>) -> Result<(), jute::Error> {
-        let (Write::Create { path, data, .. } | Write::SetData { path, data }) = write;
+        const ANY_VERSION: i32 = -1;
+        let (Write::Create { path, .. } | Write::Delete { path } | Write::SetData { path, .. }) =
+            write;
         let path = self.prepend_chroot(path).into();
-        let data = data.map_or(Buffer::NULL, Buffer::from);
-        let Write::Create { acl, kind, .. } = write else {
-            let version = -1;
-            return jute::write(
-                body,
-                &SetDataRequest {
+        match *write {
+            Write::Create {
+                data,
+                ref acl,
+                kind,
+                ..
+            } => {
+                let request = CreateRequest {
                     path,
-                    data,
-                    version,
-                },
-            );
-        };
-        let (acl, flags) = (Some(acl.clone()), kind.flags());
-        match kind.ttl_ms {
-            Some(ttl) => jute::write(
-                body,
-                &CreateTtlRequest {
+                    data: data.map_or(Buffer::NULL, Buffer::from),
+                    acl: Some(acl.clone()),
+                    flags: kind.flags(),
+                };
+                jute::write(body, &request)?;
+                // A `CreateTtlRequest` has one more field.
+                kind.ttl_ms.map_or(Ok(()), |ttl| jute::write(body, &ttl))
+            }
+            Write::Delete { .. } => {
+                let version = ANY_VERSION;
+                jute::write(body, &DeleteRequest { path, version })
+            }
+            Write::SetData { data, .. } => {
+                let request = SetDataRequest {
                     path,
-                    data,
-                    acl,
-                    flags,
-                    ttl,
-                },
-            ),
-            None => jute::write(
-                body,
-                &CreateRequest {
-                    path,
-                    data,
-                    acl,
-                    flags,
-                },
-            ),
+                    data: data.map_or(Buffer::NULL, Buffer::from),
+                    version: ANY_VERSION,
+                };
+                jute::write(body, &request)
+            }
         }
     }
 }
@@ -163,6 +166,7 @@ impl Write<'_> {
             Write::Create { kind, .. } if kind.ttl_ms.is_some() => OpCode::CREATE_TTL,
             Write::Create { kind, .. } if kind.container => OpCode::CREATE_CONTAINER,
             Write::Create { .. } => OpCode::CREATE,
+            Write::Delete { .. } => OpCode::DELETE,
             Write::SetData { .. } => OpCode::SET_DATA,
         }
     }

@@ -331,6 +331,10 @@ pub struct GetAclRequest<'a> {
     pub path: Text<'a>,
 }
 
+/// Follows a [`GetAclRequest`] to ask that the stat's owner show the mark of a container or TTL znode, as it did up to
+/// ZooKeeper 3.5.3. A Ferrokeeper extension: Java ignores trailing bytes.
+pub const SHOW_KIND: i64 = i64::from_be_bytes(*b"showkind");
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetAclResponse<'a> {
     #[serde(borrow)]

@@ -13,7 +13,8 @@ from harness import trees
 from harness.project import FERROKEEPER
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
-from harness.wire import CREATE, create_body
+from harness.wire import CREATE, DELETE, create_body
+from security.calls import versioned
 
 SETTINGS = {
     "DigestAuthenticationProvider.superDigest": SUPER_DIGEST,
@@ -24,6 +25,7 @@ SUPER = ("--auth", f"digest:{SUPER_PASSWORD}")
 BOB = make_digest_acl("bob", "secret", all=True)
 READABLE = make_acl("world", "anyone", read=True)
 CREATE_CONTAINER, CREATE_TTL = 19, 21
+SEQUENTIAL = 2
 FAILED, WRONG, INCOMPLETE = 1, 2, 3
 
 
@@ -103,7 +105,7 @@ def test_deleteall_is_undone_from_a_backup_without_turning_others_back(site):
         load = [FERROKEEPER, "tree", "load", "--server", site.server.connect_string]
         done = site.sandbox.run(load, stdin=pipe.stdout)
     assert done.stdout.startswith("created 7 znodes")
-    assert "cannot restore versions, zxids, times, sequence counters" in done.stderr
+    assert "cannot restore versions, zxids, times" in done.stderr
     assert site.contents("/kafka") == before
     assert site.zk.get("/solr")[0] == b"new"
 
@@ -113,13 +115,16 @@ def test_deleteall_is_undone_from_a_backup_without_turning_others_back(site):
     site.tree("dump", "--time", "15m", status=WRONG)
 
 
-def test_backup_keeps_containers_and_ttls(site):
+@pytest.mark.parametrize("source", ["server", "backup"])
+def test_containers_and_ttls_keep_their_type(site, source):
     connection = site.server.connect(600_000)
     connection.create("/a")
     assert connection.call(CREATE_CONTAINER, create_body("/a/container", b"", 4))[0] == 0
     assert connection.call(CREATE_TTL, create_body("/a/ttl", b"", 5) + struct.pack(">q", 3_600_000))[0] == 0
     connection.create("/a/ttl/child")
-    site.load(site.tree("dump", "/a", "--from", site.back_up()).stdout, "--to", "/b")
+    options = ("--from", site.back_up()) if source == "backup" else ()
+    assert site.tree("find", "/a", "--ephemeral", *options).stdout == ""
+    site.load(site.tree("dump", "/a", *options).stdout, "--to", "/b")
     copy = znodes(site.tree("dump", "/b", "--from", site.back_up()).stdout)
     assert list(copy) == ["/b", "/b/container", "/b/ttl", "/b/ttl/child"]
     assert (copy["/b/container"]["container"], copy["/b/ttl"]["ttlMs"]) == (True, 3_600_000)
@@ -248,13 +253,39 @@ def test_overwrite_never_puts_protected_data_under_the_old_acl(site):
     assert site.zk.get_acls("/b")[0] == [BOB]
 
 
-def test_load_warns_of_a_sequence_counter_that_falls_back(site):
-    names = [site.zk.create("/queue/item-", sequence=True, makepath=True) for _ in range(3)]
-    assert site.load(site.tree("dump", "/queue").stdout, "--to", "/whole")[0]["stale_sequence_counters"] == 0
-    site.zk.delete(names[0])
-    _, errors = site.load(site.tree("dump", "/queue").stdout, "--to", "/gap")
-    assert "the next sequential child of /gap gets the number 2" in errors
-    assert site.zk.create("/gap/other-", sequence=True) == "/gap/other-0000000002"
+def dump_of_a_queue(site, consumed):
+    """The queue is Bob's, and has one entry left, and a child whose name only looks sequential."""
+    connection = site.server.connect(600_000)
+    connection.create("/queue")
+    trees.pipelined(connection, [(CREATE, create_body("/queue/item-", b"", SEQUENTIAL))] * consumed)
+    trees.pipelined(connection, [(DELETE, versioned(f"/queue/item-{number:010}")) for number in range(consumed)])
+    site.zk.create("/queue/item-", sequence=True)
+    site.zk.create("/queue/phone-0123456789")
+    site.zk.set_acls("/queue", [BOB])
+    return site.tree("dump", "/queue", *SUPER).stdout
+
+
+@pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+def test_new_sequential_children_sort_after_the_loaded_ones(sandbox, kind):
+    site = Site(sandbox, kind, {"jute.maxbuffer": 32768})
+    dump = dump_of_a_queue(site, consumed=1000)
+    site.load(dump, "--to", "/copy")
+    site.load(dump, "--to", "/copy", *SUPER)
+    assert site.contents("/copy") == site.contents("/queue")
+    assert site.zk.create("/copy/item-", sequence=True) == "/copy/item-0000001001"
+
+
+def test_counter_that_stays_behind_is_reported_and_the_next_load_advances_it(site):
+    dump = dump_of_a_queue(site, consumed=10)
+    totals, errors = site.load(dump, "--to", "/copy", "--max-sequence-gap", 8, status=INCOMPLETE)
+    assert totals["stale_sequence_counters"] == 1
+    assert "--max-sequence-gap 9" in errors
+    assert "add --auth" in site.load(dump, "--to", "/copy", status=INCOMPLETE)[1]
+    before = site.zk.exists("/copy")
+    site.load(dump, "--to", "/copy", "--dry-run", *SUPER)
+    assert site.zk.exists("/copy") == before
+    site.load(dump, "--to", "/copy", "--max-sequence-gap", 9, *SUPER)
+    assert site.zk.create("/copy/item-", sequence=True) == "/copy/item-0000000011"
 
 
 def test_load_continues_after_a_restart_of_the_server(site):

@@ -8,7 +8,7 @@ use proto::client::{
     AddWatchRequest, CheckWatchesRequest, ErrorResponse, ExistsRequest, GetAclRequest,
     GetAllChildrenNumberRequest, GetChildren2Request, GetChildrenPageRequest,
     GetChildrenPageResponse, GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, MultiHeader,
-    RemoveWatchesRequest, SetWatches, SetWatches2, SyncRequest, WhoAmIResponse,
+    RemoveWatchesRequest, SHOW_KIND, SetWatches, SetWatches2, SyncRequest, WhoAmIResponse,
 };
 use proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
 
@@ -76,7 +76,8 @@ fn dispatch(
         }
         Read::GetAcl => {
             let request: GetAclRequest<'_> = decode(body)?;
-            get_acl(ctx, required(&request.path)?, out)
+            let shows_kind = matches!(decode(body), Ok((GetAclRequest { .. }, SHOW_KIND)));
+            get_acl(ctx, required(&request.path)?, shows_kind, out)
         }
         Read::Sync => {
             let request: SyncRequest<'_> = decode(body)?;
@@ -313,7 +314,12 @@ fn page(
     Ok(())
 }
 
-fn get_acl(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+fn get_acl(
+    ctx: &ReadContext<'_>,
+    path: &str,
+    shows_kind: bool,
+    out: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
     if let Some(stat) = keeper::stat(ctx, path) {
         put(out, &vec![(perm::READ, "world", "anyone")]);
         put_stat(out, &stat);
@@ -328,7 +334,11 @@ fn get_acl(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<(), E
         .ok_or(ErrorCode::NO_AUTH)?;
     let list: Vec<Acl<'_>> = visible.iter().map(acl::to_wire).collect();
     put(out, &list);
-    put_stat(out, &ctx.tree.stat(node));
+    let mut stat = ctx.tree.stat(node);
+    if shows_kind {
+        stat.ephemeral_owner = node.owner;
+    }
+    put_stat(out, &stat);
     Ok(())
 }
 

@@ -49,8 +49,8 @@ pub(super) fn run(source: Source) -> Result<(), Stopped> {
     note(match source.zxid() {
         Some(zxid) => format!("{summary}, as of zxid {zxid}"),
         None => format!(
-            "{summary}. A dump of a server is no snapshot, and shows containers and TTL znodes as persistent; a dump \
-             --from a backup is exact"
+            "{summary}. A dump of a server is no snapshot, and a Java server shows containers and TTL znodes as \
+             persistent; a dump --from a backup is exact"
         ),
     });
     walked.check_complete()?;

@@ -21,8 +21,8 @@ use datatree::tree::Kind;
 use proto::{Acl, Id};
 use serde::Deserialize;
 
-use super::is_within;
 use super::source::Znode;
+use super::{is_within, sequence};
 
 const VERSION: i64 = 1;
 /// Far above any `jute.maxbuffer` in use. Keeps a file that is no dump from filling the memory.
@@ -105,6 +105,8 @@ pub(super) struct Record {
     pub acl: Vec<Acl<'static>>,
     pub kind: Kind,
     pub may_have_children: bool,
+    /// The number of the next sequential child when the znode was dumped.
+    pub counter: Option<i64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -138,7 +140,8 @@ struct Fields {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct StatFields {
-    num_children: Option<i64>,
+    num_children: Option<i32>,
+    cversion: Option<i32>,
 }
 
 pub(super) struct Reader<R> {
@@ -254,12 +257,14 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         None => Kind::Persistent,
     };
     let may_have_children = fields.stat.num_children != Some(0);
+    let counts = fields.stat.cversion.zip(fields.stat.num_children);
     Ok(Line::Znode(Record {
         path,
         data,
         acl,
         kind,
         may_have_children,
+        counter: counts.map(|(cversion, children)| sequence::counter(cversion, children)),
     }))
 }
 
@@ -319,6 +324,7 @@ mod tests {
                 acl,
                 kind,
                 may_have_children: false,
+                counter: Some(0),
             };
             assert_eq!(read_all(dump.as_bytes()).unwrap(), [Line::Znode(record)]);
         }

@@ -89,9 +89,11 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>, Stopped> 
     })?;
     let advance = |pair| match pair {
         (Slot::Named { path, depth }, Some(Found::Readable((acl, stat)))) => {
-            let stat: proto::Stat = stat;
-            // Java up to 3.5.3 shows the marks of containers and TTL znodes.
+            let mut stat: proto::Stat = stat;
             let kind = Kind::of(stat.ephemeral_owner, Kind::is_ttl(stat.ephemeral_owner));
+            if matches!(kind, Kind::Container | Kind::Ttl(_)) {
+                stat.ephemeral_owner = 0;
+            }
             let data = None;
             Some(Slot::Partial(Box::new(Znode {
                 path,

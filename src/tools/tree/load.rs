@@ -19,7 +19,7 @@ use proto::{Acl, ErrorCode};
 use super::format::{self, Line, Reader, Record};
 use super::live::Found;
 use super::plan::{self, Action, Ancestors, Item, LOAD_USER, Parent, Step};
-use super::{Warnings, incomplete, is_within, note, retry, sync};
+use super::{Warnings, incomplete, is_within, note, retry, sequence, sync};
 use crate::progress::Progress;
 use crate::remote::{Remote, RemoteArgs};
 use crate::{Stopped, text};
@@ -43,6 +43,9 @@ pub struct LoadArgs {
     /// Ignore the ACLs of the dump: new znodes are open to everybody, and existing znodes keep their ACLs
     #[arg(long)]
     no_acls: bool,
+    /// Advance a parent's sequence counter by at most this much. Each step adds about 150 bytes to the server's log
+    #[arg(long, value_name = "N", default_value_t = 10_000_000)]
+    max_sequence_gap: usize,
     /// Only list the znodes that would be created or overwritten, and those that differ from the dump
     #[arg(long)]
     dry_run: bool,
@@ -82,9 +85,12 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<(), Stopped> 
     loaded?;
     totals.explain();
     printed?;
-    match totals.unreadable.count {
-        0 => Ok(()),
-        count => Err(incomplete(format!(
+    match (totals.unreadable.count, totals.stale_counters.count) {
+        (0, 0) => Ok(()),
+        (0, count) => Err(incomplete(format!(
+            "incomplete: below {count} parents, sequential creates may fail or sort before the loaded children"
+        ))),
+        (count, _) => Err(incomplete(format!(
             "incomplete: the dump lacks {count} znodes and their descendants, which could not be read. Dump again \
              with --auth"
         ))),
@@ -344,11 +350,13 @@ impl Loader<'_> {
 
     fn finish_parents(&mut self, parents: &[Parent]) -> Result<(), Stopped> {
         for parent in parents {
-            if let Some((next, highest)) = parent.stale_counter() {
+            if let Some(highest) = parent.sequence_max
+                && !self.arguments.dry_run
+                && let Some(why) = self.advance_counter(&parent.path, highest)?
+            {
+                let path = &parent.path;
                 self.totals.stale_counters.add(format_args!(
-                    "the next sequential child of {} gets the number {next}, but loaded children have numbers up to \
-                     {highest}: new names will sort before those, and may collide with them",
-                    parent.path
+                    "cannot advance the sequence counter of {path}: {why}"
                 ));
             }
         }
@@ -356,6 +364,24 @@ impl Loader<'_> {
             .iter()
             .filter_map(|parent| Some((&*parent.path, parent.final_acl.clone()?)));
         self.set_acls(&Vec::from_iter(acls), true)
+    }
+
+    /// Returns the reason if the counter stays at or below `highest`.
+    fn advance_counter(&mut self, parent: &str, highest: i64) -> Result<Option<String>, Stopped> {
+        let client = &self.client;
+        let mut advance = || {
+            let gap = sequence::gap(client, parent, highest)?;
+            if gap > self.arguments.max_sequence_gap {
+                return Ok(Some(format!(
+                    "that takes {gap} creates and deletes. Load again with --max-sequence-gap {gap}"
+                )));
+            }
+            sequence::skip(client, parent, gap, &mut self.batch_bytes).map(|()| None)
+        };
+        retry(client, || match advance() {
+            Err(code) if code != ErrorCode::CONNECTION_LOSS => Ok(Some(advice(code))),
+            result => result,
+        })
     }
 
     /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response means success.
@@ -531,8 +557,8 @@ impl Totals {
         }
         if self.created + self.overwritten > 0 {
             note(
-                "note: a load cannot restore versions, zxids, times, sequence counters or ephemerals. Restart the \
-                 clients that rely on those",
+                "note: a load cannot restore versions, zxids, times or ephemerals. Restart the clients that rely on \
+                 those",
             );
         }
     }

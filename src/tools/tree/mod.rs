@@ -10,6 +10,7 @@ mod format;
 mod live;
 mod load;
 mod plan;
+mod sequence;
 mod source;
 
 use std::fmt::Display;
@@ -33,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const WARNINGS_MAX: u64 = 20;
 
 const EXIT_CODES: &str =
-    "Exit codes: 0 done, 1 failed, 2 wrong arguments, 3 incomplete, because ACLs hide some znodes";
+    "Exit codes: 0 done, 1 failed, 2 wrong arguments, 3 incomplete: see the warnings";
 
 fn epilogue(examples: &str) -> String {
     format!("Examples:\n{examples}\n\n{EXIT_CODES}")

@@ -12,13 +12,14 @@ use datatree::tree::Kind;
 use proto::{Acl, Stat};
 
 use super::format::{self, Record};
-use super::{is_within, name};
+use super::{is_within, name, sequence};
 
 /// The digest user that a load adds to its session, with a random password. This user lets a load work without
 /// credentials, and marks the ACLs that an interrupted load has not finished.
 pub(super) const LOAD_USER: &str = "ferrokeeper-load";
 
-const SEQUENCE_DIGITS: usize = 10;
+/// What a load needs on a parent, to create the children and to advance the sequence counter.
+const PARENT_PERMS: i32 = perm::READ | perm::CREATE | perm::DELETE;
 
 pub(super) struct Item {
     pub record: Record,
@@ -34,6 +35,7 @@ impl Item {
             acl: format::open_acl(),
             kind: Kind::Persistent,
             may_have_children: true,
+            counter: None,
         };
         Item {
             record,
@@ -71,20 +73,17 @@ pub(super) struct Step {
     pub sets_data: bool,
     /// Whether the ACL is set after the znode's descendants.
     pub sets_acl: bool,
-    /// The number that the znode's next sequential child would get, if known.
-    pub counter: Option<i64>,
 }
 
 impl Step {
     pub fn missing(Item { record, .. }: &Item) -> Step {
-        let lets_anybody_create = |entry: &Acl<'_>| {
-            entry.id.scheme.or_empty() == "world" && entry.perms & perm::CREATE != 0
+        let lets_anybody_load = |entry: &Acl<'_>| {
+            entry.id.scheme.or_empty() == "world" && entry.perms & PARENT_PERMS == PARENT_PERMS
         };
         Step {
             action: Action::Create,
             sets_data: false,
-            sets_acl: record.may_have_children && !record.acl.iter().any(lets_anybody_create),
-            counter: Some(0),
+            sets_acl: record.may_have_children && !record.acl.iter().any(lets_anybody_load),
         }
     }
 
@@ -99,7 +98,6 @@ impl Step {
             action,
             sets_data: writes,
             sets_acl: writes,
-            counter: None,
         }
     }
 
@@ -125,10 +123,6 @@ impl Step {
             action,
             sets_data: writes && data_differs,
             sets_acl: writes && acl_differs || is_unfinished && action != Action::KeepDiffering,
-            // The stat's cversion counts creations and deletions, and the counter only creations.
-            counter: Some(i64::from(
-                stat.cversion.wrapping_add(stat.num_children) as u32 / 2,
-            )),
         }
     }
 
@@ -137,7 +131,7 @@ impl Step {
     }
 
     pub fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
-        let temporary = || format::acl_entry("auth", "", perm::READ | perm::CREATE | perm::ADMIN);
+        let temporary = || format::acl_entry("auth", "", PARENT_PERMS | perm::ADMIN);
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
     }
@@ -173,18 +167,9 @@ pub(super) struct Parent {
     /// The ACL that is yet to be set.
     pub final_acl: Option<Vec<Acl<'static>>>,
     is_new: bool,
-    counter: Option<i64>,
+    dumped_counter: Option<i64>,
     /// The highest sequence number in the children's names.
-    sequence_max: Option<i64>,
-}
-
-impl Parent {
-    /// The next sequence number and the highest loaded one, if the next is not higher.
-    pub fn stale_counter(&self) -> Option<(i64, i64)> {
-        self.counter
-            .zip(self.sequence_max)
-            .filter(|(next, highest)| next <= highest)
-    }
+    pub sequence_max: Option<i64>,
 }
 
 /// The last loaded znode and its ancestors, from the root down.
@@ -207,14 +192,14 @@ impl Ancestors {
         finished.extend(std::iter::from_fn(|| self.0.pop_if(is_finished)));
         let is_new = step.action == Action::Create;
         if let Some(parent) = self.0.last_mut() {
-            parent.counter = parent.counter.map(|counter| counter + i64::from(is_new));
-            parent.sequence_max = parent.sequence_max.max(sequence_number(name(&record.path)));
+            let number = sequence::number(name(&record.path), parent.dumped_counter);
+            parent.sequence_max = parent.sequence_max.max(number);
         }
         self.0.push(Parent {
             path: record.path,
             final_acl: step.sets_acl.then_some(record.acl),
             is_new,
-            counter: step.counter,
+            dumped_counter: record.counter,
             sequence_max: None,
         });
     }
@@ -226,13 +211,6 @@ impl Ancestors {
     pub fn has_unfinished_acls(&self) -> bool {
         self.0.iter().any(|parent| parent.final_acl.is_some())
     }
-}
-
-/// A name that ends with ten digits may as well end with a timestamp. A leading zero tells the two apart.
-fn sequence_number(name: &str) -> Option<i64> {
-    let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;
-    let is_sequence = digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| is_sequence)
 }
 
 #[cfg(test)]
@@ -320,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn counter_is_stale_only_after_a_gap() {
+    fn each_parent_has_its_highest_sequence_number() {
         let (mut ancestors, mut finished) = (Ancestors::default(), Vec::new());
         for path in [
             "/",
@@ -328,7 +306,7 @@ mod tests {
             "/a/n0000000000",
             "/a/n0000000001",
             "/b",
-            "/b/n0000000001",
+            "/b/n0000000007",
             "/c",
             "/c/1795235426",
         ] {
@@ -337,9 +315,9 @@ mod tests {
             ancestors.push(item.record, step, &mut finished);
         }
         finished.extend(ancestors.finish());
-        let stale = finished
+        let highest = finished
             .iter()
-            .filter_map(|parent| Some((&*parent.path, parent.stale_counter()?)));
-        assert_eq!(Vec::from_iter(stale), [("/b", (1, 1))]);
+            .filter_map(|parent| Some((&*parent.path, parent.sequence_max?)));
+        assert_eq!(Vec::from_iter(highest), [("/a", 1), ("/b", 7)]);
     }
 }

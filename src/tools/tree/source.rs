@@ -92,7 +92,7 @@ pub(super) struct Znode {
     /// 0 for the top of the subtree.
     pub depth: usize,
     pub stat: Stat,
-    /// A server shows containers and TTL znodes as persistent.
+    /// A Java server shows containers and TTL znodes as persistent.
     pub kind: Kind,
     pub acl: Vec<Acl<'static>>,
     /// `None` for null data, and without [`Scope::with_data`].
