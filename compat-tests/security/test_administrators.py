@@ -6,7 +6,6 @@ import struct
 
 import pytest
 
-from harness.ports import free_port
 from harness.project import ROOT
 from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE
@@ -38,8 +37,7 @@ def admin_request(number, body=b""):
 
 
 def reconfig(server, user):
-    observer = f"server.9=127.0.0.1:{free_port()}:{free_port()}:observer"
-    return request(calls.OP["reconfig"], calls.reconfig(joining=observer))(server, user)
+    return request(calls.OP["reconfig"], calls.reconfig(joining=server.line))(server, user)
 
 
 def command(name, body=None, allowed_status=200):
