@@ -108,9 +108,10 @@ def test_leader_refuses_for_the_smallest_voter(start_ensemble):
     for member, victims in zip((leader, small), (["/10", "/11"], ["/12", "/13"]), strict=True):
         assert_only_growth_is_refused(member, victims)
 
-    # The voter will come back, and must then be able to load the tree.
+    # A voter that is down does not restrict the majority.
     small.stop()
-    assert fill(leader, "/while-down", 100) < 2
+    eventually("the leader to miss the voter", lambda: int(leader.mntr()["learners"]) == 1)
+    assert fill(leader, "/while-down", 100) == 100
     restart_small({})
     assert fill(leader, "/more", 1000) == 1000
 

@@ -4,7 +4,7 @@
 //! znodes (`extendedTypesEnabled`).
 //!
 //! A greeting then has eight bytes with the limit of the learner's memory account for the tree. The leader refuses
-//! writes that would not fit on the smallest voter, because followers cannot refuse what is committed.
+//! writes that would not fit on the smallest connected voter, because followers cannot refuse what is committed.
 //!
 //! To a learner that sent this limit, UPTODATE and PING have eight bytes in the same position with the learner's
 //! window: the bytes of requests that the learner may have in flight. See [`crate::backlog`].
@@ -62,7 +62,7 @@ pub(super) struct Served {
     others_have_ttl: bool,
     /// Only a leader knows this.
     has_unknown_members: bool,
-    /// On a leader: the lowest tree limit of the other voters.
+    /// On a leader: the lowest tree limit of the connected voters.
     tree_bytes_max: Option<usize>,
 }
 
@@ -81,28 +81,15 @@ pub(super) struct ExtensionState {
     known: BTreeSet<ServerId>,
     /// The tree limits that the learners of the current role have announced. These learners also obey a window.
     link_limits: BTreeMap<LinkId, usize>,
-    /// Each member's last known tree limit. It applies while the member is down too, so that the member can return.
-    member_limits: BTreeMap<ServerId, usize>,
 }
 
-/// Updates the members' tree limits from the connected learners, and returns the lowest limit of a voter.
-fn lowest_tree_limit(core: &mut Core) -> Option<usize> {
-    let limits = &mut core.extended.member_limits;
-    for learner in core.peer.learners() {
-        let Some(server) = learner.server else {
-            continue;
-        };
-        match core.extended.link_limits.get(&learner.link) {
-            Some(bytes) => limits.insert(server, *bytes),
-            None => limits.remove(&server),
-        };
-    }
-    let config = core.peer.committed_config();
-    limits.retain(|server, _| config.servers.contains_key(server));
-    let of_voters = limits
-        .iter()
-        .filter(|(server, _)| config.is_voter(**server));
-    of_voters.map(|(_, bytes)| *bytes).min()
+/// The lowest tree limit of a connected voter. A voter that is down must not restrict an intact majority.
+fn lowest_tree_limit(core: &Core) -> Option<usize> {
+    let is_voter = |server| core.peer.committed_config().is_voter(server);
+    let learners = core.peer.learners().into_iter();
+    let voters = learners.filter(|learner| learner.server.is_some_and(is_voter));
+    let limits = voters.filter_map(|voter| core.extended.link_limits.get(&voter.link));
+    limits.min().copied()
 }
 
 /// The learners that are connected to this server.
