@@ -41,6 +41,8 @@ fn servers_as_they_ship_lose_nothing() {
         "accident: wiped disk",
         "accident: flipped bytes",
         "accident: foreign data",
+        "accident: old copy",
+        "accident: recovered clone",
         "accident: lost quorum",
     ];
     for branch in branches {
@@ -57,6 +59,7 @@ fn injected_server_bugs_are_detected() {
         InjectedBug::UncommittedDelivered,
         InjectedBug::IdentityIgnored,
         InjectedBug::LostDataForgotten,
+        InjectedBug::OldCopyVotes,
     ];
     let mut unnoticed = Vec::new();
     for bug in InjectedBug::OF_SERVERS.iter().chain(&of_protocol) {

@@ -58,6 +58,8 @@ injected_bugs! {
         IdentityIgnored,
         /// Members forget who has had data, so a member that lost its data votes like a new one.
         LostDataForgotten,
+        /// A member that was restored from an earlier copy votes like one that has kept its data.
+        OldCopyVotes,
     }
     // Only the whole-server simulator detects these.
     OF_SERVERS {

@@ -3,7 +3,7 @@
 //! Records only; `zab` decides what they mean. The encoding is `key=value` lines, on disk and on the wire. Unknown keys
 //! are skipped and missing keys have their default, so that releases can add fields. Java has no counterpart.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
@@ -40,7 +40,7 @@ pub struct Identity {
     pub id: EnsembleId,
     /// A quorum has stored this identity. Until then it is tentative: it excludes nobody, and can be replaced.
     pub is_confirmed: bool,
-    /// The ensemble that this one was recovered from.
+    /// The ensemble whose history this one continues, after a recovery or a standalone run.
     pub predecessor: Option<EnsembleId>,
 }
 
@@ -57,16 +57,16 @@ pub struct StandaloneRun {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberRecord {
     pub identity: Option<Identity>,
-    /// The ensemble that was recovered from this member's ensemble, and replaces it.
-    pub superseded_by: Option<EnsembleId>,
     pub standalone: Option<StandaloneRun>,
     /// The members that are known to have had data.
     pub had_data: BTreeSet<ServerId>,
+    /// For each voter, a committed zxid that the voter is known to have had on disk.
+    pub reached: BTreeMap<ServerId, Zxid>,
     /// This member has lost data, and has not been synchronised with a leader since.
     pub has_lost_data: bool,
     /// The data was imported or restored, and this member has not entered an epoch since.
     pub is_imported: bool,
-    /// The ensemble was recovered from this member's data, and this member has not served since.
+    /// The ensemble starts from this member's data, after a recovery or a standalone run, and has not served yet.
     pub is_recovering: bool,
 }
 
@@ -74,10 +74,14 @@ pub struct MemberRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trailer {
     pub record: MemberRecord,
+    /// How far the sender's history reaches: the end of its log, or the start of its current epoch if that is later.
+    pub history: Option<Zxid>,
     /// The sender has no history, or only an imported one.
     pub is_empty: bool,
     /// The sender lets voters that have lost data take part in this election.
     pub counts_lost_voters: bool,
+    /// Those voters are no quorum, so every committed write has survived on another voter.
+    pub is_lossless: bool,
     /// The notification only tells the receiver that the sender takes no part in the receiver's elections.
     pub is_refusal: bool,
     /// In NEWLEADER: since this epoch, every leader has logged a fence for each session that moved.
@@ -111,10 +115,14 @@ impl MemberRecord {
             lines.flag("confirmed", identity.is_confirmed);
             lines.value("predecessor", identity.predecessor);
         }
-        lines.value("superseded-by", self.superseded_by);
         let standalone = |run: StandaloneRun| format!("{},{}", run.id, run.began_at.0);
         lines.value("standalone", self.standalone.map(standalone));
-        lines.servers("had-data", &self.had_data);
+        lines.list("had-data", self.had_data.iter().map(|id| id.0.to_string()));
+        let reached = self.reached.iter();
+        lines.list(
+            "reached",
+            reached.map(|(id, zxid)| format!("{}:{}", id.0, zxid.0)),
+        );
         lines.flag("lost-data", self.has_lost_data);
         lines.flag("imported", self.is_imported);
         lines.flag("recovering", self.is_recovering);
@@ -131,7 +139,6 @@ impl MemberRecord {
             }
             "confirmed" => self.identity.as_mut()?.is_confirmed = value.parse().ok()?,
             "predecessor" => self.identity.as_mut()?.predecessor = Some(value.parse().ok()?),
-            "superseded-by" => self.superseded_by = Some(value.parse().ok()?),
             "standalone" => {
                 let (id, began_at) = value.split_once(',')?;
                 self.standalone = Some(StandaloneRun {
@@ -139,7 +146,8 @@ impl MemberRecord {
                     began_at: Zxid(began_at.parse().ok()?),
                 });
             }
-            "had-data" => self.had_data = servers(value)?,
+            "had-data" => self.had_data = value.split(',').map(server).collect::<Option<_>>()?,
+            "reached" => self.reached = value.split(',').map(position).collect::<Option<_>>()?,
             "lost-data" => self.has_lost_data = value.parse().ok()?,
             "imported" => self.is_imported = value.parse().ok()?,
             "recovering" => self.is_recovering = value.parse().ok()?,
@@ -156,8 +164,10 @@ impl Trailer {
     pub fn encode(&self) -> String {
         let mut lines = Lines::default();
         self.record.write(&mut lines);
+        lines.value("history", self.history.map(|zxid| zxid.0));
         lines.flag("empty", self.is_empty);
         lines.flag("counts-lost", self.counts_lost_voters);
+        lines.flag("lossless", self.is_lossless);
         lines.flag("refusal", self.is_refusal);
         lines.value("fenced-since", self.fenced_since.map(|epoch| epoch.0));
         lines.value("client", self.clients.plain.as_ref());
@@ -176,6 +186,8 @@ impl Trailer {
         match key {
             "client" => self.clients.plain = address(),
             "secure-client" => self.clients.secure = address(),
+            "history" => self.history = Some(Zxid(value.parse().ok()?)),
+            "lossless" => self.is_lossless = value.parse().ok()?,
             "empty" => self.is_empty = value.parse().ok()?,
             "counts-lost" => self.counts_lost_voters = value.parse().ok()?,
             "fenced-since" => self.fenced_since = Some(Epoch(value.parse().ok()?)),
@@ -201,9 +213,8 @@ impl Lines {
         self.value(key, is_set.then_some(true));
     }
 
-    fn servers(&mut self, key: &str, servers: &BTreeSet<ServerId>) {
-        let ids: Vec<String> = servers.iter().map(|id| id.0.to_string()).collect();
-        self.value(key, (!ids.is_empty()).then(|| ids.join(",")));
+    fn list(&mut self, key: &str, items: impl Iterator<Item = String>) {
+        self.value(key, items.reduce(|list, item| list + "," + &item));
     }
 }
 
@@ -216,9 +227,13 @@ fn decode<T: Default>(text: &str, read: fn(&mut T, &str, &str) -> Option<()>) ->
     Some(decoded)
 }
 
-fn servers(list: &str) -> Option<BTreeSet<ServerId>> {
-    let ids = list.split(',');
-    ids.map(|id| id.parse().ok().map(ServerId)).collect()
+fn server(text: &str) -> Option<ServerId> {
+    text.parse().ok().map(ServerId)
+}
+
+fn position(text: &str) -> Option<(ServerId, Zxid)> {
+    let (id, zxid) = text.split_once(':')?;
+    Some((server(id)?, Zxid(zxid.parse().ok()?)))
 }
 
 #[cfg(test)]
@@ -232,9 +247,9 @@ mod tests {
 
     /// Data directories and other releases depend on this text.
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
-        superseded-by=0000000000000001\nstandalone=0000000000000002,7\nhad-data=-1,3\nlost-data=true\n\
-        recovering=true\nempty=true\ncounts-lost=true\nrefusal=true\nfenced-since=4\nclient=0.0.0.0:2181\n\
-        secure-client=zk1:2281\n";
+        standalone=0000000000000002,7\nhad-data=-1,3\nreached=1:8,3:9\nlost-data=true\nrecovering=true\n\
+        history=9\nempty=true\ncounts-lost=true\nlossless=true\nrefusal=true\nfenced-since=4\n\
+        client=0.0.0.0:2181\nsecure-client=zk1:2281\n";
 
     #[test]
     fn all_fields_round_trip() {

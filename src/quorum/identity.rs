@@ -71,6 +71,7 @@ impl QuorumPeer {
             let alarms = &self.pipeline.alarms;
             alarms.clear_about(AlarmKind::ForeignMember, from);
         }
+        self.report_lost_data(&core.peer);
         self.report_exclusion(&mut core);
         self.finish(core);
     }
@@ -123,10 +124,11 @@ fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
                 servers.join(", ")
             )
         }
-        Exclusion::Superseded(successor) => format!(
-            "this server has the data of ensemble {own}, which was recovered without this server as ensemble \
-             {successor}. This server stays out and keeps its data. To join the recovered ensemble, stop this server \
-             and run `ferrokeeper ensemble recover zoo.cfg` here. See `ferrokeeper help recovery`"
+        Exclusion::Superseded(server) => format!(
+            "this server has the data of ensemble {own}, which server {server} has continued after a recovery or a \
+             standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \
+             that server is a clone or was started by mistake, stop it. To replace this server's data by that \
+             server's instead, stop this server and run `ferrokeeper ensemble recover zoo.cfg` here"
         ),
     }
 }

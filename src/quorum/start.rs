@@ -344,7 +344,6 @@ impl QuorumPeer {
                 member.notified(from, notification);
             }
         });
-        self.report_exclusion(&mut self.core.lock());
         self.reset_read_only_timer(&mut self.core.lock(), Status::Looking);
         self.input(Input::Tick);
         self.start_timer();

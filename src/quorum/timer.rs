@@ -55,6 +55,9 @@ impl QuorumPeer {
             }
         }
         self.step_at(now, &mut core, Input::Tick);
+        if core.peer.serving().is_none() {
+            self.report_exclusion(&mut core);
+        }
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::alarms::{Alarm, AlarmKind};
 use base::hooks::reached;
+use proto::identity::MemberRecord;
 use zab::Peer;
 
 use crate::QuorumPeer;
@@ -20,6 +21,22 @@ const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quo
 const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
 impl QuorumPeer {
+    /// Called periodically, so that the log does not wait for these writes. Stores how far each voter is known to be.
+    pub fn store_positions(&self) {
+        let reached = self.core.lock().peer.record().reached.clone();
+        let mut epochs = self.epochs.lock();
+        let record = MemberRecord {
+            reached,
+            ..epochs.record().clone()
+        };
+        // The file is replaced atomically, and the older positions remain true.
+        if record != *epochs.record()
+            && let Err(e) = epochs.set_record(record)
+        {
+            tracing::warn!("cannot record the positions of the voters: {e}");
+        }
+    }
+
     /// Called at startup, and whenever the member record changes.
     pub(crate) fn report_lost_data(&self, peer: &Peer) {
         let has_lost_data = peer.record().has_lost_data;

@@ -16,6 +16,9 @@ use crate::{client_log, footprint};
 /// Interval of housekeeping, such as closing connections that have not completed a handshake.
 const SWEEP: Duration = Duration::from_secs(1);
 
+/// How often a member stores the positions of the voters, if they have changed. That takes two fsyncs.
+const POSITIONS_INTERVAL: Duration = Duration::from_secs(3);
+
 /// How long a leader rejects writes on a nearly full disk before stepping down. A checkpoint may free space in the
 /// meantime.
 const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
@@ -43,13 +46,17 @@ pub(crate) fn write_files(
     stop: &AtomicBool,
     mut client_log: client_log::Writer,
 ) {
-    let mut is_last = false;
+    let (mut is_last, mut positions_due) = (false, Instant::now());
     while !is_last {
         std::thread::park_timeout(SWEEP);
         is_last = stop.load(Ordering::Relaxed);
         if let Some(member) = member {
             member.note_committed();
             member.check_restored_sessions();
+            if is_last || positions_due <= Instant::now() {
+                member.store_positions();
+                positions_due = Instant::now() + POSITIONS_INTERVAL;
+            }
         }
         client_log.append(&pipeline.client_log.take());
     }

@@ -1,5 +1,5 @@
-//! Accidents that cost a server its data: a wiped, a damaged or a foreign disk, and a lost quorum that an operator
-//! recovers. The ordinary checkers stay in force, so no committed transaction may be lost and no two trees may differ.
+//! Accidents that cost a server its data: a wiped, damaged, outdated or foreign disk, and a lost quorum that an
+//! operator recovers. The ordinary checkers stay in force: no committed transaction is lost, and no two trees differ.
 //!
 //! An accident happens only where the ensemble can survive it. Each precondition below is a limit of that promise.
 
@@ -29,6 +29,10 @@ pub enum Accident {
     /// The server has found its data damaged and moved the data aside. Usually the accepted epoch and the record are
     /// still readable.
     Damage,
+    /// The operator copies all disks. From then on a lost disk may be restored from its copy.
+    CopyDisks,
+    /// A recovered copy of the server's disk starts at the server's address.
+    RecoveredClone,
     /// The server starts with a disk of another ensemble.
     ForeignDisk,
     /// All servers but one are lost, and the operator recovers the ensemble from that one.
@@ -41,6 +45,8 @@ pub enum Data {
     Own,
     /// The data was lost, and the server has not served since.
     Lost,
+    /// An earlier copy of the server's data, and the server has not served since.
+    Stale,
     /// The data of another ensemble. The server's own disk is the last of [`Server::former_disks`].
     Foreign,
     /// The data from before a recovery.
@@ -69,6 +75,11 @@ impl World {
         let is_survivable = match accident {
             Accident::Wipe | Accident::Damage => self.may_lose_data(node),
             Accident::LagThenWipe => self.leader().is_some_and(|leader| leader != node),
+            Accident::CopyDisks => self.all_know_their_ensemble(),
+            Accident::RecoveredClone => {
+                let (members, _) = self.configs_at_start(node);
+                self.all_know_their_ensemble() && members.voters().count() > 1
+            }
             Accident::ForeignDisk => self.all_know_their_ensemble(),
             Accident::LostQuorum => self.all_know_their_ensemble() && self.may_recover(node),
         };
@@ -84,6 +95,14 @@ impl World {
                 let at = self.now + self.rng.between(30, 300) * MS;
                 self.schedule(at, Event::WipeLeader(node));
             }
+            Accident::CopyDisks => {
+                for server in &mut self.servers {
+                    server
+                        .copy
+                        .get_or_insert_with(|| server.disk.stable.clone());
+                }
+            }
+            Accident::RecoveredClone => self.mount_recovered_clone(node),
             Accident::ForeignDisk => self.mount_foreign_disk(node),
             Accident::LostQuorum => self.recover(node),
         }
@@ -112,7 +131,8 @@ impl World {
         let intact_voters = || intact().filter(|other| voters.is_voter(other.id));
         // A voter that has never heard of the victim's data cannot tell the victim from a new member.
         let knows = |other: &Server| other.disk.stable.record.had_data.contains(&victim.id);
-        if others().any(|other| other.data.is_foreign()) || !intact_voters().all(knows) {
+        let is_unaware = |other: &Server| other.data.is_foreign() || other.data == Data::Stale;
+        if others().any(is_unaware) || !intact_voters().all(knows) {
             return false;
         }
         if self.scenario.reconfigures {
@@ -178,7 +198,14 @@ impl World {
             }
             new.record.has_lost_data = true;
         }
-        let old = self.swap_disk(node, new, Data::Lost);
+        let mut data = Data::Lost;
+        if let Some(copy) = self.take_copy_known_as_stale(node) {
+            self.trace(|| format!("server {node} is restored from its copy"));
+            (new.accepted, new.current) = (new.accepted.max(copy.accepted), copy.current);
+            (new.log, new.checkpoint, new.record) = (copy.log, copy.checkpoint, copy.record);
+            (new.is_restored, data) = (copy.is_restored, Data::Stale);
+        }
+        let old = self.swap_disk(node, new, data);
         self.servers[node].former_disks.push(old);
         // The loss only matters in an election.
         if let Some(leader) = self.leader()
@@ -188,9 +215,26 @@ impl World {
         }
     }
 
+    /// A server that has not seen the victim go beyond the copy cannot tell the copy from a disk that merely lags.
+    fn take_copy_known_as_stale(&mut self, node: NodeIx) -> Option<Stable> {
+        let history = |stable: &Stable| Some(stable.last().max(Zxid::new(stable.current, 0)));
+        let victim = &self.servers[node];
+        let of_copy = history(victim.copy.as_ref()?);
+        let knows = |other: &Server| {
+            let stable = &other.disk.stable;
+            let reached = stable.record.reached.get(&victim.id).copied();
+            other.data == Data::Own && of_copy < reached.min(history(stable))
+        };
+        let is_known = self
+            .servers
+            .iter()
+            .all(|other| other.id == victim.id || knows(other));
+        self.servers[node].copy.take_if(|_| is_known)
+    }
+
     /// Gives a stopped server another disk, and returns the old one.
     fn swap_disk(&mut self, node: NodeIx, new: Stable, data: Data) -> Stable {
-        if data == Data::Lost {
+        if matches!(data, Data::Lost | Data::Stale) {
             self.oracle.leadership.forget_promises(node);
         }
         let server = &mut self.servers[node];
@@ -223,6 +267,14 @@ impl World {
         }
         self.crash(node);
         let own = self.swap_disk(node, foreign, Data::Foreign);
+        self.servers[node].former_disks.push(own);
+    }
+
+    fn mount_recovered_clone(&mut self, node: NodeIx) {
+        self.crash(node);
+        let mut clone = self.servers[node].disk.stable.clone();
+        recover_disk(&mut clone, EnsembleId(self.rng.next_u64()), FOREIGN_EPOCH);
+        let own = self.swap_disk(node, clone, Data::Foreign);
         self.servers[node].former_disks.push(own);
     }
 
@@ -265,17 +317,21 @@ impl World {
         }
         let fresh = EnsembleId(self.rng.next_u64());
         let stable = &mut self.servers[survivor].disk.stable;
-        stable.record = zab::recovery::recovered(&stable.record, fresh, None);
         // The real command derives an unused epoch from the clock.
-        stable.accepted = Epoch(stable.accepted.0 + 100_000);
-        (stable.current, stable.is_restored) = (stable.accepted, true);
+        recover_disk(stable, fresh, Epoch(stable.accepted.0 + 100_000));
         self.oracle.recovered_from(stable);
         // The operator's decision stands in for a quorum's acknowledgements of the survivor's history.
         let recovered = stable.clone();
         for server in &mut self.servers {
-            server.former_disks = vec![recovered.clone()];
+            (server.former_disks, server.copy) = (vec![recovered.clone()], None);
         }
     }
+}
+
+/// Does what `ferrokeeper ensemble recover` does.
+fn recover_disk(stable: &mut Stable, fresh: EnsembleId, epoch: Epoch) {
+    stable.record = zab::recovery::recovered(&stable.record, fresh, None);
+    (stable.accepted, stable.current, stable.is_restored) = (epoch, epoch, true);
 }
 
 /// The configuration files are not in the data directory, so they stay. As in the real driver, their version is a lower

@@ -314,6 +314,10 @@ impl World {
         if self.rng.chance(self.scenario.checkpoint) {
             self.checkpoint(node);
         }
+        let server = &mut self.servers[node];
+        if let Some(process) = server.process.as_ref().filter(|_| server.disk.is_idle()) {
+            server.disk.stable.record.reached = process.peer.record().reached.clone();
+        }
         self.network.sweep();
     }
 

@@ -66,13 +66,26 @@ const SHORT_EPOCHS: u64 = 100;
 
 /// The accidents of a world, with their weights.
 const ACCIDENTS: &[(u64, &[Accident])] = {
-    use Accident::{Damage, ForeignDisk, LagThenWipe, LostQuorum, Wipe};
+    use Accident::*;
     &[
         (13, &[]),
         (3, &[Wipe, LagThenWipe, Damage]),
+        (4, &[CopyDisks, LagThenWipe, LagThenWipe]),
+        (1, &[RecoveredClone]),
         (1, &[ForeignDisk]),
         (1, &[LostQuorum]),
-        (2, &[Wipe, LagThenWipe, Damage, ForeignDisk, LostQuorum]),
+        (
+            2,
+            &[
+                Wipe,
+                LagThenWipe,
+                Damage,
+                CopyDisks,
+                RecoveredClone,
+                ForeignDisk,
+                LostQuorum,
+            ],
+        ),
     ]
 };
 

@@ -20,6 +20,8 @@ pub struct Server {
     pub data: Data,
     /// The disks that accidents took from this server, as they were then.
     pub former_disks: Vec<Stable>,
+    /// The operator's copy of the disk.
+    pub copy: Option<Stable>,
     pub process: Option<Process>,
     /// The number of the current or last process.
     pub incarnation: u32,

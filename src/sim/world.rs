@@ -147,6 +147,7 @@ impl World {
                 disk: Disk::of(Stable::empty(Arc::clone(&empty))),
                 data: Data::Own,
                 former_disks: Vec::new(),
+                copy: None,
                 process: None,
                 incarnation: 0,
                 clock_ppm: rng.between(0, 2 * scenario.clock_skew_ppm) as i64

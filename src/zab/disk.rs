@@ -4,9 +4,9 @@
 //! before it is locally durable (ZOOKEEPER-4646, 4785, 4882). Corresponds to Java's epoch files and
 //! `SyncRequestProcessor`, as the roles see them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use base::ids::{Epoch, LinkId, Zxid};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::identity::{MemberRecord, Trailer};
 
 use super::pop_if;
@@ -40,6 +40,8 @@ pub(super) struct Disk {
     far_behind: Option<Zxid>,
     /// Like the epochs, the record may not be durable yet.
     record: MemberRecord,
+    /// The record rests on one peer's word, and is not written until a leader's snapshot arrives.
+    is_record_provisional: bool,
     /// How often the record has changed since startup.
     record_changes: u64,
     /// Marks of the writes in flight, in order.
@@ -72,6 +74,7 @@ impl Disk {
             is_outgrown: false,
             far_behind: None,
             record: durable.record,
+            is_record_provisional: false,
             record_changes: 0,
             pending: VecDeque::new(),
         }
@@ -101,15 +104,42 @@ impl Disk {
     ) {
         let mut record = self.record.clone();
         change(&mut record);
-        if record != self.record {
+        if self.is_record_provisional {
+            self.record = record;
+        } else if record != self.record {
             self.write(Write::Record(Box::new(record)), out);
         }
+    }
+
+    /// Gives up the vote on one peer's word, and goes on with this record. The disk keeps the former record until a
+    /// leader's snapshot replaces the data, so a restart undoes the step.
+    pub(super) fn doubt(&mut self, record: MemberRecord) {
+        self.record = MemberRecord {
+            has_lost_data: true,
+            ..record
+        };
+        (self.may_have_lost_data, self.is_record_provisional) = (true, true);
+    }
+
+    /// Older positions remain true, so no write is requested. The driver stores the positions periodically.
+    pub(super) fn set_reached(&mut self, reached: BTreeMap<ServerId, Zxid>) {
+        self.record_changes += u64::from(reached != self.record.reached);
+        self.record.reached = reached;
+    }
+
+    /// See [`Trailer::history`]. A history that may be incomplete counts as none.
+    pub(super) fn history(&self) -> Zxid {
+        if self.may_have_lost_data {
+            return Zxid::ZERO;
+        }
+        self.log.last().max(Zxid::new(self.current_epoch, 0))
     }
 
     /// What this server tells other Ferrokeeper members about itself.
     pub(super) fn trailer(&self) -> Trailer {
         Trailer {
             record: self.record.clone(),
+            history: Some(self.history()),
             is_empty: self.is_empty,
             ..Trailer::default()
         }
@@ -259,6 +289,9 @@ impl Disk {
     }
 
     pub(super) fn install(&mut self, link: LinkId, zxid: Zxid, out: &mut Vec<Output>) {
+        if std::mem::take(&mut self.is_record_provisional) {
+            self.write(Write::Record(Box::new(self.record.clone())), out);
+        }
         self.write(Write::Snapshot { link, zxid }, out);
     }
 

@@ -34,6 +34,8 @@ use crate::{Output, Status, Timestamp};
 /// No voter tells an observer that an election has ended. So an observer that has lost its leader asks this often
 /// without backoff, which lasts about as long as its clients are held.
 const OBSERVER_QUICK_RESENDS: u32 = 25;
+/// Limits the backoff of a server that abstains, because the responses tell whether the reason still exists.
+pub(crate) const ABSTAINING_RESEND_MS_MAX: u64 = 1000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionSettings {
@@ -77,6 +79,10 @@ pub struct Election {
     /// The servers that agreed with that vote when it won. Empty if there was no election.
     decided_by: BTreeSet<ServerId>,
     counting: Counting,
+    /// With [`Counting::AllVoters`]: the voters that had lost data were no quorum.
+    is_lossless: bool,
+    /// This server casts no vote, and only looks for a leader that has a quorum. Set before [`Election::look`].
+    pub(crate) abstains: bool,
     /// Voters that have lost data were waiting when that vote won.
     has_lost_voters: bool,
     /// This server leads with the help of such voters, and does not serve yet.
@@ -210,6 +216,8 @@ impl Election {
             },
             decided_by: BTreeSet::new(),
             counting: Counting::IntactVoters,
+            is_lossless: false,
+            abstains: false,
             has_lost_voters: false,
             invites: false,
             yield_ms: None,
@@ -253,7 +261,8 @@ impl Election {
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
         let yielding = self.yield_ms.take().map(|ms| Yielding::new(candidacy, ms));
-        let is_candidate = self.configs.quorums[0].is_voter(id) && yielding.is_none();
+        let is_candidate =
+            self.configs.quorums[0].is_voter(id) && yielding.is_none() && !self.abstains;
         let initial = Vote {
             leader: if is_candidate { id } else { Vote::NOBODY },
             zxid: if is_observer {
@@ -339,11 +348,14 @@ impl Election {
         self.with_round(|election, round| match round.wake {
             Wake::Settle(at) if now >= at => {
                 election.counting = election.support(round).unwrap_or(Counting::IntactVoters);
+                election.is_lossless = !round.lost_voters.are_a_quorum(&election.configs);
                 Some(round.proposal)
             }
             Wake::Repeat(at) if now >= at => {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
+                } else if election.abstains {
+                    round.resend_ms = (round.resend_ms * 2).min(ABSTAINING_RESEND_MS_MAX);
                 } else {
                     round.resend_ms =
                         (round.resend_ms * 2).min(election.settings.max_notification_ms);
@@ -463,6 +475,7 @@ impl Election {
         let mut trailer = self.trailer.clone();
         if let Some(trailer) = &mut trailer {
             trailer.counts_lost_voters = self.invites && state == PeerState::Leading;
+            trailer.is_lossless = trailer.counts_lost_voters && self.is_lossless;
         }
         let notification = Notification {
             state,
@@ -519,8 +532,8 @@ impl Election {
         if is_refused || !self.configs.is_voter(vote.leader) {
             return None;
         }
-        if let Some(counting) = invitation(from, notification) {
-            (self.clock, self.counting) = (vote.round, counting);
+        if let Some((counting, is_lossless)) = invitation(from, notification) {
+            (self.clock, self.counting, self.is_lossless) = (vote.round, counting, is_lossless);
             return Some(vote);
         }
         if let Wake::Settle(_) = round.wake
@@ -554,7 +567,7 @@ impl Election {
 
     /// Counts the vote of another LOOKING server.
     fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
-        if round.initial.zxid == Vote::LOST_DATA {
+        if round.initial.zxid == Vote::LOST_DATA || self.abstains {
             return;
         }
         // A server without a candidate announces no round, and so adopts the round of any server that has one.

@@ -24,6 +24,7 @@ use proto::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer
 use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::Output;
+use crate::recovery::recovered;
 use crate::role::Ctx;
 
 /// Why a member takes no part in the ensemble around it.
@@ -31,8 +32,8 @@ use crate::role::Ctx;
 pub enum Exclusion {
     /// These voters are foreign, and the rest cannot form a quorum.
     Outnumbered(Vec<ServerId>),
-    /// This ensemble was recovered from the member's ensemble.
-    Superseded(EnsembleId),
+    /// This server is heard from, and its ensemble continues the history of the member's ensemble.
+    Superseded(ServerId),
 }
 
 /// The identity in a trailer, if that identity is foreign to the owner of the record.
@@ -56,16 +57,12 @@ fn confirmed(record: &MemberRecord) -> Option<Identity> {
     record.identity.filter(|identity| identity.is_confirmed)
 }
 
-/// The ensemble that was recovered from this member's ensemble, if the other member belongs to it or has heard of it.
-pub(super) fn successor(own: &MemberRecord, other: &MemberRecord) -> Option<EnsembleId> {
-    let (own, identity) = (confirmed(own)?.id, confirmed(other)?);
-    if is_enabled(InjectedBug::IdentityIgnored) {
-        None
-    } else if identity.id == own {
-        other.superseded_by
-    } else {
-        (identity.predecessor == Some(own)).then_some(identity.id)
-    }
+/// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A recovery always
+/// does, because its epoch is above all earlier ones. A standalone run does unless the ensemble has gone further.
+pub(super) fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
+    let predecessor = foreign(own, Some(other)).and_then(|identity| identity.predecessor);
+    own.identity.is_some_and(|own| predecessor == Some(own.id))
+        && other.history.is_none_or(|history| history > last)
 }
 
 /// A new leader stores the identity of its epoch. `brought` are the identities of the voters that have promised.
@@ -100,13 +97,15 @@ pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) 
     }
 }
 
-/// A learner that has the leader's history takes over the leader's identity. Called at NEWLEADER, before the current
-/// epoch is written, and with each later trailer. `None`: the leader is a Java server.
+/// A learner that has the leader's history takes over the leader's identity and the voters' positions. Called at
+/// NEWLEADER, before the current epoch is written, and with each later trailer. `None`: the leader is a Java server.
 pub(super) fn learn(leader: Option<&Trailer>, ctx: &mut Ctx<'_>) {
     let tentative = |own| Identity {
         is_confirmed: false,
         ..own
     };
+    let reached = leader.map(|trailer| trailer.record.reached.clone());
+    ctx.disk.set_reached(reached.unwrap_or_default());
     let of_leader = leader.and_then(|trailer| trailer.record.identity);
     ctx.disk.update_record(
         |record| record.identity = of_leader.or(record.identity.map(tentative)),
@@ -166,17 +165,13 @@ pub fn start_standalone(record: &MemberRecord, fresh: EnsembleId, last: Zxid) ->
 }
 
 /// The record for a server that starts as a member. If the server has logged anything standalone, its history is a new
-/// one: the former ensemble uses the same zxids for other transactions.
+/// one, because the former ensemble may use the same zxids for other transactions. That counts as a recovery.
 pub fn start_as_member(record: &MemberRecord, last: Zxid) -> MemberRecord {
     match record.standalone {
-        Some(run) if run.began_at != last => MemberRecord {
-            identity: Some(Identity {
-                id: run.id,
-                is_confirmed: true,
-                predecessor: None,
-            }),
-            ..MemberRecord::default()
-        },
+        Some(run) if run.began_at != last => {
+            let predecessor = record.identity.map(|identity| identity.id);
+            recovered(&MemberRecord::default(), run.id, predecessor)
+        }
         _ => MemberRecord {
             standalone: None,
             ..record.clone()

@@ -406,6 +406,7 @@ impl Leader {
             ctx.configs.commit(config, ctx.disk, ctx.out);
             self.hand_over(designated, ctx);
         }
+        self.note_positions(ctx);
         self.start_heartbeats(ctx);
         let epoch = self.epoch;
         ctx.out.push(Output::Serve {
@@ -430,6 +431,7 @@ impl Leader {
             self.disconnect_laggards(ctx);
             self.resolve_id_conflicts(ctx)?;
             self.confirm_identity(ctx);
+            self.note_positions(ctx);
             self.ping(|_| true, ctx);
             self.check_quorum(ctx)?;
             self.check_own_disk(ctx)?;

@@ -57,6 +57,8 @@ pub struct Peer {
     attempts: u32,
     /// The listed servers whose last notification was foreign.
     foreign: BTreeMap<ServerId, Identity>,
+    /// While this server abstains: a server of an ensemble that succeeds this one, and until when it counts as heard.
+    superseded_by: Option<(ServerId, Timestamp)>,
     /// In a role that began with a hand-over: by when the successor has to start an epoch.
     successor_due: Option<Timestamp>,
     is_stopping: bool,
@@ -143,6 +145,7 @@ impl Peer {
             deserted: 0,
             attempts: 0,
             foreign: BTreeMap::new(),
+            superseded_by: None,
             successor_due: None,
             is_stopping: false,
         }
@@ -187,7 +190,7 @@ impl Peer {
         };
         if let Some(epoch) = serving {
             self.election.joined(epoch);
-            self.attempts = 0;
+            (self.attempts, self.superseded_by) = (0, None);
             if self.disk.record().is_recovering {
                 self.disk
                     .update_record(|record| record.is_recovering = false, out);
@@ -231,7 +234,7 @@ impl Peer {
             }
             Input::Recovered(identity, unused_at) => {
                 if !matches!(self.role, Role::Stopped) {
-                    return recovery::yield_to(identity, unused_at, &mut self.disk, out);
+                    return recovery::yield_to(identity, unused_at, &mut self.disk);
                 }
             }
             Input::Purged(zxid) => self.disk.purge(zxid),
@@ -277,6 +280,7 @@ impl Peer {
     }
 
     fn tick(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+        self.forget_successor_if(|_, until| until <= now, now, out);
         let (role, mut ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) => leader.tick(&mut ctx),
@@ -410,6 +414,7 @@ impl Peer {
         self.role = Role::Looking;
         let lost = self.lost.take();
         self.election.set_trailer(self.disk.trailer());
+        self.election.abstains = self.superseded_by.is_some();
         self.election.look(now, candidacy(&self.disk), lost, out);
     }
 
@@ -528,10 +533,6 @@ impl Peer {
         let Role::Settling(next, deferred) = role else {
             return;
         };
-        if self.disk.record().superseded_by.is_some() {
-            // No role follows, and the server only responds with refusals.
-            return self.election.pause();
-        }
         self.successor_due = matches!(next, Next::HandedOver(_))
             .then(|| now.after(self.config.hand_over_limit_ms()));
         match next {

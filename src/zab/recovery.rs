@@ -6,7 +6,6 @@
 use base::ids::Zxid;
 use proto::identity::{EnsembleId, Identity, MemberRecord};
 
-use crate::Output;
 use crate::disk::Disk;
 use crate::role::End;
 
@@ -43,18 +42,13 @@ pub fn joined(recovered: Identity) -> MemberRecord {
 }
 
 /// Handles [`Input::Recovered`](crate::Input::Recovered). A member without an identity has nothing to give up.
-pub(super) fn yield_to(
-    recovered: Identity,
-    unused_at: Zxid,
-    disk: &mut Disk,
-    out: &mut Vec<Output>,
-) -> Result<(), End> {
+pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) -> Result<(), End> {
     let own = disk.record();
     let is_other = own.identity.is_some_and(|own| own.id != recovered.id);
     if !is_other || own.is_recovering || !disk.has_tree() || disk.log().last() > unused_at {
         return Ok(());
     }
-    disk.update_record(|record| *record = joined(recovered), out);
+    disk.doubt(joined(recovered));
     End::look(format!(
         "ensemble {} replaces this one, in which no client has changed a znode",
         recovered.id

@@ -197,7 +197,7 @@ def test_members_are_asked_with_tls_and_sasl_and_a_java_member_counts(sandbox):
     assert "server 2: running, but sends no report" in said and "the quorum is not lost" in said
 
 
-def test_old_members_cannot_undo_a_recovery(sandbox):
+def test_old_members_form_no_quorum_while_they_hear_of_a_recovery(sandbox):
     ensemble = start(sandbox)
     survivor, replaced, old = ensemble
     survivor.kill()
@@ -212,13 +212,16 @@ def test_old_members_cannot_undo_a_recovery(sandbox):
     wait_znodes([survivor, replaced], "kept", "new")
     assert "/lost" in ferrokeeper("log", old.config)
 
-    # The two old members are a majority, but one of them has heard of the recovery.
-    ensemble.kill()
+    # The two old members are a majority, but hear from the recovered member.
+    replaced.kill()
     replaced.wipe()
     shutil.move(disk, replaced.data / "ferrokeeper")
-    old.spawn()
-    replaced.spawn().wait_alarm("foreign_data")
+    assert "server 1 has continued" in replaced.spawn().wait_alarm("foreign_data")
     assert (old.mode(), replaced.mode()) == (None, None)
+
+    # They have stored nothing of that, because the recovered member might have been a clone.
+    survivor.kill()
+    wait_znodes([old, replaced], "kept", "lost")
 
 
 @pytest.mark.parametrize("settings", [{}, RECONFIG], ids=["static", "dynamic"])

@@ -19,7 +19,7 @@ pub fn run(input: &[u8]) {
 }
 
 pub fn trailer() -> Trailer {
-    let text = "identity=1f\nconfirmed=true\npredecessor=2e\nsuperseded-by=3d\nstandalone=4c,5\nhad-data=1,2\n\
+    let text = "identity=1f\nconfirmed=true\npredecessor=2e\nreached=1:7\nstandalone=4c,5\nhad-data=1,2\n\
                 lost-data=true\nimported=true\nrecovering=true\nempty=true\ncounts-lost=true\nrefusal=true\n\
                 fenced-since=6\nclient=a:2181\nsecure-client=[::1]:2281\n";
     Trailer::decode(text).expect("a valid trailer")

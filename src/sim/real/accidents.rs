@@ -1,10 +1,10 @@
-//! Accidents that cost a server its data: a wiped disk, flipped bytes, the data of another ensemble, and a lost quorum
-//! that an operator recovers. The ordinary checkers stay in force, so no acknowledged write may be lost and no two
-//! trees may differ.
+//! Accidents that cost a server its data: a wiped disk, an old copy, flipped bytes, the data of another ensemble or of
+//! a recovered clone, and a lost quorum that an operator recovers. The ordinary checkers stay in force, so no
+//! acknowledged write may be lost and no two trees may differ.
 //!
 //! An accident happens only while all other servers have their data. The protocol simulator combines accidents.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base::hooks::reached;
 use base::ids::{ServerId, Zxid};
@@ -26,7 +26,7 @@ pub enum Data {
     Lost(Zxid),
     /// Bytes were flipped. The server may find them at any later time.
     Damaged,
-    /// The server runs by itself until the script has written to it. The path is that of a copy of the server's data.
+    /// A script makes the data foreign, by a write or a recovery. The path is that of a copy of the server's data.
     Away(SideWorkload, PathBuf),
     /// The data is not the ensemble's. At this time the operator brings the copy back, or empties the directory.
     Foreign(Time, Option<PathBuf>),
@@ -47,6 +47,9 @@ impl World {
     /// Advances the operator's procedures, and checks that a server with foreign data stays out.
     pub(super) fn follow_accidents(&mut self) -> Verdict {
         for at in 0..self.nodes.len() {
+            if self.scenario.copies_disks {
+                self.copy_disk(at);
+            }
             let node = &mut self.nodes[at];
             self.nodes[at].data = match std::mem::take(&mut node.data) {
                 Data::Lost(zxid) if node.serves() && node.applied >= zxid => Data::Own,
@@ -126,10 +129,46 @@ impl World {
 
     pub(super) fn wipe(&mut self, victim: usize) {
         self.kill(victim);
-        if self.has_spare_copies(victim) && self.is_missed_if_empty(victim) {
+        if !self.has_spare_copies(victim) {
+            return;
+        }
+        if let Some(copy) = self.take_copy_known_as_stale(victim) {
+            reached("accident: old copy");
+            trace!("server {} is restored from its copy", victim + 1);
+            self.put_back(victim, &copy);
+            self.nodes[victim].data = Data::Lost(self.truth.last());
+        } else if self.is_missed_if_empty(victim) {
             reached("accident: wiped disk");
             self.nodes[victim].data = self.empty(victim);
         }
+    }
+
+    /// Takes a crash-consistent copy of a server that serves, once.
+    fn copy_disk(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        let copy = node.dir.with_file_name("copy");
+        if node.serves() && matches!(node.data, Data::Own) && !copy.exists() {
+            directories::copy_to(&node.dir, &copy, false);
+            node.copy = Some(copy);
+        }
+    }
+
+    /// A voter that has not seen the victim go beyond the copy cannot tell the copy from a disk that merely lags.
+    fn take_copy_known_as_stale(&mut self, victim: usize) -> Option<PathBuf> {
+        let of_copy = directories::history(self.nodes[victim].copy.as_ref()?);
+        let id = ServerId(victim as i64 + 1);
+        let mut others = (0..self.scenario.voters).filter(|at| *at != victim);
+        let is_known = others.all(|at| {
+            let reached = self.record(at).reached.get(&id).copied();
+            Some(of_copy) < reached.min(Some(self.nodes[at].applied))
+        });
+        self.nodes[victim].copy.take_if(|_| is_known)
+    }
+
+    fn put_back(&mut self, at: usize, copy: &Path) {
+        let node = &mut self.nodes[at];
+        (node.dir, node.applied) = (directories::next(&node.dir), Zxid::ZERO);
+        directories::copy_to(copy, &node.dir, false);
     }
 
     /// Removes the data of a stopped server.
@@ -164,7 +203,7 @@ impl World {
         let own = self.nodes[victim].dir.clone();
         let dir = directories::copy(&own, false);
         let mut zoo_cfg = self.standalone_cfg(victim);
-        if self.rng.chance(500) {
+        if self.rng.chance(500) || !self.all_have_a_write() {
             directories::remove_data(&dir);
             directories::mark_new(&dir);
             let (id, address) = (victim + 1, sockets::address(victim, QUORUM_PORT + 1));
@@ -177,15 +216,41 @@ impl World {
         self.nodes[victim].data = Data::Away(script, own);
     }
 
+    /// Recovers a copy of the victim's data, which then starts at the victim's address.
+    pub(super) fn clone_and_recover(&mut self, victim: usize) {
+        if !self.has_spare_copies(victim)
+            || !self.all_know_their_ensemble()
+            || !self.all_have_a_write()
+        {
+            return;
+        }
+        self.kill(victim);
+        let node = &mut self.nodes[victim];
+        let own = node.dir.clone();
+        (node.dir, node.starts_at) = (directories::copy(&own, false), Some(threads::NEVER));
+        let script = self.spawn_script(victim, administrator::recovers_a_clone);
+        self.nodes[victim].data = Data::Away(script, own);
+    }
+
+    /// Data in which no znode was ever changed is not worth keeping, and yields to a recovered or standalone server.
+    fn has_a_write(&self, at: usize) -> bool {
+        let first_change = self.truth.changes.first();
+        first_change.is_some_and(|(zxid, ..)| *zxid <= self.nodes[at].applied)
+    }
+
+    fn all_have_a_write(&self) -> bool {
+        (0..self.nodes.len()).all(|at| self.has_a_write(at))
+    }
+
     fn rejoin(&mut self, at: usize, has_written: bool, own: PathBuf) -> Data {
+        self.kill(at);
+        self.nodes[at].starts_at = Some(self.now);
         if !has_written {
             return self.replace_foreign_data(at, Some(own));
         }
         reached("accident: foreign data");
         trace!("server {} returns with foreign data", at + 1);
-        self.kill(at);
         directories::prepare(&self.nodes[at].dir, at + 1, &self.zoo_cfg(at));
-        self.nodes[at].starts_at = Some(self.now);
         let own = Some(own).filter(|_| !self.is_missed_if_empty(at) || self.rng.chance(500));
         Data::Foreign(self.within(1000, 5000), own)
     }
@@ -196,9 +261,7 @@ impl World {
             return self.empty(at);
         };
         trace!("server {} gets its own data back", at + 1);
-        let node = &mut self.nodes[at];
-        (node.dir, node.applied) = (directories::next(&node.dir), Zxid::ZERO);
-        directories::copy_to(&own, &node.dir, false);
+        self.put_back(at, &own);
         Data::Own
     }
 
@@ -217,17 +280,13 @@ impl World {
         reached("accident: lost quorum");
         // A recovery ends all sessions at once.
         self.keeps_one_holder = false;
-        // Old data in which no znode was ever changed is not worth keeping, and yields.
-        let first_change = self.truth.changes.first().map(|(zxid, ..)| *zxid);
         let returning = self.rng.index(2 * self.nodes.len());
         for at in 0..self.nodes.len() {
             self.kill(at);
-            self.nodes[at].starts_at = Some(threads::NEVER);
+            (self.nodes[at].starts_at, self.nodes[at].copy) = (Some(threads::NEVER), None);
             self.nodes[at].data = if at == survivor {
                 Data::Recovering(self.spawn_script(at, administrator::recovers))
-            } else if at == returning
-                && first_change.is_some_and(|zxid| zxid <= self.nodes[at].applied)
-            {
+            } else if at == returning && self.has_a_write(at) {
                 Data::Foreign(self.within(4000, 8000), None)
             } else {
                 self.empty(at)

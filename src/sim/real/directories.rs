@@ -7,8 +7,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
-use storage::disk_space;
+use storage::view::View;
+use storage::{StorageConfig, disk_space};
 
 use super::system::disks;
 
@@ -50,6 +52,13 @@ pub fn mark_new(dir: &Path) {
 /// The directory with the epochs and the member's record.
 pub fn state(dir: &Path) -> PathBuf {
     dir.join(STORES).join("state")
+}
+
+/// How far the history of a stopped server reaches.
+pub fn history(dir: &Path) -> Zxid {
+    let view = View::open(&StorageConfig::new(dir.join("data"))).expect("a copy can be read");
+    let current = Epoch(view.epochs.current().unwrap_or(0));
+    Zxid(view.log.last_zxid()).max(Zxid::new(current, 0))
 }
 
 pub fn was_repaired(dir: &Path) -> bool {

@@ -151,6 +151,7 @@ impl World {
             Fault::Wipe => self.wipe(victim),
             Fault::FlipBytes => self.flip_bytes(victim),
             Fault::ForeignData => self.send_away(victim),
+            Fault::RecoveredClone => self.clone_and_recover(victim),
             Fault::LostQuorum => self.lose_quorum(),
             Fault::Clock => clocks::set_skew(victim, self.rng.between(0, 7200) as i64 - 3600),
             Fault::HostileClient => {

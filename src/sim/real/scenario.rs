@@ -86,7 +86,7 @@ pub enum Fault {
     FailingDisk,
     /// The disk becomes nearly full, or regains its space.
     FullDisk,
-    /// The disk is lost, and the server starts with an empty one.
+    /// The disk is lost, and the server starts with an empty one, or with an earlier copy.
     Wipe,
     /// A learner is killed. Once the learner lags behind, all servers are killed, and the leader loses its disk.
     LagThenWipe,
@@ -96,6 +96,8 @@ pub enum Fault {
     FlipBytes,
     /// The server takes writes by itself, and returns with that data.
     ForeignData,
+    /// A recovered copy of the server's data starts at the server's address.
+    RecoveredClone,
     /// All servers but one lose their data, and the operator recovers the ensemble.
     LostQuorum,
     /// The wall clock is set off by up to an hour.
@@ -143,6 +145,7 @@ const ACCIDENTS: Faults = &[
     (4, Fault::LagThenWipe),
     (5, Fault::FlipBytes),
     (5, Fault::ForeignData),
+    (4, Fault::RecoveredClone),
     (5, Fault::LostQuorum),
     (3, Fault::Kill),
     (3, Fault::KillAtSync),
@@ -199,6 +202,8 @@ pub struct Scenario {
     pub marks_new_servers: bool,
     /// The first server starts long after the others, and so does not know who has had data.
     pub has_late_member: bool,
+    /// The operator copies each disk early, and restores a lost disk from that copy.
+    pub copies_disks: bool,
     /// The failure timeout is as long as `syncLimit`, so only the lease silences a member that is cut off.
     pub detects_slowly: bool,
     /// `election.seamless`. Without that setting the servers behave like ZooKeeper's.
@@ -299,6 +304,9 @@ impl Scenario {
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
             has_late_member: has_accidents && of_accidents.chance(600),
+            copies_disks: has_faults
+                && [ACCIDENTS, KILLS].contains(&faults)
+                && of_accidents.chance(600),
             detects_slowly: matches!(kind, Kind::Faults | Kind::Failover)
                 && of_elections.chance(250),
             is_seamless: match kind {
@@ -423,6 +431,7 @@ impl Scenario {
             Bug::LostDataForgotten => {
                 !self.marks_new_servers && self.has_accidents() && self.voters == 3
             }
+            Bug::OldCopyVotes => self.copies_disks && self.voters == 3 && !self.reconfigures,
             Bug::IdentityIgnored => self.has_accidents(),
             // A fence keeps the requests of two connections apart.
             Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble && !self.is_seamless,

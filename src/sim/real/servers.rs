@@ -32,6 +32,8 @@ pub struct Node {
     /// How often the server was started.
     starts: usize,
     pub data: Data,
+    /// The operator's copy of the directory.
+    pub copy: Option<PathBuf>,
     /// The last applied zxid, and the epoch of the server's tree.
     pub applied: Zxid,
     pub epoch: Epoch,

@@ -50,10 +50,9 @@ impl Survey {
         let own = &self.own.record;
         self.reports().find_map(|(id, report)| {
             let identity = report.record.identity?;
-            let succeeds = own.superseded_by == Some(identity.id)
-                || own
-                    .identity
-                    .is_some_and(|own| identity.predecessor == Some(own.id));
+            let succeeds = own
+                .identity
+                .is_some_and(|own| identity.predecessor == Some(own.id));
             // A member that has only joined so far has none of the recovered data.
             let has_data = !report.record.has_lost_data;
             (report.record.is_recovering || succeeds && has_data).then_some((id, identity, report))
@@ -89,12 +88,6 @@ impl Survey {
                 ));
             }
         }
-        if let Some(successor) = self.own.record.superseded_by {
-            return Some(format!(
-                "this ensemble has been recovered before, as ensemble {successor}. Start a member of that ensemble \
-                 and repeat this command to join it, or recover on that member"
-            ));
-        }
         let best = self.survivors().max_by_key(|(_, report)| history(report));
         if let Some((id, best)) = best.filter(|(_, best)| history(best) > history(&self.own)) {
             return Some(format!(
@@ -124,11 +117,25 @@ impl Survey {
     }
 
     fn may_vote(&self, id: ServerId) -> bool {
-        let mut reports = self.reports();
-        let had_data = reports.any(|(_, report)| report.record.had_data.contains(&id));
+        let witnesses = self
+            .survivors()
+            .map(|(_, report)| report)
+            .chain([&self.own]);
+        let had_data = self
+            .reports()
+            .any(|(_, report)| report.record.had_data.contains(&id));
+        let reached = witnesses.map(|witness| {
+            witness
+                .record
+                .reached
+                .get(&id)
+                .copied()
+                .min(Some(position(witness)))
+        });
+        let reached = reached.max().flatten();
         let votes = |report: &HistoryReport| {
-            let is_lost = report.record.has_lost_data || (report.record.is_imported && had_data);
-            !is_lost && report.record.superseded_by.is_none()
+            let is_stale = Some(position(report)) < reached;
+            !(report.record.has_lost_data || is_stale || (report.record.is_imported && had_data))
         };
         let is_opaque = |(other, response): &(ServerId, Response)| {
             *other == id && matches!(response, Response::Opaque(_))
@@ -142,6 +149,11 @@ impl Survey {
 fn confirmed(report: &HistoryReport) -> Option<EnsembleId> {
     let identity = report.record.identity?;
     identity.is_confirmed.then_some(identity.id)
+}
+
+/// As in [`Trailer::history`](proto::identity::Trailer::history).
+fn position(report: &HistoryReport) -> Zxid {
+    report.last.max(Zxid::new(report.current_epoch, 0))
 }
 
 /// Histories are ordered as in an election.

@@ -10,7 +10,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use proto::election::{Notification, PeerState};
 
-use super::{Election, Phase, Round, looking, supporters};
+use super::{Configs, Election, Phase, Round, looking, supporters};
 use crate::vote::Vote;
 use crate::{Output, Timestamp};
 
@@ -44,7 +44,20 @@ pub(super) struct LostVoters {
     told: BTreeMap<ServerId, i64>,
 }
 
+impl LostVoters {
+    /// Whether these voters alone may have committed a write.
+    pub(super) fn are_a_quorum(&self, configs: &Configs) -> bool {
+        let mut quorums = configs.quorums.iter();
+        quorums.any(|quorum| quorum.met(|id| self.present.contains(&id)))
+    }
+}
+
 impl Election {
+    /// Whether a whole quorum had lost its data when the last election was decided.
+    pub(crate) fn may_have_lost_writes(&self) -> bool {
+        self.counting == Counting::AllVoters && !self.is_lossless
+    }
+
     /// How the last election was decided.
     pub(crate) fn counting(&self) -> Counting {
         self.counting
@@ -152,13 +165,14 @@ impl Election {
     }
 }
 
-/// The rule of a leader that invites servers to follow without a quorum.
-pub(super) fn invitation(from: ServerId, said: &Notification) -> Option<Counting> {
+/// The rule of a leader that invites servers to follow without a quorum, and whether all committed writes survive.
+pub(super) fn invitation(from: ServerId, said: &Notification) -> Option<(Counting, bool)> {
     let trailer = said.trailer.as_ref()?;
     let leads = said.state == PeerState::Leading && said.leader == from.0;
-    (leads && trailer.counts_lost_voters).then_some(if trailer.record.is_recovering {
+    let counting = if trailer.record.is_recovering {
         Counting::AnyQuorum
     } else {
         Counting::AllVoters
-    })
+    };
+    (leads && trailer.counts_lost_voters).then_some((counting, trailer.is_lossless))
 }

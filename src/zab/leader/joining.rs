@@ -180,6 +180,24 @@ impl Leader {
         }
     }
 
+    /// Notes how far each voter's disk has the committed history. The next ping tells the learners.
+    pub(super) fn note_positions(&self, ctx: &mut Ctx<'_>) {
+        let Some(epoch) = self.serving() else { return };
+        let followers = self.links.values().filter(|learner| !learner.is_observer);
+        let acked = followers.filter_map(|follower| Some((follower.server, follower.acked()?)));
+        let mut reached = ctx.disk.record().reached.clone();
+        for (id, durable) in acked.chain([(self.id, ctx.disk.durable())]) {
+            reached.insert(
+                id,
+                durable
+                    .min(self.proposals.committed())
+                    .max(Zxid::new(epoch, 0)),
+            );
+        }
+        reached.retain(|id, _| ctx.configs.lists(*id));
+        ctx.disk.set_reached(reached);
+    }
+
     /// The last committed zxid that can be read from the log. Before this server serves, that is the end of the log.
     pub(super) fn readable(&self, ctx: &Ctx<'_>) -> Zxid {
         self.proposals.committed().min(ctx.disk.durable())

@@ -80,12 +80,9 @@ impl Learner {
         // snapshot then.
         let may_count = current != -1;
         let last = ctx.disk.log().last();
-        self.wants_snapshot = if may_count {
-            ctx.disk.may_have_lost_data()
-        } else {
-            let is_from_backup = ctx.disk.is_from_backup(last);
-            self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup
-        };
+        let is_from_backup = ctx.disk.is_from_backup(last);
+        let prefers_snapshot = self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup;
+        self.wants_snapshot = ctx.disk.may_have_lost_data() || (prefers_snapshot && !may_count);
         let last = if self.wants_snapshot { Zxid(-1) } else { last };
         self.phase = Phase::Asking(epoch);
         ctx.send(

@@ -1,21 +1,29 @@
 //! Keeps the notifications of other ensembles away from the election. [`crate::identity`] has the rules.
 //!
 //! A LOOKING foreign server gets a **refusal**, so that both sides know. A refusal holds no vote and gets no response.
+//!
+//! A member that is not serving **abstains** while it hears from a successor of its ensemble, so that old members form
+//! no quorum beside a recovered ensemble. The successor may be a clone or a forgery. So the member stores nothing, and
+//! still joins a leader that has a quorum.
 
 use base::ids::ServerId;
 use proto::election::{Notification, PeerState};
-use proto::identity::{EnsembleId, Identity, Trailer};
+use proto::identity::{Identity, Trailer};
 
-use super::{DeferredNotifications, Next, Peer, Role};
+use super::{Peer, Role};
+use crate::election::ABSTAINING_RESEND_MS_MAX;
 use crate::identity::{self, Exclusion};
 use crate::role::End;
 use crate::vote::Vote;
 use crate::{Output, Timestamp};
 
+/// For how long a successor counts as heard. A successor that runs refuses each notification of the abstaining member.
+const SUCCESSOR_HEARD_MS: u64 = 5 * ABSTAINING_RESEND_MS_MAX;
+
 impl Peer {
     /// Why this server stays out, if the reason is the identity of its data.
     pub fn exclusion(&self) -> Option<Exclusion> {
-        if let Some(successor) = self.disk.record().superseded_by {
+        if let Some((successor, _)) = self.superseded_by {
             return Some(Exclusion::Superseded(successor));
         }
         let quorum = self.configs.quorum();
@@ -45,15 +53,13 @@ impl Peer {
         let trailer = said.trailer.as_deref();
         let is_refusal = trailer.is_some_and(|trailer| trailer.is_refusal);
         let record = self.disk.record();
-        let is_superseded = record.superseded_by.is_some();
         let foreign = identity::foreign(record, trailer);
-        let successor = trailer
-            .and_then(|trailer| identity::successor(record, &trailer.record))
-            .filter(|_| !is_superseded && self.configs.lists(from));
+        let last = self.disk.log().last();
+        let is_successor = trailer.is_some_and(|other| identity::is_successor(record, last, other));
 
         // A Java server would take a refusal for a vote.
         let is_asking = trailer.is_some() && !is_refusal && said.state == PeerState::Looking;
-        if is_asking && (is_superseded || foreign.is_some()) {
+        if is_asking && foreign.is_some() {
             out.push(Output::Notify(from, self.refusal()));
         }
         if let Some(other) = foreign {
@@ -62,20 +68,19 @@ impl Peer {
             if is_refusal {
                 out.push(Output::CloseElection(from));
             }
-        }
-        if let Some(successor) = successor {
-            self.supersede(successor, out)?;
-            return Ok(false);
-        }
-        if let Some(other) = foreign {
-            self.note_foreign(now, from, other, out)?;
+            // Anyone can claim an unlisted id, and nobody votes for one.
+            if self.configs.lists(from) {
+                self.note_foreign(now, from, other, is_successor, out)?;
+            }
             return Ok(false);
         }
         self.foreign.remove(&from);
+        // The real holder of the id has spoken.
+        self.forget_successor_if(|server, _| server == from, now, out);
         if self.is_foreign(ServerId(said.leader)) {
             said.leader = Vote::NOBODY.0;
         }
-        Ok(!is_refusal && !is_superseded)
+        Ok(!is_refusal)
     }
 
     fn refusal(&self) -> Notification {
@@ -95,18 +100,19 @@ impl Peer {
         }
     }
 
-    /// Stays out for good, so that old members cannot form a quorum beside the recovered ensemble.
-    fn supersede(&mut self, successor: EnsembleId, out: &mut Vec<Output>) -> Result<(), End> {
-        self.disk
-            .update_record(|record| record.superseded_by = Some(successor), out);
-        match self.role {
-            Role::Leading(_) | Role::Learning(_) => {
-                return End::look(format!("the ensemble was recovered as {successor}"));
-            }
-            Role::Looking => self.role = Role::Settling(Next::Look, DeferredNotifications::new()),
-            Role::Settling(..) | Role::Pausing(..) | Role::Stopped => {}
+    /// Ends the abstention if `is_gone` holds for the successor and for the time until which it counts as heard.
+    pub(super) fn forget_successor_if(
+        &mut self,
+        is_gone: impl FnOnce(ServerId, Timestamp) -> bool,
+        now: Timestamp,
+        out: &mut Vec<Output>,
+    ) {
+        let gone = self
+            .superseded_by
+            .take_if(|(server, until)| is_gone(*server, *until));
+        if gone.is_some() && matches!(self.role, Role::Looking) {
+            self.look(now, out);
         }
-        Ok(())
     }
 
     /// Remembers a foreign server, and withdraws any vote for that server that was adopted from another voter.
@@ -115,14 +121,19 @@ impl Peer {
         now: Timestamp,
         server: ServerId,
         other: Identity,
+        is_successor: bool,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
-        // Anyone can claim an unlisted id, and nobody votes for one.
-        if !self.configs.lists(server) || self.foreign.insert(server, other).is_some() {
+        let is_news = self.foreign.insert(server, other).is_none();
+        let heard = (server, now.after(SUCCESSOR_HEARD_MS));
+        let abstains = is_successor && self.serving().is_none();
+        let begins_to_abstain = abstains && self.superseded_by.replace(heard).is_none();
+        if !is_news && !begins_to_abstain {
             return Ok(());
         }
         match &self.role {
             Role::Looking => self.look(now, out),
+            Role::Leading(_) if abstains => return End::look(identity::belongs_to(server, other)),
             Role::Learning(learner)
                 if learner.leader() == server && learner.serving().is_none() =>
             {

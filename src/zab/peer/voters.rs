@@ -1,4 +1,4 @@
-//! Members remember who has had data, so that a member that comes back empty does not vote.
+//! Members remember who has had data, so that a member that comes back empty, or with an old copy, does not vote.
 //!
 //! An empty member cannot tell a lost volume from a first start, but the others can. Every notification says whether
 //! its sender is empty, and lists the members that the sender knows to have had data. An empty member that finds its
@@ -12,13 +12,17 @@
 //! An id enters a list only after that member's history is durable, so a crash during the first synchronisation keeps
 //! nobody out. The price: a member that was down throughout another's life takes that other for new, and so does a
 //! Java server.
+//!
+//! Less data counts like none. The leader tells its learners which committed zxid each voter has acknowledged, and
+//! notifications repeat these positions. A member whose history ends before its position is **stale**. Only a voter
+//! with a longer history is believed, so the best history of all is never stale, however the volumes were restored.
 
 use base::ids::{Epoch, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
 use proto::election::Notification;
+use proto::identity::Trailer;
 
 use super::{Peer, Role};
-use crate::election::Counting;
 use crate::role::End;
 use crate::{Mark, Output};
 
@@ -52,11 +56,31 @@ impl Peer {
             },
             out,
         );
-        if has_voted && has_lost_data && !matches!(self.role, Role::Stopped) {
-            // Also ends an election, and the read-only mode.
-            let reason = format!("server {from} knows that this empty server has had data");
-            self.end_role(End::Look(reason), out);
+        if !has_voted || matches!(self.role, Role::Stopped) {
+            return;
         }
+        let reason = if has_lost_data {
+            format!("server {from} knows that this empty server has had data")
+        } else if !is_empty && self.is_stale(from, trailer) {
+            self.disk.doubt(self.disk.record().clone());
+            format!("server {from} knows that this server has had newer data")
+        } else {
+            return;
+        };
+        // Also ends an election, and the read-only mode.
+        self.end_role(End::Look(reason), out);
+    }
+
+    fn is_stale(&self, witness: ServerId, said: &Trailer) -> bool {
+        let (quorum, reached) = (
+            self.configs.quorum(),
+            said.record.reached.get(&self.config.id),
+        );
+        Some(self.disk.history()) < reached.copied().min(said.history)
+            && quorum.is_voter(witness)
+            && quorum.has_weight(witness)
+            && self.serving().is_none()
+            && !is_enabled(InjectedBug::OldCopyVotes)
     }
 
     /// Spreads what a completed write has changed. Members that have a leader send no notifications otherwise.
@@ -86,9 +110,8 @@ impl Peer {
         self.election.announce(out);
     }
 
-    /// Whether the current leader was elected by all voters, because those that had kept their data were no quorum.
-    /// Acknowledged writes may then be gone.
+    /// Whether a whole quorum had lost its data when the current leader was elected. Acknowledged writes may be gone.
     pub fn may_have_lost_writes(&self) -> bool {
-        self.election.counting() == Counting::AllVoters
+        self.election.may_have_lost_writes()
     }
 }

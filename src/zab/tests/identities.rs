@@ -242,23 +242,77 @@ fn identity_becomes_tentative_under_a_java_leader() {
 }
 
 #[test]
-fn old_member_that_hears_of_a_recovery_stays_out_for_good() {
-    let hearsay = format!("{OURS}superseded-by=c\nrefusal=true");
-    for said in [RECOVERED, &hearsay] {
-        let mut script = Script::leading_two(disk(OURS));
-        script.step(vote(1, 1, said));
-        script.persist_all();
-        let durable = disk(&script.peer.record().encode());
-        let mut restarted = Script::new(config(3, members(3, 0)), durable);
-        for script in [&mut script, &mut restarted] {
-            script.tick();
-            script.step(vote(2, 2, OURS));
-            assert_eq!(script.pass(60_000), [""; 0]);
-            assert_eq!(script.peer.status(), Status::Looking);
-            let superseded = Exclusion::Superseded(EnsembleId(0xc));
-            assert_eq!(script.peer.exclusion(), Some(superseded));
-        }
+fn successor_does_not_stop_a_member_that_serves() {
+    let mut script = Script::leading_two(disk(OURS));
+    let before = script.peer.record().clone();
+    script.step(vote(1, 1, RECOVERED));
+    assert_eq!(
+        (script.peer.serving(), script.peer.exclusion()),
+        (Some(Epoch(2)), None)
+    );
+    assert_eq!(*script.peer.record(), before);
+}
+
+/// Restarts a server as the successor of the ensemble.
+fn recover(cluster: &mut Cluster, id: i64) {
+    let old = &cluster.nodes[&id].store.record;
+    let record = crate::recovery::recovered(old, EnsembleId(0xc), None);
+    restart_as(cluster, id, record.identity.unwrap());
+}
+
+#[test]
+fn old_members_form_no_quorum_for_as_long_as_they_hear_a_successor() {
+    let mut cluster = serving(3, 0);
+    (2..=3).for_each(|id| cluster.crash(id));
+    recover(&mut cluster, 1);
+    (2..=3).for_each(|id| cluster.start(id));
+    cluster.pass(200_000);
+    assert_eq!((cluster.leader(), cluster.established.len()), (None, 1));
+    assert_eq!(
+        cluster.peer(2).exclusion(),
+        Some(Exclusion::Superseded(ServerId(1)))
+    );
+
+    cluster.crash(1);
+    cluster.pass(7000);
+    assert!(cluster.serves(&[2, 3]));
+}
+
+#[test]
+fn member_that_hears_a_successor_joins_a_leader_with_a_quorum() {
+    let mut cluster = serving(5, 0);
+    recover(&mut cluster, 1);
+    cluster.crash(2);
+    cluster.start(2);
+    cluster.until_served_by(&[2, 3, 4, 5]);
+    assert_eq!(
+        (cluster.peer(2).exclusion(), cluster.established.len()),
+        (None, 1)
+    );
+}
+
+#[test]
+fn standalone_run_supersedes_only_members_that_have_not_gone_further() {
+    for (history, is_superseded) in [(z(1, 3), false), (z(1, 4), true)] {
+        let mut script = Script::new(config(3, members(3, 0)), disk(OURS));
+        script.tick();
+        script.step(vote(1, 1, &format!("{RECOVERED}history={}", history.0)));
+        assert_eq!(script.peer.exclusion().is_some(), is_superseded);
     }
+}
+
+#[test]
+fn restart_undoes_yielding_to_a_recovery_that_never_came() {
+    let mut cluster = serving(3, 0);
+    for id in 1..=3 {
+        let forged = record(RECOVERED).identity.unwrap();
+        cluster.input(id, Input::Recovered(forged, z(9, 9)));
+    }
+    cluster.pass(60_000);
+    assert_eq!(cluster.leader(), None);
+    (1..=3).for_each(|id| cluster.crash(id));
+    cluster.start_all();
+    cluster.until_served_by(&[1, 2, 3]);
 }
 
 #[test]
@@ -267,5 +321,6 @@ fn only_standalone_writes_change_the_identity() {
     let standalone = start_standalone(&member, EnsembleId(0xb), z(1, 3));
     let restarted = start_standalone(&standalone, EnsembleId(0xc), z(1, 4));
     assert_eq!(start_as_member(&standalone, z(1, 3)), member);
-    assert_eq!(start_as_member(&restarted, z(1, 4)), record(OTHERS));
+    let continued = record(&format!("{OTHERS}predecessor=a\nrecovering=true"));
+    assert_eq!(start_as_member(&restarted, z(1, 4)), continued);
 }

@@ -1,6 +1,6 @@
 //! Members that come back without their data.
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Store};
 use super::*;
 
 /// Longer than every timeout, and than the election's backoff.
@@ -66,6 +66,65 @@ fn wiped_member_does_not_help_a_lagging_member_to_lead() {
     cluster.crash(2);
     cluster.start(2);
     cluster.until_served_by(&[1, 2]);
+}
+
+/// A copy of a running server's disk, after the driver has stored the positions of the voters.
+fn copy(cluster: &mut Cluster, id: i64) -> Store {
+    cluster.pass(2000);
+    Store {
+        record: cluster.peer(id).record().clone(),
+        ..cluster.nodes[&id].store.clone()
+    }
+}
+
+fn start_from(cluster: &mut Cluster, id: i64, copy: Store) {
+    cluster.nodes.get_mut(&id).unwrap().store = copy;
+    cluster.start(id);
+}
+
+#[test]
+fn copy_from_earlier_in_the_epoch_does_not_help_a_lagging_member_to_lead() {
+    let mut cluster = running(3, 0);
+    let old = copy(&mut cluster, 2);
+    cluster.commit(1);
+    let lagging = copy(&mut cluster, 1);
+    cluster.crash(1);
+    cluster.commit(1);
+    (2..=3).for_each(|id| cluster.crash(id));
+    start_from(&mut cluster, 1, lagging);
+    start_from(&mut cluster, 2, old);
+    assert_no_leader(&mut cluster);
+    assert!(!has_lost_data(&cluster, 2), "one peer's word is not stored");
+
+    cluster.start(3);
+    assert_served_at_once(&mut cluster, &[1, 2, 3]);
+    assert_eq!(cluster.nodes[&2].store.tree.len(), 5);
+    assert!(!cluster.peer(3).may_have_lost_writes());
+    cluster.crash(3);
+    cluster.pass(LONG_MS);
+    assert!(cluster.serves(&[1, 2]));
+}
+
+/// Each record is newer than every log, as if the log volumes had been copied first.
+#[test]
+fn copies_of_different_ages_go_on_with_the_newest() {
+    let mut cluster = running(3, 0);
+    let copies = [3, 2, 1].map(|id| {
+        cluster.commit(1);
+        (id, copy(&mut cluster, id))
+    });
+    let mut record = copy(&mut cluster, 3).record;
+    record
+        .reached
+        .values_mut()
+        .for_each(|zxid| *zxid = zxid.next());
+    (1..=3).for_each(|id| cluster.crash(id));
+    for (id, copy) in copies {
+        let record = record.clone();
+        start_from(&mut cluster, id, Store { record, ..copy });
+    }
+    assert_served_at_once(&mut cluster, &[1, 2, 3]);
+    assert_eq!(cluster.nodes[&3].store.tree.len(), 6);
 }
 
 #[test]
@@ -156,6 +215,7 @@ fn one_of_two_voters_comes_back_empty() {
         cluster.run();
         cluster.until_served_by(&[1, 2]);
         assert_eq!(cluster.nodes[&id].store.tree.len(), 3);
+        assert!(!(1..=2).any(|id| cluster.peer(id).may_have_lost_writes()));
     }
 }
 

@@ -77,6 +77,17 @@ pub fn recovers(context: ScriptContext) -> Outcome {
     Ok(())
 }
 
+/// The same while the ensemble is intact.
+pub fn recovers_a_clone(context: ScriptContext) -> Outcome {
+    let options = recover::Options {
+        force: true,
+        ..recover::Options::default()
+    };
+    recover::plan(&servers::load(&context.dir)?, &options)?.execute()?;
+    base::hooks::reached("accident: recovered clone");
+    Ok(())
+}
+
 /// Waits for a server that is starting, and creates a znode there.
 pub fn writes_once(context: ScriptContext) -> Outcome {
     let write = || {
