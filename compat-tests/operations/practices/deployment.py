@@ -1,0 +1,179 @@
+"""The servers of one implementation, and what an operator can do to their processes and volumes."""
+
+import contextlib
+import re
+import shutil
+
+from harness.ensemble import Ensemble, Member
+from harness.project import FERROKEEPER
+from harness.server import Server
+from harness.waiting import eventually
+
+BATCH_ZNODES = 10
+# Java's default would make every log file, and every copy of one, 64 MiB long.
+SETTINGS = {"preAllocSize": 64}
+NAMED_COMMAND = re.compile(r"`ferrokeeper ([^`]*zoo\.cfg[^`]*)`")
+
+
+class Machine(Member):
+    host = "127.0.0.1"
+    wrapper = ()
+
+    @property
+    def line(self):
+        return super().line.replace("127.0.0.1", self.host, 1)
+
+    @property
+    def logs(self):
+        return self.settings["dataLogDir"]
+
+    def command(self):
+        return [*self.wrapper, *super().command()]
+
+    def configure_standalone(self):
+        Server.configure(self)
+        with open(self.config, "a") as file:
+            file.write(f"clientPort={self.port}\nclientPortAddress=127.0.0.1\n")
+
+    def add_log_volume(self, name="logs"):
+        self.settings["dataLogDir"] = self.directory / name
+        self.logs.mkdir()
+        self.configure()
+
+    def wait_for_advice(self):
+        """The first command in the alarms, or in the last words of a server that exits. None if the server serves."""
+
+        def named_command():
+            found = NAMED_COMMAND.search(" ".join(self.alarms().values()) if self.running() else self.log_tail(3))
+            return found and found[1]
+
+        eventually(f"{self} to serve or to say why not", lambda: not self.running() or self.mode() or named_command())
+        return None if self.mode() else named_command()
+
+
+class Machines(Ensemble):
+    member = Machine
+
+
+class Deployment:
+    def __init__(self, sandbox, kind):
+        self.sandbox, self.kind, self.is_java = sandbox, kind, kind == "java"
+        self.ensemble = None
+        # For each call of `observe`, the names of the znodes that all members served.
+        self.observed = []
+
+    def machines(self, count, settings=None):
+        settings = SETTINGS | (settings or {})
+        options = {"start": False, "cls": Machines, "admin": not self.is_java}
+        return self.sandbox.ensemble([self.kind] * count, settings=settings, **options)
+
+    def install(self, count=3, log_volumes=False):
+        """Starts the servers, writes the batch "before", and returns the servers. One server is standalone."""
+        self.ensemble = self.machines(count, {"snapCount": 20} if log_volumes else {})
+        for member in self.ensemble:
+            if log_volumes:
+                member.add_log_volume()
+            if count == 1:
+                member.configure_standalone()
+        self.start()
+        self.write("before")
+        return list(self.ensemble)
+
+    # -- processes --
+
+    def spawn(self, *members):
+        for member in members or self.ensemble:
+            if member.process is None:
+                member.spawn()
+
+    def start(self, *members):
+        self.spawn(*members)
+        self.ensemble.wait_serving()
+
+    def start_as_advised(self, *members):
+        """Starts the servers. Each that names a command instead of serving is stopped for that command, once."""
+        self.spawn(*members)
+        advice = {member: member.wait_for_advice() for member in members or self.ensemble if not self.is_java}
+        advised = [member for member, command in advice.items() if command]
+        for member in advised:
+            member.stop()
+        for member in advised:
+            self.run(member, advice[member])
+        self.start(*members)
+
+    def run(self, member, command):
+        arguments = command.split()
+        if "recover" in arguments:
+            arguments.append("--yes")
+        self.sandbox.run([FERROKEEPER, *arguments], cwd=member.directory)
+
+    def stop(self, *members):
+        members = members or self.ensemble.running()
+        for member in members:
+            member.process.terminate()
+        for member in members:
+            member.wait_exit()
+
+    def restart(self):
+        self.stop()
+        self.start()
+
+    # -- volumes --
+
+    def copy(self, volume):
+        return shutil.copytree(volume, self.sandbox.directory("copy"), dirs_exist_ok=True)
+
+    def disk_snapshot(self, member, volume=None):
+        """A crash-consistent copy of a running server's volume."""
+        member.pause()
+        copy = self.copy(volume or member.data)
+        member.resume()
+        return copy
+
+    # -- data --
+
+    @contextlib.contextmanager
+    def client(self, member=None):
+        session = (member or self.ensemble.running()[0]).session()
+        yield session
+        session.close()
+
+    def write(self, label):
+        """Creates a batch of znodes, and waits until all running members have the batch."""
+        with self.client() as client:
+            for name in sorted(batch(label)):
+                client.ensure(f"/{name}", name.encode())
+        self.ensemble.wait_equal_zxid()
+
+    def save_trees(self, label):
+        """Waits until every member has the batch in dataDir, and not only in its log."""
+
+        def is_saved(member, client):
+            if not self.is_java:
+                path = "/commands/snapshot?streaming=false"
+                return member.http("GET", path, None, {"Authorization": "ip"}).status == 200
+            client.set("/", b"")  # towards snapCount
+            return any(max(batch(label)).encode() in file.read_bytes() for file in member.data.glob("*/snapshot.*"))
+
+        with self.client() as client:
+            for member in self.ensemble:
+                eventually(f"{member} to save its tree", lambda: is_saved(member, client))
+
+    def observe(self):
+        """Checks that every running member takes a write, and records the znodes that all of them have intact."""
+        trees = []
+        for member in self.ensemble.running():
+            with self.client(member) as client:
+                client.ensure(f"/probe-{len(self.observed)}-{member.sid}")
+                trees.append({name for name in client.children("/") if client.get(f"/{name}")[0] == name.encode()})
+        self.observed.append(set.intersection(*trees))
+
+
+def batch(label):
+    return {f"{label}-{number}" for number in range(BATCH_ZNODES)}
+
+
+def put_back(copy, volume):
+    if volume.exists():
+        shutil.rmtree(volume)
+    shutil.copytree(copy, volume)

@@ -1,0 +1,348 @@
+"""What operators do to ZooKeeper's files and members: the handbook's table under "Routine practice".
+
+Each row is played with Java and with Ferrokeeper. Both must serve in the end, and Ferrokeeper must have every znode that
+Java has. Where a row says `start_as_advised`, Ferrokeeper may first need the one command that its own message names.
+"""
+
+import contextlib
+import re
+import shutil
+import socket
+import struct
+
+import pytest
+
+from harness import java
+from harness.waiting import PATIENCE, eventually
+from harness.wire import CREATE, NODE_EXISTS, blob, create_body, text
+from operations.handbook.pages import HANDBOOK
+from operations.practices.deployment import Deployment, batch, put_back
+
+PRACTICES = {}
+
+
+def practice(title, keeps=("before",), marks=()):
+    """Adds a row. `title` is the handbook's, and `keeps` names the batches that must survive even if Java loses them."""
+
+    def add(play):
+        PRACTICES[title] = pytest.param(play, keeps, id=play.__name__, marks=marks)
+
+    return add
+
+
+EVERYTHING = ("before", "after")
+
+# -- copies --
+
+
+@practice("Restore one member from a copy of the stopped server", EVERYTHING)
+def one_from_a_cold_copy(site):
+    member, *_ = site.install()
+    site.stop(member)
+    copy = site.copy(member.data)
+    site.start()
+    site.write("after")
+    site.stop(member)
+    put_back(copy, member.data)
+    site.start()
+
+
+@practice("Restore all members from copies of the stopped servers")
+def all_from_cold_copies(site):
+    members = site.install()
+    site.stop()
+    copies = {member.data: site.copy(member.data) for member in members}
+    site.start()
+    site.write("after")
+    site.stop()
+    for volume, copy in copies.items():
+        put_back(copy, volume)
+    site.start()
+
+
+@practice("Restore one member, or all, from crash-consistent disk snapshots")
+def from_disk_snapshots(site):
+    members = site.install()
+    copies = {member: site.disk_snapshot(member) for member in members}
+    site.write("after")
+    for restored in (members[:1], members):
+        site.stop(*restored)
+        for member in restored:
+            put_back(copies[member], member.data)
+        site.start()
+        site.observe()
+
+
+@practice("Restore a member from an old snapshot while the most recent member is down", EVERYTHING)
+def old_snapshot_meets_a_lagging_member(site):
+    restored, lagging, complete = site.install()
+    copy = site.disk_snapshot(restored)
+    site.restart()
+    site.write("between")
+    site.stop(lagging)
+    site.write("after")
+    site.ensemble.kill()
+    put_back(copy, restored.data)
+    site.spawn(restored, lagging)
+    waits = lambda: not site.is_java and "lost_data" in restored.alarms()
+    eventually("the restored member to serve or to wait", lambda: restored.mode() or waits())
+    site.start(complete)
+
+
+@practice("Restore `dataDir` and `dataLogDir` from snapshots taken seconds apart")
+def volumes_seconds_apart(site):
+    members = site.install(log_volumes=True)
+    copies = {member.logs: site.disk_snapshot(member, member.logs) for member in members}
+    site.write("after")
+    site.save_trees("after")
+    copies |= {member.data: site.disk_snapshot(member) for member in members}
+    site.ensemble.kill()
+    for volume, copy in copies.items():
+        put_back(copy, volume)
+    site.start_as_advised()
+
+
+@practice("Restore a file-by-file copy of a running server")
+def from_a_hot_copy(site):
+    [server] = site.install(1)
+    copy = site.sandbox.directory("copy")
+    with site.client() as client:
+        # The worst order: the log comes before the mark that says how far the log must reach.
+        for file in sorted((path for path in server.data.rglob("*") if path.is_file()), reverse=True):
+            target = copy / file.relative_to(server.data)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            client.set("/", b"")
+            if file.name == "ack-mark":
+                mark = file.read_bytes()
+                eventually("the mark to advance", lambda: client.set("/", b"") and file.read_bytes() != mark)
+            with contextlib.suppress(FileNotFoundError):
+                shutil.copy2(file, target)
+    server.kill()
+    put_back(copy, server.data)
+    site.start_as_advised()
+
+
+@practice("Restore a copy under another user and path", marks=pytest.mark.mounts)
+def another_user_and_path(site):
+    [server] = site.install(1)
+    site.stop()
+    original, server.data = server.data, site.sandbox.directory("elsewhere") / "zookeeper"
+    # Without the files' times and modes, as by `cp -r`.
+    shutil.copytree(original, server.data, copy_function=shutil.copyfile)
+    shutil.rmtree(original)
+    server.configure_standalone()
+    # In this namespace, the process and the copy belong to an unprivileged user.
+    server.wrapper = ["unshare", "--map-user=4321", "--map-group=4321"]
+    site.start()
+
+
+@practice("Copy one member's directory to a new member")
+def new_member_from_a_copy(site):
+    source, *_ = site.install()
+    site.stop()
+    put_back(source.data, site.ensemble.add(site.kind).data)
+    for member in site.ensemble:
+        member.configure()
+    site.start()
+
+
+@practice("Clone production for staging, and the clone reaches production", EVERYTHING)
+def clone_reaches_production(site):
+    reached, _, source = site.install()
+    staging = site.machines(3)
+    _, empty, clone = staging
+    clone.configure()
+    put_back(site.disk_snapshot(source), clone.data)
+    if not site.is_java:
+        site.run(clone, "ensemble recover zoo.cfg")
+    site.write("after")
+    clone.configure([reached, empty, clone])
+    staging.wait_serving(clone.spawn(), empty.spawn())
+    wait_for_alarm(site, reached)
+    site.observe()
+    staging.kill()
+    site.restart()
+
+
+def wait_for_alarm(site, member):
+    """Reads the log, because the alarm ends when the real member of that id speaks."""
+    if not site.is_java:
+        member.wait_log("foreign_member")
+
+
+# -- volumes --
+
+
+@practice("Lose `dataLogDir` on all members")
+def log_volumes_lost(site):
+    members = site.install(log_volumes=True)
+    site.save_trees("before")
+    site.stop()
+    for member in members:
+        shutil.rmtree(member.logs)
+        member.logs.mkdir()
+    site.start_as_advised()
+
+
+@practice("Give one of two voters a new disk")
+def one_of_two_disks_replaced(site):
+    members = site.install(2)
+    [follower] = site.ensemble.followers()
+    site.stop(follower)
+    follower.wipe()
+    site.start()
+    site.observe()
+    assert site.is_java or not any("data_may_be_lost" in member.alarms() for member in members)
+
+
+@practice("Swap two members' volumes", EVERYTHING)
+def volumes_swapped(site):
+    one, other, _ = site.install()
+    site.stop(one)
+    site.write("after")
+    site.stop(other)
+    one.data, other.data = other.data, one.data
+    one.configure()
+    other.configure()
+    site.start()
+
+
+@practice("Move `dataLogDir` to a new disk")
+def log_volume_moved(site):
+    [server] = site.install(1, log_volumes=True)
+    site.stop()
+    old = server.logs
+    server.add_log_volume("new-disk")
+    server.configure_standalone()
+    put_back(old, server.logs)
+    shutil.rmtree(old)
+    site.start()
+
+
+@practice("Add `dataLogDir` later")
+def log_volume_added(site):
+    [server] = site.install(1)
+    server.kill()
+    server.add_log_volume()
+    server.configure_standalone()
+    # Java does not start until its logs are moved.
+    for log in list(server.data.glob("version-2/log.*")):
+        (server.logs / "version-2").mkdir(exist_ok=True)
+        shutil.move(log, server.logs / "version-2")
+    site.start()
+
+
+@practice("Start twice on one directory", EVERYTHING)
+def started_twice(site):
+    [server] = site.install(1)
+    assert site.sandbox.run(server.command(), check=False).returncode != 0
+    site.write("after")
+    server.kill()
+    site.start()
+
+
+# -- members --
+
+
+@practice("Change every host name")
+def hosts_changed(site):
+    members = site.install()
+    site.stop()
+    for member in members:
+        member.host = f"127.0.1.{member.sid}"
+    for member in members:
+        member.configure()
+    site.start()
+
+
+@practice("Change every `myid`")
+def ids_changed(site):
+    members = site.install()
+    site.stop()
+    # Two of the new ids have been another member's, and one is new.
+    for member in members:
+        member.sid += 1
+    for member in members:
+        member.configure()
+    site.start()
+
+
+@practice("Grow from one server to three, and the empty members start first")
+def empty_members_start_first(site):
+    [first] = site.install(1)
+    site.stop()
+    site.start(site.ensemble.add(site.kind), site.ensemble.add(site.kind))
+    first.configure()
+    site.start()
+
+
+@practice("Shrink from three members to one, and grow again with the old volumes", EVERYTHING)
+def shrunk_and_grown(site):
+    first, second, third = site.install()
+    site.stop()
+    first.configure_standalone()
+    site.start(first)
+    site.write("after")
+    site.stop()
+    first.configure()
+    site.spawn(first)
+    site.start_as_advised(second)
+    site.start_as_advised(third)
+
+
+@practice("Stop a member that has too little memory")
+def small_member_stopped(site):
+    site.install()
+    small, mebibytes = site.ensemble.followers()[0], 64
+    site.stop(small)
+    small.settings["memory.limit"], small.jvm = f"{mebibytes}m", (f"-Xmx{mebibytes}m", *java.SHORT_JVM)
+    small.configure()
+    site.start()
+    site.stop(small)
+    with site.client() as client:
+        client.ensure("/large")
+        for number in range(mebibytes):
+            create = create_body(f"/large/{number}", bytes(1_000_000), 0)
+            eventually("a create to succeed", lambda: client.write(CREATE, create)[0] in (0, NODE_EXISTS), interval=0.5)
+
+
+@practice("A stranger announces a recovery at an election port")
+def forged_recovery(site):
+    member, *_ = site.install()
+    dial = lambda: socket.create_connection(("127.0.0.1", member.election_port), PATIENCE)
+    identity = b"0" * 16
+    if not site.is_java:
+        with dial() as stranger:
+            stranger.sendall(b"\xffhow are")
+            identity = re.search(rb"identity=(\w{16})", stranger.makefile("rb").read())[1]
+    greeting = struct.pack(">qq", -65536, 3) + text("127.0.0.1:1")
+    vote = struct.pack(">iqqqqi", 0, 3, 0, 1, 0, 2) + text("")
+    trailer = b"ferrokeeperidentity=5555555555555555\nconfirmed=true\npredecessor=%s\n" % identity
+    with dial() as stranger:
+        stranger.sendall(greeting + blob(vote + trailer))
+        stranger.recv(1)
+        wait_for_alarm(site, member)
+    site.observe()
+    site.restart()
+
+
+def outcome(sandbox, kind, play):
+    site = Deployment(sandbox, kind)
+    play(site)
+    site.observe()
+    site.ensemble.kill()
+    return site.observed
+
+
+@pytest.mark.java
+@pytest.mark.parametrize(("play", "keeps"), list(PRACTICES.values()))
+def test_never_worse_than_java(sandbox, play, keeps):
+    promised = set().union(*map(batch, keeps))
+    for of_java, ours in zip(outcome(sandbox, "java", play), outcome(sandbox, "ferrokeeper", play), strict=True):
+        assert (of_java | promised) - ours == set()
+
+
+@pytest.mark.standard
+def test_handbook_has_the_same_rows():
+    section = (HANDBOOK / "recovery.md").read_text().split("\n## Routine practice\n")[1].split("\n## ")[0]
+    assert re.findall(r"^\| (.*?) \|", section, re.M)[1:] == list(PRACTICES)
