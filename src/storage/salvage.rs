@@ -86,8 +86,7 @@ impl View {
         .unzip();
         let marker = state.as_ref().map_or(0, StateView::marker);
         let mut log = LogHandle::empty(&log_dir, marker)?;
-        let is_purged = mark::read_purged(&log_dir).is_ok_and(|purged| purged > marker);
-        if !is_purged && !layout::are_unrelated(&log_root, &state_root) {
+        if !layout::are_unrelated(&log_root, &state_root) {
             // A missing table may be an old one that is not needed, or a new one whose WAL an earlier version reads.
             for needs_all_tables in [false, true] {
                 let open =

@@ -55,6 +55,8 @@ impl LogHandle {
         let (mut reader, mut last) = (self.read_from(zxid + 1), zxid);
         while let Some((next, _)) = unless_damaged(reader.next())?
             && Zxid(next).follows(Zxid(last))
+            // Below the purge mark, a jump to the next epoch may hide a gap.
+            && (next == last + 1 || last >= self.purged_zxid())
         {
             last = next;
         }

@@ -49,6 +49,8 @@ fn running() -> (tempfile::TempDir, Storage) {
 #[test]
 fn copy_across_a_flush_and_a_checkpoint_has_all_earlier_writes() {
     let (dir, mut storage) = running();
+    // Without the state, the log must not suffice.
+    storage.log.handle().lose(1);
     let early = crash_image(dir.path());
     write(&mut storage, 7..=9);
     checkpoint(&storage, 8);
@@ -78,12 +80,9 @@ fn loss_of_any_file_leaves_a_complete_tree() {
     checkpoint(&storage, 4);
     drop(storage);
     let image = crash_image(dir.path());
-    let first_checkpoint = &files(&state_db(image.path()), ".sst")[..2];
     for (file, _) in lengths(image.path()) {
         let name = file.strip_prefix(image.path()).unwrap().to_str().unwrap();
-        let expected = if first_checkpoint.contains(&file) || name.contains("state/db/MANIFEST") {
-            0..=0
-        } else if name.contains("log/db/MANIFEST") || name.ends_with(".log") {
+        let expected = if name.contains("log/db/MANIFEST") || name.ends_with(".log") {
             4..=6
         } else {
             6..=6
@@ -109,5 +108,16 @@ fn log_counts_up_to_a_gap_and_only_with_its_own_state() {
     .unwrap();
     assert_eq!(reach(dir.path()), 2);
     fs::remove_dir_all(log).unwrap();
+    assert_eq!(reach(dir.path()), 2);
+}
+
+#[test]
+fn purged_log_does_not_continue_an_older_state() {
+    let (dir, mut storage) = running();
+    let next_epoch = 1 << 32 | 1;
+    write(&mut storage, next_epoch..=next_epoch);
+    (1..=6).for_each(|zxid| storage.log.handle().lose(zxid));
+    drop(storage);
+    mark::write_purged(&dir.path().join("ferrokeeper/log"), 6).unwrap();
     assert_eq!(reach(dir.path()), 2);
 }
