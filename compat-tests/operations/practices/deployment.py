@@ -62,14 +62,12 @@ class Deployment:
         # For each call of `observe`, the names of the znodes that all members served.
         self.observed = []
 
-    def machines(self, count, settings=None):
-        settings = SETTINGS | (settings or {})
-        options = {"start": False, "cls": Machines, "admin": not self.is_java}
-        return self.sandbox.ensemble([self.kind] * count, settings=settings, **options)
+    def machines(self, count, **options):
+        return self.sandbox.ensemble([self.kind] * count, settings=SETTINGS, start=False, cls=Machines, **options)
 
-    def install(self, count=3, log_volumes=False):
+    def install(self, count=3, log_volumes=False, **options):
         """Starts the servers, writes the batch "before", and returns the servers. One server is standalone."""
-        self.ensemble = self.machines(count, {"snapCount": 20} if log_volumes else {})
+        self.ensemble = self.machines(count, **options)
         for member in self.ensemble:
             if log_volumes:
                 member.add_log_volume()
@@ -145,19 +143,11 @@ class Deployment:
                 client.ensure(f"/{name}", name.encode())
         self.ensemble.wait_equal_zxid()
 
-    def save_trees(self, label):
-        """Waits until every member has the batch in dataDir, and not only in its log."""
-
-        def is_saved(member, client):
-            if not self.is_java:
-                path = "/commands/snapshot?streaming=false"
-                return member.http("GET", path, None, {"Authorization": "ip"}).status == 200
-            client.set("/", b"")  # towards snapCount
-            return any(max(batch(label)).encode() in file.read_bytes() for file in member.data.glob("*/snapshot.*"))
-
-        with self.client() as client:
-            for member in self.ensemble:
-                eventually(f"{member} to save its tree", lambda: is_saved(member, client))
+    def save_trees(self):
+        """Has all members write their trees to dataDir, at one zxid. Needs the AdminServer."""
+        for member in self.ensemble:
+            member.wait_serving()
+            assert member.http("GET", "/commands/snapshot?streaming=false", None, {"Authorization": "ip"}).status == 200
 
     def observe(self):
         """Checks that every running member takes a write, and records the znodes that all of them have intact."""

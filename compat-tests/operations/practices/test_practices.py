@@ -91,10 +91,10 @@ def old_snapshot_meets_a_lagging_member(site):
 
 @practice("Restore `dataDir` and `dataLogDir` from snapshots taken seconds apart")
 def volumes_seconds_apart(site):
-    members = site.install(log_volumes=True)
+    members = site.install(log_volumes=True, admin=True)
     copies = {member.logs: site.disk_snapshot(member, member.logs) for member in members}
     site.write("after")
-    site.save_trees("after")
+    site.save_trees()
     copies |= {member.data: site.disk_snapshot(member) for member in members}
     site.ensemble.kill()
     for volume, copy in copies.items():
@@ -175,8 +175,8 @@ def wait_for_alarm(site, member):
 
 @practice("Lose `dataLogDir` on all members")
 def log_volumes_lost(site):
-    members = site.install(log_volumes=True)
-    site.save_trees("before")
+    members = site.install(log_volumes=True, admin=True)
+    site.save_trees()
     site.stop()
     for member in members:
         shutil.rmtree(member.logs)
