@@ -4,7 +4,6 @@ Each row is played with Java and with Ferrokeeper. Both must serve in the end, a
 Java has. Where a row says `start_as_advised`, Ferrokeeper may first need the one command that its own message names.
 """
 
-import contextlib
 import re
 import shutil
 import socket
@@ -105,21 +104,29 @@ def volumes_seconds_apart(site):
 @practice("Restore a file-by-file copy of a running server")
 def from_a_hot_copy(site):
     [server] = site.install(1)
-    copy = site.sandbox.directory("copy")
     with site.client() as client:
-        # The worst order: the log comes before the mark that says how far the log must reach.
-        for file in sorted((path for path in server.data.rglob("*") if path.is_file()), reverse=True):
-            target = copy / file.relative_to(server.data)
-            target.parent.mkdir(parents=True, exist_ok=True)
-            client.set("/", b"")
-            if file.name == "ack-mark":
-                mark = file.read_bytes()
-                eventually("the mark to advance", lambda: client.set("/", b"") and file.read_bytes() != mark)
-            with contextlib.suppress(FileNotFoundError):
-                shutil.copy2(file, target)
+        # As the handbook says, a copy is repeated if a file has vanished.
+        copy = eventually("a copy", lambda: copy_between_writes(server.data, site.sandbox.directory("copy"), client))
     server.kill()
     put_back(copy, server.data)
     site.start_as_advised()
+
+
+def copy_between_writes(volume, copy, client):
+    """Returns the copy, or None where `cp` would fail."""
+    # The worst order: the log comes before the mark that says how far the log must reach.
+    for file in sorted((path for path in volume.rglob("*") if not path.is_dir()), reverse=True):
+        target = copy / file.relative_to(volume)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        client.set("/", b"")
+        if file.name == "ack-mark":
+            mark = file.read_bytes()
+            eventually("the mark to advance", lambda: client.set("/", b"") and file.read_bytes() != mark)
+        try:
+            shutil.copy2(file, target)
+        except FileNotFoundError:
+            return None
+    return copy
 
 
 @practice("Restore a copy under another user and path", marks=pytest.mark.mounts)
