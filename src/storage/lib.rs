@@ -35,6 +35,7 @@ mod install;
 pub mod java;
 mod layout;
 mod lock;
+mod manifest;
 mod mark;
 mod memory;
 mod metrics;
@@ -346,6 +347,7 @@ fn store_dir(dir: &Path) -> Result<PathBuf, StorageError> {
             .and_then(|()| base::atomic_file::sync_parent(&dir))
             .map_err(|e| StorageError::io("creating", &dir, e))?;
     }
+    manifest::check(&dir)?;
     Ok(dir)
 }
 

@@ -371,6 +371,7 @@ impl LogHandle {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Read)?;
         let purged = mark::read_purged(dir)?;
         let db_dir = dir.join("db");
+        crate::manifest::check(&db_dir)?;
         let mut options = options::options(&db_dir, config.log_file_bytes);
         options.create_if_missing(false);
         // Keep all tables open, so that they stay readable if the writer deletes them.
@@ -394,6 +395,7 @@ impl LogHandle {
     /// Opens what is readable of a log that is not in use and may be damaged. The marks are not checked.
     pub(super) fn salvage(dir: &Path, needs_all_tables: bool) -> Result<LogHandle, StorageError> {
         let db_dir = dir.join("db");
+        crate::manifest::check(&db_dir)?;
         let mut options = options::options(&db_dir, StorageConfig::new(dir).log_file_bytes);
         options.create_if_missing(false);
         // WAL tracking must stay on: otherwise a read-only RocksDB crashes on a manifest that tracks a WAL.

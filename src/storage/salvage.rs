@@ -15,7 +15,7 @@ use crate::error::unless_damaged;
 use crate::state::StateView;
 use crate::view::{self, View};
 use crate::{Epochs, LogHandle, NodeRecord, Restore, StorageConfig, StorageError};
-use crate::{install, layout, mark, quarantine};
+use crate::{install, layout, manifest, mark, quarantine};
 
 /// How many flushes, checkpoints and compactions a reader goes back.
 const VERSIONS_MAX: usize = 64;
@@ -148,7 +148,8 @@ fn newest_version<T>(
     let db = links.path().join("db");
     let manifest = link_files(&dir.join("db"), &db).map_err(failed)?;
     fs::write(db.join("CURRENT"), "MANIFEST-000001\n").map_err(failed)?;
-    for end in record_ends(&manifest).into_iter().rev().take(VERSIONS_MAX) {
+    let records = manifest::records(&manifest);
+    for (_, end) in records.into_iter().rev().take(VERSIONS_MAX) {
         fs::write(db.join("MANIFEST-000001"), &manifest[..end]).map_err(failed)?;
         if let Some(opened) = attempt(links.path())? {
             return Ok(Some(opened));
@@ -171,22 +172,6 @@ fn link_files(db: &Path, links: &Path) -> io::Result<Vec<u8>> {
         }
     }
     newest.map_or(Ok(Vec::new()), |(_, path)| fs::read(path))
-}
-
-/// The offsets at which the records of a manifest end. See RocksDB's `db/log_format.h`.
-fn record_ends(manifest: &[u8]) -> Vec<usize> {
-    const BLOCK_BYTES: usize = 32 << 10;
-    const HEADER_BYTES: usize = 7;
-    let mut ends = Vec::new();
-    for (number, block) in manifest.chunks(BLOCK_BYTES).enumerate() {
-        let mut end = 0;
-        // A header has a checksum, a length and a type. Type 0 is preallocated space.
-        while let Some(&[_, _, _, _, low, high, 1..=u8::MAX]) = block.get(end..end + HEADER_BYTES) {
-            end += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
-            ends.push(number * BLOCK_BYTES + end.min(block.len()));
-        }
-    }
-    ends
 }
 
 /// Reads a state without building the tree.

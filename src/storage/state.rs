@@ -470,6 +470,7 @@ impl StateView {
     /// Keeps all tables open, so that they stay readable if the writer deletes them.
     pub(super) fn open(dir: &Path) -> Result<StateView, StorageError> {
         let dir = dir.join("db");
+        crate::manifest::check(&dir)?;
         let mut options = options(&dir, Pace::Fast);
         options.create_if_missing(false);
         options.set_max_open_files(-1);

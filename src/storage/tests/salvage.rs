@@ -121,3 +121,17 @@ fn purged_log_does_not_continue_an_older_state() {
     mark::write_purged(&dir.path().join("ferrokeeper/log"), 6).unwrap();
     assert_eq!(reach(dir.path()), 2);
 }
+
+#[test]
+fn manifest_record_with_the_type_of_a_recycled_wal_is_damage() {
+    for db in [log_db, state_db] {
+        let (dir, storage) = running();
+        drop(storage);
+        let file = files(&db(dir.path()), "MANIFEST").remove(0);
+        let mut bytes = fs::read(&file).unwrap();
+        bytes.extend([0, 0, 0, 0, 0, 0, 5]);
+        fs::write(file, bytes).unwrap();
+        assert!(refusal(dir.path()).damage().is_some());
+        assert_eq!(reach(dir.path()), 6);
+    }
+}

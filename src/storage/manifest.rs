@@ -1,0 +1,45 @@
+//! The framing of RocksDB's MANIFEST files. See RocksDB's `db/log_format.h`.
+
+use std::fs;
+use std::path::Path;
+
+use crate::error::{ADVICE_DAMAGED, StorageError};
+
+const BLOCK_BYTES: usize = 32 << 10;
+const HEADER_BYTES: usize = 7;
+const RECYCLED_WAL_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
+
+/// Call before opening the database in `db`. RocksDB loops forever if damage gives a record of the manifest a type
+/// that belongs in a recycled WAL. RocksDB reports all other damage itself, including unreadable files.
+pub(super) fn check(db: &Path) -> Result<(), StorageError> {
+    let name = fs::read_to_string(db.join("CURRENT")).unwrap_or_default();
+    let place = db.join(name.trim());
+    let records = records(&fs::read(&place).unwrap_or_default());
+    if records
+        .iter()
+        .any(|(kind, _)| RECYCLED_WAL_TYPES.contains(kind))
+    {
+        let why = "a record has an invalid type".to_owned();
+        return Err(StorageError::Damaged {
+            what: "the manifest",
+            place,
+            why,
+            advice: ADVICE_DAMAGED,
+        });
+    }
+    Ok(())
+}
+
+/// The type of each record, and the offset at which the record ends.
+pub(super) fn records(manifest: &[u8]) -> Vec<(u8, usize)> {
+    let mut records = Vec::new();
+    for (number, block) in manifest.chunks(BLOCK_BYTES).enumerate() {
+        let mut end = 0;
+        // A header has a checksum, a length and a type. Type 0 is preallocated space.
+        while let Some(&[.., low, high, kind @ 1..=u8::MAX]) = block.get(end..end + HEADER_BYTES) {
+            end += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
+            records.push((kind, number * BLOCK_BYTES + end.min(block.len())));
+        }
+    }
+    records
+}
