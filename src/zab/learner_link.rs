@@ -147,6 +147,16 @@ impl LearnerLink {
         }
     }
 
+    /// Whether this is a Ferrokeeper learner whose zxids name the same transactions as this server's.
+    pub(super) fn shares_identity(&self, disk: &Disk) -> bool {
+        let other = self
+            .trailer
+            .as_ref()
+            .and_then(|trailer| trailer.record.identity);
+        let both = disk.record().identity.zip(other);
+        both.is_some_and(|(own, other)| own.id == other.id)
+    }
+
     pub(super) fn is_greeted(&self) -> bool {
         self.phase != Phase::Connected
     }

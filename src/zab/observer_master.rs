@@ -350,11 +350,12 @@ impl ObserverMaster {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
         let (zxid, end) = (Zxid(packet.zxid), self.told);
-        let plan = ctx.plan_sync(zxid, end);
-        if let Some(observer) = self.links.get(&link) {
-            may_sync(observer, plan, self.links.values(), ctx.config)?;
-            tracing::info!("{observer} joins, and {}", plan.told(end));
-        }
+        let Some(observer) = self.links.get(&link) else {
+            return Ok(());
+        };
+        let plan = ctx.plan_sync(observer, zxid, end);
+        may_sync(observer, plan, self.links.values(), ctx.config)?;
+        tracing::info!("{observer} joins, and {}", plan.told(end));
         match ctx.open_sync(link, plan, end) {
             Some(after) => self.complete_sync(link, after, false, ctx),
             None => {

@@ -11,7 +11,8 @@ use proto::txn::{SetDataTxn, TxnHeader};
 use crate::configs::Configs;
 use crate::disk::Disk;
 use crate::heartbeat::FailureDetector;
-use crate::sync_plan::{SyncPlan, plan_sync};
+use crate::learner_link::LearnerLink;
+use crate::sync_plan::{SyncPlan, fork_point, plan_sync};
 use crate::{Output, PeerConfig, Timestamp, Txn};
 
 /// The peer's state that outlives roles, lent to the current role for one step.
@@ -30,7 +31,20 @@ impl Ctx<'_> {
     }
 
     /// How to synchronise a learner whose log ends at `learner` up to `end`.
-    pub(super) fn plan_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
+    ///
+    /// A snapshot would cost a Ferrokeeper learner its clients, so that learner drops its tail and gets the rest from
+    /// the log. A learner that has applied a part of the tail refuses, and asks for a snapshot.
+    pub(super) fn plan_sync(&self, link: &LearnerLink, learner: Zxid, end: Zxid) -> SyncPlan {
+        if link.shares_identity(self.disk)
+            && let Some(to) = fork_point(learner, self.disk.log(), end)
+            && self.plan_for_any_learner(to, end) != SyncPlan::Snap
+        {
+            return SyncPlan::Trunc { to };
+        }
+        self.plan_for_any_learner(learner, end)
+    }
+
+    fn plan_for_any_learner(&self, learner: Zxid, end: Zxid) -> SyncPlan {
         let needs_snapshot = self.disk.is_from_backup(learner) || self.disk.is_far_behind(learner);
         if self.config.always_snapshot || needs_snapshot {
             SyncPlan::Snap
@@ -39,16 +53,16 @@ impl Ctx<'_> {
         }
     }
 
-    /// The same for a leader that is not serving yet. Its snapshot has no zxid of the new epoch, so the snapshot may be
+    /// The plan of a leader that is not serving yet. Its snapshot has no zxid of the new epoch, so the snapshot may be
     /// behind the learner's log. Java learners keep that log and replay its tail on restart, so the tail is truncated
     /// instead. A learner with a transaction of a later epoch has `end`, because that epoch started with all of this
     /// leader's history.
-    pub(super) fn plan_first_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
+    pub(super) fn plan_first_sync(&self, link: &LearnerLink, learner: Zxid, end: Zxid) -> SyncPlan {
         let has_tail = learner > end && learner.counter() != 0 && end.counter() != 0;
         if has_tail && !self.config.always_snapshot && !self.disk.is_from_backup(end) {
             SyncPlan::Trunc { to: end }
         } else {
-            self.plan_sync(learner, end)
+            self.plan_sync(link, learner, end)
         }
     }
 

@@ -13,9 +13,9 @@ pub enum SyncPlan {
     Diff {
         after: Zxid,
     },
-    /// The learner has `to`, and has to drop everything after it. No transactions may follow a TRUNC: until NEWLEADER,
-    /// Java learners apply them only in memory. If the connection breaks at that point, they continue with that tree
-    /// and a gap in the log.
+    /// The learner has `to`, and has to drop everything after it. Transactions may follow only for a Ferrokeeper
+    /// learner: until NEWLEADER, Java learners apply them only in memory. If the connection breaks at that point, they
+    /// continue with that tree and a gap in the log.
     Trunc {
         to: Zxid,
     },
@@ -48,6 +48,13 @@ pub fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> 
     } else {
         plan
     }
+}
+
+/// The entry at which a learner's log leaves the leader's history, as that of a deposed leader does. Nothing in the
+/// learner's log after that entry is committed. The base does not qualify, because the base may be a restored backup.
+pub fn fork_point(learner: Zxid, log: &LogShape, end: Zxid) -> Option<Zxid> {
+    let floor = log.floor(learner.min(end))?;
+    (log.base() < floor && floor < learner && learner.counter() != 0).then_some(floor)
 }
 
 fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
@@ -150,6 +157,16 @@ mod tests {
         log.append(end).unwrap();
         assert_eq!(plan_sync(z(2, 0), &log, end, 10), Snap);
         assert_eq!(plan_sync(z(9, 0), &log, end, 10), Diff { after: backup });
+    }
+
+    #[test]
+    fn fork_point_is_the_last_entry_before_a_tail() {
+        let mut log = log();
+        let learners = [z(2, 8), z(3, 1), z(2, 5), z(5, 0), Zxid(-1)];
+        let forks = learners.map(|learner| fork_point(learner, &log, z(4, 5)));
+        assert_eq!(forks, [Some(z(2, 6)), Some(z(2, 6)), None, None, None]);
+        log.purge(z(2, 6));
+        assert_eq!(fork_point(z(2, 8), &log, z(4, 5)), None);
     }
 
     #[test]

@@ -212,16 +212,17 @@ impl Leader {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
         let end = self.proposals.committed();
-        let plan = match self.phase {
-            Phase::Serving => ctx.plan_sync(zxid, end),
-            _ => ctx.plan_first_sync(zxid, end),
+        let Some(learner) = self.links.get(&link) else {
+            return Ok(());
         };
-        if let Some(learner) = self.links.get(&link) {
-            let (trailer, is_serving) = (learner.trailer.as_ref(), self.phase == Phase::Serving);
-            identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
-            may_sync(learner, plan, self.links.values(), ctx.config)?;
-            tracing::info!("{learner} joins, and {}", plan.told(end));
-        }
+        let plan = match self.phase {
+            Phase::Serving => ctx.plan_sync(learner, zxid, end),
+            _ => ctx.plan_first_sync(learner, zxid, end),
+        };
+        let (trailer, is_serving) = (learner.trailer.as_ref(), self.phase == Phase::Serving);
+        identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
+        may_sync(learner, plan, self.links.values(), ctx.config)?;
+        tracing::info!("{learner} joins, and {}", plan.told(end));
         match ctx.open_sync(link, plan, end) {
             Some(after) => self.complete_sync(link, after, false, ctx),
             None => {

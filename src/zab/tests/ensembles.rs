@@ -1,6 +1,6 @@
 //! Ensembles from the first election to reconfiguration, with a zero-latency network and disks.
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Store};
 use super::*;
 
 fn running(voters: i64, observers: i64) -> Cluster {
@@ -99,6 +99,35 @@ fn unreplicated_tail_is_truncated() {
         "cut, not replaced"
     );
     assert_eq!(cluster.nodes[&3].store.log.len(), 5);
+}
+
+#[test]
+fn deposed_leader_needs_a_snapshot_only_if_its_tail_is_in_doubt() {
+    type Change = fn(&mut Store);
+    let cases: [(&str, Change, bool); 4] = [
+        ("never applied", |_| {}, false),
+        ("applied", |store| store.tree_zxid = z(1, 4), true),
+        ("restored", |store| store.is_restored = true, true),
+        ("no identity", |store| store.record.identity = None, true),
+    ];
+    for (case, change, needs_snapshot) in cases {
+        let mut cluster = running(3, 0);
+        cluster.commit(3);
+        cluster.cut_off(3);
+        cluster.commit(4);
+        cluster.crash(3);
+        cluster.until("a new leader", |cluster| {
+            cluster.leader() == Some(2) && cluster.serves(&[1])
+        });
+        cluster.commit(2);
+        change(&mut cluster.nodes.get_mut(&3).unwrap().store);
+        cluster.reconnect(3);
+        cluster.start(3);
+        cluster.until_served_by(&[1, 2, 3]);
+        cluster.assert_trees_equal(&[1, 2, 3]);
+        let base = cluster.nodes[&3].store.base;
+        assert_eq!(base != Zxid::ZERO, needs_snapshot, "{case}");
+    }
 }
 
 #[test]
