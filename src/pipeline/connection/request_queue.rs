@@ -147,6 +147,8 @@ pub(crate) struct RequestQueue {
     resend_buffer: VecDeque<u8>,
     /// The writes and syncs are from a role that has ended. No request is added until they are resent or complete.
     is_suspended: bool,
+    /// How often the requests were resent since one of them last completed.
+    resends: u8,
 }
 
 impl RequestQueue {
@@ -212,6 +214,7 @@ impl RequestQueue {
             }
         }
         self.is_suspended &= !self.is_empty();
+        self.resends = 0;
         assert!(
             !self.is_empty() || self.read_bytes + self.write_bytes == 0,
             "an empty request queue is still charged"
@@ -251,12 +254,24 @@ impl RequestQueue {
         usize::from(self.is_suspended) * self.iter().filter(is_write).count()
     }
 
+    /// The length of the longest request that waits to be resent, and how often the queue was resent in vain.
+    pub fn longest_suspended(&self) -> Option<(usize, u8)> {
+        let lengths = self.iter().filter_map(|request| match request {
+            Waiting::Write { bytes, .. } => Some(*bytes),
+            Waiting::Sync { body, .. } => Some(body.len()),
+            _ => None,
+        });
+        let longest = lengths.max().filter(|_| self.is_suspended)?;
+        Some((longest, self.resends))
+    }
+
     /// Ends a suspension. Returns the requests, each with its buffered body or an empty one. The caller may change the
     /// numbers and permits of the requests.
     pub fn resume(&mut self) -> Vec<(&mut Waiting, &[u8])> {
         if !std::mem::take(&mut self.is_suspended) {
             return Vec::new();
         }
+        self.resends = self.resends.saturating_add(1);
         let mut bodies = &*self.resend_buffer.make_contiguous();
         let mut requests = Vec::new();
         for request in &mut self.requests {

@@ -11,8 +11,13 @@
 //!
 //! The client may have resumed its session elsewhere meanwhile, and then a [`fence`](super::fence) has closed the
 //! connection. So writes are resent only if all leaders in between have logged fences. Otherwise the connection is
-//! closed, as is that of a former leader's client, whose writes are not kept. A sync can always be resent.
+//! closed, as is that of a former leader's client, whose writes are not kept. A sync needs no fence.
+//!
+//! A request may itself be what breaks the link, as when the leader has a lower `jute.maxbuffer`. So resends are counted,
+//! also across epochs: if the leader needs this member for its quorum, each broken link is an election.
 
+use std::cmp::Reverse;
+use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -36,6 +41,11 @@ use crate::intake::local;
 use crate::prep::Request;
 use crate::role::Role;
 use crate::stages::Stages;
+
+/// How often a connection's requests are resent while none of them completes.
+const RESENDS_MAX: u8 = 8;
+/// The same for the connection with the longest request. That one is the likely cause, and so fails first and alone.
+const LONGEST_RESENDS_MAX: u8 = 2;
 
 /// A period in which a member serves under one leader, on one link.
 #[derive(Clone, Copy, Debug, Default)]
@@ -158,6 +168,9 @@ pub(crate) fn start(stages: Stages<'_>) -> u64 {
 pub(crate) fn resend_all(stages: Stages<'_>) {
     let has_suspended = &stages.forwarder.has_suspended;
     if has_suspended.swap(false, Ordering::Relaxed) {
+        if stages.context.role() == Role::Learner {
+            enforce_resend_limits(stages);
+        }
         for client in stages.connections.all() {
             let mut batch = Batch::new(stages);
             resend(&mut batch, &client, &mut client.state());
@@ -165,6 +178,34 @@ pub(crate) fn resend_all(stages: Stages<'_>) {
         }
     }
     stages.finalize.audits.forget_suspended();
+}
+
+fn enforce_resend_limits(stages: Stages<'_>) {
+    let suspended = |client: Arc<Client>| {
+        let session = client.open_session()?.id;
+        let longest = client.state().queue.longest_suspended()?;
+        Some((longest, session, client))
+    };
+    let mut clients: Vec<_> = stages
+        .connections
+        .all()
+        .into_iter()
+        .filter_map(suspended)
+        .collect();
+    clients.sort_by_key(|(longest, ..)| Reverse(*longest));
+    let limits = iter::once(LONGEST_RESENDS_MAX).chain(iter::repeat(RESENDS_MAX));
+    for (((bytes, resends), session, client), limit) in clients.into_iter().zip(limits) {
+        if resends >= limit {
+            tracing::warn!(
+                remote = %client.remote,
+                "closing the connection of session {session}: a request of {bytes} bytes was resent {resends} times, \
+                 and each time the link to the leader broke. Check that all members have the same jute.maxbuffer"
+            );
+            let metrics = &stages.context.stats.metrics;
+            metrics.election_closed_connections.increment();
+            client.kill();
+        }
+    }
 }
 
 fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut State) {

@@ -347,3 +347,32 @@ fn upgrade_of_a_local_session_is_resent_only_if_lost() {
         assert!(!session.is_local());
     }
 }
+
+#[test]
+fn write_that_breaks_the_link_fails_alone() {
+    let (mut members, short) = Members::with_client();
+    let long = client_of(&mut members.learner, &mut members.leader);
+    members.send(&short, &[create(1, "/a", 0)]);
+    members.send(&long, &[create(1, "/too-long", 0)]);
+    for rejoin in 1..=3 {
+        look(&members.learner);
+        learn(&members.learner, period(1));
+        members.answer_sync();
+        assert_eq!(has_ended(&long), rejoin == 3);
+    }
+    assert_eq!(members.commit_all().len(), 1);
+    assert_eq!(members.answers(&short), [(1, OK)]);
+}
+
+#[test]
+fn resends_end_across_epochs_unless_requests_complete() {
+    let (mut members, stuck) = Members::with_client();
+    let busy = client_of(&mut members.learner, &mut members.leader);
+    members.send(&stuck, &[sync(1)]);
+    for election in 1..=9 {
+        members.send(&busy, &[create(election, "/longer-than-the-sync", 0)]);
+        members.elect(&[], period(i64::from(election) + 1));
+        members.commit_all();
+        assert_eq!([&stuck, &busy].map(has_ended), [election == 9, false]);
+    }
+}
