@@ -78,6 +78,7 @@ impl Pipeline {
     /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions of the held
     /// connections and the local sessions, and forgets all others.
     pub(crate) fn resume_held(&self, role: Role, tree: &Tree) {
+        self.forwarder.set_joined_at(tree.last_zxid());
         let mut held = BTreeSet::new();
         for client in self.connections.all() {
             let Some(session) = client.open_session() else {

@@ -483,9 +483,10 @@ impl ForwardedRequest {
         data.freeze()
     }
 
-    /// Appends the whole packet, from borrowed parts.
+    /// Appends the whole packet, from borrowed parts. Java sends [`NO_ZXID`] as `joined_at`, and never reads it.
     pub fn put(
         out: &mut BytesMut,
+        joined_at: i64,
         session_id: i64,
         cxid: i32,
         op: OpCode,
@@ -494,7 +495,7 @@ impl ForwardedRequest {
     ) {
         out.reserve(HEAD_LEN + ForwardedRequest::HEAD_LEN + record.len() + NULL_LEN);
         let length = length_of(record) + ForwardedRequest::HEAD_LEN as i32;
-        put_head(out, PacketKind::REQUEST, NO_ZXID, length);
+        put_head(out, PacketKind::REQUEST, joined_at, length);
         out.extend_from_slice(&session_id.to_be_bytes());
         out.extend_from_slice(&cxid.to_be_bytes());
         out.extend_from_slice(&op.0.to_be_bytes());
@@ -729,7 +730,7 @@ mod tests {
             let of = |data: Bytes| QuorumPacket::with_data(PacketKind::REQUEST, -1, data);
             let request = ForwardedRequest { session_id, cxid: number, op: OpCode(number), record: record.clone().into() };
             let mut whole = BytesMut::new();
-            ForwardedRequest::put(&mut whole, session_id, number, OpCode(number), &record, &[]);
+            ForwardedRequest::put(&mut whole, NO_ZXID, session_id, number, OpCode(number), &record, &[]);
             let whole = QuorumPacket::decode(&mut whole, usize::MAX).unwrap().unwrap();
             let encoded = QuorumPacket { authinfo: Some(Arc::default()), ..of(request.encode()) };
             prop_assert_eq!(whole, encoded);
@@ -804,7 +805,7 @@ mod tests {
                 id: Text::from(name.to_string()),
             };
             let ids: Vec<_> = names.iter().map(id).collect();
-            ForwardedRequest::put(&mut src, 1, 2, OpCode::CREATE, b"", &ids);
+            ForwardedRequest::put(&mut src, NO_ZXID, 1, 2, OpCode::CREATE, b"", &ids);
             let packet = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress);
             let decoded = packet.unwrap().unwrap().authinfo.unwrap();
             assert_eq!(*decoded, ids);

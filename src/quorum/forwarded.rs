@@ -8,7 +8,6 @@ use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
-use datatree::session::Owner;
 use net::quorum::Link;
 use pipeline::forward::{Forward, ServingPeriod};
 use proto::OpCode;
@@ -242,7 +241,7 @@ impl QuorumPeer {
             .push_back(DeferredAction::ServingPeriod(period));
     }
 
-    /// Call before a learner gets UPTODATE. A learner that returns within the epoch has kept its clients.
+    /// Call before a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
     pub(super) fn note_learner(&self, core: &mut Core, link: LinkId) {
         let mut learners = core.peer.learners().into_iter();
         let server = learners.find_map(|learner| learner.server.filter(|_| learner.link == link));
@@ -251,16 +250,8 @@ impl QuorumPeer {
         };
         self.record_join(core, server);
         if let Some(old) = core.last_links.insert(server, link) {
-            let relinked = DeferredAction::Relinked { old, new: link };
-            core.deferred.push_back(relinked);
+            core.deferred.push_back(DeferredAction::DropBacklog(old));
         }
-    }
-
-    /// Drops the requests of a learner's old link, which the learner resends, and moves its sessions to the new link.
-    pub(super) fn relink(&self, old: LinkId, new: LinkId) {
-        self.backlogs.lock().remove(&old);
-        let sessions = self.pipeline.sessions();
-        sessions.transfer(Owner::Link(old), Owner::Link(new));
     }
 
     /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
@@ -304,8 +295,9 @@ fn is_write(packet: &QuorumPacket) -> bool {
 impl Forward for QuorumPeer {
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
         let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
+        let joined_at = self.pipeline.forwarder.joined_at();
         self.with_upstream(|link| {
-            link.ask(|out| ForwardedRequest::put(out, session.0, cxid, op, body, &ids));
+            link.ask(|out| ForwardedRequest::put(out, joined_at, session.0, cxid, op, body, &ids));
         });
     }
 

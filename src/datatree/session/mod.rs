@@ -15,7 +15,7 @@ use std::sync::atomic::{
 };
 
 use base::hashing::RandomState;
-use base::ids::{ConnId, LinkId, SessionId};
+use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
 use hashbrown::HashMap;
 
@@ -38,7 +38,9 @@ pub struct Session {
     conn: AtomicU32,
     /// On a leader: where the session's writes come from, see [`Owner`].
     owner: AtomicU64,
-    /// On a leader: see [`Session::server_byte`]. Above 255 if unknown.
+    /// On a leader: the last prepared zxid when a learner last resumed the session, or [`NOT_RESUMED`].
+    resumed_at: AtomicI64,
+    /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255 if unknown.
     server_byte: AtomicU16,
     /// The link on which a learner last reported the session as alive, coded like `owner`, and when.
     reporter: AtomicU64,
@@ -73,6 +75,20 @@ pub enum Owner {
     Link(LinkId),
 }
 
+/// Where a forwarded write comes from.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    /// A follower and its observers share one link, and a learner that keeps its clients may return on another.
+    pub link: LinkId,
+    /// The low byte of the id of the server that has the connection. `None` for a Java server.
+    pub server_byte: Option<u8>,
+    /// What that server had applied when it last began to serve.
+    pub joined_at: Zxid,
+}
+
+/// The session has had one connection in this epoch.
+const NOT_RESUMED: i64 = i64::MIN;
+
 impl Owner {
     /// 0 means no owner yet.
     fn code(self) -> u64 {
@@ -88,10 +104,11 @@ impl Session {
         self.owner.store(owner.code(), Ordering::Release);
     }
 
-    /// The low byte of the id of the learner at which the session was resumed last, if known. Tells a follower and its
-    /// observers apart, which are one [`Owner`].
-    pub fn server_byte(&self) -> Option<u8> {
-        self.server_byte.load(Ordering::Relaxed).try_into().ok()
+    /// The client has resumed the session at a learner, when the leader had prepared everything up to `prepared`.
+    pub fn move_to(&self, link: LinkId, server_byte: Option<u8>, prepared: Zxid) {
+        self.set_owner(Owner::Link(link));
+        self.set_server_byte(server_byte);
+        self.resumed_at.store(prepared.0, Ordering::Relaxed);
     }
 
     pub fn set_server_byte(&self, server_byte: Option<u8>) {
@@ -99,8 +116,29 @@ impl Session {
         self.server_byte.store(code, Ordering::Relaxed);
     }
 
+    /// Whether the client's last handshake is known to have come another way.
     pub fn has_other_owner(&self, owner: Owner) -> bool {
-        ![0, owner.code()].contains(&self.owner.load(Ordering::Acquire))
+        let current = self.owner.load(Ordering::Acquire);
+        let was_resumed = self.resumed_at.load(Ordering::Relaxed) != NOT_RESUMED;
+        current != owner.code() && (was_resumed || current == Owner::Here.code())
+    }
+
+    /// Like [`Session::claim`], for a forwarded write. The owner is a server, whichever link the server uses.
+    pub fn claim_for(&self, origin: Origin) -> bool {
+        let owner = self.owner.load(Ordering::Acquire);
+        if owner == 0 {
+            self.set_server_byte(origin.server_byte);
+        }
+        let resumed_at = self.resumed_at.load(Ordering::Relaxed);
+        let server_byte = u8::try_from(self.server_byte.load(Ordering::Relaxed)).ok();
+        let is_same_server = server_byte.zip(origin.server_byte).map(|(a, b)| a == b);
+        if self.claim(Owner::Link(origin.link)) {
+            return resumed_at == NOT_RESUMED || is_same_server != Some(false);
+        }
+        // A link from before the resumption may still carry the writes of an earlier connection to the same server.
+        owner != Owner::Here.code()
+            && is_same_server == Some(true)
+            && origin.joined_at.0 > resumed_at
     }
 
     /// Takes ownership if there is no owner yet. Returns false if the session has another owner.
@@ -349,6 +387,7 @@ impl Sessions {
             closing: AtomicBool::new(false),
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
+            resumed_at: AtomicI64::new(NOT_RESUMED),
             server_byte: AtomicU16::new(u16::MAX),
             reporter: AtomicU64::new(0),
             reported_at_ms: AtomicI64::new(0),
@@ -380,20 +419,12 @@ impl Sessions {
         let mut kept: Vec<_> = table.by_id.values().cloned().collect();
         kept.sort_unstable_by_key(|session| session.id);
         for session in kept {
+            session.resumed_at.store(NOT_RESUMED, Ordering::Relaxed);
             session.owner.store(0, Ordering::Release);
             session.set_server_byte(None);
             session.clear_touched();
             self.touch(&session, now_ms);
             table.schedule_check(session.expires_at_ms(), session);
-        }
-    }
-
-    /// Gives all sessions of one owner to another.
-    pub fn transfer(&self, from: Owner, to: Owner) {
-        let (from, to) = (from.code(), to.code());
-        for session in self.table.lock().by_id.values() {
-            let owner = &session.owner;
-            let _ = owner.compare_exchange(from, to, Ordering::AcqRel, Ordering::Relaxed);
         }
     }
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::ids::{LinkId, SessionId};
+use base::ids::{LinkId, SessionId, Zxid};
 use base::time_slice::TimeSlice;
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
-use datatree::session::{Owner, Session};
+use datatree::session::{Origin, Owner, Session};
 use datatree::tree::Tree;
-use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
+use proto::quorum::{ForwardedRequest, NO_ZXID, PacketError, QuorumPacket};
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, RequestNumbers, fence};
@@ -102,7 +102,12 @@ impl LearnerRequests<'_> {
                 ids.clear();
                 ids.extend(sent_ids.iter().map(Id::from_wire));
             }
-            self.prepare_one(link, &request, &ids, &tree, prep, time);
+            let origin = Origin {
+                link,
+                server_byte: RequestNumbers::server_byte(request.cxid),
+                joined_at: Zxid(packet.zxid),
+            };
+            self.prepare_one(origin, &request, &ids, &tree, prep, time);
             submitted += 1;
             if slice.is_over_after_step(ops::route(request.op).may_take_long()) {
                 break;
@@ -115,7 +120,7 @@ impl LearnerRequests<'_> {
 
     fn prepare_one(
         &self,
-        link: LinkId,
+        origin: Origin,
         request: &ForwardedRequest,
         ids: &[Id],
         tree: &Tree,
@@ -127,7 +132,7 @@ impl LearnerRequests<'_> {
             (Some(op), Route::Write(_)) | (Some(op @ Write::CreateSession), _) => op,
             _ => Write::Unknown,
         };
-        let mut claim = self.claim(prep, id, Owner::Link(link), request);
+        let mut claim = self.claim(id, origin, request);
         let waiting = prep.waiting_bytes();
         // A fence must fail as moved even on a full disk.
         let has_moved = claim.session_error == Some(ErrorCode::SESSION_MOVED);
@@ -151,10 +156,12 @@ impl LearnerRequests<'_> {
         prep.submit(tree, &self.context.rules, time, request);
     }
 
-    /// Checks the session of a forwarded request.
-    fn claim(&self, prep: &Prep, id: SessionId, owner: Owner, request: &ForwardedRequest) -> Claim {
+    /// Checks the session of a forwarded request. Call under the prep lock: see [`Prep::refusal`].
+    fn claim(&self, id: SessionId, origin: Origin, request: &ForwardedRequest) -> Claim {
         if request.op == OpCode::CREATE_SESSION {
-            self.track_requested(request).set_owner(owner);
+            let session = self.track_requested(request);
+            session.set_owner(Owner::Link(origin.link));
+            session.set_server_byte(Some(id.0.to_be_bytes()[0]));
             return Claim::of_all(None);
         }
         let Some(session) = self.context.sessions.get(id) else {
@@ -168,12 +175,10 @@ impl LearnerRequests<'_> {
             session.begin_closing();
             return Claim::of_all(None);
         }
-        let servers = session
-            .server_byte()
-            .zip(RequestNumbers::server_byte(request.cxid));
-        let is_left_behind = servers.is_some_and(|(resumed_at, sent_by)| resumed_at != sent_by);
-        let moved = is_left_behind.then_some(ErrorCode::SESSION_MOVED);
-        Claim::of_all(prep.refusal(&session, owner).or(moved))
+        if session.is_closing() {
+            return Claim::of_all(Some(ErrorCode::SESSION_EXPIRED));
+        }
+        Claim::of_all((!session.claim_for(origin)).then_some(ErrorCode::SESSION_MOVED))
     }
 
     /// Tracks the session of a learner's createSession. A follower does this for its observers too: they may serve and
@@ -202,8 +207,7 @@ impl LearnerRequests<'_> {
         self.context
             .sessions
             .touch_with(&session, timeout_ms, self.context.now_ms());
-        session.set_owner(Owner::Link(link));
-        session.set_server_byte(server_byte);
+        session.move_to(link, server_byte, self.prep.prepared().unwrap_or_default());
         if server_byte.is_none() && self.forwarder.fences() {
             self.sync.schedule_flush(self.submit_fence(link, id));
         }
@@ -221,7 +225,12 @@ impl LearnerRequests<'_> {
         let tree = self.context.tree.read();
         let mut preparing = self.prep.lock();
         if let Some(prep) = preparing.prep() {
-            self.prepare_one(link, &request, &[], &tree, prep, wall_ms());
+            let origin = Origin {
+                link,
+                server_byte: None,
+                joined_at: Zxid(NO_ZXID),
+            };
+            self.prepare_one(origin, &request, &[], &tree, prep, wall_ms());
         }
         preparing.submitted(1, GroupSource::Many)
     }

@@ -11,7 +11,7 @@ mod leader;
 pub(crate) mod resend;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base::hashing::RandomState;
@@ -23,6 +23,7 @@ use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
 use proto::OpCode;
+use proto::quorum::NO_ZXID;
 
 use crate::connection::client::Client;
 use crate::connection::connections::Watchers;
@@ -54,6 +55,7 @@ pub struct Forwarder {
     waiting: Mutex<Waiters>,
     /// Outlives roles. No other lock is taken under this one.
     periods: Mutex<ServingPeriods>,
+    joined_at: AtomicI64,
     /// Some connections may have requests from an earlier role that are not resent yet.
     has_suspended: AtomicBool,
 }
@@ -168,6 +170,7 @@ impl Forwarder {
             },
             waiting: Mutex::default(),
             periods: Mutex::default(),
+            joined_at: AtomicI64::new(NO_ZXID),
             has_suspended: AtomicBool::new(false),
         }
     }

@@ -21,14 +21,15 @@ use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::ids::{Epoch, SessionId};
+use base::ids::{Epoch, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::Id;
 use datatree::ops::{self, Write};
-use datatree::session::{Owner, Session};
+use datatree::session::Session;
 use datatree::tree::Tree;
 use jute::Text;
 use proto::client::SyncRequest;
+use proto::quorum::NO_ZXID;
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, Synced, Syncer};
@@ -96,6 +97,18 @@ impl Forwarder {
         period.fenced_since = period.fenced_since.filter(|_| is_seamless);
         let mut periods = self.periods.lock();
         periods.previous = std::mem::replace(&mut periods.current, period);
+    }
+
+    /// Call before the next role begins. A held connection's fence is among the `applied` transactions.
+    pub(crate) fn set_joined_at(&self, applied: Zxid) {
+        let zxid = if self.fences() { applied.0 } else { NO_ZXID };
+        self.joined_at.store(zxid, Ordering::Relaxed);
+    }
+
+    /// The zxid of this period's REQUEST packets: see [`datatree::session::Origin::joined_at`].
+    #[inline]
+    pub fn joined_at(&self) -> i64 {
+        self.joined_at.load(Ordering::Relaxed)
     }
 
     /// Whether each resumed session gets a fence in this period.
@@ -328,7 +341,7 @@ impl Resender<'_, '_> {
     ) -> Option<i64> {
         let processor = self.batch.stages.prep;
         let is_refused = processor.refuses(op, body, self.batch.waiting_bytes());
-        let refusal = self.batch.prep()?.refusal(self.session, Owner::Here);
+        let refusal = self.batch.prep()?.refusal(self.session);
         let session_error = refusal
             .filter(|_| op != Write::CloseSession)
             .or(is_refused.then_some(ErrorCode::SYSTEM_ERROR));

@@ -371,7 +371,7 @@ fn submit_fence(batch: &mut Batch<'_>, client: &Arc<Client>, session: &Session) 
         return None;
     }
     let request = Request {
-        session_error: prep.refusal(session, Owner::Here),
+        session_error: prep.refusal(session),
         completion: Completion::new(client.clone(), None),
         ..Request::internal(session.id, Write::Multi, &body)
     };

@@ -319,9 +319,7 @@ impl<'a, 'b> Router<'a, 'b> {
             return self.state.kill();
         };
         let is_checked = op != Write::CloseSession && !seemed_open;
-        let session_error = is_checked
-            .then(|| prep.refusal(session, Owner::Here))
-            .flatten();
+        let session_error = is_checked.then(|| prep.refusal(session)).flatten();
         let request = Request {
             session_error,
             ephemeral_error: ephemeral_error.or(session_error),

@@ -86,13 +86,13 @@ impl Prep {
         }
     }
 
-    /// The error, if any, with which requests of this session fail. Must be checked under the prep lock, because the
+    /// The error, if any, with which local requests of a session fail. Must be checked under the prep lock, because the
     /// session may expire or move to another server just before the request is prepared.
-    pub fn refusal(&self, session: &Session, owner: Owner) -> Option<ErrorCode> {
+    pub fn refusal(&self, session: &Session) -> Option<ErrorCode> {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
         }
-        (!session.claim(owner)).then_some(ErrorCode::SESSION_MOVED)
+        (!session.claim(Owner::Here)).then_some(ErrorCode::SESSION_MOVED)
     }
 
     /// Adds the request's transaction, which may be an error transaction, to the open group.

@@ -45,7 +45,7 @@ fn too_many_identities_close_connection() {
     let ids = peer.client.state().ids.clone();
     let ids: Vec<_> = ids.iter().map(datatree::auth::Id::to_wire).collect();
     let mut packet = bytes::BytesMut::new();
-    ForwardedRequest::put(&mut packet, 1, 1, OpCode::CREATE, &[], &ids);
+    ForwardedRequest::put(&mut packet, -1, 1, 1, OpCode::CREATE, &[], &ids);
     let packet = QuorumPacket::decode(&mut packet, 1024).unwrap().unwrap();
     assert_eq!(packet.authinfo.unwrap().len(), ids.len());
 }

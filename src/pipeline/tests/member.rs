@@ -177,13 +177,19 @@ impl Server {
 
     /// Passes all of the learner's forwarded requests to the leader.
     pub(super) fn pass_on(&self, link: LinkId, leader: &Server) {
+        leader.hears(link, &self.take_packets());
+    }
+
+    pub(super) fn take_packets(&self) -> Vec<QuorumPacket> {
         let requests = std::mem::take(&mut *self.upstream.requests.lock());
         assert_eq!(*self.upstream.unsent.lock(), 0);
         let packets = requests
             .into_iter()
             .map(|(session, cxid, op, body)| forwarded(session, cxid, op, &body));
-        let packets: Vec<QuorumPacket> = packets.collect();
-        leader.hears(link, &packets);
+        let zxid = self.pipeline().forwarder.joined_at();
+        packets
+            .map(|packet| QuorumPacket { zxid, ..packet })
+            .collect()
     }
 
     /// Has the leader prepare all of these forwarded requests.

@@ -376,3 +376,38 @@ fn resends_end_across_epochs_unless_requests_complete() {
         assert_eq!([&stuck, &busy].map(has_ended), [election == 9, false]);
     }
 }
+
+#[test]
+fn held_session_writes_through_another_link() {
+    let (mut members, elected) = Members::with_client();
+    members.elect(&[], period(2));
+    members.send(&elected, &[create(1, "/first", 0)]);
+    members.commit_all();
+    assert_eq!(members.answers(&elected), [(1, OK)]);
+    let [created, old] = [(); 2].map(|()| client_of(&mut members.learner, &mut members.leader));
+    let resumed = members.resume(session_of(&old));
+    members.commit_all();
+    look(&members.learner);
+    learn(&members.learner, period(2));
+    for (peer, path) in [(elected, "/a"), (created, "/b"), (resumed, "/c")] {
+        members.send(&peer, &[create(2, path, 0)]);
+        members.learner.pass_on(OTHER_LINK, &members.leader);
+        members.commit_all();
+        assert_eq!(members.answers(&peer), [(2, OK)], "{path}");
+    }
+}
+
+/// The write waits in the follower that an observer has left, while the client resumes at the same observer.
+#[test]
+fn write_of_an_earlier_connection_is_rejected_on_an_earlier_link() {
+    let (mut members, old) = Members::with_client();
+    look(&members.learner);
+    learn(&members.learner, period(1));
+    members.send(&old, &[create(1, "/a", 0)]);
+    let delayed = members.learner.take_packets();
+    members.resume(session_of(&old));
+    members.commit_all();
+    members.leader.hears(OTHER_LINK, &delayed);
+    let codes: Vec<i32> = members.leader.commit().iter().map(error_of).collect();
+    assert_eq!(codes, [ErrorCode::SESSION_MOVED.0]);
+}
