@@ -204,6 +204,9 @@ impl Handshake<'_> {
         } else if !password::matches(id, password) {
             tracing::warn!(%remote, "wrong password for session {id}");
             refuse_session(context, self.state, self.legacy);
+        } else if lacks_space_for_fence(batch, id) {
+            tracing::warn!(%remote, "refusing to resume session {id}: the disk of dataLogDir is full");
+            self.state.finish();
         } else if context.role() == Role::Learner && !is_local() {
             // The handshake continues in `revalidated`.
             self.wait_for_quorum();
@@ -349,6 +352,14 @@ pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resum
     }
     drop(state);
     batch.finish(client);
+}
+
+/// A local or expired session needs no fence.
+fn lacks_space_for_fence(batch: &Batch<'_>, id: SessionId) -> bool {
+    let prep = batch.stages.prep;
+    prep.disk_space.refuses_fence(prep.waiting_bytes())
+        && batch.stages.forwarder.fences()
+        && batch.tree.session_timeout(id).is_some()
 }
 
 /// Submits the [`fence`] of a resumed session, if one is needed. Returns the request number.

@@ -125,6 +125,14 @@ impl DiskSpace {
         }
     }
 
+    /// Whether a session must not resume here, because its fence does not fit. Fences leave the end of the reserve
+    /// alone, so that clients which reconnect in a loop cannot keep a new session from deleting.
+    pub(crate) fn refuses_fence(&self, waiting: usize) -> bool {
+        const KEPT_BYTES_MAX: i64 = 1 << 20;
+        let kept = KEPT_BYTES_MAX.min(self.reserved.load(Ordering::Relaxed) / 4);
+        self.left().saturating_sub_unsigned(waiting as u64) < kept
+    }
+
     pub(crate) fn is_poll_due(&self, now_us: u64) -> bool {
         if is_enabled(InjectedBug::SpaceCheckedRarely) {
             return false;

@@ -196,7 +196,7 @@ fn queued_jobs_do_not_run_after_log_error() {
 
 const REFUSED: i32 = ErrorCode::SYSTEM_ERROR.0;
 
-fn leave(rig: &Rig, bytes: i64) {
+pub(super) fn leave(rig: &Rig, bytes: i64) {
     let reserved = 1000;
     rig.pipeline.prep.disk_space.note(
         0,

@@ -411,3 +411,25 @@ fn write_of_an_earlier_connection_is_rejected_on_an_earlier_link() {
     let codes: Vec<i32> = members.leader.commit().iter().map(error_of).collect();
     assert_eq!(codes, [ErrorCode::SESSION_MOVED.0]);
 }
+
+#[test]
+fn fences_leave_the_end_of_the_reserve_for_deletes() {
+    let (mut members, old) = Members::with_client();
+    let session = session_of(&old);
+    members.send(&old, &[create(1, "/a", 0)]);
+    members.commit_all();
+    super::disk::leave(&members.learner.rig, 500);
+    let resumed = members.resume(session);
+    assert_eq!(members.commit_all().len(), 1);
+    for rig in [&members.leader.rig, &members.learner.rig] {
+        super::disk::leave(rig, 249);
+        let refused = rig.peer();
+        rig.send(&refused, &greeting(session, 4000, false));
+        assert!(has_ended(&refused));
+    }
+    assert!(members.leader.commit().is_empty() && !has_ended(&resumed));
+    let new = client_of(&mut members.learner, &mut members.leader);
+    members.send(&new, &[delete(1, "/a")]);
+    members.commit_all();
+    assert_eq!(members.answers(&new), [(1, OK)]);
+}
