@@ -26,7 +26,6 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
 
 use crate::fair_semaphore::FairSemaphore;
 use crate::peer_stream::{PeerSecurity, PeerStream};
@@ -38,14 +37,14 @@ pub use send_queue::{Chunks, is_stub};
 const READ_BYTES: usize = 64 << 10;
 /// After reading this many bytes from a link, the task yields to the thread's other connections.
 const YIELD_BYTES: usize = 64 << 10;
-/// Limit on unsent data in the kernel, so that other packets do not wait behind requests there either.
+/// Limit on unsent data in the kernel, so that other packets do not wait behind requests or proposals there either.
 const NOT_SENT_BYTES: u32 = 256 << 10;
 /// How often a link checks whether reading may resume under backpressure, or whether a missing chunk is available.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often progress on a partial packet is reported.
 const PART_PAUSE: Duration = Duration::from_millis(50);
-/// How often a keepalive is sent while packets wait for the log.
-const KEEPALIVE_PAUSE: Duration = Duration::from_millis(50);
+/// How often urgent packets are sent while other packets wait for the log.
+const URGENT_PAUSE: Duration = Duration::from_millis(25);
 /// Limit on quorum port connections that have sent something: more than any ensemble has learners. At the limit, a new
 /// connection evicts a learner that is not served yet.
 const LEARNERS_MAX: usize = 1024;
@@ -101,8 +100,6 @@ pub struct Link {
     /// The connection slot, if a learner dialled this server.
     slot: Option<ConnectionSlot>,
     is_served: AtomicBool,
-    /// An encoded packet: see [`Link::keep_alive_with`].
-    keepalive: OnceLock<BytesMut>,
 }
 
 impl Link {
@@ -128,14 +125,15 @@ impl Link {
         let _ = self.server.set(server);
     }
 
-    /// From now on, sends this packet periodically while the queue waits for a chunk, so that a slow disk does not look
-    /// like a dead server. All later chunks must consist of whole packets.
-    pub fn keep_alive_with(&self, packet: impl FnOnce() -> QuorumPacket) {
-        self.keepalive.get_or_init(|| {
-            let mut bytes = BytesMut::new();
-            packet().encode(&mut bytes);
-            bytes
-        });
+    /// No urgent packet overtakes what is queued now.
+    pub fn pin_queued(&self) {
+        self.queue.lock().pin_all();
+    }
+
+    /// Queues a packet ahead of the proposals, so that a full link or a slow disk does not look like a dead server.
+    /// Urgent packets keep their order. Only for a learner that is served, whose chunks consist of whole packets.
+    pub fn send_urgent(&self, packet: &QuorumPacket) {
+        self.queue.lock().push_urgent(packet);
     }
 
     /// Whether bytes are waiting in the socket.
@@ -341,9 +339,7 @@ impl Links {
         slot: Option<ConnectionSlot>,
     ) {
         let _ = stream.tcp().set_nodelay(true);
-        if slot.is_none() {
-            let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(NOT_SENT_BYTES);
-        }
+        let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(NOT_SENT_BYTES);
         let input = stream.clone();
         let link = Arc::new(Link {
             id: LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)),
@@ -356,7 +352,6 @@ impl Links {
             server: OnceLock::new(),
             slot,
             is_served: AtomicBool::new(false),
-            keepalive: OnceLock::new(),
         });
         events.up(&link);
         let read = async {
@@ -397,7 +392,6 @@ impl Links {
                 queue.is_busy = !queue.is_drained();
                 queue.pop()
             };
-            let keepalive = link.keepalive.get().map(|packet| &packet[..]);
             let (written, sent) = match item {
                 None => {
                     link.more.notified().await;
@@ -412,14 +406,14 @@ impl Links {
                     let bytes = batch.bytes.len();
                     let chunks = (self.fill_stubs)(batch.bytes.split());
                     let writing =
-                        self.write_chunks(&mut output, link.remote, keepalive, chunks, silence);
+                        self.write_chunks(&mut output, link.remote, &link.queue, chunks, silence);
                     let written = writing.await;
                     link.record_wait(&batch);
                     (written, bytes)
                 }
                 Some(Item::Chunks(chunks)) => {
                     let writing =
-                        self.write_chunks(&mut output, link.remote, keepalive, chunks, silence);
+                        self.write_chunks(&mut output, link.remote, &link.queue, chunks, silence);
                     (writing.await, 0)
                 }
             };
@@ -435,14 +429,11 @@ impl Links {
         &self,
         output: &mut (impl AsyncWriteExt + Unpin),
         remote: SocketAddr,
-        keepalive: Option<&[u8]>,
+        queue: &Mutex<SendQueue>,
         mut chunks: Box<dyn Chunks>,
         silence: Duration,
     ) -> io::Result<()> {
         let mut buffer = BytesMut::new();
-        let mut keepalives = tokio::time::interval(KEEPALIVE_PAUSE);
-        keepalives.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        keepalives.reset();
         loop {
             let mut making = pin!(self.chunk_permits.run(remote.ip(), move || {
                 buffer.clear();
@@ -450,13 +441,13 @@ impl Links {
                 (chunks, buffer, more)
             }));
             let made = loop {
-                let Some(keepalive) = keepalive else {
-                    break making.await;
-                };
-                tokio::select! {
-                    biased;
-                    _ = keepalives.tick() => within(silence, output.write_all(keepalive)).await?,
-                    made = &mut making => break made,
+                let urgent = queue.lock().take_urgent();
+                if let Some(urgent) = urgent {
+                    within(silence, output.write_all(&urgent.bytes)).await?;
+                    queue.lock().sent(urgent.bytes.len());
+                }
+                if let Ok(made) = tokio::time::timeout(URGENT_PAUSE, &mut making).await {
+                    break made;
                 }
             };
             let more;

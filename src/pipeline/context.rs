@@ -34,7 +34,7 @@ use crate::stats::Stats;
 pub struct Context {
     pub(crate) tree: RwLock<Tree>,
     pub(crate) sessions: Sessions,
-    pub(crate) liveness: Liveness,
+    pub liveness: Liveness,
     pub(crate) role: CurrentRole,
     pub(crate) rules: Rules,
     pub(crate) settings: Settings,
@@ -124,7 +124,7 @@ impl Context {
     }
 
     #[inline]
-    pub(crate) fn ms_at(&self, instant: Instant) -> i64 {
+    pub fn ms_at(&self, instant: Instant) -> i64 {
         self.clock.at(instant).as_millis() as i64
     }
 

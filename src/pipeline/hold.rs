@@ -76,7 +76,7 @@ impl Pipeline {
     }
 
     /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions of the held
-    /// connections and the local sessions, and forgets all others.
+    /// connections, of the tree, and the local sessions.
     pub(crate) fn resume_held(&self, role: Role, tree: &Tree) {
         self.forwarder.set_joined_at(tree.last_zxid());
         let mut held = BTreeSet::new();
@@ -90,9 +90,10 @@ impl Pipeline {
                 self.close_held(&client);
             }
         }
-        let keeps_local = self.settings.seamless_elections;
+        let is_seamless = self.settings.seamless_elections;
         self.sessions.restart(self.now_ms(), |session| {
-            held.contains(&session.id) || (keeps_local && session.is_local())
+            let is_open = !session.is_closing() && tree.session_timeout(session.id).is_some();
+            held.contains(&session.id) || (is_seamless && (is_open || session.is_local()))
         });
         if let Some(cost) = &mut *self.hold.0.lock() {
             cost.held = held.len() as u64;
@@ -116,12 +117,6 @@ impl Pipeline {
     pub(crate) fn end_hold(&self) {
         let resent = resend::start(self.stages());
         self.gate.wake_all();
-        for client in self.connections.all() {
-            // The last touches may have been lost with the link, and the next ping is up to a third of a timeout away.
-            if let Some(session) = client.open_session() {
-                self.forwarder.touched(&session);
-            }
-        }
         let Some(cost) = self.hold.0.lock().take() else {
             return;
         };

@@ -235,12 +235,15 @@ impl Pipeline {
         self.end_hold();
     }
 
-    /// A new term has no record of which clients are alive, so each session gets a full timeout.
+    /// Each session gets a full timeout, until a quorum has told the new leader which clients are silent.
     fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         self.resume_held(role, tree);
         let now_ms = self.now_ms();
+        self.liveness.set_unknown_before(now_ms);
         if is_enabled(InjectedBug::SessionsForgotten) {
+            self.sessions
+                .restart(now_ms, |session| session.conn().is_some());
             return;
         }
         for (id, timeout_ms) in tree.sessions() {

@@ -5,13 +5,16 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
-use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::Write;
-use datatree::session::{Owner, Session};
+use datatree::session::{Owner, Session, lease};
 
 use crate::connection::client::Client;
 use crate::flow::liveness::{Expiry, Liveness};
+use crate::role::Role;
 use crate::stages::Stages;
+
+/// How often a session is checked while a member's report is missing.
+const REPORT_POLL_MS: i64 = 100;
 
 #[derive(Clone, Copy)]
 pub struct SessionTracker<'a>(pub(crate) Stages<'a>);
@@ -36,17 +39,16 @@ impl SessionTracker<'_> {
     #[inline]
     fn touch_session(self, session: &Arc<Session>, now_ms: i64) {
         self.0.context.sessions.touch(session, now_ms);
-        self.0.forwarder.touched(session);
+        self.0.forwarder.touched(session, now_ms);
     }
 
-    /// A learner reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
+    /// A member reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
     pub fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32) {
         let context = self.0.context;
         let Some(session) = context.sessions.get(id) else {
             return;
         };
-        session.mark_reported(link, context.now_ms());
-        if session.has_other_owner(Owner::Link(link)) {
+        if session.conn().is_some() || session.has_other_owner(Owner::Link(link)) {
             context.sessions.touch(&session, context.now_ms());
         } else {
             let sessions = &context.sessions;
@@ -55,23 +57,28 @@ impl SessionTracker<'_> {
     }
 
     /// An observer reported a session as alive to this follower, which relays the report to the leader.
-    pub fn relay_touch(self, link: LinkId, id: SessionId) {
+    pub fn relay_touch(self, id: SessionId) {
         if let Some(session) = self.0.context.sessions.get(id) {
-            session.mark_reported(link, self.0.context.now_ms());
-            self.0.forwarder.touched(&session);
+            self.0.forwarder.touched(&session, self.0.context.now_ms());
         }
     }
 
-    /// The learner on that link has fallen silent, and responds to its clients until its lease ends. A client that is
-    /// active meanwhile gives up later than its last reported touch expires, so the learner's sessions are touched now.
-    /// Only a report makes a session eligible, so a link that flaps cannot keep a dead session alive.
-    pub fn touch_sessions_of(self, link: LinkId) {
-        if is_enabled(InjectedBug::SilentLearnerNotCredited) {
-            return;
+    /// Queues the touches since that time again, because they may have been lost with a link or a leader.
+    pub fn repeat_touches(self, since_ms: i64) {
+        for session in self.0.context.sessions.global() {
+            if session.touched_ms() >= since_ms {
+                self.0.forwarder.touched(&session, session.touched_ms());
+            }
         }
-        let now_ms = self.0.context.now_ms();
-        for session in self.0.context.sessions.reported_on(link, now_ms) {
-            self.touch_session(&session, now_ms);
+    }
+
+    /// Call on a leader that has learned from a quorum when each client was last heard.
+    pub fn continue_timeouts(self) {
+        let context = self.0.context;
+        context.liveness.set_unknown_before(i64::MIN);
+        for session in context.sessions.global() {
+            let at_ms = lease::latest_expiry_ms(session.heard_ms(), session.timeout_ms());
+            context.sessions.shorten(&session, at_ms);
         }
     }
 
@@ -173,7 +180,13 @@ impl SessionTracker<'_> {
         let conn = session.conn();
         let client = conn.and_then(|conn| self.0.connections.get(conn));
         let disk_stall = || self.0.sync.keeps_from_clients_for();
-        let liveness = &self.0.context.liveness;
+        let (context, liveness) = (self.0.context, &self.0.context.liveness);
+        if context.role() == Role::Leading
+            && !session.is_local()
+            && now_ms < liveness.leased_until_ms(session, context.gate.contact_ms())
+        {
+            return Some(now_ms + REPORT_POLL_MS);
+        }
         liveness.extended_deadline_ms(
             session,
             client.as_deref(),

@@ -1,61 +1,74 @@
-//! The packet with which a Ferrokeeper leader or observer master renews a learner's lease. Java has no such packet, and
-//! is never sent one. `zab` decides what the fields mean for the learner.
+//! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
+//! such packets, and is never sent one. `zab/PROTOCOL.md` says what the fields mean.
 
-use bytes::{Buf, BufMut};
+use serde::{Deserialize, Serialize};
 
-use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 
 impl PacketKind {
     pub const LEASE: PacketKind = PacketKind(1010);
+    pub const SESSIONS: PacketKind = PacketKind(1011);
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// How often the sender pings.
-    pub interval_ms: u64,
-    /// How many responses to pings the sender has received on this link.
-    pub responses: u64,
-    /// The arrival of the last of these responses, minus the sender's contact with the quorum. At least 0.
-    pub lag_ms: u64,
+    pub interval_ms: i64,
+    /// How many of the ping responses on this link arrived before the sender's last contact with the quorum.
+    pub responses: i64,
+    /// The lease begins this long before the last of these responses was sent. Only earlier releases send more than 0.
+    pub lag_ms: i64,
 }
 
 impl Lease {
     pub fn to_packet(self) -> QuorumPacket {
-        let mut data = Vec::with_capacity(size_of::<Lease>());
-        data.put_u64(self.interval_ms);
-        data.put_u64(self.responses);
-        data.put_u64(self.lag_ms);
-        QuorumPacket::with_data(PacketKind::LEASE, NO_ZXID, data)
+        packet(PacketKind::LEASE, &self)
     }
 
-    /// A packet that renews nothing, and only shows that the sender is alive.
-    pub fn keepalive() -> QuorumPacket {
-        QuorumPacket::new(PacketKind::LEASE, NO_ZXID)
-    }
-
-    /// `None` for a keepalive, and for malformed data. Later releases may append fields.
+    /// `None` for malformed data. Later releases may append fields.
     pub fn from_packet(packet: &QuorumPacket) -> Option<Lease> {
-        let mut data = packet.data_or_empty();
-        Some(Lease {
-            interval_ms: data.try_get_u64().ok()?,
-            responses: data.try_get_u64().ok()?,
-            lag_ms: data.try_get_u64().ok()?,
-        })
+        jute::from_slice(packet.data_or_empty()).ok()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The data of SESSIONS.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionNews {
+    /// From the leader, before a ping: the sessions that any member has touched since the last ping.
+    pub touched: Vec<Touch>,
+    /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts as just heard.
+    pub silences: Option<Vec<Silence>>,
+    /// From a follower, before a ping response: the last reports of its observers.
+    pub observers: Vec<ReportAge>,
+}
 
-    #[test]
-    fn lease_round_trips_and_a_keepalive_is_no_lease() {
-        let lease = Lease {
-            interval_ms: 100,
-            responses: 7,
-            lag_ms: 3,
-        };
-        assert_eq!(Lease::from_packet(&lease.to_packet()), Some(lease));
-        assert_eq!(Lease::from_packet(&Lease::keepalive()), None);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    pub session_id: i64,
+    /// The sender knows of no touch in this time.
+    pub silent_ms: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportAge {
+    pub server_id: i64,
+    /// How long ago the ping was sent, and how long ago the response arrived.
+    pub asked_ms: i32,
+    pub arrived_ms: i32,
+}
+
+impl SessionNews {
+    pub fn to_packet(&self) -> QuorumPacket {
+        packet(PacketKind::SESSIONS, self)
     }
+
+    /// `None` for malformed data. Later releases may append fields.
+    pub fn from_packet(packet: &QuorumPacket) -> Option<SessionNews> {
+        jute::from_slice(packet.data_or_empty()).ok()
+    }
+}
+
+fn packet(kind: PacketKind, record: &impl Serialize) -> QuorumPacket {
+    let data = jute::to_vec(record).expect("callers keep lists below the jute limit");
+    QuorumPacket::with_data(kind, NO_ZXID, data)
 }

@@ -183,11 +183,8 @@ impl QuorumPeer {
                 backlog
             }
         };
-        let is_ping = |packet: &QuorumPacket| packet.kind == PacketKind::PING;
-        let (pings, requests): (Vec<_>, Vec<_>) = packets.into_iter().partition(is_ping);
-        self.handle_forwarded_now(&link, &pings, upstream);
-        backlog.waiting_bytes += requests.iter().map(bytes_of).sum::<usize>();
-        backlog.waiting.extend(requests);
+        backlog.waiting_bytes += packets.iter().map(bytes_of).sum::<usize>();
+        backlog.waiting.extend(packets);
 
         let (done, _) = self.positions(upstream);
         let mut taken = backlog.take(done, share);

@@ -1,11 +1,10 @@
-//! The traffic on links that is not part of ZAB, in both directions: requests, session touches and syncs. Corresponds
+//! The traffic on links that is not part of ZAB, in both directions: requests, revalidations and syncs. Corresponds
 //! to the parts of Java's `LearnerHandler`, `Learner` and `ObserverMaster` that handle these packets.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::{Epoch, LinkId, SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
+use base::ids::{Epoch, LinkId, SessionId};
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use net::quorum::Link;
@@ -22,18 +21,6 @@ use crate::{Core, DeferredAction, QuorumPeer};
 /// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the
 /// leader applies committed transactions and validates other writes.
 const TIME_SLICE: Duration = TimeSlice::LONG;
-
-/// The response to a leader's ping, listing the sessions touched since the previous one.
-pub(super) fn ping_response(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
-    let touches: Vec<Touch> = touched
-        .iter()
-        .map(|(session, timeout_ms)| Touch {
-            session_id: session.0,
-            timeout_ms: *timeout_ms,
-        })
-        .collect();
-    QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touches))
-}
 
 impl QuorumPeer {
     /// Returns the number of packets handled if the learner's writes exhausted their time slice, or `None` if all were
@@ -89,16 +76,6 @@ impl QuorumPeer {
         is_learning: bool,
     ) -> Result<(), PacketError> {
         match packet.kind {
-            PacketKind::PING => {
-                for touch in Touch::decode_all(packet)? {
-                    let session = SessionId(touch.session_id);
-                    self.pipeline.session_tracker().touch_remote(
-                        link.id,
-                        session,
-                        touch.timeout_ms,
-                    );
-                }
-            }
             PacketKind::REVALIDATE if !is_learning => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
@@ -145,35 +122,6 @@ impl QuorumPeer {
         Ok(())
     }
 
-    /// Called periodically. If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
-    /// and its sessions alive. The leader's pings may be stuck behind other traffic.
-    pub fn send_heartbeat_if_due(&self) {
-        let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
-        let pinged_at = self.core.lock().pinged_at;
-        if pinged_at.is_some_and(|at| at.elapsed() < tick)
-            || is_enabled(InjectedBug::LinkWaitsForDisk)
-        {
-            return;
-        }
-        self.send_touches(&self.pipeline.forwarder.take_touched());
-    }
-
-    /// Call when a learner starts to serve. Its lease may be renewed before the next ping, and covers only the sessions
-    /// that the leader knows to be here.
-    pub(super) fn report_held_sessions(&self) {
-        let touched = self.pipeline.forwarder.take_touched();
-        if !touched.is_empty() {
-            self.send_touches(&touched);
-        }
-    }
-
-    fn send_touches(&self, touched: &[(SessionId, i32)]) {
-        self.with_upstream(|link| {
-            link.send(&ping_response(Zxid(NO_ZXID), touched));
-            link.flush();
-        });
-    }
-
     /// Relays an observer's packets to the leader.
     fn pass_all_on(
         &self,
@@ -196,14 +144,6 @@ impl QuorumPeer {
     ) -> Result<(), PacketError> {
         let up = || upstream.ask(|out| packet.encode(out));
         match packet.kind {
-            PacketKind::PING => {
-                for touch in Touch::decode_all(packet)? {
-                    let session = SessionId(touch.session_id);
-                    self.pipeline
-                        .session_tracker()
-                        .relay_touch(observer.id, session);
-                }
-            }
             PacketKind::REVALIDATE => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
@@ -241,13 +181,16 @@ impl QuorumPeer {
             .push_back(DeferredAction::ServingPeriod(period));
     }
 
-    /// Call before a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
+    /// Call when a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
     pub(super) fn note_learner(&self, core: &mut Core, link: LinkId) {
         let mut learners = core.peer.learners().into_iter();
-        let server = learners.find_map(|learner| learner.server.filter(|_| learner.link == link));
-        let Some(server) = server else {
+        let learner = learners.find(|learner| learner.link == link);
+        let Some((server, learner)) = learner.and_then(|one| Some((one.server?, one))) else {
             return;
         };
+        if learner.is_ferrokeeper && self.pipeline.settings().seamless_elections {
+            self.add_session_learner(core, link, server, !learner.is_observer);
+        }
         self.record_join(core, server);
         if let Some(old) = core.last_links.insert(server, link) {
             core.deferred.push_back(DeferredAction::DropBacklog(old));

@@ -12,6 +12,11 @@ impl QuorumPeer {
             .servers
             .contains_key(&self.settings.id);
         let holds = is_listed && peer.exclusion().is_none() && !peer.withholds_tree();
+        if peer.has_met_silence() {
+            self.pipeline
+                .gate
+                .ride_out_silence(self.settings.sync_limit);
+        }
         drop(core);
         if holds {
             let was_learner = self.pipeline.role() == pipeline::Role::Learner;

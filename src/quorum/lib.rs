@@ -31,6 +31,7 @@ mod read_only;
 mod receive;
 pub mod recovery;
 mod repair;
+mod sessions;
 mod shutdown;
 mod start;
 mod status;
@@ -72,7 +73,6 @@ use pipeline::commit::Quorum;
 use pipeline::forward::ServingPeriod;
 use pipeline::prep::LogJob;
 use pipeline::role::Role;
-use proto::lease::Lease;
 use proto::membership::change::Limits;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 pub use start::{election_config, forget_initialize};
@@ -197,6 +197,7 @@ struct Core {
     recorder: events::Recorder,
     acks: Acks,
     extended: ExtensionState,
+    sessions: sessions::SessionExchange,
     mismatches: tree_check::Mismatches,
     /// The last value of [`Peer::deserted`].
     deserted: u64,
@@ -207,7 +208,7 @@ enum DeferredAction {
     Deliver(Zxid),
     /// Consecutive packets of one link.
     Forwarded(LinkId, Vec<QuorumPacket>),
-    Silent(LinkId),
+    ContinueTimeouts,
     SyncedHere,
     ServingPeriod(ServingPeriod),
     DropBacklog(LinkId),
@@ -294,6 +295,7 @@ impl QuorumPeer {
             }
             Input::Down(link) => {
                 core.acks.left(*link);
+                core.sessions.left(*link);
                 self.left(core, *link);
                 self.record_departure(core, *link);
             }
@@ -357,8 +359,9 @@ impl QuorumPeer {
     fn finish_with(self: &Arc<Self>, mut core: MutexGuard<'_, Core>, run_deferred: fn(&Arc<Self>)) {
         let contact = core.peer.contact();
         if std::mem::replace(&mut core.contact, contact) != contact {
-            let instant = |at: Timestamp| self.began + Duration::from_millis(at.0);
-            self.pipeline.gate.set_quorum_contact(contact.map(instant));
+            self.pipeline
+                .gate
+                .set_quorum_contact(contact.map(|at| self.instant(at)));
         }
         self.append(&mut core);
         let proposal_bytes = core.peer.proposal_bytes();
@@ -407,7 +410,7 @@ impl QuorumPeer {
                 }
             }
             DeferredAction::Forwarded(link, packets) => self.handle_forwarded(link, packets),
-            DeferredAction::Silent(link) => self.pipeline.session_tracker().touch_sessions_of(link),
+            DeferredAction::ContinueTimeouts => self.pipeline.session_tracker().continue_timeouts(),
             DeferredAction::SyncedHere => self.pipeline.synced_here(),
             DeferredAction::ServingPeriod(period) => self.pipeline.forwarder.set_period(period),
             DeferredAction::DropBacklog(link) => drop(self.backlogs.lock().remove(&link)),
@@ -436,7 +439,6 @@ impl QuorumPeer {
                 *self.upstream.write() = self.link(upstream);
                 self.show_configuration();
                 self.pipeline.learn(epoch);
-                self.report_held_sessions();
                 // The leader's sessions now apply, not those from the backup.
                 self.forget_restore();
                 let status = self.core.lock().peer.status();
@@ -546,16 +548,16 @@ impl QuorumPeer {
                     let under_way = core.peer.syncs_under_way(false);
                     metrics.inflight_diff_count.record(under_way as i64);
                 }
+                if packet.kind == PacketKind::PING {
+                    self.spread_touches(core);
+                }
                 if packet.kind == PacketKind::UPTODATE
                     && let Some(learner) = self.link(link)
                 {
                     learner.mark_served();
-                    self.note_learner(core, link);
-                }
-                if packet.kind == PacketKind::LEASE
-                    && let Some(learner) = self.unflushed(core, link)
-                {
-                    learner.keep_alive_with(Lease::keepalive);
+                    self.send(core, link, &packet);
+                    learner.pin_queued();
+                    return self.note_learner(core, link);
                 }
                 self.send(core, link, &packet);
             }
@@ -586,13 +588,24 @@ impl QuorumPeer {
                 Some(DeferredAction::Deliver(last)) => *last = zxid,
                 _ => core.deferred.push_back(DeferredAction::Deliver(zxid)),
             },
+            Output::Forwarded(link, packet)
+                if matches!(packet.kind, PacketKind::PING | PacketKind::SESSIONS) =>
+            {
+                if self.read_sessions(core, link, &packet).is_none() {
+                    tracing::warn!(
+                        "closing the connection to a member: malformed {}",
+                        packet.kind
+                    );
+                    self.execute(core, Output::Close(link));
+                }
+            }
             Output::Forwarded(link, packet) => match core.deferred.back_mut() {
                 Some(DeferredAction::Forwarded(of, packets)) if *of == link => packets.push(packet),
                 _ => core
                     .deferred
                     .push_back(DeferredAction::Forwarded(link, vec![packet])),
             },
-            Output::Silent(link) => core.deferred.push_back(DeferredAction::Silent(link)),
+            Output::Reported(link, asked_at) => self.record_report(core, link, asked_at),
             Output::SyncedHere => core.deferred.push_back(DeferredAction::SyncedHere),
             Output::MeasureTree(zxid) => core.deferred.push_back(DeferredAction::MeasureTree(zxid)),
             Output::ProposeEmpty => core.deferred.push_back(DeferredAction::ProposeEmpty),
@@ -604,10 +617,7 @@ impl QuorumPeer {
             Output::AnswerPing(_, Zxid(NO_ZXID)) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
-                let touched = self.pipeline.forwarder.take_touched();
-                let mut answer = forwarded::ping_response(zxid, &touched);
-                self.report_observers(core, &mut answer);
-                self.send(core, link, &answer);
+                self.answer_ping(core, link, zxid);
             }
             Output::Became(status) => {
                 let metrics = &self.pipeline.stats.metrics;
@@ -640,7 +650,8 @@ impl QuorumPeer {
                 core.masters.end_visit();
                 self.execute(core, Output::Close(link));
             }
-            Output::Serve { .. } if core.peer.withholds_tree() => {
+            Output::Serve { upstream, .. } if core.peer.withholds_tree() => {
+                self.begin_session_exchange(core, upstream);
                 tracing::warn!("not serving clients: most members have another tree");
             }
             Output::Serve { epoch, upstream } => {
@@ -657,6 +668,7 @@ impl QuorumPeer {
                 self.update_extensions(core);
                 self.listen(core);
                 self.announce_period(core, epoch);
+                self.begin_session_exchange(core, upstream);
                 core.deferred
                     .push_back(DeferredAction::Serve(epoch, upstream));
             }
@@ -695,8 +707,11 @@ impl QuorumPeer {
     }
 
     fn send(&self, core: &mut Core, link: LinkId, packet: &QuorumPacket) {
-        if let Some(link) = self.unflushed(core, link) {
-            link.send(packet);
+        let is_urgent = core.sessions.is_urgent(link, packet.kind);
+        match self.unflushed(core, link) {
+            Some(link) if is_urgent => link.send_urgent(packet),
+            Some(link) => link.send(packet),
+            None => {}
         }
     }
 

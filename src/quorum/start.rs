@@ -292,6 +292,7 @@ impl QuorumPeer {
                 acks: Acks::new(config.ensemble.ack_logging_frequency),
                 deserted: 0,
                 extended: Default::default(),
+                sessions: Default::default(),
                 mismatches: Default::default(),
                 read_only_timer: None,
             }),

@@ -17,8 +17,7 @@ use zab::{HistoryForm, LogShape};
 
 use crate::repair::EpochEnds;
 
-const CHUNK_BYTES: usize = 1 << 20;
-const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays later reads.
 const SNAPSHOT_PIECE_BYTES: usize = 8 << 10;
 
@@ -221,7 +220,7 @@ impl SnapshotChunks {
 
 impl Chunks for SnapshotChunks {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
-        while out.len() < hooks::scaled(SNAPSHOT_CHUNK_BYTES) {
+        while out.len() < hooks::scaled(CHUNK_BYTES) {
             let more = self.fill_piece(out)?;
             out.extend_from_slice(&self.piece);
             if !more {

@@ -366,7 +366,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     let session = SessionId(7);
     pipeline.sessions().track(session, 4000, 0);
     let tells = |follower: &Follower| {
-        pipeline.session_tracker().relay_touch(LinkId(9), session);
+        pipeline.session_tracker().relay_touch(session);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);
@@ -488,6 +488,7 @@ async fn stopping_leader_expires_no_sessions() {
     let (member, disk) = only_voter(dir.path()).await;
     let pipeline = &member.pipeline;
     let overdue = |id| pipeline.sessions().track(SessionId(id), 4000, -3_600_000);
+    pipeline.session_tracker().continue_timeouts();
     let before = overdue(7);
     pipeline.session_tracker().expire_sessions();
     assert!(before.is_closing());

@@ -132,7 +132,7 @@ impl Disk {
         if self.may_have_lost_data {
             return Zxid::ZERO;
         }
-        self.log.last().max(Zxid::new(self.current_epoch, 0))
+        crate::vote::history(self.current_epoch, self.log.last())
     }
 
     /// What this server tells other Ferrokeeper members about itself.

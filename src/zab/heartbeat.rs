@@ -6,21 +6,15 @@
 //! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout. That deposes nobody:
 //! unless a quorum does the same, the learner finds the same leader again.
 //!
-//! **Contact** ([`Peer::contact`](crate::Peer::contact)) is a time C with this promise: no session that is connected to
-//! this member expires before C plus the session's timeout. A client gives up two thirds of the timeout after the last
-//! byte that it received. So a member that responds only within one third after C never lets a client outlive its
-//! session. A packet that merely arrives proves nothing: the packet may have waited in a socket, and the other
-//! direction may be cut. Therefore C is always the time at which this member *sent* its half of a round trip.
+//! **Contact** ([`Peer::contact`](crate::Peer::contact)) is a time C with this promise: a quorum knows every session
+//! that this member touched before C, and no later leader had begun by C. A packet that merely arrives proves nothing:
+//! the packet may have waited in a socket, and the other direction may be cut. Therefore C is always the time at which
+//! this member *sent* its half of a round trip.
 //!
-//! - Leader: when it sent the last ping that a quorum has answered. A later leader starts all timers after that.
-//! - Learner: `sent_at - lag`. A LEASE confirms a ping response, which the learner sent at `sent_at`. The leader's own
-//!   contact was `lag` old when that response arrived. So C is not later than the leader's contact, nor than the
-//!   learner's last report, after which [`Output::Silent`](crate::Output::Silent) restarts the sessions' timers.
+//! - Leader: when it sent the last ping that a quorum has answered.
+//! - Learner: when it sent the last ping response that arrived before its leader's contact. A LEASE names that response.
 //!
-//! The promise does not depend on the role, so C only grows, also across elections.
-//!
-//! Pings and leases keep their place among the proposals. A learner that is a whole lease behind in reading its link
-//! therefore holds its clients, although it suspects nobody: any byte ends a silence.
+//! The promise does not depend on the role, so C only grows, also across elections. `PROTOCOL.md` has the rest.
 
 mod grantor;
 mod monitor;
@@ -44,7 +38,7 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// No more than needed, because pings are most of what an idle leader does.
     const PINGS_PER_TIMEOUT: u64 = 4;
-    /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up to four intervals
+    /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up to five intervals
     /// old, and the shortest lease is a second.
     const INTERVAL_MS_MAX: u64 = 125;
 
@@ -68,6 +62,8 @@ pub(crate) struct FailureDetector {
     gap: (u64, Timestamp),
     /// The leader that this server left last because of silence.
     suspicion: Option<Suspicion>,
+    /// The role in which this server served last has ended because other members were silent.
+    pub(crate) has_met_silence: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +82,7 @@ impl FailureDetector {
             leader: None,
             gap: (0, now),
             suspicion: None,
+            has_met_silence: false,
         }
     }
 
@@ -111,7 +108,7 @@ impl FailureDetector {
         is_leased: bool,
         now: Timestamp,
     ) {
-        self.is_leased = is_leased;
+        (self.is_leased, self.has_met_silence) = (is_leased, false);
         if self.leader.replace(leader) != Some(leader) {
             self.gap = (0, now);
         }

@@ -59,7 +59,7 @@ fn confirmed(record: &MemberRecord) -> Option<Identity> {
 
 /// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A recovery always
 /// does, because its epoch is above all earlier ones. A standalone run does unless the ensemble has gone further.
-pub(super) fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
+pub fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
     let predecessor = foreign(own, Some(other)).and_then(|identity| identity.predecessor);
     own.identity.is_some_and(|own| predecessor == Some(own.id))
         && other.history.is_none_or(|history| history > last)

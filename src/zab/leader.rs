@@ -43,7 +43,6 @@ use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write, iden
 pub(super) struct Leader {
     id: ServerId,
     phase: Phase,
-    elected_at: Timestamp,
     /// When the phase began.
     since: Timestamp,
     /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its accepted epochs.
@@ -124,7 +123,6 @@ impl Leader {
         Leader {
             id,
             phase: Phase::CollectingEpochs,
-            elected_at: ctx.now,
             since: ctx.now,
             epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1 + skipped),
             credentials: (ctx.disk.current_epoch(), history),
@@ -214,16 +212,13 @@ impl Leader {
     }
 
     pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        self.forget(link, ctx);
+        self.forget(link);
         self.resolve_id_conflicts(ctx)?;
         self.end(ctx)
     }
 
-    fn forget(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        if let Some(learner) = self.links.remove(&link) {
-            self.links_changed = true;
-            learner.end(ctx.out);
-        }
+    fn forget(&mut self, link: LinkId) {
+        self.links_changed |= self.links.remove(&link).is_some();
         self.syncs.forget(link);
     }
 
@@ -231,7 +226,7 @@ impl Leader {
         if let Some(learner) = self.links.get(&link) {
             tracing::warn!("closing the connection to {learner}: {why}");
         }
-        self.forget(link, ctx);
+        self.forget(link);
         ctx.out.push(Output::Close(link));
     }
 
@@ -267,14 +262,18 @@ impl Leader {
             LinkPhase::Synced { .. } => Ok(()),
             LinkPhase::Live { .. } => match packet.kind {
                 PacketKind::ACK => self.acked_proposal(link, Zxid(packet.zxid), ctx),
-                PacketKind::REQUEST | PacketKind::REVALIDATE | PacketKind::PING => {
+                PacketKind::REQUEST
+                | PacketKind::REVALIDATE
+                | PacketKind::PING
+                | PacketKind::SESSIONS => {
+                    let (kind, zxid) = (packet.kind, packet.zxid);
+                    ctx.out.push(Output::Forwarded(link, packet));
                     // A PING without a zxid is not a ping response. It only reports live sessions.
-                    if packet.kind == PacketKind::PING && packet.zxid != NO_ZXID {
-                        self.received(link, Zxid(packet.zxid), ctx.now);
+                    if kind == PacketKind::PING && zxid != NO_ZXID {
+                        self.received(link, Zxid(zxid), ctx.now);
                         self.heartbeat_response(link, ctx);
                         self.ping_answered(link, ctx);
                     }
-                    ctx.out.push(Output::Forwarded(link, packet));
                     Ok(())
                 }
                 _ => Ok(()),

@@ -256,7 +256,7 @@ impl Learner {
             End::look("the connection to the leader is lost")
         } else {
             if let Some(observers) = &mut self.observers {
-                observers.down(link, ctx);
+                observers.down(link);
             }
             Ok(())
         }
@@ -281,7 +281,7 @@ impl Learner {
     pub(super) fn packet(
         &mut self,
         link: LinkId,
-        packet: QuorumPacket,
+        mut packet: QuorumPacket,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), End> {
         if self.link != Some(link) {
@@ -290,10 +290,9 @@ impl Learner {
             }
             return Ok(());
         }
-        if self.monitor_packet(&packet, ctx) {
-            return Ok(());
+        if self.monitor_packet(&mut packet, ctx) {
+            self.heard_at = ctx.now;
         }
-        self.heard_at = ctx.now;
         if let Phase::Receiving(epoch, snapshot) = self.phase {
             self.received(link, epoch, snapshot, ctx);
         }

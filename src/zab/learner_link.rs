@@ -22,7 +22,7 @@ use crate::disk::Disk;
 use crate::heartbeat::Grantor;
 use crate::role::{Ctx, simple};
 use crate::sync_plan::SyncPlan;
-use crate::{Output, PeerConfig, Timestamp};
+use crate::{PeerConfig, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct LearnerLink {
@@ -117,11 +117,10 @@ impl LearnerLink {
         ctx.send(link, self.stamped(simple(PacketKind::PING, zxid), ctx.disk));
     }
 
-    /// The link has ended, and the role goes on.
-    pub(super) fn end(self, out: &mut Vec<Output>) {
-        if let Some(mut grantor) = self.grantor {
-            grantor.report_silence(out);
-        }
+    /// See [`Grantor::responded`].
+    pub(super) fn responded(&mut self, ctx: &mut Ctx<'_>) -> bool {
+        let grantor = self.grantor.as_mut();
+        grantor.is_some_and(|grantor| grantor.responded(ctx))
     }
 
     /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer only after a change.

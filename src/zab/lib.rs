@@ -233,17 +233,17 @@ pub enum Output {
     Deliver(Zxid),
     /// A packet for the driver to handle.
     ///
-    /// - Leader: a learner's REQUEST, REVALIDATE or PING (with its live sessions).
+    /// - Leader: a learner's REQUEST, REVALIDATE, SESSIONS or PING (with its live sessions).
     /// - Follower: the same from an observer, to be forwarded to the leader.
-    /// - Learner, only after [`Output::Serve`]: the leader's SYNC or REVALIDATE response. A SYNC comes after the
+    /// - Learner, only after [`Output::Serve`]: the leader's SYNC, REVALIDATE or SESSIONS. A SYNC comes after the
     ///   Deliver that it waits for, and before any later one.
     Forwarded(LinkId, QuorumPacket),
     /// Learner: respond with a PING that carries this zxid and the live sessions. The zxid is -1 if no ping has arrived
     /// for a while.
     AnswerPing(LinkId, Zxid),
-    /// Leader or observer master: a learner with a lease has stopped responding, or its link has ended. The learner may
-    /// still respond to clients, so touch the sessions that it has reported recently.
-    Silent(LinkId),
+    /// Leader or observer master: the PING just forwarded is the response of a server that takes leases, to a ping that
+    /// was sent at this time. Handle both before any later output.
+    Reported(LinkId, Timestamp),
     /// The role changed. This is the first output of the new role. A former leader closes its quorum port, and a new
     /// leader opens the port before anything else. Clients are not served until [`Output::Serve`]. Each link of the
     /// previous role gets its own [`Output::Close`].

@@ -90,10 +90,8 @@ impl ObserverMaster {
         self.links.insert(link, LearnerLink::new(ctx.now));
     }
 
-    pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        if let Some(observer) = self.links.remove(&link) {
-            observer.end(ctx.out);
-        }
+    pub(super) fn down(&mut self, link: LinkId) {
+        self.links.remove(&link);
     }
 
     pub(super) fn close(self, out: &mut Vec<Output>) {
@@ -103,7 +101,6 @@ impl ObserverMaster {
     fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
         if let Some(observer) = self.links.remove(&link) {
             tracing::warn!("closing the connection to {observer}: {why}");
-            observer.end(ctx.out);
         }
         ctx.out.push(Output::Close(link));
     }
@@ -246,15 +243,11 @@ impl ObserverMaster {
             Phase::Syncing { position, .. } => self.synced(link, position, &packet, ctx),
             Phase::Live { .. } => match packet.kind {
                 PacketKind::REQUEST | PacketKind::REVALIDATE | PacketKind::PING => {
-                    if packet.kind == PacketKind::PING
-                        && packet.zxid != NO_ZXID
-                        && let Some(grantor) = &mut observer.grantor
-                        && let Some(contact) = ctx.detector.contact()
-                        && grantor.responded(ctx.now)
-                    {
-                        grantor.renew(contact, ctx);
-                    }
+                    let is_response = packet.kind == PacketKind::PING && packet.zxid != NO_ZXID;
                     ctx.out.push(Output::Forwarded(link, packet));
+                    if is_response {
+                        observer.responded(ctx);
+                    }
                     Ok(())
                 }
                 PacketKind::ACK if Zxid(packet.zxid).counter() != 0 => {

@@ -619,11 +619,20 @@ impl Peer {
         }
     }
 
-    /// The last proved contact with the quorum: no session that is connected here expires before this time plus the
-    /// session's timeout. `None` if this server serves without a lease: as the only voter, under a Java leader, or
-    /// without [`PeerConfig::heartbeat`].
+    /// The last proved contact with the quorum: see `heartbeat`. `None` if this server serves without a lease: as the
+    /// only voter, under a Java leader, or without [`PeerConfig::heartbeat`].
     pub fn contact(&self) -> Option<Timestamp> {
         self.detector.contact()
+    }
+
+    /// Whether this server stopped serving because other members fell silent, and has not served since.
+    pub fn has_met_silence(&self) -> bool {
+        self.detector.has_met_silence
+    }
+
+    /// Whether these servers are a quorum, also of a proposed configuration.
+    pub fn is_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
+        self.configs.met(has)
     }
 
     /// Whether a heartbeat is late. Only then does [`Input::Unread`] matter.

@@ -176,7 +176,9 @@ pub(super) fn handle_control_packet(
 ) -> Result<(), End> {
     match packet.kind {
         PacketKind::PING => ctx.out.push(Output::AnswerPing(link, Zxid(packet.zxid))),
-        PacketKind::REVALIDATE => ctx.out.push(Output::Forwarded(link, packet)),
+        PacketKind::REVALIDATE | PacketKind::SESSIONS => {
+            ctx.out.push(Output::Forwarded(link, packet))
+        }
         PacketKind::SYNC => ctx.disk.upward(Output::Forwarded(link, packet), ctx.out),
         PacketKind::NEWLEADER | PacketKind::UPTODATE => {
             return End::look(format!("{} while serving", packet.kind));

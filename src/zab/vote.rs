@@ -41,6 +41,22 @@ impl Vote {
     }
 }
 
+/// How far a member's history reaches: the end of its log, or the start of its current epoch if that is later.
+pub fn history(current_epoch: Epoch, last: Zxid) -> Zxid {
+    last.max(Zxid::new(current_epoch, 0))
+}
+
+/// The position that a leader records for a voter. Only committed transactions count, because others may be truncated.
+pub fn position(epoch: Epoch, acked: Zxid, committed: Zxid) -> Zxid {
+    history(epoch, acked.min(committed))
+}
+
+/// Whether a member has lost its vote, because a witness has recorded a later position for that member. A witness is
+/// believed only up to its own history, so the best history of all is never stale.
+pub fn is_stale(history: Zxid, position: Option<&Zxid>, history_of_witness: Zxid) -> bool {
+    position.is_some_and(|position| history < history_of_witness.min(*position))
+}
+
 /// A vote received from another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {

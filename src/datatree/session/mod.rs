@@ -6,6 +6,7 @@
 
 #![deny(clippy::disallowed_methods)]
 
+pub mod lease;
 pub mod password;
 
 use std::collections::BTreeMap;
@@ -42,10 +43,11 @@ pub struct Session {
     resumed_at: AtomicI64,
     /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255 if unknown.
     server_byte: AtomicU16,
-    /// The link on which a learner last reported the session as alive, coded like `owner`, and when.
-    reporter: AtomicU64,
-    reported_at_ms: AtomicI64,
-    /// On a learner: the session is queued for the next report to the leader.
+    /// No member is known to have heard the client after this time. Outlives roles, unlike the expiry.
+    heard_ms: AtomicI64,
+    /// When the session was last queued for the other members.
+    touched_ms: AtomicI64,
+    /// The session is queued for the next report to the leader, or for the leader's next ping.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding.
     orphaned_writes: AtomicBool,
@@ -156,11 +158,16 @@ impl Session {
                 })
     }
 
-    /// The learner on that link has reported the session as alive.
-    pub fn mark_reported(&self, link: LinkId, now_ms: i64) {
-        let reporter = Owner::Link(link).code();
-        self.reporter.store(reporter, Ordering::Relaxed);
-        self.reported_at_ms.store(now_ms, Ordering::Relaxed);
+    pub fn heard_ms(&self) -> i64 {
+        self.heard_ms.load(Ordering::Relaxed)
+    }
+
+    /// Moves the last sign of life, in either direction, and leaves the expiry alone.
+    pub fn set_heard(&self, change: impl Fn(i64) -> i64) {
+        let order = Ordering::Relaxed;
+        let _ = self
+            .heard_ms
+            .fetch_update(order, order, |ms| Some(change(ms)));
     }
 
     /// Whether only this server knows the session.
@@ -198,9 +205,14 @@ impl Session {
             .is_ok()
     }
 
-    /// Returns true for the first touch since the last report to the leader.
-    pub fn mark_touched(&self) -> bool {
+    /// Returns true for the first touch since the last report.
+    pub fn mark_touched(&self, at_ms: i64) -> bool {
+        self.touched_ms.store(at_ms, Ordering::Relaxed);
         !self.touched.load(Ordering::Relaxed) && !self.touched.swap(true, Ordering::AcqRel)
+    }
+
+    pub fn touched_ms(&self) -> i64 {
+        self.touched_ms.load(Ordering::Relaxed)
     }
 
     pub fn clear_touched(&self) {
@@ -348,7 +360,7 @@ impl Sessions {
     /// it keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
         let (session, _) = self.find_or_add(Scope::Global, id, timeout_ms, now_ms);
-        self.touch(&session, now_ms);
+        self.renew(&session, now_ms);
         session.upgrade();
     }
 
@@ -389,8 +401,8 @@ impl Sessions {
             owner: AtomicU64::new(0),
             resumed_at: AtomicI64::new(NOT_RESUMED),
             server_byte: AtomicU16::new(u16::MAX),
-            reporter: AtomicU64::new(0),
-            reported_at_ms: AtomicI64::new(0),
+            heard_ms: AtomicI64::new(now_ms),
+            touched_ms: AtomicI64::new(i64::MIN),
             touched: AtomicBool::new(false),
             orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),
@@ -422,8 +434,7 @@ impl Sessions {
             session.resumed_at.store(NOT_RESUMED, Ordering::Relaxed);
             session.owner.store(0, Ordering::Release);
             session.set_server_byte(None);
-            session.clear_touched();
-            self.touch(&session, now_ms);
+            self.renew(&session, now_ms);
             table.schedule_check(session.expires_at_ms(), session);
         }
     }
@@ -433,6 +444,12 @@ impl Sessions {
     }
 
     pub fn touch(&self, session: &Session, now_ms: i64) {
+        session.heard_ms.store(now_ms, Ordering::Relaxed);
+        self.renew(session, now_ms);
+    }
+
+    /// Gives the session a full timeout, without a sign of life.
+    fn renew(&self, session: &Session, now_ms: i64) {
         let expires = self.bucket(now_ms + i64::from(session.timeout_ms()));
         // Concurrent touches differ by less than a bucket. The time only moves forward.
         if expires > session.expires_at_ms() {
@@ -447,14 +464,21 @@ impl Sessions {
     pub fn touch_with(&self, session: &Arc<Session>, timeout_ms: i32, now_ms: i64) {
         let shorter = timeout_ms < session.timeout_ms();
         session.timeout_ms.store(timeout_ms, Ordering::Relaxed);
+        session.heard_ms.store(now_ms, Ordering::Relaxed);
         let expires = self.bucket(now_ms + i64::from(timeout_ms));
         session.expires_at_ms.store(expires, Ordering::Relaxed);
         session.given_ms.store(0, Ordering::Relaxed);
         if shorter {
-            let mut table = self.table.lock();
-            if expires < session.check_at_ms.load(Ordering::Relaxed) {
-                table.schedule_check(expires, session.clone());
-            }
+            self.shorten(session, now_ms + i64::from(timeout_ms));
+        }
+    }
+
+    /// Has the session time out at `at_ms`, unless it does so earlier.
+    pub fn shorten(&self, session: &Arc<Session>, at_ms: i64) {
+        let (mut table, expires) = (self.table.lock(), self.bucket(at_ms));
+        session.expires_at_ms.fetch_min(expires, Ordering::Relaxed);
+        if expires < session.check_at_ms.load(Ordering::Relaxed) {
+            table.schedule_check(expires, session.clone());
         }
     }
 
@@ -498,7 +522,7 @@ impl Sessions {
     /// Keeps a session that [`Sessions::expired`] returned, because another server decides when it expires. The session
     /// is checked again later.
     pub fn keep(&self, session: Arc<Session>, now_ms: i64) {
-        self.touch(&session, now_ms);
+        self.renew(&session, now_ms);
         let expires = session.expires_at_ms();
         self.table.lock().schedule_check(expires, session);
     }
@@ -533,15 +557,15 @@ impl Sessions {
         table.by_id.values().filter(|s| s.is_local()).count()
     }
 
-    /// The sessions that were last reported on that link, and less than their timeout ago, in the order of their ids.
-    pub fn reported_on(&self, link: LinkId, now_ms: i64) -> Vec<Arc<Session>> {
-        let is_reported = |session: &&Arc<Session>| {
-            let age_ms = now_ms - session.reported_at_ms.load(Ordering::Relaxed);
-            session.reporter.load(Ordering::Relaxed) == Owner::Link(link).code()
-                && age_ms < i64::from(session.timeout_ms())
-        };
+    /// The global sessions, in the order of their ids.
+    pub fn global(&self) -> Vec<Arc<Session>> {
         let table = self.table.lock();
-        let mut sessions: Vec<_> = table.by_id.values().filter(is_reported).cloned().collect();
+        let mut sessions: Vec<_> = table
+            .by_id
+            .values()
+            .filter(|s| !s.is_local())
+            .cloned()
+            .collect();
         drop(table);
         sessions.sort_unstable_by_key(|session| session.id);
         sessions

@@ -17,10 +17,9 @@ use base::memory::{Account, Reservation, STEP_BYTES};
 use bytes::BytesMut;
 use proto::quorum::{PacketKind, QuorumPacket};
 
-/// Packets are queued in batches of about this size, so that memory is returned as the socket drains.
-const BATCH_BYTES: usize = 1 << 20;
-/// Forwarded requests are sent in batches of about this size, so that other packets can go in between.
-const REQUEST_BATCH_BYTES: usize = 64 << 10;
+/// Packets are queued in batches of about this size, so that more urgent ones can go in between, and memory is returned
+/// as the socket drains.
+const BATCH_BYTES: usize = 64 << 10;
 
 /// Data that is too large to queue as bytes, and is generated in chunks.
 pub trait Chunks: Send {
@@ -47,6 +46,9 @@ pub(super) struct Batch {
 
 pub(super) struct SendQueue {
     items: VecDeque<Item>,
+    /// Heartbeats, which overtake all but the first `pinned` items.
+    urgent: Batch,
+    pinned: usize,
     /// Forwarded client requests. Sent only when `items` is empty.
     requests: VecDeque<Batch>,
     /// How many batches have left `requests`.
@@ -75,6 +77,8 @@ impl SendQueue {
     pub(super) fn new(account: &Account) -> SendQueue {
         SendQueue {
             items: VecDeque::new(),
+            urgent: Batch::default(),
+            pinned: 0,
             requests: VecDeque::new(),
             request_batches_dequeued: 0,
             bytes: 0,
@@ -122,12 +126,29 @@ impl SendQueue {
         bytes >= hooks::scaled(STEP_BYTES) && bytes > hooks::scaled(share())
     }
 
+    pub(super) fn push_urgent(&mut self, packet: &QuorumPacket) {
+        if !self.is_closed {
+            let added = self.urgent.add(|out| packet.encode(out));
+            self.set_bytes(self.bytes + added);
+        }
+    }
+
+    /// Keeps urgent packets behind everything that is queued now.
+    pub(super) fn pin_all(&mut self) {
+        self.pinned = self.items.len();
+    }
+
+    /// Takes the urgent packets, if it is their turn. Their bytes stay charged until [`SendQueue::sent`].
+    pub(super) fn take_urgent(&mut self) -> Option<Batch> {
+        (self.pinned == 0 && self.urgent.count > 0).then(|| std::mem::take(&mut self.urgent))
+    }
+
     pub(super) fn push_request(&mut self, put: impl FnOnce(&mut BytesMut)) {
         if self.is_closed {
             return;
         }
         let last = self.requests.back();
-        if last.is_none_or(|last| last.bytes.len() >= REQUEST_BATCH_BYTES) {
+        if last.is_none_or(|last| last.bytes.len() >= BATCH_BYTES) {
             self.requests.push_back(Batch::default());
         }
         let added = self.requests.back_mut().map_or(0, |last| last.add(put));
@@ -140,13 +161,18 @@ impl SendQueue {
         }
     }
 
-    /// Returns the next item to send, first moving it to the front of `items` if necessary.
+    /// Returns the next item to send, first moving it to the front of `items` if necessary. The item stays there,
+    /// because the caller may send only a part.
     pub(super) fn front(&mut self) -> Option<&mut Item> {
+        if let Some(urgent) = self.take_urgent() {
+            self.items.push_front(Item::Packets(urgent));
+        }
         if self.items.is_empty() {
             let requests = self.requests.pop_front().map(Item::Packets);
             self.request_batches_dequeued += i64::from(requests.is_some());
             self.items.extend(requests);
         }
+        self.pinned = self.pinned.max(1).min(self.items.len());
         self.items.front_mut()
     }
 
@@ -154,6 +180,7 @@ impl SendQueue {
     pub(super) fn pop(&mut self) -> Option<Item> {
         self.front();
         let item = self.items.pop_front();
+        self.pinned = self.pinned.saturating_sub(1);
         self.stub_in_progress = item.as_ref().and_then(Item::first_stub);
         item
     }
@@ -168,7 +195,8 @@ impl SendQueue {
 
     /// Whether nothing is left to send. Call while no item is being written.
     pub(super) fn is_drained(&self) -> bool {
-        let is_drained = self.items.is_empty() && self.requests.is_empty();
+        let is_drained =
+            self.items.is_empty() && self.requests.is_empty() && self.urgent.count == 0;
         assert!(
             !is_drained || self.bytes == 0,
             "an empty send queue is charged for {} bytes",
@@ -220,6 +248,7 @@ impl SendQueue {
     pub(super) fn close(&mut self) {
         self.is_closed = true;
         self.items.clear();
+        self.urgent = Batch::default();
         self.requests.clear();
         self.stub_in_progress = None;
         self.set_bytes(0);
@@ -290,6 +319,23 @@ mod tests {
         assert_eq!((account.used(), queue.first_stub()), (0, None));
         queue.push(&proposal(1001, 100_000));
         assert_eq!(drain(&mut queue), [proposal(1001, 100_000)]);
+    }
+
+    #[test]
+    fn urgent_packets_overtake_what_is_neither_pinned_nor_begun() {
+        let mut queue = SendQueue::new(&Account::with_limit(LIMIT));
+        let ping = |zxid| QuorumPacket::new(PacketKind::PING, zxid);
+        let zxids = |queue: &mut _| Vec::from_iter(drain(queue).iter().map(|packet| packet.zxid));
+        (1..=2).for_each(|zxid| queue.push(&proposal(zxid, BATCH_BYTES)));
+        queue.pin_all();
+        queue.push(&proposal(3, BATCH_BYTES));
+        (8..=9).for_each(|zxid| queue.push_urgent(&ping(zxid)));
+        assert_eq!(zxids(&mut queue), [1, 2, 8, 9, 3]);
+
+        (4..=5).for_each(|zxid| queue.push(&proposal(zxid, BATCH_BYTES)));
+        queue.front();
+        queue.push_urgent(&ping(9));
+        assert_eq!(zxids(&mut queue), [4, 9, 5]);
     }
 
     #[test]

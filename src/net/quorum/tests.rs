@@ -354,7 +354,8 @@ async fn chunks_for_disconnected_learners_are_bounded() {
         let (end, ended) = std::sync::mpsc::channel();
         let (mut output, remote) = (Vec::new(), SocketAddr::from(([10, 0, 0, host], 1)));
         let (pieces, silence) = (Box::new(Slow(ended)), LIMITS.snapshot_silence);
-        let writing = links.write_chunks(&mut output, remote, None, pieces, silence);
+        let queue = Mutex::new(SendQueue::new(&links.account));
+        let writing = links.write_chunks(&mut output, remote, &queue, pieces, silence);
         assert!(std::pin::pin!(writing).poll(&mut cx).is_pending());
         end
     };
@@ -461,17 +462,24 @@ impl Chunks for Unavailable {
 }
 
 #[test]
-fn keepalives_are_sent_while_a_chunk_is_unavailable() {
+fn urgent_packets_are_sent_while_a_chunk_is_unavailable() {
     test(async {
         let (mut output, mut far) = tokio::io::duplex(64);
         let (links, remote) = (links_with(usize::MAX), ([127, 0, 0, 1], 1).into());
         let (chunks, silence) = (Box::new(Unavailable), Duration::from_secs(600));
-        let mut received = [0; 6];
-        tokio::select! {
-            ended = links.write_chunks(&mut output, remote, Some(b"ab"), chunks, silence) => panic!("{ended:?}"),
-            read = far.read_exact(&mut received) => read.unwrap(),
+        let queue = Mutex::new(SendQueue::new(&links.account));
+        let pings = async {
+            for ping in [1, 2, 3].map(|zxid| QuorumPacket::new(PacketKind::PING, zxid)) {
+                queue.lock().push_urgent(&ping);
+                let mut received = BytesMut::new();
+                far.read_buf(&mut received).await.unwrap();
+                assert_eq!(QuorumPacket::decode(&mut received, 64), Ok(Some(ping)));
+            }
         };
-        assert_eq!(&received, b"ababab");
+        tokio::select! {
+            ended = links.write_chunks(&mut output, remote, &queue, chunks, silence) => panic!("{ended:?}"),
+            () = pings => {}
+        };
     });
 }
 

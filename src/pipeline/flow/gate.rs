@@ -1,13 +1,12 @@
 //! The gate: **a member responds to a client only while the client's session cannot have expired elsewhere.**
 //!
-//! A client gives up its locks once it has received nothing for two thirds of its session timeout. A leader counts a
-//! member's sessions as alive up to the last contact with that member, so none expires before a whole timeout after
-//! the contact. A member may therefore respond for a third of the timeout after its last contact with the quorum. The
-//! **lease** is a quarter, which leaves the rest for the response to arrive.
+//! A member may respond for a quarter of the session timeout after its last contact with the quorum: the **lease**.
+//! `zab/PROTOCOL.md` shows why the client then gives up its locks before any leader expires the session.
 //!
 //! | | Requests | Output |
 //! |---|---|---|
 //! | The member has no leader. | wait | is sent while the lease lasts |
+//! | The other members have fallen silent. | wait, except for pings | is sent while the lease lasts |
 //! | The leader is handing over. | wait | is sent while the lease lasts |
 //! | The lease has run out. | wait | waits |
 //!
@@ -21,16 +20,17 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::ids::ConnId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
+use datatree::session::lease::{self, lease_ms};
 
 use crate::clock::SessionClock;
 
-/// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get this lease too.
-const LEASE_MS_MIN: i64 = 1000;
+/// Each renewal raises the estimate of the contact's age by at most this, so that a single stall counts for little.
+const AGE_STEP_MS: i64 = 100;
 /// Half of ClickHouse's timeout for an operation.
 const HOLD_MS_MAX: i64 = 5000;
 const NEVER: i64 = i64::MAX;
@@ -44,6 +44,10 @@ pub struct Gate {
     leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
+    /// For how long connections are held because the other members are silent. Otherwise 0.
+    patience_ms: AtomicI64,
+    /// How old the contact usually is when it is renewed.
+    contact_age_ms: AtomicI64,
     waiters: Mutex<BTreeMap<ConnId, Waker>>,
 }
 
@@ -55,6 +59,8 @@ impl Gate {
             contact_ms: AtomicI64::new(NEVER),
             leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
+            patience_ms: AtomicI64::new(0),
+            contact_age_ms: AtomicI64::new(0),
             waiters: Mutex::default(),
         }
     }
@@ -68,13 +74,39 @@ impl Gate {
                 self.leased_at_ms.store(self.now_ms(), Ordering::Release);
             }
             self.contact_ms.store(contact_ms, Ordering::Release);
+            let age_ms_max = self.contact_age_ms.load(Ordering::Relaxed) + AGE_STEP_MS;
+            let age_ms = (self.now_ms() - contact_ms).clamp(0, age_ms_max);
+            self.contact_age_ms.store(age_ms, Ordering::Relaxed);
             self.wake_all();
         }
     }
 
+    /// `i64::MAX` in a role without leases.
+    pub fn contact_ms(&self) -> i64 {
+        self.contact_ms.load(Ordering::Acquire)
+    }
+
+    /// The shortest session that this member can serve at its distance from the quorum.
+    pub(crate) fn timeout_ms_min(&self) -> i32 {
+        let timeout_ms = lease::timeout_ms_min(self.contact_age_ms.load(Ordering::Relaxed));
+        timeout_ms.try_into().unwrap_or(i32::MAX)
+    }
+
+    /// Call when a role ends because the other members are silent. Nothing suggests that one of them serves, and a Java
+    /// server would keep its clients for `sync_limit`.
+    pub fn ride_out_silence(&self, sync_limit: Duration) {
+        self.patience_ms
+            .store(sync_limit.as_millis() as i64, Ordering::Release);
+    }
+
+    /// Whether a ping gets its response although the gate is shut.
+    pub(crate) fn passes_pings(&self, timeout_ms: i32) -> bool {
+        self.patience_ms.load(Ordering::Acquire) > 0 && self.has_lease(timeout_ms)
+    }
+
     /// Whether the current or the last role has had a lease.
     pub(crate) fn is_leased(&self) -> bool {
-        self.contact_ms.load(Ordering::Acquire) != NEVER
+        self.contact_ms() != NEVER
     }
 
     /// Makes all requests wait. The earliest time counts if the gate is already shut.
@@ -85,6 +117,7 @@ impl Gate {
     /// Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub(crate) fn open(&self) {
         self.shut_at_ms.store(NEVER, Ordering::Release);
+        self.patience_ms.store(0, Ordering::Release);
     }
 
     /// Has all held connections check the gate again.
@@ -128,6 +161,7 @@ impl Gate {
     /// with each request that it sends.
     pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
         let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
+        let hold_ms = hold_ms.max(self.patience_ms.load(Ordering::Acquire));
         let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
         let lease_end_ms = self.lease_end_ms(timeout_ms);
         let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));
@@ -145,11 +179,6 @@ impl Gate {
     fn now_ms(&self) -> i64 {
         self.clock.now().as_millis() as i64
     }
-}
-
-#[inline]
-fn lease_ms(timeout_ms: i32) -> i64 {
-    (i64::from(timeout_ms) / 4).max(LEASE_MS_MIN)
 }
 
 #[cfg(test)]

@@ -204,9 +204,11 @@ impl LearnerRequests<'_> {
         let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {
             return false;
         };
+        let now_ms = self.context.now_ms();
         self.context
             .sessions
-            .touch_with(&session, timeout_ms, self.context.now_ms());
+            .touch_with(&session, timeout_ms, now_ms);
+        self.forwarder.touched(&session, now_ms);
         session.move_to(link, server_byte, self.prep.prepared().unwrap_or_default());
         if server_byte.is_none() && self.forwarder.fences() {
             self.sync.schedule_flush(self.submit_fence(link, id));

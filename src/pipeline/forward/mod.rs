@@ -53,6 +53,8 @@ pub struct Forwarder {
     forward: OnceLock<Arc<dyn Forward>>,
     numbers: RequestNumbers,
     waiting: Mutex<Waiters>,
+    /// The sessions that were touched since the other members were last told. Outlives roles.
+    touched: Mutex<Vec<Arc<Session>>>,
     /// Outlives roles. No other lock is taken under this one.
     periods: Mutex<ServingPeriods>,
     joined_at: AtomicI64,
@@ -85,8 +87,6 @@ struct Waiters {
     synced: VecDeque<Synced>,
     /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
     unreported_syncs: Vec<Zxid>,
-    /// Sessions touched since the last report to the leader.
-    touched: Vec<Arc<Session>>,
     /// The number and the permit of each write that is not delivered yet, even if its connection has closed.
     writes: VecDeque<(i32, Permit)>,
 }
@@ -169,6 +169,7 @@ impl Forwarder {
                 done: AtomicI32::new((wall_ms - 1) as i32),
             },
             waiting: Mutex::default(),
+            touched: Mutex::default(),
             periods: Mutex::default(),
             joined_at: AtomicI64::new(NO_ZXID),
             has_suspended: AtomicBool::new(false),
@@ -422,16 +423,16 @@ impl Forwarder {
         self.waiting.lock().synced.pop_front()
     }
 
-    /// On a learner: queues a global session for the next ping response to the leader.
-    pub(crate) fn touched(&self, session: &Arc<Session>) {
-        if self.context.role() == Role::Learner && !session.is_local() && session.mark_touched() {
-            self.waiting.lock().touched.push(session.clone());
+    /// In an ensemble: queues a global session for a learner's next ping response, or a leader's next ping.
+    pub(crate) fn touched(&self, session: &Arc<Session>, at_ms: i64) {
+        if self.forward.get().is_some() && !session.is_local() && session.mark_touched(at_ms) {
+            self.touched.lock().push(session.clone());
         }
     }
 
-    /// Takes the sessions to list in the response to the leader's ping.
+    /// Takes the queued sessions, with their timeouts.
     pub fn take_touched(&self) -> Vec<(SessionId, i32)> {
-        let touched = std::mem::take(&mut self.waiting.lock().touched);
+        let touched = std::mem::take(&mut *self.touched.lock());
         touched
             .iter()
             .filter(|_| !is_enabled(InjectedBug::TouchesLost))

@@ -166,10 +166,19 @@ impl<'b> FrameReader<'_, 'b> {
         );
         match state.timeout_ms() {
             Some(ms) if !self.context.gate.is_open(ms, now_ms) && state.takes_requests() => {
-                Err(Blocked::Quorum)
+                let passes = self.is_lone_ping() && self.context.gate.passes_pings(ms);
+                passes.then_some(()).ok_or(Blocked::Quorum)
             }
             _ => Ok(()),
         }
+    }
+
+    #[cold]
+    fn is_lone_ping(&self) -> bool {
+        let mut request = self.beginning();
+        let is_ping =
+            jute::read::<RequestHeader>(&mut request).is_ok_and(|header| header.op == OpCode::PING);
+        is_ping && request.is_empty() && self.router.state.queue.is_empty()
     }
 
     /// Splits off the next frame. `None` if more input is needed, or if the input ends the connection.

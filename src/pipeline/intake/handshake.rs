@@ -67,7 +67,7 @@ pub(crate) fn connect(
         context,
         client,
         state,
-        timeout_ms: request.time_out.clamp(
+        timeout_ms: request.time_out.max(context.gate.timeout_ms_min()).clamp(
             settings.session_timeout_ms_min,
             settings.session_timeout_ms_max,
         ),
@@ -293,7 +293,7 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
     let session = is_alive.then(track);
     if let Some(session) = &session {
         // A ping response with the old timeout may have been sent after the revalidation request.
-        stages.forwarder.touched(session);
+        stages.forwarder.touched(session, context.now_ms());
     }
     let client = match question.requester {
         Requester::Client(client) => client,
@@ -363,8 +363,13 @@ fn lacks_space_for_fence(batch: &Batch<'_>, id: SessionId) -> bool {
 }
 
 /// Submits the [`fence`] of a resumed session, if one is needed. Returns the request number.
-fn submit_fence(batch: &mut Batch<'_>, client: &Arc<Client>, session: &Session) -> Option<i32> {
+fn submit_fence(
+    batch: &mut Batch<'_>,
+    client: &Arc<Client>,
+    session: &Arc<Session>,
+) -> Option<i32> {
     let forwarder = batch.stages.forwarder;
+    forwarder.touched(session, session.heard_ms());
     let may_have_moved = !session.is_local() && forwarder.fences();
     // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this
     // server are awaited even if moves are not logged.

@@ -143,6 +143,50 @@ fn held_session_is_reported_to_the_new_leader() {
 }
 
 #[test]
+fn change_of_role_is_no_sign_of_life() {
+    let (_, learner, peer) = learner_with_client();
+    let (pipeline, session) = (learner.pipeline(), peer.client.session().unwrap());
+    assert!(responds(&learner, &peer));
+    pipeline.forwarder.take_touched();
+    pipeline.hold_clients(None);
+    pipeline.learn(Epoch(2));
+    pipeline
+        .session_tracker()
+        .repeat_touches(session.touched_ms() + 1);
+    assert_eq!(pipeline.forwarder.take_touched(), []);
+    pipeline
+        .session_tracker()
+        .repeat_touches(session.touched_ms());
+    assert_eq!(pipeline.forwarder.take_touched(), [(session.id, 4000)]);
+}
+
+#[test]
+fn member_that_rides_out_a_silence_answers_pings_while_its_lease_lasts() {
+    let (_, learner, peer) = learner_with_client();
+    let pipeline = learner.pipeline();
+    renew(&learner);
+    pipeline.gate.ride_out_silence(Duration::from_secs(600));
+    pipeline.hold_clients(None);
+    pipeline.close_overdue_at(pipeline.now_ms() + 9000);
+    assert!(responds(&learner, &peer));
+    let read = pipeline.receive(&peer.client, &[ping(), get(1, "/")].concat(), None);
+    assert_eq!(read.blocked, Some(Blocked::Quorum));
+    pipeline.gate.set_contact_age(STALE_MS);
+    assert!(is_held(&learner, &peer));
+}
+
+#[test]
+fn distant_member_grants_a_timeout_that_its_lease_can_cover() {
+    let gate = crate::flow::gate::Gate::new(crate::clock::SessionClock::start());
+    let contact = Instant::now();
+    std::thread::sleep(Duration::from_millis(700));
+    gate.set_quorum_contact(Some(contact));
+    assert_eq!(gate.timeout_ms_min(), 0, "one late renewal");
+    (0..6).for_each(|_| gate.set_quorum_contact(Some(contact)));
+    assert_eq!(gate.timeout_ms_min(), 4200);
+}
+
+#[test]
 fn session_that_expired_meanwhile_loses_its_connection() {
     let (mut leader, mut learner, peer) = learner_with_client();
     learner.pipeline().hold_clients(None);

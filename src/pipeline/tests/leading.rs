@@ -127,23 +127,29 @@ fn late_touch_from_old_server_keeps_new_timeout() {
 }
 
 #[test]
-fn silent_learner_is_credited_only_with_sessions_that_it_reported_lately() {
+fn session_outlives_its_timeout_while_a_report_is_missing() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
-    let peer = client_of(&mut learner, &mut leader);
-    let id = peer.client.session().unwrap().id;
+    let id = client_of(&mut learner, &mut leader)
+        .client
+        .session()
+        .unwrap()
+        .id;
     let pipeline = leader.pipeline();
-    let (sessions, tracker) = (pipeline.sessions(), pipeline.session_tracker());
-    tracker.touch_remote(LINK, id, 4000);
-    let (session, now_ms) = (sessions.get(id).unwrap(), pipeline.now_ms());
-    assert_eq!(sessions.reported_on(LINK, 0).len(), 1);
-    assert!(sessions.reported_on(LINK, now_ms + 4000).is_empty());
-
-    sessions.touch_with(&session, 600_000, -300_000);
-    let deadline_ms = session.expires_at_ms();
-    tracker.touch_sessions_of(LinkId(LINK.0 + 1));
-    assert_eq!(session.expires_at_ms(), deadline_ms);
-    tracker.touch_sessions_of(LINK);
-    assert!(session.expires_at_ms() >= now_ms + 600_000);
+    let (session, heard_ms) = (pipeline.sessions().get(id).unwrap(), pipeline.now_ms());
+    pipeline.sessions().touch(&session, heard_ms);
+    let report = datatree::session::lease::LastReport {
+        complete_ms: heard_ms + 1000,
+        arrived_ms: heard_ms + 1500,
+    };
+    pipeline
+        .liveness
+        .record_report(base::ids::ServerId(2), report);
+    for (after_ms, has_expired) in [(5400, false), (5900, true)] {
+        pipeline
+            .session_tracker()
+            .check_sessions(heard_ms + after_ms);
+        assert_eq!(session.is_closing(), has_expired);
+    }
 }
 
 /// Java's leader rejects such reads too: the client could miss what the session did on another server.

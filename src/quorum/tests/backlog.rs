@@ -106,7 +106,7 @@ impl Learner {
         for cxid in 0..writes {
             assert!(self.say(long_write(cxid)).await);
         }
-        self.say(forwarded::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]))
+        self.say(ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]))
             .await;
         until(is_heard).await;
     }
@@ -212,10 +212,7 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
         };
         follower.say(&[revalidate(answer.encode())]).await;
         observer.hears(PacketKind::REVALIDATE).await;
-        member
-            .pipeline
-            .session_tracker()
-            .relay_touch(LinkId(9), session);
+        member.pipeline.session_tracker().relay_touch(session);
     }
     let reported = member.pipeline.forwarder.take_touched();
     member.leave();
@@ -239,10 +236,7 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     let request = QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode());
     observer.say(request).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
-    member
-        .pipeline
-        .session_tracker()
-        .relay_touch(LinkId(9), SESSION);
+    member.pipeline.session_tracker().relay_touch(SESSION);
     let reported = member.pipeline.forwarder.take_touched();
     member.leave();
     member.pipeline.sync.stop();
@@ -350,7 +344,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
         let record = jute::to_vec(&removal).unwrap();
         write(cxid, OpCode::REMOVE_RECURSIVE, record).encode(&mut bytes);
     }
-    forwarded::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
+    ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
     follower.stream.write_all(&bytes).await.unwrap();
     until(|| session.timeout_ms() == 5000).await;
     let prepared = member.pipeline.prep.prepared().unwrap();
@@ -477,4 +471,13 @@ async fn windows_of_all_learners_fit_in_the_backlogs_of_the_leader() {
     let mut java = Learner::join(&member, 9888, kind, 20).await;
     assert_eq!(java.hears(PacketKind::PING).await.data_or_empty(), [0; 0]);
     stop(&member, disk);
+}
+
+fn ping_response(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
+    let touch = |&(SessionId(session_id), timeout_ms): &_| Touch {
+        session_id,
+        timeout_ms,
+    };
+    let touches = Vec::from_iter(touched.iter().map(touch));
+    QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touches))
 }

@@ -50,7 +50,7 @@ impl World {
             Output::Deliver(zxid) => self.deliver(node, zxid),
             Output::Forwarded(link, packet) => self.handle_forwarded(node, link, &packet, inputs),
             // The servers of this simulator have no clients.
-            Output::SyncedHere | Output::Silent(_) => {}
+            Output::SyncedHere | Output::Reported(..) => {}
             // The checkers compare the trees here.
             Output::MeasureTree(_) => {}
             // Leaders in this simulator generate their own writes.

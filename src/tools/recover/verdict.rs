@@ -5,6 +5,7 @@ use proto::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use zab::quorum::is_quorum;
+use zab::vote;
 
 /// What a query told about another member.
 #[derive(Debug)]
@@ -117,24 +118,14 @@ impl Survey {
     }
 
     fn may_vote(&self, id: ServerId) -> bool {
-        let witnesses = self
-            .survivors()
-            .map(|(_, report)| report)
-            .chain([&self.own]);
-        let had_data = self
-            .reports()
-            .any(|(_, report)| report.record.had_data.contains(&id));
-        let reached = witnesses.map(|witness| {
-            witness
-                .record
-                .reached
-                .get(&id)
-                .copied()
-                .min(Some(position(witness)))
-        });
-        let reached = reached.max().flatten();
+        let mut reports = self.reports();
+        let had_data = reports.any(|(_, report)| report.record.had_data.contains(&id));
+        let reach = |report: &HistoryReport| vote::history(report.current_epoch, report.last);
         let votes = |report: &HistoryReport| {
-            let is_stale = Some(position(report)) < reached;
+            let mut witnesses = self.survivors().chain([(self.id, &self.own)]);
+            let is_stale = witnesses.any(|(_, other)| {
+                vote::is_stale(reach(report), other.record.reached.get(&id), reach(other))
+            });
             !(report.record.has_lost_data || is_stale || (report.record.is_imported && had_data))
         };
         let is_opaque = |(other, response): &(ServerId, Response)| {
@@ -149,11 +140,6 @@ impl Survey {
 fn confirmed(report: &HistoryReport) -> Option<EnsembleId> {
     let identity = report.record.identity?;
     identity.is_confirmed.then_some(identity.id)
-}
-
-/// As in [`Trailer::history`](proto::identity::Trailer::history).
-fn position(report: &HistoryReport) -> Zxid {
-    report.last.max(Zxid::new(report.current_epoch, 0))
 }
 
 /// Histories are ordered as in an election.

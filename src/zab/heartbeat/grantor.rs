@@ -7,7 +7,7 @@ use proto::lease::Lease;
 
 use super::Heartbeat;
 use crate::role::Ctx;
-use crate::{Output, Timestamp};
+use crate::{Output, Timestamp, pop_if};
 
 /// A learner is silent once this many intervals pass without a response.
 const SILENT_INTERVALS: u64 = 4;
@@ -22,10 +22,12 @@ pub(crate) struct Grantor {
     pending_pings: VecDeque<Timestamp>,
     /// When the last ping with a response was sent.
     confirmed: Timestamp,
-    responses: u64,
-    responded_at: Timestamp,
-    /// There was a response since the last [`Output::Silent`].
-    is_responsive: bool,
+    /// How many responses the last lease has covered, and when the later ones arrived.
+    covered: i64,
+    uncovered: VecDeque<Timestamp>,
+    responded_at: Option<Timestamp>,
+    /// When the first response of a new or silent learner arrived, until a lease covers that response.
+    waits_since: Option<Timestamp>,
 }
 
 impl Grantor {
@@ -36,17 +38,18 @@ impl Grantor {
         heartbeat: Heartbeat,
         ctx: &mut Ctx<'_>,
     ) -> Grantor {
-        let grantor = Grantor {
+        let mut grantor = Grantor {
             link,
             interval_ms: heartbeat.interval_ms,
             takes_leases,
             pending_pings: VecDeque::new(),
             confirmed: Timestamp::default(),
-            responses: 0,
-            responded_at: ctx.now,
-            is_responsive: false,
+            covered: 0,
+            uncovered: VecDeque::new(),
+            responded_at: None,
+            waits_since: None,
         };
-        grantor.send_lease(ctx.now, ctx);
+        grantor.renew(ctx.now, ctx);
         grantor
     }
 
@@ -58,37 +61,43 @@ impl Grantor {
         self.pending_pings.push_back(now);
     }
 
-    /// Returns true if the learner is new or was silent. Its clients are waiting, so the lease should be renewed now.
-    pub(crate) fn responded(&mut self, now: Timestamp) -> bool {
+    /// Call after the response has gone to the driver. Returns true if the learner is new or was silent, so that its
+    /// clients may be waiting for a lease.
+    pub(crate) fn responded(&mut self, ctx: &mut Ctx<'_>) -> bool {
         if let Some(sent_at) = self.pending_pings.pop_front() {
             self.confirmed = sent_at;
         }
-        self.responses += 1;
-        self.responded_at = now;
-        !std::mem::replace(&mut self.is_responsive, true)
+        if !self.takes_leases {
+            return false;
+        }
+        ctx.out.push(Output::Reported(self.link, self.confirmed));
+        self.uncovered.push_back(ctx.now);
+        let before = self.responded_at.replace(ctx.now);
+        let was_silent =
+            before.is_none_or(|at| ctx.now >= at.after(SILENT_INTERVALS * self.interval_ms));
+        if was_silent {
+            self.waits_since = Some(ctx.now);
+        }
+        was_silent
     }
 
-    /// `contact` is this server's own.
+    /// Whether the learner waits for a lease that this contact allows.
+    pub(crate) fn is_due(&self, contact: Timestamp) -> bool {
+        self.waits_since.is_some_and(|at| at < contact)
+    }
+
+    /// `contact` is this server's own. The touches of earlier responses went out with the ping or the report that
+    /// earned that contact.
     pub(crate) fn renew(&mut self, contact: Timestamp, ctx: &mut Ctx<'_>) {
-        if ctx.now >= self.responded_at.after(SILENT_INTERVALS * self.interval_ms) {
-            self.report_silence(ctx.out);
+        while pop_if(&mut self.uncovered, |at| *at < contact).is_some() {
+            self.covered += 1;
         }
-        self.send_lease(contact, ctx);
-    }
-
-    /// The learner may go on responding to clients for the rest of its lease, without reporting their sessions.
-    pub(crate) fn report_silence(&mut self, out: &mut Vec<Output>) {
-        if std::mem::take(&mut self.is_responsive) && self.takes_leases {
-            out.push(Output::Silent(self.link));
-        }
-    }
-
-    fn send_lease(&self, contact: Timestamp, ctx: &mut Ctx<'_>) {
+        self.waits_since.take_if(|at| *at < contact);
         if self.takes_leases {
             let lease = Lease {
-                interval_ms: self.interval_ms,
-                responses: self.responses,
-                lag_ms: self.responded_at.ms_since(contact),
+                interval_ms: self.interval_ms as i64,
+                responses: self.covered,
+                lag_ms: 0,
             };
             ctx.send(self.link, lease.to_packet());
         }

@@ -14,7 +14,7 @@ use proto::quorum::NO_ZXID;
 
 use super::{Heartbeat, Suspicion};
 use crate::role::{Ctx, End};
-use crate::{Output, Timestamp};
+use crate::{Output, Timestamp, pop_if};
 
 #[derive(Debug)]
 pub(crate) struct Monitor {
@@ -31,12 +31,14 @@ pub(crate) struct Monitor {
     responses: VecDeque<Timestamp>,
     /// How many responses came before those.
     forgotten: u64,
+    /// The zxids of pings that have overtaken proposals, and when those pings arrived.
+    announced: VecDeque<(Zxid, Timestamp)>,
 }
 
 impl Monitor {
     /// The leader's settings may differ from this server's. Then the longer timeout applies.
     pub(crate) fn new(own: Heartbeat, first: Lease, now: Timestamp) -> Monitor {
-        let interval_ms = first.interval_ms.clamp(1, u64::from(u32::MAX));
+        let interval_ms = first.interval_ms.clamp(1, i64::from(u32::MAX)) as u64;
         let timeout_ms_min = Heartbeat::PINGS_PER_TIMEOUT * interval_ms;
         Monitor {
             interval_ms,
@@ -47,6 +49,7 @@ impl Monitor {
             reported_at: now,
             responses: VecDeque::new(),
             forgotten: 0,
+            announced: VecDeque::new(),
         }
     }
 
@@ -79,15 +82,28 @@ impl Monitor {
         self.check_at = now.after(2 * self.interval_ms);
     }
 
+    pub(crate) fn overtaken(&mut self, pinged: Zxid, now: Timestamp) {
+        self.announced.push_back((pinged, now));
+    }
+
+    /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its clients read.
     pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut Ctx<'_>) {
-        let Some(index) = lease.responses.checked_sub(self.forgotten + 1) else {
+        let last = ctx.disk.log().last();
+        while pop_if(&mut self.announced, |(zxid, _)| *zxid <= last).is_some() {}
+        let behind_ms = self
+            .announced
+            .front()
+            .map_or(0, |(_, at)| ctx.now.ms_since(*at));
+        let Some(index) = (lease.responses as u64).checked_sub(self.forgotten + 1) else {
             return;
         };
         if let Some(sent_at) = self.responses.get(index as usize).copied() {
             self.responses.drain(..index as usize);
             self.forgotten += index;
-            let contact = Timestamp(sent_at.0.saturating_sub(lease.lag_ms));
-            ctx.detector.advance_contact(contact);
+            let contact = Timestamp(sent_at.0.saturating_sub(lease.lag_ms as u64));
+            if behind_ms <= ctx.sync_ms() {
+                ctx.detector.advance_contact(contact);
+            }
         }
     }
 
@@ -117,11 +133,12 @@ impl Monitor {
                 epoch,
                 silence_ms,
             });
+            ctx.detector.has_met_silence = true;
             return End::look(format!(
                 "nothing heard from the leader for {silence_ms} ms (election.failureTimeoutMs)"
             ));
         }
-        // Pings may be queued behind proposals. The leader still needs the sessions, and a sign of life.
+        // A large packet may delay the pings. The leader still needs the sessions, and a sign of life.
         if now >= self.reported_at.after(2 * self.interval_ms) {
             self.reported_at = now;
             ctx.out.push(Output::AnswerPing(link, Zxid(NO_ZXID)));

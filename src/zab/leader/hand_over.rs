@@ -336,7 +336,7 @@ impl Leader {
     fn announce(&mut self, successor: ServerId, ctx: &mut Ctx<'_>) -> Phase {
         tracing::info!("server {successor} is the next leader");
         for link in self.links_where(|learner| !learner.is_live() || learner.trailer.is_none()) {
-            self.forget(link, ctx);
+            self.forget(link);
             ctx.out.push(Output::Close(link));
         }
         for link in self.links.keys() {

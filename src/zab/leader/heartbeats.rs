@@ -14,10 +14,10 @@ use crate::role::{Ctx, End};
 const SILENT_TIMEOUTS: u64 = 3;
 
 impl Leader {
-    /// Call when the epoch is established. A quorum has acknowledged NEWLEADER, which was sent after the election.
+    /// Call when the epoch is established.
     pub(super) fn start_heartbeats(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.config.heartbeat.is_some() {
-            ctx.detector.advance_contact(self.elected_at);
+            ctx.detector.has_met_silence = false;
             self.update_contact(ctx);
             self.next_heartbeat = Some(ctx.now);
         }
@@ -39,14 +39,24 @@ impl Leader {
 
     /// A live learner responded to a ping.
     pub(super) fn heartbeat_response(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        let learner = self.links.get_mut(&link);
-        let Some(grantor) = learner.and_then(|learner| learner.grantor.as_mut()) else {
+        let Some(learner) = self
+            .links
+            .get_mut(&link)
+            .filter(|learner| learner.grantor.is_some())
+        else {
             return;
         };
-        let is_waiting = grantor.responded(ctx.now);
+        if learner.responded(ctx) {
+            // The lease needs a ping that is later than this response.
+            self.next_heartbeat = self.next_heartbeat.min(Some(ctx.now.after(1)));
+        }
         let contact = self.update_contact(ctx);
-        if is_waiting && let Some(learner) = self.links.get_mut(&link) {
-            learner.renew_lease(contact, ctx);
+        let grantors = self
+            .links
+            .values_mut()
+            .filter_map(|learner| learner.grantor.as_mut());
+        for grantor in grantors.filter(|grantor| grantor.is_due(contact)) {
+            grantor.renew(contact, ctx);
         }
     }
 
@@ -79,7 +89,7 @@ impl Leader {
 
     /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the
     /// ensemble if the followers hear the pings but cannot respond, because they would never start an election.
-    fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &Ctx<'_>) -> Result<(), End> {
+    fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let silence_ms_max = SILENT_TIMEOUTS * heartbeat.timeout_ms;
         let is_heard = |learner: &LearnerLink| {
             let is_monitored = learner.is_live() && learner.trailer.is_some();
@@ -100,6 +110,7 @@ impl Leader {
         }
         let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
         if ctx.configs.met(is_connected) {
+            ctx.detector.has_met_silence = true;
             // The followers may hear this server, and would vote for it again.
             Err(End::StepDown("too few followers respond"))
         } else {

@@ -10,7 +10,7 @@ use crate::learner_link::{
     IdConflict, LearnerLink, Phase as LinkPhase, decided_id_conflicts, may_sync, of_server,
 };
 use crate::role::{Ctx, End, simple};
-use crate::{HistoryForm, Output, Timestamp, identity};
+use crate::{HistoryForm, Output, Timestamp, identity, vote};
 
 impl Leader {
     pub(super) fn greeted(
@@ -189,9 +189,7 @@ impl Leader {
         for (id, durable) in acked.chain([(self.id, ctx.disk.durable())]) {
             reached.insert(
                 id,
-                durable
-                    .min(self.proposals.committed())
-                    .max(Zxid::new(epoch, 0)),
+                vote::position(epoch, durable, self.proposals.committed()),
             );
         }
         reached.retain(|id, _| ctx.configs.lists(*id));

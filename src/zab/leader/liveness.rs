@@ -17,7 +17,7 @@ impl Leader {
             _ => last,
         };
         for (link, learner) in self.links.iter_mut().filter(|(_, learner)| whom(learner)) {
-            // The learner's response confirms that it has received everything up to this zxid.
+            // The learner's response says how much it has received, up to this zxid.
             let sent = match learner.phase {
                 LinkPhase::Syncing { position, .. } | LinkPhase::Synced { position } => position,
                 LinkPhase::Live { .. } => last,
@@ -37,7 +37,7 @@ impl Leader {
         }
     }
 
-    /// A learner answered a ping, and so has received everything proposed before the ping. The learner's ACK timeout
+    /// A learner answered a ping, and has received everything up to the response's zxid. The learner's ACK timeout
     /// starts now and no earlier, because a proposal may be queued behind everything else that the follower was
     /// missing.
     pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: Timestamp) {

@@ -1,6 +1,6 @@
 //! The learner's heartbeats: when the [`Monitor`] applies. See [`crate::heartbeat`].
 
-use base::ids::LinkId;
+use base::ids::{LinkId, Zxid};
 use proto::lease::Lease;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -10,23 +10,33 @@ use crate::role::{Ctx, End};
 use crate::{PeerConfig, Timestamp};
 
 impl Learner {
-    /// Call for each packet from the leader. Returns true for a LEASE, which needs no other handling. A LEASE does not
-    /// restart `syncLimit` either, because a leader whose disk hangs may send nothing but keepalives.
-    pub(super) fn monitor_packet(&mut self, packet: &QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
+    /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`. Packets that overtake
+    /// proposals do not, because a leader whose disk hangs may send nothing else. A ping gets the zxid that has arrived.
+    pub(super) fn monitor_packet(&mut self, packet: &mut QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
         let is_lease = packet.kind == PacketKind::LEASE;
         let lease = is_lease.then(|| Lease::from_packet(packet)).flatten();
+        let is_ping = packet.kind == PacketKind::PING && matches!(self.phase, Phase::Serving(_));
+        let (pinged, last) = (Zxid(packet.zxid), ctx.disk.log().last());
+        let is_ahead =
+            is_ping && self.is_upstream_ferrokeeper && pinged.counter() != 0 && pinged > last;
+        if is_ahead {
+            packet.zxid = last.0;
+        }
         if let Some(monitor) = &mut self.monitor {
             monitor.heard(ctx);
             if let Some(lease) = lease {
                 monitor.renew(lease, ctx);
-            } else if packet.kind == PacketKind::PING && matches!(self.phase, Phase::Serving(_)) {
+            } else if is_ping {
                 monitor.responded(ctx.now);
+            }
+            if is_ahead {
+                monitor.overtaken(pinged, ctx.now);
             }
         } else if let Phase::Acknowledged(_) = self.phase {
             let both = ctx.config.heartbeat.zip(lease);
             self.monitor = both.map(|(own, lease)| Monitor::new(own, lease, ctx.now));
         }
-        is_lease
+        !is_lease && !is_ahead && packet.kind != PacketKind::SESSIONS
     }
 
     pub(crate) fn unread(&mut self, link: LinkId, now: Timestamp) {

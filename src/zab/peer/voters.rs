@@ -14,8 +14,7 @@
 //! Java server.
 //!
 //! Less data counts like none. The leader tells its learners which committed zxid each voter has acknowledged, and
-//! notifications repeat these positions. A member whose history ends before its position is **stale**. Only a voter
-//! with a longer history is believed, so the best history of all is never stale, however the volumes were restored.
+//! notifications repeat these positions. A member whose history ends before its position is **stale**.
 
 use base::ids::{Epoch, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -24,7 +23,7 @@ use proto::identity::Trailer;
 
 use super::{Peer, Role};
 use crate::role::End;
-use crate::{Mark, Output};
+use crate::{Mark, Output, vote};
 
 impl Peer {
     /// Takes over what another member knows about who has had data.
@@ -72,12 +71,13 @@ impl Peer {
     }
 
     fn is_stale(&self, witness: ServerId, said: &Trailer) -> bool {
-        let (quorum, reached) = (
-            self.configs.quorum(),
-            said.record.reached.get(&self.config.id),
-        );
-        Some(self.disk.history()) < reached.copied().min(said.history)
-            && quorum.is_voter(witness)
+        let quorum = self.configs.quorum();
+        let position = said.record.reached.get(&self.config.id);
+        vote::is_stale(
+            self.disk.history(),
+            position,
+            said.history.unwrap_or_default(),
+        ) && quorum.is_voter(witness)
             && quorum.has_weight(witness)
             && self.serving().is_none()
             && !is_enabled(InjectedBug::OldCopyVotes)

@@ -36,7 +36,7 @@ fn contact_age_ms(cluster: &Cluster, id: i64) -> u64 {
     cluster.now.ms_since(cluster.peer(id).contact().unwrap())
 }
 
-fn lease(responses: u64, lag_ms: u64) -> Input {
+fn lease(responses: i64, lag_ms: i64) -> Input {
     let lease = Lease {
         interval_ms: 100,
         responses,
@@ -87,7 +87,7 @@ fn healthy_members_keep_their_leader_and_a_recent_contact() {
     let mut cluster = cluster(5);
     for _ in 0..300 {
         cluster.jump();
-        assert!((1..=5).all(|id| contact_age_ms(&cluster, id) <= 200));
+        assert!((1..=5).all(|id| contact_age_ms(&cluster, id) <= 300));
         assert!(!cluster.peer(5).is_contact_overdue(cluster.now));
     }
     assert_eq!(cluster.established.len(), 1);
@@ -132,20 +132,13 @@ fn follower_that_suspects_alone_deposes_nobody() {
 }
 
 #[test]
-fn learner_that_is_not_heard_is_reported_once_and_loses_its_lease() {
+fn learner_that_is_not_heard_loses_its_lease() {
     let mut cluster = cluster(3);
     let cut_at = cluster.now;
     cluster.muted.insert((1, 3));
     cluster.pass(3000);
-    let notes = cluster.nodes[&3].notes.iter();
-    assert_eq!(
-        notes
-            .filter(|note| matches!(note, Output::Silent(_)))
-            .count(),
-        1
-    );
     assert!(cluster.peer(1).contact().unwrap() <= cut_at);
-    assert!(contact_age_ms(&cluster, 2) <= 200 && contact_age_ms(&cluster, 3) <= 100);
+    assert!(contact_age_ms(&cluster, 2) <= 300 && contact_age_ms(&cluster, 3) <= 100);
 }
 
 #[test]
@@ -191,7 +184,7 @@ fn follower_dates_its_contact_by_its_own_response() {
     script.now = script.now.after(3000);
     script.step(lease(1, 30));
     assert_eq!(script.peer.contact(), Some(Timestamp(first.0 - 30)));
-    for unknown in [0, 3, u64::MAX] {
+    for unknown in [0, 3, -1, i64::MAX] {
         script.step(lease(unknown, 0));
     }
     assert_eq!(script.peer.contact(), Some(Timestamp(first.0 - 30)));
@@ -297,11 +290,11 @@ fn connection_that_a_proxy_closes_before_the_leader_listens_is_dialled_again() {
 }
 
 #[test]
-fn keepalives_prevent_suspicion_until_sync_limit() {
+fn leases_alone_prevent_suspicion_until_sync_limit() {
     let mut script = leased_follower();
     let began = script.now;
     while script.peer.serving().is_some() {
-        script.step(Input::Packet(UP, Lease::keepalive()));
+        script.step(lease(0, 0));
         script.pass(50);
     }
     assert_eq!(script.now.ms_since(began), 5000);
@@ -348,15 +341,21 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     assert_eq!(out, ["4 <- lease", "4 <- UPTODATE -1"]);
     assert_eq!(script.tick(), ["4 <- lease", "4 <- PING 1.3"]);
 
-    let response = Input::Packet(OBSERVER, QuorumPacket::new(PacketKind::PING, 0));
-    let mut out = Vec::new();
     script.now = script.now.after(70);
-    script.peer.step(script.now, response, &mut out);
-    let expected = Lease {
-        interval_ms: 100,
-        responses: 1,
-        lag_ms: 70,
-    };
-    assert_eq!(out[0], Output::Send(OBSERVER, expected.to_packet()));
-    assert_eq!(script.step(Input::Down(OBSERVER)), ["4 silent"]);
+    let out = script.from(4, PacketKind::PING, z(1, 3));
+    assert_eq!(out, ["4 upward PING", "4 reported"]);
+    // The observer's touches go with this server's second response, so only a lease for that response covers them.
+    for (own_responses, responses) in [(1, 0), (2, 1)] {
+        script.now = script.now.after(100);
+        script.up(PacketKind::PING, z(2, 0));
+        script.step(lease(own_responses, 0));
+        let mut out = Vec::new();
+        script.peer.step(script.now, Input::Tick, &mut out);
+        let expected = Lease {
+            interval_ms: 100,
+            responses,
+            lag_ms: 0,
+        };
+        assert_eq!(out[0], Output::Send(OBSERVER, expected.to_packet()));
+    }
 }

@@ -428,10 +428,10 @@ fn a_sync_is_answered_when_a_quorum_still_follows() {
     assert_eq!(script.step(Input::SyncHere(z(2, 0))), NONE);
     assert_eq!(script.step(Input::Sync(LinkId(1), z(2, 0))), NONE);
     let out = script.from(2, PacketKind::PING, z(2, 0));
-    assert_eq!(out, [&pings[..], &["2 upward PING"]].concat());
+    assert_eq!(out, [&["2 upward PING"], &pings[..]].concat());
     assert_eq!(script.from(1, PacketKind::PING, z(2, 0)), ["1 upward PING"]);
     let out = script.from(1, PacketKind::PING, z(2, 0));
-    assert_eq!(out, ["synced here", "1 <- SYNC 0.0", "1 upward PING"]);
+    assert_eq!(out, ["1 upward PING", "synced here", "1 <- SYNC 0.0"]);
     assert_eq!(script.from(2, PacketKind::PING, z(2, 0)), ["2 upward PING"]);
     assert_eq!(
         script.step(Input::SyncHere(z(1, 3))),
@@ -448,7 +448,7 @@ fn session_report_does_not_count_as_ping_response() {
     let out = script.from(1, PacketKind::PING, Zxid(NO_ZXID));
     assert_eq!(out, ["1 upward PING"]);
     let out = script.from(1, PacketKind::PING, z(2, 0));
-    assert_eq!(out, ["synced here", "1 upward PING"]);
+    assert_eq!(out, ["1 upward PING", "synced here"]);
 }
 
 /// The follower's FOLLOWERINFO and ACK may have been in flight for a long time.
@@ -463,7 +463,7 @@ fn joining_follower_does_not_confirm_earlier_syncs() {
     let out = script.step(Input::SyncHere(z(2, 0)));
     assert_eq!(out, ["1 <- PING 2.0", "2 <- PING 2.0"]);
     let out = script.from(2, PacketKind::PING, z(2, 0));
-    assert_eq!(out, ["synced here", "synced here", "2 upward PING"]);
+    assert_eq!(out, ["2 upward PING", "synced here", "synced here"]);
 }
 
 /// The client may have pipelined a write after the sync, and gets the responses in order.

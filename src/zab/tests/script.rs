@@ -313,7 +313,7 @@ fn line(output: &Output) -> Option<String> {
         Output::HandOverRefused { why, .. } => format!("hand-over refused: {why}"),
         Output::ProposeEmpty => "propose empty".to_owned(),
         Output::MeasureTree(at) => format!("measure {}", zxid(at.0)),
-        Output::Silent(link) => format!("{} silent", link.0),
+        Output::Reported(link, ..) => format!("{} reported", link.0),
         Output::SyncedHere => "synced here".to_owned(),
         Output::AnswerPing(link, of) => format!("{} <- touches {}", link.0, zxid(of.0)),
         Output::Became(status) => format!("became {status:?}"),
