@@ -94,6 +94,12 @@ if platform.machine() == "x86_64":  # The test reads the registers of the traced
 
 
 @cargo_lock
+def test_models(cargo_test):
+    """The promises of src/zab/PROTOCOL.md hold, and every wrong rule is found."""
+    cargo_test("-p", "compat-models")
+
+
+@cargo_lock
 def test_simulators(cargo_test):
     """Thousands of seeds pass, and every injected bug is found."""
     # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.

@@ -1,0 +1,714 @@
+//! Three voters with elections, crashes, lost messages, accidents of volumes, and a write that is resent.
+//!
+//! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and calls the real rules:
+//! the quorum, the order of votes, who is stale, foreign or a successor, and where a log is cut. A message takes effect
+//! in one step or never. So an election with its discovery is one step, which a deposed leader need not hear of. The
+//! simulators interleave the packets within such steps.
+
+use base::ids::{Epoch, ServerId, Zxid};
+use proto::identity::{EnsembleId, MemberRecord, Trailer};
+use stateright::{Model, Property};
+use zab::quorum::Quorum;
+use zab::vote::{self, Vote};
+use zab::{LogShape, identity, recovery, sync_plan};
+
+const ALL: [usize; 3] = [0, 1, 2];
+const GROUPS: [&[usize]; 4] = [&[0, 1], &[0, 2], &[1, 2], &ALL];
+
+const ONE_LEADER: &str = "each epoch has one leader";
+const ONE_HISTORY: &str =
+    "committed histories are prefixes of each other, or an alarm says otherwise";
+const ONE_COPY: &str = "an acknowledged write survives while a voter has kept it";
+const AT_MOST_ONCE: &str = "a write takes effect at most once, and not after its session has moved";
+const MAJORITY_WORKS: &str = "an intact majority can elect a leader";
+const NO_RIVAL: &str = "members that hear a successor elect no leader";
+
+/// A rule of the page, changed or left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wrong {
+    /// Not a rule but an assumption: the other voters know that the volume had more.
+    LossWithoutWitness,
+    StaleMemberVotes,
+    UncommittedPositions,
+    LostVotersCountInAnyQuorum,
+    NoAlarm,
+    ForgottenEpochsReused,
+    IdentityIgnored,
+    SuccessorIgnored,
+    SuccessorStored,
+    HandOverSkipsDiscovery,
+    CutBackToApplied,
+    ResendWithoutSync,
+    OldLinkNotDropped,
+    FenceIgnored,
+    OwnerIgnored,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct State {
+    members: [Member; 3],
+    /// The member whose volume is lost, or that has the client.
+    subject: usize,
+    /// How many more of each may happen.
+    left: Bounds,
+    write: Write,
+    /// The longest history that a leader has committed.
+    acknowledged: Vec<Txn>,
+    /// The epochs in which a leader has served.
+    served: Vec<i64>,
+    has_alarm: bool,
+    broken: Option<&'static str>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Bounds {
+    elections: u8,
+    txns: u8,
+    /// The subject gets an empty, stale or foreign volume.
+    swaps: u8,
+    /// A member finds its files damaged, and so knows of its loss.
+    damages: u8,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Member {
+    accepted: i64,
+    current: i64,
+    log: Vec<Txn>,
+    volume: Volume,
+    /// How far this member has seen the subject come.
+    position: Zxid,
+    role: Role,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Volume {
+    #[default]
+    Intact,
+    /// Empty or stale. The member itself cannot tell.
+    Rewound,
+    Damaged,
+    Foreign,
+    RecoveredClone,
+    /// Only with [`Wrong::SuccessorStored`].
+    Superseded,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Role {
+    #[default]
+    Looking,
+    /// Both under the leader of the accepted epoch.
+    Joining,
+    Following,
+    Leading(Leader),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Leader {
+    /// Lengths of the log. `None` before the acknowledgement of NEWLEADER, and before the leader serves.
+    acked: [Option<usize>; 3],
+    committed: Option<usize>,
+    /// Copies of the client's write that wait for prep.
+    queued: u8,
+    has_session_moved: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Txn(Zxid, Kind);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Other,
+    Write,
+    Fence,
+}
+
+/// The one write of the subject's client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Write {
+    #[default]
+    None,
+    /// The epoch is that in which the write was last sent.
+    Sent(i64),
+    Suspended(i64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    /// These members hear each other, and this one asks for their promises: after a vote, or as a named successor.
+    Elect(usize, &'static [usize]),
+    /// The first member finds the second one leading.
+    Join(usize, usize),
+    /// The leader's next TRUNC, history or proposal reaches this member's disk, and the leader gets the acknowledgement.
+    Replicate(usize),
+    Propose(usize, Kind),
+    Commit(usize),
+    /// This follower gets the subject's position.
+    Ping(usize),
+    /// The member crashes, or loses its links.
+    Leave(usize),
+    Swap(Volume),
+    /// The subject is restored from a copy with this many transactions.
+    Restore(usize),
+    Damage(usize),
+    Resend,
+}
+
+impl Member {
+    fn last(&self) -> Zxid {
+        self.zxid_at(self.log.len())
+    }
+
+    fn zxid_at(&self, length: usize) -> Zxid {
+        self.log[..length].last().map_or(Zxid::ZERO, |txn| txn.0)
+    }
+
+    fn history(&self) -> Zxid {
+        vote::history(Epoch(self.current), self.last())
+    }
+
+    fn leader(&mut self) -> Option<&mut Leader> {
+        match &mut self.role {
+            Role::Leading(leader) => Some(leader),
+            _ => None,
+        }
+    }
+}
+
+impl State {
+    /// The leader that a member is linked to, or the member itself.
+    fn leader_of(&self, at: usize) -> Option<(usize, Leader)> {
+        let own = &self.members[at];
+        ALL.into_iter().find_map(|other| match self.members[other] {
+            Member {
+                role: Role::Leading(leader),
+                accepted,
+                ..
+            } if accepted == own.accepted && own.role != Role::Looking => Some((other, leader)),
+            _ => None,
+        })
+    }
+
+    fn set_role(&mut self, at: usize, role: Role) {
+        self.members[at].role = role;
+        if let (Write::Sent(epoch), true) = (self.write, at == self.subject) {
+            self.write = Write::Suspended(epoch);
+        }
+    }
+}
+
+fn spend(budget: &mut u8) -> Option<()> {
+    *budget = budget.checked_sub(1)?;
+    Some(())
+}
+
+fn require(holds: bool) -> Option<()> {
+    holds.then_some(())
+}
+
+struct Ensemble {
+    bounds: Bounds,
+    wrong: Option<Wrong>,
+    quorum: Quorum,
+    own: MemberRecord,
+    foreign: Trailer,
+    clone: Trailer,
+}
+
+impl Ensemble {
+    fn new(bounds: Bounds, wrong: Option<Wrong>) -> Ensemble {
+        let trailer = |text| Trailer::decode(text).expect("a valid trailer");
+        let own = trailer("identity=a\nconfirmed=true").record;
+        let members = "server.0=a:1:2\nserver.1=b:1:2\nserver.2=c:1:2".parse();
+        Ensemble {
+            bounds,
+            wrong,
+            quorum: Quorum::new(&members.expect("valid lines")),
+            foreign: trailer("identity=b\nconfirmed=true"),
+            clone: Trailer {
+                record: recovery::recovered(&own, EnsembleId(0xc), None),
+                ..Trailer::default()
+            },
+            own,
+        }
+    }
+
+    fn is(&self, wrong: Wrong) -> bool {
+        self.wrong == Some(wrong)
+    }
+
+    fn is_quorum(&self, has: impl Fn(usize) -> bool) -> bool {
+        self.quorum.met(|id| has(id.0 as usize))
+    }
+
+    fn trailer(&self, member: &Member) -> Option<&Trailer> {
+        match member.volume {
+            Volume::Foreign => Some(&self.foreign),
+            Volume::RecoveredClone => Some(&self.clone),
+            _ => None,
+        }
+    }
+
+    fn stays_out(&self, member: &Member) -> bool {
+        let is_foreign = identity::foreign(&self.own, self.trailer(member)).is_some();
+        (is_foreign && !self.is(Wrong::IdentityIgnored)) || member.volume == Volume::Superseded
+    }
+
+    fn is_witness(state: &State, at: usize) -> bool {
+        let (subject, witness) = (&state.members[state.subject], &state.members[at]);
+        vote::is_stale(
+            subject.history(),
+            Some(&witness.position),
+            witness.history(),
+        )
+    }
+
+    fn elect(&self, state: &mut State, leader: usize, group: &[usize]) -> Option<()> {
+        let subject = &state.members[state.subject];
+        let is_successor =
+            |said| identity::is_successor(&self.own, state.members[leader].last(), said);
+        let hears_subject = group.contains(&state.subject);
+        if hears_subject
+            && self.trailer(subject).is_some_and(is_successor)
+            && !self.is(Wrong::SuccessorIgnored)
+        {
+            require(self.is(Wrong::SuccessorStored) && leader != state.subject)?;
+            state.members[leader].volume = Volume::Superseded;
+            return Some(());
+        }
+        let is_rival = hears_subject && subject.volume == Volume::RecoveredClone;
+        let is_stale = group.iter().any(|at| Self::is_witness(state, *at))
+            && !self.is(Wrong::StaleMemberVotes);
+        let present = ALL.map(|at| group.contains(&at) && !self.stays_out(&state.members[at]));
+        let lost = ALL.map(|at| {
+            state.members[at].volume == Volume::Damaged || (at == state.subject && is_stale)
+        });
+        let votes = |at: usize| present[at] && !lost[at];
+        let vote = |at: usize| Vote {
+            // Any member with the best history may win, as after a hand-over.
+            leader: ServerId(0),
+            zxid: state.members[at].last(),
+            round: 0,
+            peer_epoch: Epoch(state.members[at].current),
+        };
+        let is_beaten = ALL
+            .iter()
+            .any(|at| votes(*at) && vote(*at).is_better_than(&vote(leader)));
+        require(votes(leader) && (!is_beaten || self.is(Wrong::HandOverSkipsDiscovery)))?;
+        let promising = ALL.into_iter().filter(|at| present[*at]);
+        let mut epoch = promising
+            .clone()
+            .map(|at| state.members[at].accepted)
+            .max()?
+            + 1;
+        if !self.is_quorum(votes) {
+            require(
+                present == [true; 3]
+                    || (self.is(Wrong::LostVotersCountInAnyQuorum)
+                        && self.is_quorum(|at| present[at])),
+            )?;
+            epoch += if self.is(Wrong::ForgottenEpochsReused) {
+                0
+            } else {
+                1000
+            };
+            state.has_alarm |= self.is_quorum(|at| lost[at]) && !self.is(Wrong::NoAlarm);
+        }
+        if is_rival {
+            state.broken = Some(NO_RIVAL);
+        }
+        for at in promising {
+            state.members[at].accepted = epoch;
+            state.set_role(at, Role::Joining);
+        }
+        state.members[leader].current = epoch;
+        state.members[leader].role = Role::Leading(Leader::default());
+        Some(())
+    }
+
+    fn join(&self, state: &mut State, at: usize, leader: usize) -> Option<()> {
+        let (member, epoch) = (&state.members[at], state.members[leader].accepted);
+        require(
+            member.role == Role::Looking && member.accepted <= epoch && !self.stays_out(member),
+        )?;
+        // A member that has just started has no old notifications, and so finds only a leader that has a quorum.
+        let follows = |other| state.leader_of(other).is_some_and(|(of, _)| of == leader);
+        require(member.volume == Volume::Intact || self.is_quorum(follows))?;
+        let leader = state.members[leader].leader()?;
+        if at == state.subject && !self.is(Wrong::OldLinkNotDropped) {
+            leader.queued = 0;
+        }
+        (state.members[at].accepted, state.members[at].role) = (epoch, Role::Joining);
+        Some(())
+    }
+
+    fn replicate(&self, state: &mut State, at: usize) -> Option<()> {
+        let (of, _) = state.leader_of(at).filter(|(of, _)| *of != at)?;
+        let [member, leader] = state.members.get_disjoint_mut([at, of]).ok()?;
+        if member.role == Role::Following {
+            member.log.push(*leader.log.get(member.log.len())?);
+        } else {
+            let end = leader.leader()?.committed.unwrap_or(leader.log.len());
+            let mut shape = LogShape::default();
+            leader
+                .log
+                .iter()
+                .try_for_each(|txn| shape.append(txn.0))
+                .ok()?;
+            if let Some(fork) = sync_plan::fork_point(member.last(), &shape, leader.zxid_at(end))
+                && member.volume == Volume::Intact
+                && member.log.iter().any(|txn| txn.0 == fork)
+            {
+                // A member that has restarted may have applied nothing.
+                member
+                    .log
+                    .retain(|txn| txn.0 <= fork && !self.is(Wrong::CutBackToApplied));
+                leader.leader()?.acked[at] = None;
+                return Some(());
+            }
+            member.log = leader.log[..end].to_vec();
+            (member.current, member.position) = (leader.current, leader.position);
+            (member.volume, member.role) = (Volume::Intact, Role::Following);
+        }
+        leader.leader()?.acked[at] = Some(member.log.len());
+        Some(())
+    }
+
+    fn propose(&self, state: &mut State, at: usize, kind: Kind) -> Option<()> {
+        let member = &mut state.members[at];
+        let leader = member
+            .leader()
+            .filter(|leader| leader.committed.is_some())?;
+        match kind {
+            Kind::Other => require(state.write == Write::None)?,
+            Kind::Fence => require(
+                state.write != Write::None
+                    && !std::mem::replace(&mut leader.has_session_moved, true),
+            )?,
+            Kind::Write => {
+                spend(&mut leader.queued)?;
+                require(!leader.has_session_moved || self.is(Wrong::OwnerIgnored))?;
+            }
+        }
+        member.log.push(Txn(member.history().next(), kind));
+        spend(&mut state.left.txns)
+    }
+
+    fn commit(&self, state: &mut State, at: usize) -> Option<()> {
+        let member = &mut state.members[at];
+        let (length, epoch) = (member.log.len(), member.current);
+        let leader = member.leader()?;
+        let acked = |id: ServerId| {
+            if id.0 as usize == at {
+                Some(length)
+            } else {
+                leader.acked[id.0 as usize]
+            }
+        };
+        let committed = self
+            .quorum
+            .highest_reached(acked)?
+            .filter(|length| Some(*length) > leader.committed)?;
+        if leader.committed.replace(committed).is_none() {
+            if state.served.contains(&epoch) {
+                state.broken = Some(ONE_LEADER);
+                return Some(());
+            }
+            state.served.push(epoch);
+        }
+        let history = state.members[at].log[..committed].to_vec();
+        let is_deposed = state.served.iter().any(|other| *other > epoch);
+        if is_deposed && state.acknowledged.starts_with(&history) {
+            return Some(());
+        }
+        let mut missing = state
+            .acknowledged
+            .iter()
+            .filter(|txn| !history.contains(txn));
+        let mut intact = state
+            .members
+            .iter()
+            .filter(|member| member.volume == Volume::Intact);
+        match missing.next() {
+            Some(txn) if intact.any(|member| member.log.contains(txn)) => {
+                state.broken = Some(ONE_COPY)
+            }
+            _ if !history.starts_with(&state.acknowledged) && !state.has_alarm => {
+                state.broken = Some(ONE_HISTORY)
+            }
+            _ => state.acknowledged = history,
+        }
+        Some(())
+    }
+
+    fn ping(&self, state: &mut State, at: usize) -> Option<()> {
+        let (of, leader) = state
+            .leader_of(at)
+            .filter(|_| state.members[at].role == Role::Following)?;
+        let member = &state.members[of];
+        let acked = if of == state.subject {
+            member.log.len()
+        } else {
+            leader.acked[state.subject]?
+        };
+        let committed = leader.committed.map(|length| {
+            if self.is(Wrong::UncommittedPositions) {
+                acked
+            } else {
+                length
+            }
+        })?;
+        let position = vote::position(
+            Epoch(member.current),
+            member.zxid_at(acked),
+            member.zxid_at(committed),
+        );
+        (state.members[of].position, state.members[at].position) = (position, position);
+        Some(())
+    }
+
+    fn swap(&self, state: &mut State, volume: Volume, log: Vec<Txn>, epoch: i64) -> Option<()> {
+        state.members[state.subject] = Member {
+            accepted: epoch,
+            current: epoch,
+            log,
+            volume,
+            ..Member::default()
+        };
+        let knows = |at: &usize| {
+            *at == state.subject
+                || state.members[*at].volume == Volume::Damaged
+                || Self::is_witness(state, *at)
+        };
+        require(
+            volume != Volume::Rewound
+                || ALL.iter().all(knows)
+                || self.is(Wrong::LossWithoutWitness),
+        )?;
+        spend(&mut state.left.swaps)
+    }
+
+    fn resend(&self, state: &mut State) -> Option<()> {
+        let (Write::Suspended(epoch), member) = (state.write, &state.members[state.subject]) else {
+            return None;
+        };
+        let (of, leader) = state
+            .leader_of(state.subject)
+            .filter(|_| member.role != Role::Joining)?;
+        let applied = &member.log[..leader.committed?.min(member.log.len())];
+        let is_synced =
+            applied.len() == state.members[of].log.len() || self.is(Wrong::ResendWithoutSync);
+        let has = |kind| applied.iter().any(|txn| txn.1 == kind);
+        require((member.current > epoch || is_synced) && !has(Kind::Write))?;
+        require(!has(Kind::Fence) || self.is(Wrong::FenceIgnored))?;
+        state.write = Write::Sent(member.current);
+        state.members[of].leader()?.queued = 2.min(leader.queued + 1);
+        Some(())
+    }
+
+    fn has_client(&self) -> bool {
+        self.bounds.swaps == 0
+    }
+}
+
+impl Model for Ensemble {
+    type State = State;
+    type Action = Action;
+
+    /// Member 0 serves in epoch 1. Members 1 and 2 are interchangeable.
+    fn init_states(&self) -> Vec<State> {
+        let mut members = ALL.map(|_| Member {
+            accepted: 1,
+            current: 1,
+            position: Zxid::new(Epoch(1), 0),
+            role: Role::Following,
+            ..Member::default()
+        });
+        members[0].role = Role::Leading(Leader {
+            acked: [None, Some(0), Some(0)],
+            committed: Some(0),
+            ..Leader::default()
+        });
+        let state = |subject| State {
+            members: members.clone(),
+            subject,
+            left: self.bounds,
+            write: if self.has_client() {
+                Write::Suspended(0)
+            } else {
+                Write::None
+            },
+            served: vec![1],
+            ..State::default()
+        };
+        vec![state(0), state(1)]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        use Action::*;
+        if state.broken.is_some() {
+            return;
+        }
+        for at in ALL {
+            let groups = GROUPS
+                .into_iter()
+                .filter(|group| group.contains(&at) && state.left.elections > 0);
+            actions.extend(groups.map(|group| Elect(at, group)));
+            actions.extend((state.left.damages > 0).then_some(Damage(at)));
+            match state.members[at].role {
+                Role::Looking => actions.extend(ALL.map(|leader| Join(at, leader))),
+                Role::Joining | Role::Following => actions.extend([Replicate(at), Leave(at)]),
+                Role::Leading(_) => {
+                    actions.extend([Commit(at), Leave(at)]);
+                    actions.extend(
+                        [Kind::Other, Kind::Write, Kind::Fence].map(|kind| Propose(at, kind)),
+                    );
+                }
+            }
+        }
+        actions.extend(self.has_client().then_some(Resend));
+        if state.left.swaps > 0 {
+            actions.extend(ALL.map(Ping));
+            actions.extend([Volume::Rewound, Volume::Foreign, Volume::RecoveredClone].map(Swap));
+            actions.extend((0..=state.members[state.subject].log.len()).map(Restore));
+        }
+    }
+
+    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+        let mut state = before.clone();
+        match action {
+            Action::Elect(leader, group) => {
+                spend(&mut state.left.elections)?;
+                self.elect(&mut state, leader, group)?;
+            }
+            Action::Join(at, leader) => self.join(&mut state, at, leader)?,
+            Action::Replicate(at) => self.replicate(&mut state, at)?,
+            Action::Propose(at, kind) => self.propose(&mut state, at, kind)?,
+            Action::Commit(at) => self.commit(&mut state, at)?,
+            Action::Ping(at) => self.ping(&mut state, at)?,
+            Action::Leave(at) => state.set_role(at, Role::Looking),
+            Action::Swap(Volume::Rewound) => {
+                self.swap(&mut state, Volume::Rewound, Vec::new(), 0)?
+            }
+            Action::Swap(volume) => self.swap(&mut state, volume, Vec::new(), 500)?,
+            Action::Restore(length) => {
+                let subject = &before.members[before.subject];
+                let epoch = subject.zxid_at(length).epoch().0.max(1);
+                self.swap(
+                    &mut state,
+                    Volume::Rewound,
+                    subject.log[..length].to_vec(),
+                    epoch,
+                )?;
+            }
+            Action::Damage(at) => {
+                spend(&mut state.left.damages)?;
+                state.members[at] = Member {
+                    volume: Volume::Damaged,
+                    ..Member::default()
+                };
+            }
+            Action::Resend => self.resend(&mut state)?,
+        }
+        // A member whose leader is gone can do nothing but look for another.
+        for at in ALL {
+            if state.leader_of(at).is_none() {
+                state.set_role(at, Role::Looking);
+            }
+        }
+        Some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::<Self>::always(ONE_LEADER, |_, state| state.broken != Some(ONE_LEADER)),
+            Property::<Self>::always(ONE_HISTORY, |_, state| state.broken != Some(ONE_HISTORY)),
+            Property::<Self>::always(ONE_COPY, |_, state| state.broken != Some(ONE_COPY)),
+            Property::<Self>::always(NO_RIVAL, |_, state| state.broken != Some(NO_RIVAL)),
+            Property::<Self>::always(AT_MOST_ONCE, |_, state| {
+                // With a client, each transaction is its write or a fence.
+                state
+                    .acknowledged
+                    .iter()
+                    .skip(1)
+                    .all(|txn| txn.1 != Kind::Write)
+            }),
+            Property::<Self>::always(MAJORITY_WORKS, |model, state| {
+                let is_intact = |at: &usize| {
+                    matches!(
+                        state.members[*at].volume,
+                        Volume::Intact | Volume::Superseded
+                    )
+                };
+                let mut pairs = GROUPS[..3].iter().filter(|pair| pair.iter().all(is_intact));
+                pairs.all(|pair| {
+                    pair.iter()
+                        .any(|at| model.elect(&mut state.clone(), *at, pair).is_some())
+                })
+            }),
+            Property::<Self>::sometimes(
+                "a run uses up all bounds, and commits everything",
+                |model, state| {
+                    state.left == Bounds::default()
+                        && state.acknowledged.len() == usize::from(model.bounds.txns)
+                },
+            ),
+        ]
+    }
+}
+
+const ONE_VOLUME: Bounds = Bounds {
+    elections: 3,
+    txns: 2,
+    swaps: 1,
+    damages: 0,
+};
+const TWO_VOLUMES: Bounds = Bounds {
+    elections: 2,
+    damages: 1,
+    ..ONE_VOLUME
+};
+const RESENDS: Bounds = Bounds {
+    txns: 3,
+    swaps: 0,
+    ..ONE_VOLUME
+};
+
+#[test]
+fn promises_hold_when_a_volume_is_lost() {
+    crate::assert_holds("one volume", Ensemble::new(ONE_VOLUME, None));
+}
+
+#[test]
+fn promises_hold_when_a_second_volume_is_damaged() {
+    crate::assert_holds("two volumes", Ensemble::new(TWO_VOLUMES, None));
+}
+
+#[test]
+fn promises_hold_when_a_write_is_resent() {
+    crate::assert_holds("resends", Ensemble::new(RESENDS, None));
+}
+
+#[test]
+fn each_wrong_rule_breaks_a_promise() {
+    for (wrong, bounds, promise) in [
+        (Wrong::LossWithoutWitness, ONE_VOLUME, ONE_COPY),
+        (Wrong::StaleMemberVotes, ONE_VOLUME, ONE_COPY),
+        (Wrong::UncommittedPositions, ONE_VOLUME, MAJORITY_WORKS),
+        (Wrong::LostVotersCountInAnyQuorum, ONE_VOLUME, ONE_COPY),
+        (Wrong::NoAlarm, TWO_VOLUMES, ONE_HISTORY),
+        (Wrong::ForgottenEpochsReused, TWO_VOLUMES, ONE_LEADER),
+        (Wrong::IdentityIgnored, ONE_VOLUME, ONE_COPY),
+        (Wrong::SuccessorIgnored, ONE_VOLUME, NO_RIVAL),
+        (Wrong::SuccessorStored, ONE_VOLUME, MAJORITY_WORKS),
+        (Wrong::HandOverSkipsDiscovery, ONE_VOLUME, ONE_COPY),
+        (Wrong::CutBackToApplied, ONE_VOLUME, ONE_COPY),
+        (Wrong::ResendWithoutSync, RESENDS, AT_MOST_ONCE),
+        (Wrong::OldLinkNotDropped, RESENDS, AT_MOST_ONCE),
+        (Wrong::FenceIgnored, RESENDS, AT_MOST_ONCE),
+        (Wrong::OwnerIgnored, RESENDS, AT_MOST_ONCE),
+    ] {
+        crate::assert_breaks(wrong, Ensemble::new(bounds, Some(wrong)), promise);
+    }
+}
