@@ -149,8 +149,8 @@ pub(super) const ADVICE_DAMAGED: &str = "The server does not serve incomplete da
 
 /// What to do when the two directories do not belong together.
 pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir, and that their volumes are mounted. If you have \
-    changed dataLogDir, move the directory `ferrokeeper` from the old one to the new one. If a volume is lost or was \
-    restored, `ferrokeeper salvage zoo.cfg` continues from what can be read, and keeps the old files.";
+    changed dataLogDir, move the contents of `ferrokeeper/log` from the old one to the new one. If a volume is lost or \
+    was restored, `ferrokeeper salvage zoo.cfg` continues from what can be read, and keeps the old files.";
 
 /// Failures of the machine, which RocksDB may quote in an error of the kind "Corruption".
 const NOT_DAMAGE: [&str; 6] = [

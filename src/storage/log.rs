@@ -130,8 +130,14 @@ impl Log {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Write)?;
         let purged = mark::read_purged(dir)?;
         let db_dir = crate::store_dir(dir)?;
-        let db = DB::open(&options::options(&db_dir, config.log_file_bytes), &db_dir)
-            .map_err(|e| open_failed(&db_dir, &e))?;
+        let options = options::options(&db_dir, config.log_file_bytes);
+        // Opening for writing deletes whatever follows a bad record of the WAL, so check the end first.
+        if !crate::is_new_store(&db_dir)
+            && let Ok(db) = DB::open_for_read_only(&options, &db_dir, false)
+        {
+            check_end(&db, &db_dir, purged, acknowledged)?;
+        }
+        let db = DB::open(&options, &db_dir).map_err(|e| open_failed(&db_dir, &e))?;
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
         let mut write = WriteOptions::default();
         write.set_sync(config.force_sync);
