@@ -27,6 +27,8 @@ pub struct HistoryReport {
     pub is_serving: bool,
     /// No client has ever changed a znode.
     pub is_unused: bool,
+    /// The report describes interim stores. The damaged files may have any amount of data.
+    pub is_damaged: bool,
     pub accepted_epoch: Epoch,
     pub current_epoch: Epoch,
     /// The end of the log, committed or not.
@@ -40,6 +42,7 @@ impl fmt::Display for HistoryReport {
         let voters: Vec<String> = self.voters.iter().map(ServerId::to_string).collect();
         writeln!(f, "serving={}", self.is_serving)?;
         writeln!(f, "unused={}", self.is_unused)?;
+        writeln!(f, "damaged={}", self.is_damaged)?;
         writeln!(f, "accepted-epoch={}", self.accepted_epoch.0)?;
         writeln!(f, "current-epoch={}", self.current_epoch.0)?;
         writeln!(f, "last-zxid={}", self.last.0)?;
@@ -63,6 +66,7 @@ impl HistoryReport {
         Some(HistoryReport {
             is_serving: value("serving")?.parse().ok()?,
             is_unused: value("unused")?.parse().ok()?,
+            is_damaged: value("damaged") == Some("true"),
             accepted_epoch: epoch("accepted-epoch")?,
             current_epoch: epoch("current-epoch")?,
             last: Zxid(value("last-zxid")?.parse().ok()?),
@@ -80,6 +84,7 @@ impl QuorumPeer {
         HistoryReport {
             is_serving: peer.serving().is_some(),
             is_unused: unused_at >= Some(peer.log().last()),
+            is_damaged: self.places.damage().is_some(),
             accepted_epoch: peer.accepted_epoch(),
             current_epoch: peer.current_epoch(),
             last: peer.log().last(),
@@ -184,6 +189,7 @@ mod tests {
         let report = HistoryReport {
             is_serving: false,
             is_unused: true,
+            is_damaged: true,
             accepted_epoch: Epoch(3),
             current_epoch: Epoch(2),
             last: Zxid::new(Epoch(2), 7),

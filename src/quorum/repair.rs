@@ -38,9 +38,10 @@ impl QuorumPeer {
         let damage = self.places.damage()?;
         Some(format!(
             "{damage}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
-             Check that the volumes are mounted, and start all other voters. If no voter has intact data, stop all \
-             members, run `ferrokeeper salvage zoo.cfg` on each, and start them. See `ferrokeeper help recovery \
-             corrupted-data`"
+             If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \
+             voter has intact data, stop all members, run `ferrokeeper salvage zoo.cfg` on each, and start them. If \
+             the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \
+             data instead. See `ferrokeeper help recovery corrupted-data`"
         ))
     }
 

@@ -13,6 +13,10 @@ const LOST_DATA: &str = "this member has lost its data, and does not vote until 
     If there is no leader, start all other voters; if one of them is gone for good, or none has data, see `ferrokeeper \
     help recovery`";
 
+const OLD_DATA: &str = "this member has lost its data, and does not vote with the imported, restored or salvaged data \
+    that it has now. If there is no leader, start all other voters. If they still elect none, stop the member with the \
+    newest data, and run `ferrokeeper ensemble recover zoo.cfg` there. See `ferrokeeper help recovery`";
+
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
     best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
     member has a directory `ferrokeeper/quarantine`, the writes may be there";
@@ -43,7 +47,12 @@ impl QuorumPeer {
         if has_lost_data {
             reached("lost data");
         }
-        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(LOST_DATA.to_owned()));
+        let advice = if peer.record().is_imported {
+            OLD_DATA
+        } else {
+            LOST_DATA
+        };
+        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(advice.to_owned()));
         self.pipeline.alarms.set(AlarmKind::LostData, text);
     }
 

@@ -7,6 +7,7 @@ import pytest
 
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
+from harness.waiting import eventually
 from operations.admin import prometheus
 
 NODES = {f"node-{number}" for number in range(100)}
@@ -41,6 +42,12 @@ def damage_log(server):
 
 def quarantine(server):
     return server.data / "ferrokeeper/quarantine"
+
+
+def stored_position(member):
+    record = (member.data / "ferrokeeper/state/identity").read_text()
+    found = re.search(rf"reached=.*\b{member.sid}:(\d+)", record)
+    return int(found[1]) if found else 0
 
 
 def tool(sandbox, *arguments, check=True):
@@ -121,6 +128,7 @@ def test_standalone_server_with_a_damaged_log_starts_after_a_salvage(start_serve
     damage_log(server)
     assert server.spawn().wait_exit() == 1
     assert "`ferrokeeper salvage zoo.cfg`" in server.log()
+    assert any(b"/node-99" in file.read_bytes() for file in server.data.glob("ferrokeeper/log/db/0*"))
     assert_tools_read(sandbox, server, "in-place")
     tool(sandbox, "salvage", server.config, "--dry-run")
     assert not quarantine(server).exists()
@@ -172,6 +180,88 @@ def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_e
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
     assert all((quarantine(member) / "damaged").exists() for member in ensemble)
+
+
+@pytest.mark.parametrize("way_out", ["mount", "recover"])
+def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(start_ensemble, sandbox, way_out):
+    ensemble = start_ensemble(THREE)
+    lagging = ensemble.followers()[0]
+    lagging.session().set("/", b"in use")
+    lagging.stop()
+    create_nodes(ensemble.leader())
+    first, second = damaged = ensemble.running()
+    written = first.session().get("/node-0")[1].czxid
+    eventually("the positions to be stored", lambda: all(stored_position(member) >= written for member in damaged))
+    for member in damaged:
+        member.stop()
+        (member.data / "ferrokeeper/log").rename(member.directory / "unmounted")
+    for member in damaged:
+        member.spawn().wait_alarm("lost_data")
+    lagging.spawn()
+    eventually("the lagging member to serve or to wait", lambda: lagging.mode() or "no_quorum" in lagging.alarms())
+    assert lagging.mode() is None
+    assert "`ferrokeeper ensemble recover zoo.cfg`" in first.alarms()["lost_data"]
+
+    first.stop()
+    if way_out == "mount":
+        shutil.rmtree(first.data / "ferrokeeper/log")
+        (first.directory / "unmounted").rename(first.data / "ferrokeeper/log")
+        first.spawn()
+    else:
+        assert f"server {second.sid}: damaged" in tool(sandbox, "ensemble", "recover", "--yes", first.config).stdout
+        ensemble.wait_serving(first.spawn(), second)
+        lagging.stop()
+        tool(sandbox, "ensemble", "recover", "--yes", lagging.config)
+        lagging.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+
+
+def test_member_that_was_salvaged_beside_a_serving_majority_joins(start_ensemble, sandbox):
+    ensemble = start_ensemble(THREE)
+    member = ensemble.followers()[0]
+    create_nodes(member)
+    member.kill()
+    damage_log(member)
+    tool(sandbox, "salvage", member.config)
+    member.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+
+
+def test_member_that_was_salvaged_beside_damaged_members_names_the_way_out(start_ensemble, sandbox):
+    ensemble = start_ensemble(THREE)
+    salvaged = ensemble.leader()
+    create_nodes(salvaged)
+    for member in ensemble:
+        member.stop()
+        shutil.rmtree(member.data / "ferrokeeper/log")
+    tool(sandbox, "salvage", salvaged.config)
+    for member in ensemble:
+        member.spawn()
+    assert "`ferrokeeper ensemble recover zoo.cfg`" in salvaged.wait_alarm("lost_data")
+    salvaged.stop()
+    tool(sandbox, "ensemble", "recover", "--yes", salvaged.config)
+    salvaged.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+
+
+def test_salvage_can_be_undone_when_the_log_turns_up(start_server, sandbox):
+    server = start_server(kind="ferrokeeper")
+    server.session().create("/saved")
+    server.stop()
+    server.start()
+    create_nodes(server)
+    server.kill()
+    log, state = server.data / "ferrokeeper/log", server.data / "ferrokeeper/state"
+    unmounted = log.rename(sandbox.path / "unmounted")
+    tool(sandbox, "salvage", server.config)
+    for old, place in ((unmounted, log), (quarantine(server) / "damaged/ferrokeeper/state", state)):
+        shutil.rmtree(place)
+        old.rename(place)
+    server.start()
+    assert_nodes([server], NODES | {"saved"})
 
 
 def test_committed_writes_that_the_leader_lacks_are_kept_aside(start_ensemble, sandbox):

@@ -144,6 +144,7 @@ fn propose(
     let own = HistoryReport {
         is_serving: false,
         is_unused: false,
+        is_damaged: false,
         accepted_epoch: Epoch(epochs.accepted().unwrap_or(0)).max(current_epoch),
         current_epoch,
         last,
@@ -223,6 +224,9 @@ impl fmt::Display for Survey {
             let state = match response {
                 Response::Unreachable(why) => format!("unreachable ({why})"),
                 Response::Opaque(why) => format!("running, but sends no report ({why})"),
+                Response::Report(report) if report.is_damaged => {
+                    "damaged files, which may be ahead: compare by running this command there with --dry-run".to_owned()
+                }
                 Response::Report(report) if report.is_unused => "empty".to_owned(),
                 Response::Report(report) if self.is_foreign(report) => {
                     format!("data of another ensemble, up to zxid {}", report.last)

@@ -165,6 +165,7 @@ mod tests {
         HistoryReport {
             is_serving: false,
             is_unused: counter == 0,
+            is_damaged: false,
             accepted_epoch: Epoch(1),
             current_epoch: Epoch(1),
             last: Zxid::new(Epoch(1), counter),

@@ -38,8 +38,9 @@ impl Counting {
 pub(super) struct LostVoters {
     /// The other voters that are LOOKING and have lost data.
     pub(super) present: BTreeSet<ServerId>,
-    /// Those of them that have imported or restored data, which may be newer than any other voter's.
-    imported: BTreeSet<ServerId>,
+    /// Those of them whose files may be newer than this server's: imported or restored data, or damaged stores that
+    /// had come further.
+    maybe_ahead: BTreeSet<ServerId>,
     /// If this server has lost data: the round in which each other voter was last told so.
     told: BTreeMap<ServerId, i64>,
 }
@@ -115,11 +116,16 @@ impl Election {
         out: &mut Vec<Output>,
     ) {
         let lost = &mut round.lost_voters;
-        let trailer = said.trailer.as_ref();
-        let has_changed = if trailer.is_some_and(|theirs| theirs.record.is_imported) {
-            lost.imported.insert(from)
+        let history = self.trailer.as_ref().and_then(|own| own.history);
+        let may_be_ahead = said.trailer.as_ref().is_some_and(|theirs| {
+            // Interim stores are empty. A stale copy is not, and is known to be behind another voter.
+            let reached = theirs.record.reached.get(&from).copied();
+            theirs.record.is_imported || (theirs.is_empty && reached > history)
+        });
+        let has_changed = if may_be_ahead {
+            lost.maybe_ahead.insert(from)
         } else {
-            lost.imported.remove(&from)
+            lost.maybe_ahead.remove(&from)
         };
         if !lost.present.insert(from) && !has_changed {
             return;
@@ -155,10 +161,10 @@ impl Election {
         } else if self.configs.enough(&agrees) {
             Some(Counting::IntactVoters)
         } else {
-            // Only an operator can tell whether imported data is better.
+            // Only an operator can tell whether imported or damaged data is better.
             let lost = &round.lost_voters;
             let has_all = can_lead
-                && lost.imported.is_disjoint(&lost.present)
+                && lost.maybe_ahead.is_disjoint(&lost.present)
                 && self.configs.voters().into_iter().all(is_present);
             has_all.then_some(Counting::AllVoters)
         }
