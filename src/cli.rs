@@ -10,7 +10,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use client::shell;
 use config::Positional;
 use tools::Tool;
-use tools::salvage::CopyArgs;
+use tools::salvage::QuarantineArgs;
 
 use crate::handbook::{PAGES, Page};
 
@@ -32,7 +32,7 @@ pub enum Command {
     Export {
         file: PathBuf,
         to: PathBuf,
-        copy: CopyArgs,
+        copy: QuarantineArgs,
         definitions: Vec<String>,
     },
     Tool {
@@ -110,7 +110,7 @@ enum Action {
         /// The directory that the Java server will use as dataDir and dataLogDir
         to: PathBuf,
         #[command(flatten)]
-        copy: CopyArgs,
+        copy: QuarantineArgs,
     },
     /// A client with the commands of zkCli.sh: see `cli --help`
     Cli,

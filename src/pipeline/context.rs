@@ -86,12 +86,12 @@ impl Context {
         &self.settings
     }
 
-    #[inline]
     pub fn user<'a>(&'a self, ids: &'a [Id]) -> User<'a> {
         let providers = &self.rules.providers;
         User { providers, ids }
     }
 
+    #[inline]
     pub fn rules(&self) -> &Rules {
         &self.rules
     }

@@ -9,13 +9,10 @@ use zab::Peer;
 
 use crate::QuorumPeer;
 
-const LOST_DATA: &str = "this member has lost its data, and does not vote until a leader has brought it up to date. \
-    If there is no leader, start all other voters; if one of them is gone for good, or none has data, see `ferrokeeper \
+const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \
+    brought it up to date. If there is no leader, start all other voters. If one is gone for good, or they still elect \
+    none, stop the member with the newest data, and run `ferrokeeper ensemble recover zoo.cfg` there. See `ferrokeeper \
     help recovery`";
-
-const OLD_DATA: &str = "this member has lost its data, and does not vote with the imported, restored or salvaged data \
-    that it has now. If there is no leader, start all other voters. If they still elect none, stop the member with the \
-    newest data, and run `ferrokeeper ensemble recover zoo.cfg` there. See `ferrokeeper help recovery`";
 
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
     best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
@@ -41,18 +38,13 @@ impl QuorumPeer {
         }
     }
 
-    /// Called at startup, and whenever the member record changes.
+    /// Called at startup, after each notification, and whenever the member record is written.
     pub(crate) fn report_lost_data(&self, peer: &Peer) {
         let has_lost_data = peer.record().has_lost_data;
         if has_lost_data {
             reached("lost data");
         }
-        let advice = if peer.record().is_imported {
-            OLD_DATA
-        } else {
-            LOST_DATA
-        };
-        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(advice.to_owned()));
+        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(LOST_DATA.to_owned()));
         self.pipeline.alarms.set(AlarmKind::LostData, text);
     }
 

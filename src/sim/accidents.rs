@@ -26,7 +26,7 @@ pub enum Accident {
     Wipe,
     /// The server crashes. Once it lags behind, the leader is wiped, and these two start before the others.
     LagThenWipe,
-    /// The server has found its data damaged and moved the data aside. Usually the accepted epoch and the record are
+    /// The server has found its data damaged and runs on empty stores. Usually the accepted epoch and the record are
     /// still readable.
     Damage,
     /// The operator copies all disks. From then on a lost disk may be restored from its copy.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use base::atomic_file;
 use proto::identity::MemberRecord;
 
-use crate::error::{ADVICE_DAMAGED, StorageError, unless_damaged};
+use crate::error::{StorageError, unless_damaged};
 use crate::{identity, mark};
 
 /// This server's accepted and current epochs, with related marks and flags.
@@ -237,7 +237,6 @@ fn read(path: &Path) -> Result<Option<i64>, StorageError> {
             what: "an epoch file",
             place: path.to_path_buf(),
             why: "it does not hold a decimal number, or a digit has changed".to_owned(),
-            advice: ADVICE_DAMAGED,
         }),
     }
 }

@@ -85,12 +85,11 @@ pub enum StorageError {
     )]
     Foreign { dir: PathBuf, why: String },
 
-    #[error("{what} in {place} is damaged: {why}. {advice}", place = place.display())]
+    #[error("{what} in {place} is damaged: {why}. {ADVICE}", place = place.display())]
     Damaged {
         what: &'static str,
         place: PathBuf,
         why: String,
-        advice: &'static str,
     },
 
     #[error(
@@ -142,15 +141,10 @@ pub enum StorageError {
 }
 
 /// What to do about a damaged log or state.
-pub(super) const ADVICE_DAMAGED: &str = "The server does not serve incomplete data by itself. Check the disk, unless \
-    the files were copied from a running server. `ferrokeeper salvage zoo.cfg` continues from what can be read, and \
-    keeps the old files. If a backup is newer, use `ferrokeeper restore`. See `ferrokeeper help recovery \
-    corrupted-data`.";
-
-/// What to do when the two directories do not belong together.
-pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir, and that their volumes are mounted. If you have \
-    changed dataLogDir, move the contents of `ferrokeeper/log` from the old one to the new one. If a volume is lost or \
-    was restored, `ferrokeeper salvage zoo.cfg` continues from what can be read, and keeps the old files.";
+const ADVICE: &str = "Check the disk, and that the volumes of dataDir and dataLogDir are mounted. If you have changed \
+    dataLogDir, move the contents of `ferrokeeper/log` from the old one to the new one. Otherwise `ferrokeeper salvage \
+    zoo.cfg` continues from what can be read, and keeps the old files. If a backup is newer, use `ferrokeeper restore`. \
+    See `ferrokeeper help recovery corrupted-data`.";
 
 /// Failures of the machine, which RocksDB may quote in an error of the kind "Corruption".
 const NOT_DAMAGE: [&str; 6] = [
@@ -250,13 +244,7 @@ impl StorageError {
     ) -> Self {
         let place = place.to_path_buf();
         if corrupt && !NOT_DAMAGE.iter().any(|cause| why.contains(cause)) {
-            let advice = ADVICE_DAMAGED;
-            return Self::Damaged {
-                what,
-                place,
-                why,
-                advice,
-            };
+            return Self::Damaged { what, place, why };
         }
         if why.contains("No space left") {
             return Self::NoSpace { place, why };

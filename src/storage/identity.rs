@@ -9,7 +9,7 @@ use std::path::Path;
 use base::atomic_file;
 use proto::identity::MemberRecord;
 
-use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::error::StorageError;
 
 const NAME: &str = "identity";
 /// Enough for tens of thousands of members. A longer file fails the checksum.
@@ -24,7 +24,6 @@ pub(super) fn read(dir: &Path) -> Result<MemberRecord, StorageError> {
             what: "the identity file",
             place: path,
             why: "the checksum of the file is wrong".to_owned(),
-            advice: ADVICE_DAMAGED,
         }),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(MemberRecord::default()),
         Err(e) => Err(StorageError::io("reading", &path, e)),

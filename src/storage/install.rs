@@ -20,7 +20,7 @@ use base::locks::Mutex;
 
 use crate::batch::CheckpointBatch;
 use crate::disk_budget::DiskBudget;
-use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::error::StorageError;
 use crate::layout::Locks;
 use crate::log::Log;
 use crate::quarantine::{self, Quarantined, Reason};
@@ -95,7 +95,6 @@ fn read(state: &Path) -> Result<u64, StorageError> {
         what: "the state",
         place: path,
         why: "the generation file does not contain a number".to_owned(),
-        advice: ADVICE_DAMAGED,
     })
 }
 

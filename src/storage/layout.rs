@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use base::atomic_file;
 
 use crate::StorageConfig;
-use crate::error::{ADVICE_PAIR, DirectoryKind, StorageError};
+use crate::error::{DirectoryKind, StorageError};
 use crate::java::{self, ImportedFiles};
 use crate::lock::DirectoryLock;
 use crate::mark::AckMark;
@@ -105,7 +105,6 @@ fn is_pair(log: &Path, state: &Path) -> Result<bool, StorageError> {
         what: "the log",
         place: log.to_path_buf(),
         why,
-        advice: ADVICE_PAIR,
     })
 }
 

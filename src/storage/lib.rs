@@ -8,7 +8,7 @@
 //! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is
 //!   on).
 //! - The state is never ahead of the log, and the log has no gap after the marker.
-//! - Lost or corrupt data is reported as an error, never as a shorter log or a partial tree.
+//! - The server reports lost or corrupt data as an error, never as a shorter log or a partial tree.
 //! - A snapshot install replaces both stores atomically: see `install`.
 //! - Damaged stores stay in place until a snapshot replaces them (`repair`), and are then kept (`quarantine`). The
 //!   tools read what is left of them (`salvage`).
@@ -285,7 +285,6 @@ fn check_pair(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageErr
         what: "the pair of log and state",
         place: dir.to_path_buf(),
         why,
-        advice: error::ADVICE_PAIR,
     })
 }
 
@@ -302,7 +301,6 @@ fn hole(dir: &Path, last: i64, next: i64) -> StorageError {
         what: "the log",
         place: dir.to_path_buf(),
         why: format!("transactions are missing between 0x{last:x} and 0x{next:x}"),
-        advice: error::ADVICE_DAMAGED,
     }
 }
 

@@ -23,7 +23,7 @@ use rocksdb::{DB, DBRawIterator, Env, ErrorKind, ReadOptions, ReadTier, WriteBat
 
 use crate::StorageConfig;
 use crate::disk_budget::{self, DiskBudget, Headroom};
-use crate::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
+use crate::error::{DirectoryKind, StorageError};
 use crate::group::{self, Txns};
 use crate::layout::Locks;
 use crate::mark::{self, AckMark};
@@ -763,7 +763,6 @@ fn damaged(place: &Path, why: String) -> StorageError {
         what: "the log",
         place: place.to_path_buf(),
         why,
-        advice: ADVICE_DAMAGED,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::error::StorageError;
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
@@ -24,7 +24,6 @@ pub(super) fn check(db: &Path) -> Result<(), StorageError> {
             what: "the manifest",
             place,
             why,
-            advice: ADVICE_DAMAGED,
         });
     }
     Ok(())

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 
-use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::error::StorageError;
 
 const LEN: usize = 16;
 const MAGIC: &[u8; 4] = b"FKzx";
@@ -45,7 +45,6 @@ impl AckMark {
                 what: "the log",
                 place: path,
                 why: "the file that holds the last acknowledged zxid is missing".to_owned(),
-                advice: ADVICE_DAMAGED,
             });
         };
         let file = OpenOptions::new()
@@ -124,7 +123,6 @@ pub(super) fn read(path: &Path) -> Result<Option<i64>, StorageError> {
             what: "the log",
             place: path.to_path_buf(),
             why: "the checksum of the file is wrong".to_owned(),
-            advice: ADVICE_DAMAGED,
         }),
     }
 }

@@ -4,9 +4,9 @@
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason incomplete ferrokeeper/state/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    ferrokeeper/log/
 //! ```
-//! A copy has the layout of a data directory. Earlier copies are renamed to `<reason>-1` and so on, and only the
-//! operator deletes them. The file `incomplete` is durable before an install switches, and lets the next startup finish
-//! the copy. Java has no counterpart.
+//! A copy has the layout of a data directory. Earlier `damaged` and `replaced` copies are renamed to `<reason>-1` and so
+//! on, and only the operator deletes them. The file `incomplete` is durable before an install switches, and lets the next
+//! startup finish the copy. Java has no counterpart.
 
 use std::fs;
 use std::io;

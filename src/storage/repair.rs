@@ -22,7 +22,6 @@ use base::locks::Mutex;
 use base::timestamp::wall_ms;
 use base::{atomic_file, hooks};
 
-use crate::error::ADVICE_DAMAGED;
 use crate::mark::AckMark;
 use crate::{Epochs, Restore, Storage, StorageConfig, StorageError, epochs, layout, quarantine};
 
@@ -124,7 +123,6 @@ pub(super) fn take_report(log: &Path, state: &Path) -> Option<StorageError> {
                 "the previous run found that {}",
                 String::from_utf8_lossy(&text)
             ),
-            advice: ADVICE_DAMAGED,
         })
     })
 }

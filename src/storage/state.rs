@@ -24,7 +24,7 @@ use rocksdb::{
 
 use crate::batch::{CheckpointBatch, MARKER};
 use crate::disk_budget::DiskBudget;
-use crate::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
+use crate::error::{DirectoryKind, StorageError};
 use crate::layout::Locks;
 use crate::log::{CompactionSpace, LogHandle};
 use crate::metrics::DbMetrics;
@@ -634,7 +634,6 @@ fn damaged(place: &Path, why: String) -> StorageError {
         what: "the state",
         place: place.to_path_buf(),
         why,
-        advice: ADVICE_DAMAGED,
     }
 }
 

@@ -85,7 +85,7 @@ pub struct RecoverArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    copy: salvage::CopyArgs,
+    copy: salvage::QuarantineArgs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]

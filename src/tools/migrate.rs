@@ -20,7 +20,7 @@ use proto::membership::Role;
 use server::ServerError;
 use storage::java::{self, ImportedFiles, LogWriter};
 use storage::snapshot::Limits;
-use storage::{Epochs, Importing, LogHandle, Replay, StorageConfig, group};
+use storage::{Importing, Replay, StorageConfig, group};
 
 use crate::chown::ChownGuard;
 use crate::progress::Progress;
@@ -335,28 +335,6 @@ pub(super) fn replay(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<(), Serve
     applied
         .map(drop)
         .map_err(|e| refused(format!("transaction 0x{zxid:x} cannot be read: {e}")))
-}
-
-/// Replays the transactions known to make a fuzzy state consistent. The state may still be a leader's snapshot, which
-/// can silently lack nodes that later transactions delete.
-pub(super) fn replay_until_exact(
-    tree: &mut Tree,
-    log: &LogHandle,
-    epochs: &Epochs,
-) -> Result<(), ServerError> {
-    let stored = tree.last_zxid().0;
-    if epochs.is_fuzzy() {
-        tree.mark_from_snapshot();
-    } else if let Some(exact_from) = epochs.exact_from().filter(|zxid| *zxid > stored) {
-        tree.mark_from_snapshot();
-        let mut reader = log.read_from(stored + 1);
-        while let Some((zxid, txn)) = reader.next()?
-            && zxid <= exact_from
-        {
-            replay(tree, zxid, txn)?;
-        }
-    }
-    Ok(())
 }
 
 /// Whether the tree is at the zxid of the snapshot's digest but has a different digest.

@@ -22,9 +22,7 @@ use storage::salvage::Scan;
 use storage::view::View;
 use storage::{Locks, Storage, quarantine, repair};
 
-use crate::migrate::{
-    chown_guards, is_voter, replay, replay_until_exact, storage_config, unseen_epoch,
-};
+use crate::migrate::{chown_guards, is_voter, replay, storage_config, unseen_epoch};
 use crate::progress::Progress;
 use crate::{Stopped, refused};
 
@@ -36,17 +34,17 @@ pub struct SalvageArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    copy: CopyArgs,
+    copy: QuarantineArgs,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub struct CopyArgs {
-    /// Read this copy in the server's quarantine, instead of the server's data: damaged, replaced-1
+pub struct QuarantineArgs {
+    /// Read this quarantined copy instead of the server's data, for example damaged or replaced-1
     #[arg(long, value_name = "NAME")]
     pub(crate) quarantine: Option<String>,
 }
 
-impl CopyArgs {
+impl QuarantineArgs {
     /// `config`, with the directories that are to be read.
     pub fn select(&self, config: &Config) -> Config {
         let mut config = config.clone();
@@ -72,7 +70,7 @@ pub(crate) fn run(arguments: &SalvageArgs, properties: &SystemProperties) -> Res
         "nothing was changed".to_owned()
     } else {
         drop(locks);
-        let mut store = make_usable(&config, &view)?;
+        let mut store = install_salvaged(&config, &view)?;
         if config.is_distributed() && is_voter(&config) {
             // Clients may have seen zxids that are lost, and refuse a server that is behind those.
             let accepted = store.epochs.accepted().unwrap_or(0);
@@ -86,10 +84,8 @@ pub(crate) fn run(arguments: &SalvageArgs, properties: &SystemProperties) -> Res
 
 /// Reads the stores of a stopped server, which cannot start until the locks are dropped.
 pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks), ServerError> {
-    let (_progress, storage) = (
-        Progress::new("checking the stores", 0),
-        storage_config(config),
-    );
+    let _progress = Progress::new("checking the stores", 0);
+    let storage = storage_config(config);
     if !storage::is_any_there(&storage) {
         return Err(no_data(&config.data_dir));
     }
@@ -100,7 +96,7 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks), ServerError
     Ok((view, locks))
 }
 
-/// Refuses an empty tree that stands for lost data, and tells the operator what salvaged data may lack.
+/// Warns what salvaged data may lack. Fails if the stores are empty because the data was lost.
 pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<(), ServerError> {
     if let Some(salvaged) = &view.salvaged {
         let _ = writeln!(io::stderr(), "warning: {salvaged}");
@@ -137,7 +133,19 @@ pub(crate) fn first_tree(
     let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
     view.restore(&mut restoring)?;
     let mut tree = restoring.finish();
-    replay_until_exact(&mut tree, &view.log, &view.epochs)?;
+    // The state may still be a leader's snapshot, which can silently lack znodes that later transactions delete.
+    let stored = tree.last_zxid().0;
+    if view.epochs.is_fuzzy() {
+        tree.mark_from_snapshot();
+    } else if let Some(exact_from) = view.epochs.exact_from().filter(|zxid| *zxid > stored) {
+        tree.mark_from_snapshot();
+        let mut reader = view.log.read_from(stored + 1);
+        while let Some((zxid, txn)) = reader.next()?
+            && zxid <= exact_from
+        {
+            replay(&mut tree, zxid, txn)?;
+        }
+    }
     Ok(tree)
 }
 
@@ -153,7 +161,7 @@ pub(crate) fn last_tree(config: &Config, view: &View) -> Result<Tree, ServerErro
 }
 
 /// Opens the server's stores. If `view` is salvaged, its data replaces the stores, which go into the quarantine.
-pub(crate) fn make_usable(config: &Config, view: &View) -> Result<Storage, ServerError> {
+pub(crate) fn install_salvaged(config: &Config, view: &View) -> Result<Storage, ServerError> {
     let storage = storage_config(config);
     let Some(salvaged) = &view.salvaged else {
         return Ok(storage::open(&storage, &mut Scan::default())?);

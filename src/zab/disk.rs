@@ -40,7 +40,7 @@ pub(super) struct Disk {
     far_behind: Option<Zxid>,
     /// Like the epochs, the record may not be durable yet.
     record: MemberRecord,
-    /// The record rests on one peer's word, and is not written until a leader's snapshot arrives.
+    /// Only one peer's claim supports the record, so the record is not written until a leader's snapshot arrives.
     is_record_provisional: bool,
     /// How often the record has changed since startup.
     record_changes: u64,
@@ -111,9 +111,9 @@ impl Disk {
         }
     }
 
-    /// Gives up the vote on one peer's word, and goes on with this record. The disk keeps the former record until a
+    /// Stops voting, and uses this record in memory only. The disk keeps the former record until a
     /// leader's snapshot replaces the data, so a restart undoes the step.
-    pub(super) fn doubt(&mut self, record: MemberRecord) {
+    pub(super) fn assume_data_lost(&mut self, record: MemberRecord) {
         self.record = MemberRecord {
             has_lost_data: true,
             ..record

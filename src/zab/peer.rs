@@ -280,7 +280,7 @@ impl Peer {
     }
 
     fn tick(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
-        self.forget_successor_if(|_, until| until <= now, now, out);
+        self.end_abstention_if(|_, until| until <= now, now, out);
         let (role, mut ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) => leader.tick(&mut ctx),

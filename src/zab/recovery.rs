@@ -48,7 +48,7 @@ pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) ->
     if !is_other || own.is_recovering || !disk.has_tree() || disk.log().last() > unused_at {
         return Ok(());
     }
-    disk.doubt(joined(recovered));
+    disk.assume_data_lost(joined(recovered));
     End::look(format!(
         "ensemble {} replaces this one, in which no client has changed a znode",
         recovered.id

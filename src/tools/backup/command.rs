@@ -15,7 +15,7 @@ use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
 use crate::remote::RemoteArgs;
-use crate::salvage::CopyArgs;
+use crate::salvage::QuarantineArgs;
 use crate::{Stopped, text, time};
 
 const EXAMPLES: &str = "\
@@ -42,7 +42,7 @@ pub struct BackupArgs {
     #[arg(long)]
     full: bool,
     #[command(flatten)]
-    copy: CopyArgs,
+    copy: QuarantineArgs,
     #[command(flatten)]
     remote: RemoteArgs,
 }

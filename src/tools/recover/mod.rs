@@ -29,7 +29,7 @@ use crate::backup::{count_after, logged_ms};
 use crate::chown::ChownGuard;
 use crate::migrate::{chown_guards, storage_config, unseen_epoch};
 use crate::refused;
-use crate::salvage::{self, CopyArgs, no_data};
+use crate::salvage::{self, QuarantineArgs, no_data};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -37,7 +37,7 @@ pub struct Options {
     pub keep: Vec<ServerId>,
     /// Recover even if the other members' reports speak against it.
     pub force: bool,
-    pub copy: CopyArgs,
+    pub copy: QuarantineArgs,
 }
 
 /// A recovery that has been checked. `Display` tells the operator what the recovery does. The data stays locked.
@@ -63,7 +63,7 @@ struct Proposal {
 
 /// Asks the other members, and refuses a recovery that is unnecessary or would discard newer data. Changes nothing.
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, ServerError> {
-    let id = check_member(config)?;
+    let id = check_member(&options.copy.select(config))?;
     let chown_guards = chown_guards(config);
     let (view, locks) = salvage::open_stopped(&options.copy.select(config))?;
     Ok(Plan {
@@ -77,7 +77,7 @@ pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, Serve
 
 /// The text of [`plan`], also while the server is running.
 pub(crate) fn preview(config: &Config, options: &Options) -> Result<String, ServerError> {
-    let id = check_member(config)?;
+    let id = check_member(&options.copy.select(config))?;
     let view = View::open_or_salvage(&storage_config(&options.copy.select(config)))?;
     Ok(propose(config, id, options, &view)?.to_string())
 }
@@ -85,7 +85,7 @@ pub(crate) fn preview(config: &Config, options: &Options) -> Result<String, Serv
 impl Plan<'_> {
     pub fn execute(self) -> Result<(), ServerError> {
         drop(self.locks);
-        let mut store = salvage::make_usable(self.config, &self.view)?;
+        let mut store = salvage::install_salvaged(self.config, &self.view)?;
         let (survey, epochs) = (&self.proposal.survey, &mut store.epochs);
         let mut kept = self.proposal.kept;
         if let Some((_, identity)) = self.proposal.joins {

@@ -16,7 +16,7 @@ use crate::backup::restore::{self, Target};
 use crate::migrate::storage_config;
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
-use crate::salvage::{self, CopyArgs};
+use crate::salvage::{self, QuarantineArgs};
 use crate::{Stopped, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -35,7 +35,7 @@ pub struct SourceArgs {
     #[arg(long, value_parser = crate::zxid, requires = "from")]
     zxid: Option<i64>,
     #[command(flatten)]
-    copy: CopyArgs,
+    copy: QuarantineArgs,
     #[command(flatten)]
     pub(super) remote: RemoteArgs,
 }
@@ -59,7 +59,7 @@ impl SourceArgs {
             None => Origin::Server(self.remote.open(properties, client)?.session()?),
             Some(dir) => {
                 let (tree, zxid) = restore::in_memory(dir, Target::of(self.zxid, self.time))?;
-                Origin::Backup(Box::new(tree), zxid)
+                Origin::InMemory(Box::new(tree), zxid)
             }
         };
         Ok(Source {
@@ -73,7 +73,7 @@ fn read_stores(config: &Config) -> Result<Origin, server::ServerError> {
     let view = View::open_or_salvage(&storage_config(config))?;
     salvage::check_and_warn(config, &view)?;
     let tree = salvage::last_tree(config, &view)?;
-    Ok(Origin::Backup(Box::new(tree), Zxid(view.log.last_zxid())))
+    Ok(Origin::InMemory(Box::new(tree), Zxid(view.log.last_zxid())))
 }
 
 pub(super) struct Source {
@@ -83,7 +83,7 @@ pub(super) struct Source {
 
 enum Origin {
     Server(Client),
-    Backup(Box<Tree>, Zxid),
+    InMemory(Box<Tree>, Zxid),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl Source {
     pub fn zxid(&self) -> Option<Zxid> {
         match self.origin {
             Origin::Server(_) => None,
-            Origin::Backup(_, zxid) => Some(zxid),
+            Origin::InMemory(_, zxid) => Some(zxid),
         }
     }
 
@@ -157,7 +157,7 @@ impl Source {
         };
         match &self.origin {
             Origin::Server(client) => live::walk(client, &self.top, scope, &mut visit)?,
-            Origin::Backup(tree, _) => walk_tree(tree, &self.top, scope, &mut visit)?,
+            Origin::InMemory(tree, _) => walk_tree(tree, &self.top, scope, &mut visit)?,
         }
         if !exists {
             let top = &self.top;

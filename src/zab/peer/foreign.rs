@@ -18,7 +18,7 @@ use crate::vote::Vote;
 use crate::{Output, Timestamp};
 
 /// For how long a successor counts as heard. A successor that runs refuses each notification of the abstaining member.
-const SUCCESSOR_HEARD_MS: u64 = 5 * ABSTAINING_RESEND_MS_MAX;
+const ABSTENTION_TIMEOUT_MS: u64 = 5 * ABSTAINING_RESEND_MS_MAX;
 
 impl Peer {
     /// Why this server stays out, if the reason is the identity of its data.
@@ -75,8 +75,8 @@ impl Peer {
             return Ok(false);
         }
         self.foreign.remove(&from);
-        // The real holder of the id has spoken.
-        self.forget_successor_if(|server, _| server == from, now, out);
+        // A notification that is not foreign shows that the server with this id is no clone.
+        self.end_abstention_if(|server, _| server == from, now, out);
         if self.is_foreign(ServerId(said.leader)) {
             said.leader = Vote::NOBODY.0;
         }
@@ -101,7 +101,7 @@ impl Peer {
     }
 
     /// Ends the abstention if `is_gone` holds for the successor and for the time until which it counts as heard.
-    pub(super) fn forget_successor_if(
+    pub(super) fn end_abstention_if(
         &mut self,
         is_gone: impl FnOnce(ServerId, Timestamp) -> bool,
         now: Timestamp,
@@ -125,7 +125,7 @@ impl Peer {
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
         let is_news = self.foreign.insert(server, other).is_none();
-        let heard = (server, now.after(SUCCESSOR_HEARD_MS));
+        let heard = (server, now.after(ABSTENTION_TIMEOUT_MS));
         let abstains = is_successor && self.serving().is_none();
         let begins_to_abstain = abstains && self.superseded_by.replace(heard).is_none();
         if !is_news && !begins_to_abstain {

@@ -61,7 +61,7 @@ impl Peer {
         let reason = if has_lost_data {
             format!("server {from} knows that this empty server has had data")
         } else if !is_empty && self.is_stale(from, trailer) {
-            self.disk.doubt(self.disk.record().clone());
+            self.disk.assume_data_lost(self.disk.record().clone());
             format!("server {from} knows that this server has had newer data")
         } else {
             return;
