@@ -1,9 +1,10 @@
 //! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
 
 use jute::{Buffer, Text};
-use proto::admin::{self, AdminCommand, AdminError};
+use proto::additions::admin::{self, AdminCommand, AdminError};
+use proto::additions::hand_over::{HandOverRequest, HandOverResponse};
+use proto::additions::reads::{GetChildrenPageRequest, GetChildrenPageResponse};
 use proto::client::*;
-use proto::hand_over::{HandOverRequest, HandOverResponse};
 use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
 

@@ -28,7 +28,7 @@ use std::time::Duration;
 use base::locks::Mutex;
 pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
 use connect_string::ConnectString;
-pub use proto::admin::AdminError;
+pub use proto::additions::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use tokio::sync::{Notify, mpsc};
 pub use watches::WatchKind;
@@ -149,7 +149,7 @@ impl Client {
 
     /// Like [`Client::begin`], for an operator's tool: a drained member accepts the session too.
     pub fn begin_as_tool(options: Options, listener: Listener) -> std::io::Result<Client> {
-        Client::begin_with(options, listener, proto::drain::TOOL_PASSWORD)
+        Client::begin_with(options, listener, proto::additions::drain::TOOL_PASSWORD)
     }
 
     fn begin_with(

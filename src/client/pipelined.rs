@@ -2,6 +2,7 @@
 //! outstanding requests, and has validated the paths.
 
 use jute::Buffer;
+use proto::additions::reads::SHOW_KIND;
 use proto::client::*;
 use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;

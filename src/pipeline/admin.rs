@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use datatree::auth::Id;
 use proto::ErrorCode;
-use proto::admin::{AdminCommand, AdminError, put_response};
+use proto::additions::admin::{AdminCommand, AdminError, put_response};
 
 use crate::Pipeline;
 use crate::connection::client::{Client, State};

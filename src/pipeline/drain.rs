@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::SessionId;
 use base::locks::Mutex;
+use proto::additions::drain::{DrainResponse, TOOL_PASSWORD};
 use proto::client::ConnectRequest;
-use proto::drain::{DrainResponse, TOOL_PASSWORD};
 
 use crate::Pipeline;
 use crate::connection::client::Phase;

@@ -9,7 +9,7 @@ use datatree::access::Right;
 use datatree::ops::put;
 use datatree::tree::Tree;
 use proto::ErrorCode;
-use proto::hand_over::{HandOverRequest, HandOverResponse, Refusal, successor};
+use proto::additions::hand_over::{HandOverRequest, HandOverResponse, Refusal, successor};
 
 use crate::Pipeline;
 use crate::connection::client::State;

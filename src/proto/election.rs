@@ -5,7 +5,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::identity::Trailer;
+use crate::additions::identity::Trailer;
 
 /// Longer frames close the connection, as in Java.
 pub const FRAME_LEN_MAX: usize = 524_288;

@@ -8,18 +8,13 @@
 
 #![deny(clippy::disallowed_methods)]
 
-pub mod admin;
+pub mod additions;
 pub mod client;
 mod codes;
 mod data;
-pub mod drain;
 pub mod election;
-pub mod hand_over;
-pub mod identity;
-pub mod lease;
 pub mod membership;
 pub mod quorum;
-pub mod tree_check;
 pub mod txn;
 
 pub use codes::{ErrorCode, EventType, KeeperState, OpCode};

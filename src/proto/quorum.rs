@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::codes::OpCode;
 use crate::data::Id;
-use crate::identity::Trailer;
 
 /// The type of a packet. Unknown values are not an error: receivers skip them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -129,25 +128,6 @@ impl QuorumPacket {
     /// The authinfo, or an empty slice if it is null.
     pub fn ids(&self) -> &[Id<'static>] {
         self.authinfo.as_deref().unwrap_or_default()
-    }
-
-    /// Adds a trailer as the authinfo, which Java reads only in a REQUEST.
-    #[must_use]
-    pub fn with_trailer(self, trailer: &Trailer) -> Self {
-        let entry = Id {
-            scheme: Text::from(Trailer::NAME),
-            id: Text::from(trailer.encode()),
-        };
-        QuorumPacket {
-            authinfo: Some(Arc::new([entry])),
-            ..self
-        }
-    }
-
-    /// The sender's trailer. Meaningless in a ping response, where Java echoes the authinfo of the ping.
-    pub fn trailer(&self) -> Option<Trailer> {
-        let is_trailer = |entry: &&Id<'_>| entry.scheme.or_empty() == Trailer::NAME;
-        Trailer::decode(self.ids().first().filter(is_trailer)?.id.or_empty())
     }
 
     /// Consumes the packet at the front of `src`. If the packet is incomplete, returns `None` and reserves space in

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use base::ids::ServerId;
 use base::locks::Mutex;
 use config::Config;
+use proto::additions::identity::ClientAddresses;
 use proto::election::Notification;
-use proto::identity::ClientAddresses;
 
 use crate::QuorumPeer;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::{Epoch, ServerId};
 use pipeline::hand_over::Leadership;
-use proto::hand_over::{HandOverResponse, Refusal};
+use proto::additions::hand_over::{HandOverResponse, Refusal};
 use zab::{Input, Status};
 
 use crate::{QuorumAdapter, QuorumPeer};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::alarms::AlarmKind;
 use base::ids::{Epoch, ServerId};
-use proto::identity::EnsembleId;
+use proto::additions::identity::EnsembleId;
 use proto::membership::Membership;
 use zab::Status;
 use zab::quorum::Quorum;

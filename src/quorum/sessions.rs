@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use base::ids::{LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::session::lease::LastReport;
-use proto::lease::{ReportAge, SessionNews, Silence};
+use proto::additions::lease::{ReportAge, SessionNews, Silence};
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 use zab::{Status, Timestamp};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::alarms::{Alarm, AlarmKind};
 use base::hooks::reached;
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 use zab::Peer;
 
 use crate::QuorumPeer;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, ServerId, Zxid};
 use datatree::tree::Tree;
-use proto::identity::EnsembleId;
+use proto::additions::identity::EnsembleId;
 use zab::quorum::Quorum;
 
 use crate::checkers::durability::holds;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 use proto::membership::Membership;
 use zab::{LogShape, Txn};
 

@@ -39,7 +39,7 @@ impl World {
         }
         let scenario = &self.scenario;
         let observer_election_delay_ms = self.rng.below(200);
-        let fresh_identity = proto::identity::EnsembleId(self.rng.below(u64::MAX));
+        let fresh_identity = proto::additions::identity::EnsembleId(self.rng.below(u64::MAX));
         let server = &mut self.servers[node];
         server.incarnation += 1;
         server.crash_in = None;

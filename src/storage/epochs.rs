@@ -9,7 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 
 use crate::error::{StorageError, unless_damaged};
 use crate::{identity, mark};

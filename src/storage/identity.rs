@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use base::atomic_file;
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 
 use crate::error::StorageError;
 

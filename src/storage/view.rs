@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proto::identity::{EnsembleId, MemberRecord};
+use proto::additions::identity::{EnsembleId, MemberRecord};
 
 use crate::disk_budget::{self, DiskBudget};
 use crate::epochs::Epochs;

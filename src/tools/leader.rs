@@ -11,7 +11,7 @@ use client::Client;
 use client::tls::Properties;
 use config::SystemProperties;
 use proto::ErrorCode;
-use proto::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
+use proto::additions::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
 
 use crate::Stopped;
 use crate::ensemble::report::State;

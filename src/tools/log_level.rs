@@ -10,7 +10,7 @@ use clap::Args;
 use client::tls::Properties;
 use client::{AdminError, Client};
 use config::SystemProperties;
-use proto::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
+use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
 
 use crate::ensemble::survey::{Member, Survey};
 use crate::remote::{Remote, RemoteArgs, in_parallel};

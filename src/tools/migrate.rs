@@ -15,7 +15,7 @@ use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::checkpoint::write_aside;
 use pipeline::restore::{GROUP_BYTES, begin_epoch};
 use pipeline::settings::rules;
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 use proto::membership::Role;
 use server::ServerError;
 use storage::java::{self, ImportedFiles, LogWriter};

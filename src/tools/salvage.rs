@@ -16,7 +16,7 @@ use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::checkpoint::write_aside;
 use pipeline::restore::begin_epoch;
 use pipeline::settings::rules;
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 use server::ServerError;
 use storage::salvage::Scan;
 use storage::view::View;

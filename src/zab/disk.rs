@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use proto::identity::{MemberRecord, Trailer};
+use proto::additions::identity::{MemberRecord, Trailer};
 
 use super::pop_if;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};

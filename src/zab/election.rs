@@ -22,8 +22,8 @@ use base::ids::{Epoch, ServerId, Zxid};
 use bytes::Bytes;
 pub(crate) use lost_voters::Counting;
 use lost_voters::{LostVoters, invitation};
+use proto::additions::identity::Trailer;
 use proto::election::{Notification, PeerState};
-use proto::identity::Trailer;
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
 

@@ -20,7 +20,7 @@
 
 use base::ids::{LinkId, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use proto::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};
+use proto::additions::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};
 use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::Output;

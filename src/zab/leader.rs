@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
-use proto::identity::Identity;
+use proto::additions::identity::Identity;
 use proto::membership::Membership;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 use reconfig::Overlap;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use base::ids::{LinkId, ServerId, Zxid};
-use proto::identity::Trailer;
+use proto::additions::identity::Trailer;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use crate::disk::Disk;

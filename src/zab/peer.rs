@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
+use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::{Notification, PeerState};
-use proto::identity::{Identity, MemberRecord};
 use proto::membership::Membership;
 use proto::quorum::PacketKind;
 use tree_check::TreeChecker;

@@ -4,7 +4,7 @@
 //! predecessor, so old members that return count for nothing. Java has no counterpart.
 
 use base::ids::Zxid;
-use proto::identity::{EnsembleId, Identity, MemberRecord};
+use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
 
 use crate::disk::Disk;
 use crate::role::End;

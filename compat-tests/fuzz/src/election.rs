@@ -1,8 +1,8 @@
 //! Messages of the election port, with their trailers: what is decoded survives being encoded.
 
 use bytes::BytesMut;
+use proto::additions::identity::Trailer;
 use proto::election::{Greeting, Notification};
-use proto::identity::Trailer;
 
 use crate::seeds::golden;
 

@@ -1,12 +1,12 @@
 //! However a stream is chunked, it yields the same quorum packets, and no payload makes a decoder panic.
 
 use bytes::BytesMut;
-use proto::hand_over::HandOverMessage;
-use proto::lease::Lease;
+use proto::additions::hand_over::HandOverMessage;
+use proto::additions::lease::Lease;
+use proto::additions::tree_check::TreeCheck;
 use proto::quorum::{
     ForwardedRequest, LearnerInfo, PacketKind, Progress, QuorumPacket, Revalidated, Touch,
 };
-use proto::tree_check::TreeCheck;
 
 const LENGTH_MAX: usize = 1024;
 

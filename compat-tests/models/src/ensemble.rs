@@ -6,7 +6,7 @@
 //! simulators interleave the packets within such steps.
 
 use base::ids::{Epoch, ServerId, Zxid};
-use proto::identity::{EnsembleId, MemberRecord, Trailer};
+use proto::additions::identity::{EnsembleId, MemberRecord, Trailer};
 use stateright::{Model, Property};
 use zab::quorum::Quorum;
 use zab::vote::{self, Vote};

@@ -138,7 +138,7 @@ impl LocalConnection {
                     last_zxid_seen: 0,
                     time_out: SESSION_MS,
                     session_id: SessionId::NONE.0,
-                    passwd: Buffer::from(proto::drain::TOOL_PASSWORD),
+                    passwd: Buffer::from(proto::additions::drain::TOOL_PASSWORD),
                     read_only: Trailing(Some(false)),
                 },
             );

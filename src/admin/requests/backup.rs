@@ -15,7 +15,7 @@ use datatree::tree::acl;
 use jute::Buffer;
 use pipeline::admin::AdminRequest;
 use pipeline::connection::client::Client;
-use proto::admin::AdminError;
+use proto::additions::admin::AdminError;
 use proto::txn::{MultiTxn, SetAclTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 use base::events::EventKind;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
-use proto::admin::AdminError;
-use proto::drain::{DrainRequest, DrainResponse};
+use proto::additions::admin::AdminError;
+use proto::additions::drain::{DrainRequest, DrainResponse};
 
 use super::who;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use base::logging::level;
 use pipeline::admin::AdminRequest;
-use proto::admin::{AdminError, LogLevelRequest, LogLevelResponse};
+use proto::additions::admin::{AdminError, LogLevelRequest, LogLevelResponse};
 use tracing::Level;
 
 pub(super) fn execute(request: &AdminRequest) -> Result<Vec<u8>, AdminError> {

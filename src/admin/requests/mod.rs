@@ -14,7 +14,7 @@ use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
 use pipeline::admin::{AdminRequest, Administration};
 use pipeline::job::{self, Job};
 use proto::ErrorCode;
-use proto::admin::{AdminCommand, AdminError};
+use proto::additions::admin::{AdminCommand, AdminError};
 use tokio::runtime::Handle;
 
 use crate::admin_server::dashboard::users;

@@ -9,7 +9,7 @@ use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
 use pipeline::connection::client::Client;
 use pipeline::hot_paths::HotPath;
-use proto::admin::{AdminError, TopConnection, TopPath, TopRequest, TopResponse};
+use proto::additions::admin::{AdminError, TopConnection, TopPath, TopRequest, TopResponse};
 
 use crate::admin_server::dashboard::{may_find, users};
 

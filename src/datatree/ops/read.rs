@@ -4,11 +4,12 @@
 use std::sync::atomic::Ordering;
 
 use jute::Text;
+use proto::additions::reads::{GetChildrenPageRequest, GetChildrenPageResponse, SHOW_KIND};
 use proto::client::{
     AddWatchRequest, CheckWatchesRequest, ErrorResponse, ExistsRequest, GetAclRequest,
-    GetAllChildrenNumberRequest, GetChildren2Request, GetChildrenPageRequest,
-    GetChildrenPageResponse, GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, MultiHeader,
-    RemoveWatchesRequest, SHOW_KIND, SetWatches, SetWatches2, SyncRequest, WhoAmIResponse,
+    GetAllChildrenNumberRequest, GetChildren2Request, GetChildrenRequest, GetDataRequest,
+    GetEphemeralsRequest, MultiHeader, RemoveWatchesRequest, SetWatches, SetWatches2, SyncRequest,
+    WhoAmIResponse,
 };
 use proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
 

@@ -1,6 +1,6 @@
 //! Administrative requests, which another thread completes.
 
-use proto::admin::{AdminCommand, AdminError};
+use proto::additions::admin::{AdminCommand, AdminError};
 
 use super::*;
 use crate::admin::{AdminRequest, Administration};

@@ -121,7 +121,7 @@ fn all_reads_see_virtual_znodes() {
         answer(request(1, OpCode::GET_ALL_CHILDREN_NUMBER, &TOP)),
         [0, 0, 0, 3]
     );
-    let page = proto::client::GetChildrenPageRequest {
+    let page = proto::additions::reads::GetChildrenPageRequest {
         path: TOP.into(),
         after: "b".into(),
         limit: 1,

@@ -1,9 +1,7 @@
 //! Permissions: which operations and watch events a connection is allowed.
 
-use proto::client::{
-    AddWatchRequest, AuthPacket, GetChildrenPageRequest, GetChildrenPageResponse, MultiHeader,
-    SetWatches, WatcherEvent,
-};
+use proto::additions::reads::{GetChildrenPageRequest, GetChildrenPageResponse};
+use proto::client::{AddWatchRequest, AuthPacket, MultiHeader, SetWatches, WatcherEvent};
 
 use super::*;
 

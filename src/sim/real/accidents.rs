@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use base::hooks::reached;
 use base::ids::{ServerId, Zxid};
-use proto::identity::MemberRecord;
+use proto::additions::identity::MemberRecord;
 
 use super::side_workloads::{SideWorkload, administrator};
 use super::system::{sockets, threads};

@@ -24,7 +24,7 @@ use config::Config;
 use datatree::tree::Tree;
 use local::LocalServer;
 use manifest::{Base, Manifest, SealedFile, Segment};
-use proto::identity::EnsembleId;
+use proto::additions::identity::EnsembleId;
 use proto::txn::TxnHeader;
 use server::ServerError;
 use source::{Extent, Source};
@@ -450,7 +450,7 @@ mod tests {
     use config::SystemProperties;
     use pipeline::checkpoint::recovery::Restoring;
     use pipeline::checkpoint::write_aside;
-    use proto::identity::{MemberRecord, StandaloneRun};
+    use proto::additions::identity::{MemberRecord, StandaloneRun};
     use storage::testing::SmallDisk;
     use storage::testing::golden_txns;
     use storage::view::View;

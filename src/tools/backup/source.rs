@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base::ids::Zxid;
-use proto::identity::EnsembleId;
+use proto::additions::identity::EnsembleId;
 use server::ServerError;
 use storage::snapshot::Limits;
 

@@ -9,7 +9,7 @@ use base::json::Json;
 use client::reconfig::{Change, NO_RIGHT};
 use client::{CallError, Client};
 use proto::ErrorCode;
-use proto::hand_over::{ANY_SERVER, HandOverRequest};
+use proto::additions::hand_over::{ANY_SERVER, HandOverRequest};
 use proto::membership::Membership;
 use zab::quorum::Quorum;
 

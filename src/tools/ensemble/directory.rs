@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use base::ids::ServerId;
-use proto::identity::ClientAddresses;
+use proto::additions::identity::ClientAddresses;
 use proto::membership::{ListenAddress, Membership};
 
 use super::report::{Report, Role};

@@ -12,8 +12,8 @@ use client::Client;
 use client::tls::Properties;
 use config::SystemProperties;
 use proto::ErrorCode;
-use proto::admin::{AdminCommand, AdminError};
-use proto::drain::{DrainRequest, DrainResponse};
+use proto::additions::admin::{AdminCommand, AdminError};
+use proto::additions::drain::{DrainRequest, DrainResponse};
 use proto::membership::Membership;
 use zab::quorum::is_quorum;
 

@@ -6,7 +6,7 @@ use base::ids::ServerId;
 use config::properties;
 use datatree::auth::digest::{self, Algorithm};
 use proto::ErrorCode;
-use proto::admin::{AdminCommand, AdminError};
+use proto::additions::admin::{AdminCommand, AdminError};
 use proto::membership::{ListenAddress, Membership, ServerLine};
 
 use super::change::{Ensemble, Failure};

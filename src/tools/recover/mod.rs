@@ -16,7 +16,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::timestamp::iso_date;
 use base::timestamp::wall_ms;
 use config::Config;
-use proto::identity::{EnsembleId, Identity};
+use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use server::ServerError;

@@ -1,7 +1,7 @@
 //! Decides from the members' reports whether this server may be recovered. Does no I/O.
 
 use base::ids::{Epoch, ServerId, Zxid};
-use proto::identity::{EnsembleId, Identity};
+use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use zab::quorum::is_quorum;
@@ -150,7 +150,7 @@ fn history(report: &HistoryReport) -> (Epoch, Zxid) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use proto::identity::MemberRecord;
+    use proto::additions::identity::MemberRecord;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use client::{AdminError, Client};
-use proto::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
+use proto::additions::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
 
 use crate::remote::{Address, Remote};
 

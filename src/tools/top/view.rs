@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use base::ids::ServerId;
 use base::json::{Json, Object};
 use clap::ValueEnum;
-use proto::admin::TopConnection;
+use proto::additions::admin::TopConnection;
 
 use super::sample::Sample;
 use crate::text::{Table, escaped};
@@ -297,7 +297,7 @@ fn users(names: &[String]) -> String {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use proto::admin::TopPath;
+    use proto::additions::admin::TopPath;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use base::ids::LinkId;
-use proto::lease::Lease;
+use proto::additions::lease::Lease;
 
 use super::Heartbeat;
 use crate::role::Ctx;

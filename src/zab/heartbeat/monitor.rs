@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use proto::lease::Lease;
+use proto::additions::lease::Lease;
 use proto::quorum::NO_ZXID;
 
 use super::{Heartbeat, Suspicion};

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::{LinkId, ServerId, Zxid};
-use proto::hand_over::{HandOverMessage, Refusal};
+use proto::additions::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
 use crate::configs::Configs;

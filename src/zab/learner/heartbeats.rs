@@ -1,7 +1,7 @@
 //! The learner's heartbeats: when the [`Monitor`] applies. See [`crate::heartbeat`].
 
 use base::ids::{LinkId, Zxid};
-use proto::lease::Lease;
+use proto::additions::lease::Lease;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::{Learner, Phase};

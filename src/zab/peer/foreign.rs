@@ -7,8 +7,8 @@
 //! still joins a leader that has a quorum.
 
 use base::ids::ServerId;
+use proto::additions::identity::{Identity, Trailer};
 use proto::election::{Notification, PeerState};
-use proto::identity::{Identity, Trailer};
 
 use super::{Peer, Role};
 use crate::election::ABSTAINING_RESEND_MS_MAX;

@@ -2,7 +2,7 @@
 //! falls back to an election if the successor's epoch does not get started. `leader::hand_over` has the protocol.
 
 use base::ids::{LinkId, ServerId};
-use proto::hand_over::{HandOverMessage, Refusal};
+use proto::additions::hand_over::{HandOverMessage, Refusal};
 use proto::quorum::QuorumPacket;
 
 use super::{Peer, Role};

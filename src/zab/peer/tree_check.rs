@@ -17,8 +17,8 @@
 use std::collections::BTreeMap;
 
 use base::ids::{LinkId, ServerId, Zxid};
+use proto::additions::tree_check::{Tally, TreeCheck};
 use proto::quorum::QuorumPacket;
-use proto::tree_check::{Tally, TreeCheck};
 
 use super::{Peer, Role};
 use crate::role::End;

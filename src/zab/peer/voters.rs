@@ -18,8 +18,8 @@
 
 use base::ids::{Epoch, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
+use proto::additions::identity::Trailer;
 use proto::election::Notification;
-use proto::identity::Trailer;
 
 use super::{Peer, Role};
 use crate::role::End;

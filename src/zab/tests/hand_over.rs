@@ -1,6 +1,6 @@
 //! Planned hand-overs.
 
-use proto::hand_over::Refusal;
+use proto::additions::hand_over::Refusal;
 
 use super::cluster::Cluster;
 use super::*;

@@ -1,8 +1,8 @@
 //! Quick failure detection and leases, with a failure timeout of 500 ms and a `syncLimit` of 5 s.
 
+use proto::additions::identity::Trailer;
+use proto::additions::lease::Lease;
 use proto::election::PeerState;
-use proto::identity::Trailer;
-use proto::lease::Lease;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
 
 use super::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! How an ensemble gets its identity, and keeps out the members of other ensembles.
 
+use proto::additions::identity::Trailer;
 use proto::election::PeerState;
-use proto::identity::Trailer;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
 
 use super::cluster::Cluster;

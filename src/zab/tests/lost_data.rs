@@ -297,7 +297,7 @@ fn all_voters_do_not_go_on_beside_imported_data() {
     cluster.commit(2);
     cluster.crash(2);
     cluster.wipe(3);
-    cluster.nodes.get_mut(&2).unwrap().store.record = proto::identity::MemberRecord {
+    cluster.nodes.get_mut(&2).unwrap().store.record = proto::additions::identity::MemberRecord {
         is_imported: true,
         ..Default::default()
     };

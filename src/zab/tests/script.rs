@@ -1,8 +1,8 @@
 //! One peer. The test plays the disk, the network and all other servers. Outputs are compared as text.
 
+use proto::additions::tree_check::TreeCheck;
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
-use proto::tree_check::TreeCheck;
 
 use super::*;
 

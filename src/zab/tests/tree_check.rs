@@ -1,8 +1,8 @@
 //! Comparing trees: who is wrong, and who may take whose tree.
 
-use proto::identity::Trailer;
+use proto::additions::identity::Trailer;
+use proto::additions::tree_check::{Tally, TreeCheck};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
-use proto::tree_check::{Tally, TreeCheck};
 
 use super::script::*;
 use super::*;

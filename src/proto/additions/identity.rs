@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use base::ids::{Epoch, ServerId, Zxid};
 
 use crate::membership::ListenAddress;
 use crate::membership::address::listen_address;
+use crate::quorum::QuorumPacket;
+use crate::{Id, Text};
 
 /// A DNS name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -198,6 +201,27 @@ impl Trailer {
     }
 }
 
+impl QuorumPacket {
+    /// Adds a trailer as the authinfo, which Java reads only in a REQUEST.
+    #[must_use]
+    pub fn with_trailer(self, trailer: &Trailer) -> Self {
+        let entry = Id {
+            scheme: Text::from(Trailer::NAME),
+            id: Text::from(trailer.encode()),
+        };
+        QuorumPacket {
+            authinfo: Some(Arc::new([entry])),
+            ..self
+        }
+    }
+
+    /// The sender's trailer. Meaningless in a ping response, where Java echoes the authinfo of the ping.
+    pub fn trailer(&self) -> Option<Trailer> {
+        let is_trailer = |entry: &&Id<'_>| entry.scheme.or_empty() == Trailer::NAME;
+        Trailer::decode(self.ids().first().filter(is_trailer)?.id.or_empty())
+    }
+}
+
 /// The text of a record. Fields that have their default are left out.
 #[derive(Default)]
 struct Lines(String);
@@ -243,7 +267,7 @@ mod tests {
 
     use super::*;
     use crate::election::{Notification, PeerState};
-    use crate::quorum::{PacketKind, QuorumPacket};
+    use crate::quorum::PacketKind;
 
     /// Data directories and other releases depend on this text.
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\

@@ -23,7 +23,7 @@ impl AdminCommand {
     pub const TOP: AdminCommand = AdminCommand(1);
     /// [`LogLevelRequest`] and [`LogLevelResponse`].
     pub const LOG_LEVEL: AdminCommand = AdminCommand(2);
-    /// The records of [`crate::drain`].
+    /// The records of [`crate::additions::drain`].
     pub const DRAIN: AdminCommand = AdminCommand(3);
     pub const BACKUP: AdminCommand = AdminCommand(4);
     /// No body. The response is the text of zoo.cfg, without secrets.
