@@ -98,11 +98,6 @@ named_numbers! {
     }
 }
 
-impl OpCode {
-    /// Lists a page of a znode's children, in order. A Ferrokeeper extension.
-    pub const GET_CHILDREN_PAGE: OpCode = OpCode(9001);
-}
-
 named_numbers! {
     /// The result of a request: `OK` or an error.
     ErrorCode {

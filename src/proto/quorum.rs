@@ -19,16 +19,18 @@ use crate::data::Id;
 pub struct PacketKind(pub i32);
 
 macro_rules! packet_kinds {
-    ($($name:ident = $number:literal,)*) => {
+    ($list:ident: $($name:ident = $number:literal,)*) => {
         impl PacketKind {
             $(pub const $name: PacketKind = PacketKind($number);)*
 
-            pub const NAMED: &'static [(PacketKind, &'static str)] = &[$((PacketKind($number), stringify!($name)),)*];
+            pub const $list: &'static [(PacketKind, &'static str)] = &[$((PacketKind($number), stringify!($name)),)*];
         }
     };
 }
+pub(crate) use packet_kinds;
 
 packet_kinds! {
+    NAMED:
     REQUEST = 1,
     PROPOSAL = 2,
     ACK = 3,
@@ -52,7 +54,10 @@ packet_kinds! {
 
 impl PacketKind {
     pub fn name(self) -> Option<&'static str> {
-        let named = Self::NAMED.iter().find(|(kind, _)| *kind == self);
+        let named = Self::NAMED
+            .iter()
+            .chain(Self::ADDED)
+            .find(|(kind, _)| *kind == self);
         named.map(|(_, name)| *name)
     }
 }
@@ -492,7 +497,7 @@ pub struct Touch {
 }
 
 impl Touch {
-    const LEN: usize = 12;
+    pub(crate) const LEN: usize = 12;
 
     /// Data of a PING response.
     pub fn decode_all(packet: &QuorumPacket) -> Result<Vec<Touch>, PacketError> {
@@ -518,19 +523,6 @@ impl Touch {
         first
             .map(Touch::read)
             .ok_or_else(|| packet.wrong("a session to revalidate has 12 bytes"))
-    }
-
-    /// A learner that submits the session's fence itself gives the low byte of its id as `server_byte`, which follows
-    /// the bytes that Java reads.
-    pub fn encode_one(self, server_byte: Option<u8>) -> Bytes {
-        [&Touch::encode_all(&[self])[..], server_byte.as_slice()]
-            .concat()
-            .into()
-    }
-
-    /// The `server_byte` of [`Touch::encode_one`].
-    pub fn server_byte_of(packet: &QuorumPacket) -> Option<u8> {
-        packet.data_or_empty().get(Touch::LEN).copied()
     }
 
     fn read(bytes: &[u8; Touch::LEN]) -> Touch {

@@ -10,9 +10,8 @@ use datatree::auth::Id;
 use net::quorum::Link;
 use pipeline::forward::{Forward, ServingPeriod};
 use proto::OpCode;
-use proto::quorum::{
-    ForwardedRequest, NO_ZXID, PacketError, PacketKind, QuorumPacket, Revalidated, Touch,
-};
+use proto::additions::piggyback::Revalidate;
+use proto::quorum::{ForwardedRequest, PacketError, PacketKind, QuorumPacket, Revalidated, Touch};
 use smallvec::SmallVec;
 use zab::Input;
 
@@ -78,9 +77,8 @@ impl QuorumPeer {
         match packet.kind {
             PacketKind::REVALIDATE if !is_learning => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
-                let touch = Touch::decode_one(packet)?;
-                let session = SessionId(touch.session_id);
-                let (timeout_ms, server_byte) = (touch.timeout_ms, Touch::server_byte_of(packet));
+                let Revalidate { touch, server_byte } = Revalidate::from_packet(packet)?;
+                let (session, timeout_ms) = (SessionId(touch.session_id), touch.timeout_ms);
                 let is_valid =
                     self.pipeline
                         .revalidate_remote(link.id, session, timeout_ms, server_byte);
@@ -249,8 +247,7 @@ impl Forward for QuorumPeer {
             session_id: session.0,
             timeout_ms,
         };
-        let data = touch.encode_one(server_byte);
-        let packet = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+        let packet = Revalidate { touch, server_byte }.to_packet();
         self.with_upstream(|link| link.ask(|out| packet.encode(out)));
     }
 

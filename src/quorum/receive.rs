@@ -15,11 +15,11 @@ use base::locks::Mutex;
 use bytes::{Buf, BytesMut};
 use datatree::tree::Tree;
 use pipeline::checkpoint::write_aside;
+use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::{Limits, SnapshotReader};
 use storage::{Log, StorageError};
 
-use crate::repair::EpochEnds;
 use crate::{Core, QuorumPeer};
 
 pub(super) struct IncomingSnapshot {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base::alarms::{Alarm, AlarmKind};
 use base::ids::Zxid;
+use proto::additions::piggyback::EpochEnds;
 use storage::quarantine::Reason;
 use storage::repair::LastRepair;
 use storage::{Install, StorageError};
@@ -16,8 +17,6 @@ use zab::LogShape;
 use crate::QuorumPeer;
 
 const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
-const EPOCHS_MAX: usize = 64;
-const MAGIC: &[u8] = b"FKee";
 
 impl QuorumPeer {
     /// Whether the last repair is at least an hour old.
@@ -101,41 +100,10 @@ impl QuorumPeer {
     }
 }
 
-/// The last zxid of each of the most recent epochs in a leader's history, newest first.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct EpochEnds(Vec<Zxid>);
-
-impl EpochEnds {
-    pub(super) fn of(log: &LogShape) -> EpochEnds {
-        let previous = |end: &Zxid| log.floor(Zxid(Zxid::new(end.epoch(), 0).0 - 1));
-        let ends = std::iter::successors(Some(log.last()), previous);
-        EpochEnds(ends.take(EPOCHS_MAX).collect())
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let ends = self.0.iter().flat_map(|end| end.0.to_be_bytes());
-        MAGIC.iter().copied().chain(ends).collect()
-    }
-
-    /// Reads the data of a SNAP packet. Of a Java leader's history only the snapshot's zxid is known.
-    pub(super) fn decode(data: &[u8], snapshot: Zxid) -> EpochEnds {
-        let Some(data) = data.strip_prefix(MAGIC) else {
-            return EpochEnds(vec![snapshot]);
-        };
-        let ends = data.chunks_exact(8).take(EPOCHS_MAX);
-        let ends = ends.filter_map(|bytes| bytes.try_into().ok());
-        EpochEnds(ends.map(i64::from_be_bytes).map(Zxid).collect())
-    }
-
-    /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a later epoch.
-    fn has(&self, zxid: Zxid) -> Option<bool> {
-        if zxid <= Zxid::ZERO {
-            return Some(true);
-        }
-        let end = self.0.iter().find(|end| end.epoch() <= zxid.epoch())?;
-        // A zxid with the counter 0 is not a transaction.
-        Some(zxid <= *end || zxid.counter() == 0)
-    }
+pub(super) fn epoch_ends(log: &LogShape) -> EpochEnds {
+    let previous = |end: &Zxid| log.floor(Zxid(Zxid::new(end.epoch(), 0).0 - 1));
+    let ends = std::iter::successors(Some(log.last()), previous);
+    EpochEnds(ends.take(EpochEnds::COUNT_MAX).collect())
 }
 
 #[cfg(test)]
@@ -152,7 +120,7 @@ mod tests {
     #[test]
     fn epoch_ends_tell_whether_the_leader_has_a_zxid() {
         let log = LogShape::read(z(2, 3), [(z(2, 4), z(2, 6)), (z(4, 1), z(4, 5))]).unwrap();
-        let ends = EpochEnds::decode(&EpochEnds::of(&log).encode(), z(4, 2));
+        let ends = EpochEnds::decode(&epoch_ends(&log).encode(), z(4, 2));
         assert_eq!(ends, EpochEnds(vec![z(4, 5), z(2, 6)]));
         for (zxid, has) in [
             (Zxid::ZERO, Some(true)),

@@ -10,12 +10,13 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use bytes::BytesMut;
 use net::quorum::{Chunks, is_stub};
 use pipeline::Pipeline;
+use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::SnapshotWriter;
 use storage::{LogHandle, LogReader, StorageError};
 use zab::{HistoryForm, LogShape};
 
-use crate::repair::EpochEnds;
+use crate::repair::epoch_ends;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays later reads.
@@ -183,7 +184,7 @@ pub(super) fn snapshot(pipeline: Arc<Pipeline>, log: &LogShape) -> SnapshotChunk
     SnapshotChunks {
         installs: pipeline.checkpoints.installs(),
         pipeline,
-        history: EpochEnds::of(log),
+        history: epoch_ends(log),
         writer: None,
         piece: Vec::new(),
     }

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use proto::additions::hand_over::HandOverMessage;
 use proto::additions::lease::Lease;
+use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Revalidate};
 use proto::additions::tree_check::TreeCheck;
 use proto::quorum::{
     ForwardedRequest, LearnerInfo, PacketKind, Progress, QuorumPacket, Revalidated, Touch,
@@ -43,7 +44,9 @@ pub fn run(input: &[u8]) {
         let _ = ForwardedRequest::decode(packet);
         let _ = Touch::decode_all(packet);
         let _ = Touch::decode_one(packet);
-        let _ = Touch::server_byte_of(packet);
+        let _ = Revalidate::from_packet(packet);
+        let _ = LearnerFeatures::of(packet);
+        let _ = EnsembleFeatures::of(packet);
         let _ = Revalidated::decode(packet);
         let _ = HandOverMessage::from_packet(packet);
         let _ = Lease::from_packet(packet);
@@ -52,7 +55,10 @@ pub fn run(input: &[u8]) {
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let kinds = PacketKind::NAMED.iter().map(|(kind, _)| *kind);
+    let kinds = PacketKind::NAMED
+        .iter()
+        .chain(PacketKind::ADDED)
+        .map(|(kind, _)| *kind);
     let mut packets: Vec<_> = kinds
         .map(|kind| QuorumPacket::with_data(kind, 1, vec![1; 24]))
         .collect();

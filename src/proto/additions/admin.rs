@@ -8,11 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ErrorCode, OpCode};
-
-impl OpCode {
-    pub const ADMIN: OpCode = OpCode(9003);
-}
+use crate::ErrorCode;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -6,17 +6,7 @@ use std::fmt;
 use base::ids::ServerId;
 use serde::{Deserialize, Serialize};
 
-use crate::OpCode;
 use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket};
-
-impl OpCode {
-    /// Requests a hand-over, or asks for the result. A Ferrokeeper extension.
-    pub const HAND_OVER: OpCode = OpCode(9002);
-}
-
-impl PacketKind {
-    pub const HANDOVER: PacketKind = PacketKind(1001);
-}
 
 /// The member responds at once. The client repeats the request with `begins` unset, until the response shows a refusal
 /// or a new epoch.
@@ -141,37 +131,5 @@ impl fmt::Display for Refusal {
             Refusal::NOT_DRAINED => "the writes in flight did not complete in time: try again",
             Refusal(code) => return write!(f, "reason {code}: see the leader's log"),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn packets_round_trip() {
-        let (why, ticket) = (Refusal::LAGS, i64::MIN);
-        let request = |to| HandOverMessage::Request { to, ticket };
-        for message in [
-            request(None),
-            request(Some(ServerId(0))),
-            HandOverMessage::Refused { why, ticket },
-            HandOverMessage::Offer(1),
-            HandOverMessage::Accept(2),
-            HandOverMessage::Designate(ServerId(3)),
-        ] {
-            assert_eq!(
-                HandOverMessage::from_packet(&message.to_packet()),
-                Some(message)
-            );
-        }
-    }
-
-    #[test]
-    fn malformed_data_is_ignored() {
-        for data in [&[][..], &[0; 23], &[9; 24]] {
-            let packet = QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data.to_vec());
-            assert_eq!(HandOverMessage::from_packet(&packet), None);
-        }
     }
 }

@@ -5,11 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 
-impl PacketKind {
-    pub const LEASE: PacketKind = PacketKind(1010);
-    pub const SESSIONS: PacketKind = PacketKind(1011);
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// How often the sender pings.

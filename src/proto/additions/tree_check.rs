@@ -4,11 +4,6 @@
 
 use crate::quorum::{PacketKind, QuorumPacket};
 
-impl PacketKind {
-    /// Far above Java's numbers, so that a later Java release does not collide.
-    pub const TREECHECK: PacketKind = PacketKind(1000);
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeCheck {
     /// To a learner: report the digest of the tree after everything committed so far.
@@ -56,28 +51,6 @@ impl TreeCheck {
                 quorum: digest(size_of::<u64>()),
             })),
             _ => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn packets_round_trip() {
-        let tally = |quorum| TreeCheck::Tally(Tally { sender: 7, quorum });
-        let response = TreeCheck::Response(u64::MAX);
-        for check in [TreeCheck::Request, response, tally(None), tally(Some(0))] {
-            assert_eq!(TreeCheck::from_packet(&check.to_packet(5)), Some(check));
-        }
-    }
-
-    #[test]
-    fn malformed_data_is_ignored() {
-        for data in [&[][..], &[RESPONSE, 1, 2], &[TALLY], &[9; 17]] {
-            let packet = QuorumPacket::with_data(PacketKind::TREECHECK, 5, data.to_vec());
-            assert_eq!(TreeCheck::from_packet(&packet), None);
         }
     }
 }

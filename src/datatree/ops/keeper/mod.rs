@@ -48,10 +48,10 @@ pub enum Reach {
 
 impl Reach {
     /// Decodes a member's announcement. A member that announces nothing does not support the extensions.
-    pub fn of(told: Option<u8>) -> Reach {
+    pub fn of(told: u8) -> Reach {
         match told {
-            Some(1) => Reach::Here,
-            Some(2) => Reach::Everywhere,
+            1 => Reach::Here,
+            2 => Reach::Everywhere,
             _ => Reach::Nowhere,
         }
     }
@@ -80,7 +80,7 @@ impl Extensions {
     }
 
     pub fn reach(&self) -> Reach {
-        Reach::of(Some(self.reach.load(Ordering::Relaxed)))
+        Reach::of(self.reach.load(Ordering::Relaxed))
     }
 
     pub fn set_reach(&self, reach: Reach) {

@@ -1,0 +1,142 @@
+//! The records that travel in Java's own packets, in bytes that Java does not read.
+
+use base::ids::{ServerId, Zxid};
+use serde::{Deserialize, Serialize};
+
+use crate::quorum::{LearnerInfo, NO_ZXID, PacketError, PacketKind, QuorumPacket, Touch};
+use crate::{Id, Text, Trailing};
+
+/// Follows the [`LearnerInfo`] in FOLLOWERINFO and OBSERVERINFO. The default describes a Java learner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LearnerFeatures {
+    /// ClickHouse Keeper's extensions.
+    pub has_extensions: bool,
+    pub has_ttl: Trailing<bool>,
+    /// The limit of the memory account for the tree. A learner that sends the limit also obeys a window.
+    pub tree_bytes_max: Trailing<i64>,
+}
+
+impl LearnerFeatures {
+    pub fn of(greeting: &QuorumPacket) -> LearnerFeatures {
+        let rest = greeting.data_or_empty().get(LearnerInfo::LEN..);
+        jute::from_slice(rest.unwrap_or_default()).unwrap_or_default()
+    }
+
+    pub fn support(self) -> Support {
+        match (self.has_extensions, self.has_ttl.0 == Some(true)) {
+            (false, _) => Support::Plain,
+            (true, false) => Support::Extensions,
+            (true, true) => Support::ExtensionsAndTtl,
+        }
+    }
+}
+
+/// The data of UPTODATE and of a PING to a learner. The default describes a Java leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnsembleFeatures {
+    /// Who supports ClickHouse Keeper's extensions: 1 for the leader, 2 for all members.
+    pub reach: u8,
+    pub all_have_ttl: Trailing<bool>,
+    /// The bytes of requests that the learner may have in flight.
+    pub window_bytes: Trailing<i64>,
+}
+
+impl EnsembleFeatures {
+    pub fn of(packet: &QuorumPacket) -> EnsembleFeatures {
+        jute::from_slice(packet.data_or_empty()).unwrap_or_default()
+    }
+}
+
+impl QuorumPacket {
+    /// Appends a record of fixed size to the data.
+    pub fn append(&mut self, record: &impl Serialize) {
+        let mut data = self.data_or_empty().to_vec();
+        jute::write(&mut data, record).expect("a short record always encodes");
+        self.data = Some(data.into());
+    }
+}
+
+/// What a learner supports. A follower lists its observers with their support in the authinfo of a ping response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Support {
+    Plain = 0,
+    Extensions = 1,
+    ExtensionsAndTtl = 2,
+}
+
+impl Support {
+    pub fn to_entry((server, support): (ServerId, Support)) -> Id<'static> {
+        Id {
+            scheme: Text::from((support as u8).to_string()),
+            id: Text::from(server.0.to_string()),
+        }
+    }
+
+    pub fn from_entry(entry: &Id<'_>) -> Option<(ServerId, Support)> {
+        let support = match entry.scheme.or_empty() {
+            "1" => Support::Extensions,
+            "2" => Support::ExtensionsAndTtl,
+            _ => Support::Plain,
+        };
+        Some((ServerId(entry.id.or_empty().parse().ok()?), support))
+    }
+}
+
+/// The data of a learner's REVALIDATE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Revalidate {
+    pub touch: Touch,
+    /// The low byte of the learner's id, if the learner submits the session's fence itself.
+    pub server_byte: Option<u8>,
+}
+
+impl Revalidate {
+    pub fn to_packet(self) -> QuorumPacket {
+        let data = [
+            &Touch::encode_all(&[self.touch]),
+            self.server_byte.as_slice(),
+        ];
+        QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data.concat())
+    }
+
+    pub fn from_packet(packet: &QuorumPacket) -> Result<Revalidate, PacketError> {
+        Ok(Revalidate {
+            touch: Touch::decode_one(packet)?,
+            server_byte: packet.data_or_empty().get(Touch::LEN).copied(),
+        })
+    }
+}
+
+/// The data of SNAP: the last zxid of each of the most recent epochs in the leader's history, newest first.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct EpochEnds(pub Vec<Zxid>);
+
+impl EpochEnds {
+    pub const COUNT_MAX: usize = 64;
+    const MAGIC: &[u8] = b"FKee";
+
+    pub fn encode(&self) -> Vec<u8> {
+        let ends = self.0.iter().flat_map(|end| end.0.to_be_bytes());
+        Self::MAGIC.iter().copied().chain(ends).collect()
+    }
+
+    /// Of a Java leader's history only the snapshot's zxid is known.
+    pub fn decode(data: &[u8], snapshot: Zxid) -> EpochEnds {
+        let Some(data) = data.strip_prefix(Self::MAGIC) else {
+            return EpochEnds(vec![snapshot]);
+        };
+        let ends = data.chunks_exact(8).take(Self::COUNT_MAX);
+        let ends = ends.filter_map(|bytes| bytes.try_into().ok());
+        EpochEnds(ends.map(i64::from_be_bytes).map(Zxid).collect())
+    }
+
+    /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a later epoch.
+    pub fn has(&self, zxid: Zxid) -> Option<bool> {
+        if zxid <= Zxid::ZERO {
+            return Some(true);
+        }
+        let end = self.0.iter().find(|end| end.epoch() <= zxid.epoch())?;
+        // A zxid with the counter 0 is not a transaction.
+        Some(zxid <= *end || zxid.counter() == 0)
+    }
+}

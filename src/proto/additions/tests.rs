@@ -1,0 +1,200 @@
+//! Golden bytes, on which other releases depend. The trailer's text is in `identity`.
+
+#![allow(clippy::unwrap_used)]
+
+use base::ids::{ServerId, Zxid};
+use bytes::BytesMut;
+
+use super::admin::*;
+use super::drain::*;
+use super::hand_over::*;
+use super::identity::Trailer;
+use super::lease::*;
+use super::piggyback::*;
+use super::reads::*;
+use super::tree_check::*;
+use super::*;
+use crate::quorum::{ForwardedRequest, LearnerInfo, NO_ZXID, QuorumPacket, Touch};
+use crate::{Text, Trailing};
+
+const TOUCH: Touch = Touch {
+    session_id: 1,
+    timeout_ms: 2,
+};
+
+/// `golden` lists the fields in hexadecimal. `2a/4` stands for `0000002a`.
+#[track_caller]
+fn assert_bytes(bytes: &[u8], golden: &str) {
+    let padded = |field: &str| {
+        let (digits, width) = field.split_once('/').unwrap_or((field, "0"));
+        format!("{digits:0>0$}", 2 * width.parse::<usize>().unwrap())
+    };
+    let actual: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(
+        actual.concat(),
+        golden.split(' ').map(padded).collect::<String>()
+    );
+}
+
+#[track_caller]
+fn assert_packet(packet: &QuorumPacket, (name, number): (&str, i32), golden: &str) {
+    assert_eq!((packet.kind.name(), packet.kind.0), (Some(name), number));
+    assert_bytes(packet.data_or_empty(), golden);
+}
+
+#[track_caller]
+fn assert_record(record: impl serde::Serialize, golden: &str) {
+    assert_bytes(&jute::to_vec(&record).unwrap(), golden);
+}
+
+#[test]
+fn tree_check() {
+    let tally = |quorum| TreeCheck::Tally(Tally { sender: 7, quorum });
+    for (check, golden) in [
+        (TreeCheck::Request, "00"),
+        (TreeCheck::Response(u64::MAX), "01 ffffffffffffffff"),
+        (tally(None), "02 7/8"),
+        (tally(Some(0)), "02 7/8 0/8"),
+    ] {
+        assert_packet(&check.to_packet(5), ("TREECHECK", 1000), golden);
+        assert_eq!(TreeCheck::from_packet(&check.to_packet(5)), Some(check));
+    }
+}
+
+#[test]
+fn hand_over() {
+    let (why, ticket) = (Refusal::LAGS, 9);
+    let request = |to| HandOverMessage::Request { to, ticket };
+    for (message, golden) in [
+        (request(None), "0/8 ffffffffffffffff 9/8"),
+        (request(Some(ServerId(0))), "0/8 0/8 9/8"),
+        (HandOverMessage::Refused { why, ticket }, "1/8 8/8 9/8"),
+        (HandOverMessage::Offer(5), "2/8 5/8 0/8"),
+        (HandOverMessage::Accept(6), "3/8 6/8 0/8"),
+        (HandOverMessage::Designate(ServerId(7)), "4/8 7/8 0/8"),
+    ] {
+        let packet = message.to_packet();
+        assert_packet(&packet, ("HANDOVER", 1001), golden);
+        assert_eq!(HandOverMessage::from_packet(&packet), Some(message));
+    }
+}
+
+#[test]
+fn lease() {
+    let lease = Lease {
+        interval_ms: 1,
+        responses: 2,
+        lag_ms: 3,
+    };
+    let mut packet = lease.to_packet();
+    assert_packet(&packet, ("LEASE", 1010), "1/8 2/8 3/8");
+    packet.append(&"a field of a later release");
+    assert_eq!(Lease::from_packet(&packet), Some(lease));
+}
+
+#[test]
+fn sessions() {
+    let news = SessionNews {
+        touched: vec![TOUCH],
+        silences: Some(vec![Silence {
+            session_id: 3,
+            silent_ms: 4,
+        }]),
+        observers: vec![ReportAge {
+            server_id: 5,
+            asked_ms: 6,
+            arrived_ms: 7,
+        }],
+    };
+    for (news, golden) in [
+        (news, "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4"),
+        (SessionNews::default(), "0/4 ffffffff 0/4"),
+    ] {
+        assert_packet(&news.to_packet(), ("SESSIONS", 1011), golden);
+        assert_eq!(SessionNews::from_packet(&news.to_packet()), Some(news));
+    }
+}
+
+#[test]
+fn malformed_data_is_ignored() {
+    let packet = |data: &[u8]| QuorumPacket::with_data(PacketKind(0), NO_ZXID, data.to_vec());
+    for data in [&[][..], &[0; 23], &[9; 24]] {
+        assert_eq!(HandOverMessage::from_packet(&packet(data)), None);
+    }
+    for data in [&[][..], &[1, 1, 2], &[2], &[9; 17]] {
+        assert_eq!(TreeCheck::from_packet(&packet(data)), None);
+        assert_eq!(Lease::from_packet(&packet(data)), None);
+    }
+}
+
+#[test]
+fn features() {
+    let learner = LearnerFeatures {
+        has_extensions: true,
+        has_ttl: Trailing(Some(false)),
+        tree_bytes_max: Trailing(Some(3)),
+    };
+    let mut packet =
+        QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, vec![0; LearnerInfo::LEN]);
+    assert_eq!(LearnerFeatures::of(&packet).support(), Support::Plain);
+    packet.append(&learner);
+    assert_bytes(packet.data_or_empty(), "0/20 01 00 3/8");
+    assert_eq!(LearnerFeatures::of(&packet), learner);
+
+    let ensemble = EnsembleFeatures {
+        reach: 2,
+        all_have_ttl: Trailing(Some(true)),
+        window_bytes: Trailing(Some(3)),
+    };
+    assert_record(ensemble, "02 01 3/8");
+
+    let observer = (ServerId(4), Support::ExtensionsAndTtl);
+    let entry = Support::to_entry(observer);
+    assert_record(&entry, "1/4 32 1/4 34");
+    assert_eq!(Support::from_entry(&entry), Some(observer));
+}
+
+#[test]
+fn other_bytes_in_javas_packets() {
+    for (server_byte, golden) in [(None, "1/8 2/4"), (Some(3), "1/8 2/4 03")] {
+        let record = Revalidate {
+            touch: TOUCH,
+            server_byte,
+        };
+        assert_packet(&record.to_packet(), ("REVALIDATE", 6), golden);
+        assert_eq!(Revalidate::from_packet(&record.to_packet()), Ok(record));
+    }
+    let ends = EpochEnds(vec![Zxid(2), Zxid(1)]);
+    assert_bytes(&ends.encode(), "464b6565 2/8 1/8");
+
+    let ping = QuorumPacket::new(PacketKind::PING, 0).with_trailer(&Trailer::default());
+    assert_record(ping.ids(), "1/4 b/4 666572726f6b6565706572 0/4");
+
+    let mut request = BytesMut::new();
+    ForwardedRequest::put(&mut request, 7, 3, 4, OpCode::DELETE, &[], &[]);
+    assert_bytes(&request, "1/4 7/8 10/4 3/8 4/4 2/4 0/4");
+}
+
+#[test]
+fn requests_of_tools() {
+    let (path, after, limit) = (Text::from("/"), Text::from("a"), 3);
+    let page = GetChildrenPageRequest { path, after, limit };
+    assert_record(
+        (OpCode::GET_CHILDREN_PAGE, page),
+        "2329/4 1/4 2f 1/4 61 3/4",
+    );
+    assert_record(SHOW_KIND, "73686f776b696e64");
+    let hand_over = HandOverRequest {
+        begins: true,
+        to: 2,
+    };
+    assert_record((OpCode::HAND_OVER, hand_over), "232a/4 01 2/8");
+    let drain = DrainRequest {
+        is_drained: true,
+        close_max: 2,
+    };
+    assert_record(
+        (OpCode::ADMIN, AdminCommand::DRAIN, drain),
+        "232b/4 3/4 01 2/4",
+    );
+}
