@@ -38,6 +38,7 @@ fn servers_as_they_ship_lose_nothing() {
         "admission wait",
         "failover: silent leader",
         "failover: hand-over",
+        "dead session ended",
         "accident: wiped disk",
         "accident: flipped bytes",
         "accident: foreign data",

@@ -77,6 +77,18 @@ injected_bugs! {
         TouchesLost,
         /// The sessions of a learner that falls silent expire by their last report, while the learner still responds.
         SilentLearnerNotCredited,
+        /// A member that starts to serve reports all sessions as touched.
+        RejoinTouchesSessions,
+        /// Each new leader gives every session a full timeout.
+        ElectionRestartsTimeouts,
+        /// A new leader counts the time without a quorum against the sessions.
+        OutageCountsAsSilence,
+        /// A member closes its connections as early after a silence as after a broken link.
+        ShortHoldInSilence,
+        /// Pings and leases queue behind proposals.
+        PingsBehindProposals,
+        /// A leader writes the log on a thread that serves clients, which go unanswered while the disk stalls.
+        LeaderWritesInline,
         /// A server responds to its own clients' sync immediately.
         SyncIsARead,
         /// A session is closed as a local session while its upgrade is in flight (3471).

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
+use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::Write;
 use datatree::session::{Owner, Session, lease};
 
@@ -66,7 +67,7 @@ impl SessionTracker<'_> {
     /// Queues the touches since that time again, because they may have been lost with a link or a leader.
     pub fn repeat_touches(self, since_ms: i64) {
         for session in self.0.context.sessions.global() {
-            if session.touched_ms() >= since_ms {
+            if session.touched_ms() >= since_ms || is_enabled(InjectedBug::RejoinTouchesSessions) {
                 self.0.forwarder.touched(&session, session.touched_ms());
             }
         }

@@ -1,5 +1,7 @@
 //! Decides whether the clients of a member whose role has ended wait for the next role.
 
+use base::injected_bug::{InjectedBug, is_enabled};
+
 use crate::QuorumPeer;
 
 impl QuorumPeer {
@@ -12,7 +14,7 @@ impl QuorumPeer {
             .servers
             .contains_key(&self.settings.id);
         let holds = is_listed && peer.exclusion().is_none() && !peer.withholds_tree();
-        if peer.has_met_silence() {
+        if peer.has_met_silence() && !is_enabled(InjectedBug::ShortHoldInSilence) {
             self.pipeline
                 .gate
                 .ride_out_silence(self.settings.sync_limit);

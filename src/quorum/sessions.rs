@@ -57,6 +57,7 @@ impl SessionExchange {
             kind,
             PacketKind::PING | PacketKind::LEASE | PacketKind::SESSIONS
         ) && self.learners.contains_key(&link)
+            && !is_enabled(InjectedBug::PingsBehindProposals)
     }
 
     pub(super) fn left(&mut self, link: LinkId) {
@@ -240,12 +241,17 @@ impl QuorumPeer {
         if !core.peer.is_quorum(|id| from.contains(&id)) {
             return self.set_heard(silences, i64::max);
         }
+        if is_enabled(InjectedBug::OutageCountsAsSilence) {
+            *outage_ms = 0;
+        }
         let now_ms = self.pipeline.now_ms();
         self.set_heard(silences, |own, other| {
             (own.max(other) + *outage_ms).min(now_ms)
         });
         core.sessions.knowledge = Knowledge::Complete;
-        core.deferred.push_back(DeferredAction::ContinueTimeouts);
+        if !is_enabled(InjectedBug::ElectionRestartsTimeouts) {
+            core.deferred.push_back(DeferredAction::ContinueTimeouts);
+        }
         self.tell_followers(core, &self.silences(core));
     }
 

@@ -73,12 +73,12 @@ impl Queue {
     }
 
     /// Takes the open group if it was prepared here, unless too much is already proposed and waiting for the log.
-    pub fn take_unproposed(&mut self) -> Option<Group> {
+    pub fn take_unproposed(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
         if self.proposed_bytes() >= GROUP_BYTES_MAX {
             return None;
         }
         let prep = self.prep.as_mut().filter(|prep| !prep.group.is_empty())?;
-        Some(std::mem::take(&mut prep.group))
+        Some(std::mem::replace(&mut prep.group, spare()))
     }
 
     /// Queues a group that was proposed while the log was busy, behind the groups that were proposed earlier.

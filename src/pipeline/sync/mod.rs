@@ -4,8 +4,8 @@
 //! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
 //! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
 //! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
-//! on a fast disk. A link's thread never writes: a stalled disk would block the tasks that the runtime cannot move to
-//! another thread, and with them the acknowledgements and heartbeats.
+//! on a fast disk. In an ensemble that task only proposes, and the sync thread wakes while the proposal travels. So a
+//! member's stalled disk blocks neither the pings of clients nor the links.
 
 mod disk;
 mod stall_monitor;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard};
 use proto::Txn;
 use storage::{Log, StorageError};
@@ -110,7 +111,15 @@ impl SyncProcessor {
     pub fn schedule_flush(&self, wake: Wake) {
         let is_done = match wake {
             Wake::Nobody => true,
-            Wake::WriteHere => self.may_write_inline() && self.write_inline(),
+            Wake::WriteHere if !self.may_write_inline() => false,
+            Wake::WriteHere if self.may_block_caller() => self.write_inline(),
+            Wake::WriteHere => {
+                // While the log writer is busy, the group keeps growing.
+                if self.disk.writing_since().is_none() {
+                    self.propose_early();
+                }
+                false
+            }
             Wake::Disk => false,
         };
         if !is_done {
@@ -225,6 +234,12 @@ impl SyncProcessor {
 
     fn may_write_inline(&self) -> bool {
         self.context.settings.group_commit.flush_delay_ms == 0 && self.disk.is_fast()
+    }
+
+    fn may_block_caller(&self) -> bool {
+        self.commit.quorum().is_none()
+            || is_enabled(InjectedBug::LeaderWritesInline)
+            || is_enabled(InjectedBug::LinkWaitsForDisk)
     }
 
     /// Writes on this thread, unless another thread is writing. Returns whether the sync thread has nothing to do.
@@ -386,7 +401,7 @@ impl SyncProcessor {
             return;
         };
         let mut queue = self.prep.queue();
-        let Some(group) = queue.take_unproposed() else {
+        let Some(group) = queue.take_unproposed(|| self.commit.spare_group()) else {
             return;
         };
         self.prep.group_taken(&mut queue, &group);

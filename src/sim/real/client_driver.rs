@@ -1,6 +1,7 @@
 //! The client driver: connects the workload's clients to the servers.
 
 use super::clients::Connection;
+use super::scenario::Kind;
 use super::{MS, Time, World, failover};
 use crate::checkers::{Verdict, holders, violated};
 use crate::workload::{Action, Client, Role};
@@ -15,7 +16,8 @@ pub struct ClientDriver {
     pub confined_to: Option<usize>,
     /// The server of the next connection, instead of the one that the client picks.
     moves_to: Option<usize>,
-    /// The client's server survives the current failover, so the connection must too.
+    last_server: usize,
+    /// The connection must survive the current failover or disturbance.
     pub is_protected: bool,
 }
 
@@ -39,6 +41,7 @@ impl World {
             half_open: None,
             confined_to: None,
             moves_to: None,
+            last_server: number as usize,
             is_protected: false,
         });
     }
@@ -143,7 +146,16 @@ impl World {
                 Action::Connect(server) => {
                     let is_worker = self.drivers[at].client.role == Role::Worker;
                     let moves_to = self.drivers[at].moves_to.take().filter(|_| is_worker);
-                    let server = moves_to.unwrap_or(server);
+                    let mut server = moves_to.unwrap_or(server);
+                    let driver = &mut self.drivers[at];
+                    if self.scenario.kind == Kind::Sessions
+                        && !matches!(driver.client.role, Role::Probe(_))
+                    {
+                        // Like Java's client. Random choices could miss the serving members for a whole timeout.
+                        let next = (driver.last_server + 1) % self.nodes.len();
+                        server = driver.confined_to.unwrap_or(next);
+                        driver.last_server = server;
+                    }
                     let is_reachable = self.drivers[at].confined_to.is_none_or(|to| to == server);
                     let open = (is_reachable && self.admits_clients(server))
                         .then(|| Connection::open(server));

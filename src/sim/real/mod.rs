@@ -22,6 +22,7 @@ mod operator;
 mod scenario;
 pub mod seeds;
 mod servers;
+mod sessions;
 mod side_workloads;
 mod system;
 #[cfg(test)]
@@ -92,6 +93,7 @@ struct World {
     /// Whether all servers of a calm scenario have served, and so the disturbance has begun.
     has_begun: bool,
     round: Option<failover::Round>,
+    sessions: sessions::SessionChecker,
     /// Some member would take more than the default failure timeout to suspect a leader.
     detects_slowly: bool,
     /// Whether [`holders`](crate::checkers::holders) applies.
@@ -162,6 +164,7 @@ impl World {
             must_serve: false,
             has_begun: false,
             round: None,
+            sessions: Default::default(),
             detects_slowly: scenario.detects_slowly,
             keeps_one_holder: scenario.is_seamless && scenario.kind != Kind::Restore,
             rng,
@@ -181,6 +184,16 @@ impl World {
         for _ in 0..world.scenario.holders {
             world.add_client(Role::Holder);
         }
+        if world.scenario.kind == Kind::Sessions {
+            for driver in world
+                .drivers
+                .iter_mut()
+                .rev()
+                .take(world.scenario.holders / 2)
+            {
+                driver.client.timeout_ms = sessions::LONG_TIMEOUT_MS;
+            }
+        }
         world
     }
 
@@ -193,6 +206,7 @@ impl World {
             self.compare_trees()?;
             self.follow_accidents()?;
             self.follow_round()?;
+            self.check_sessions()?;
             self.nemesis();
             self.wires
                 .pass(self.now, self.scenario.link_delay, &mut self.rng);
@@ -226,7 +240,9 @@ impl World {
         let (waiting, limit_ms) = match self.phase {
             Phase::Faults => {
                 let waits = self.scenario.kind != Kind::Faults && !self.side_workloads.is_empty();
-                if self.now >= self.scenario.faults_until && !waits && self.round.is_none() {
+                let is_disturbed = self.round.is_some()
+                    || (self.scenario.kind == Kind::Sessions && self.now < self.nemesis_at - STEP);
+                if self.now >= self.scenario.faults_until && !waits && !is_disturbed {
                     if self.scenario.kind != Kind::Faults && !self.has_begun {
                         violated("calm", "the servers have not begun to serve".to_owned())?;
                     }
@@ -270,7 +286,8 @@ impl World {
     fn leave(&mut self) {
         for driver in &mut self.drivers {
             let client = &mut driver.client;
-            let properly = client.role == Role::Worker && self.rng.chance(600);
+            let properly = client.timeout_ms >= sessions::LONG_TIMEOUT_MS
+                || (client.role == Role::Worker && self.rng.chance(600));
             client.leaving = Some(if properly {
                 Leave::Properly
             } else {

@@ -15,6 +15,7 @@ impl World {
     pub(super) fn nemesis(&mut self) {
         if self.heal_at.take_if(|at| *at <= self.now).is_some() {
             self.wires.block(BTreeSet::new());
+            self.wires.impaired.clear();
             self.drivers.iter_mut().for_each(|d| d.confined_to = None);
             trace!("the network is whole");
         }
@@ -34,6 +35,7 @@ impl World {
                 self.cause(fault, victim);
             }
             Kind::Failover if self.has_begun => self.begin_round(),
+            Kind::Sessions if self.has_begun => self.disturb_sessions(),
             Kind::Slow if self.has_begun => self.slow_down(),
             _ if !self.has_begun && self.nodes.iter().all(Node::serves) => {
                 self.has_begun = true;
@@ -163,14 +165,17 @@ impl World {
     }
 
     fn begin_calm_scenario(&mut self) {
-        self.must_serve = !matches!(self.scenario.kind, Kind::Restore | Kind::Failover);
+        self.must_serve = !matches!(
+            self.scenario.kind,
+            Kind::Restore | Kind::Failover | Kind::Sessions
+        );
         let follower = self
             .nodes
             .iter()
             .position(|node| !node.leads())
             .unwrap_or(0);
         match self.scenario.kind {
-            Kind::Faults | Kind::Slow => {}
+            Kind::Faults | Kind::Slow | Kind::Sessions => {}
             // Clients need time to connect.
             Kind::Failover => self.nemesis_at = self.now + 1000 * MS,
             Kind::HostileClients => {

@@ -4,6 +4,7 @@ use base::ids::Zxid;
 use base::injected_bug::InjectedBug;
 use base::rng::Rng;
 
+use super::sessions::{DISTURBANCES, Disturbance};
 use super::{MS, Time};
 use crate::checkers::holders;
 use crate::workload::Behaviour;
@@ -21,6 +22,8 @@ pub enum Kind {
     Faults,
     /// One member at a time fails, or hands over its leadership.
     Failover,
+    /// Links and disks misbehave, and members may lose their roles: see `sessions`.
+    Sessions,
     /// The network, disks and machines are slow at times.
     Slow,
     /// Hostile clients flood, never read, read slowly, or send oversized requests.
@@ -41,7 +44,8 @@ pub enum Kind {
 }
 
 const KINDS: &[(u64, Kind)] = &[
-    (143, Kind::Faults),
+    (125, Kind::Faults),
+    (18, Kind::Sessions),
     (15, Kind::Failover),
     (5, Kind::Slow),
     (1, Kind::NewPort),
@@ -182,6 +186,8 @@ pub struct Scenario {
     pub holders: usize,
     pub behaviour: Behaviour,
     pub faults: Faults,
+    /// The most frequent one in [`Kind::Sessions`].
+    pub disturbance: Disturbance,
     pub faults_until: Time,
     pub pause: (Time, Time),
     pub link_delay: (Time, Time),
@@ -238,7 +244,7 @@ impl Scenario {
         let voters = match kind {
             Kind::NewPort | Kind::Restore | Kind::SmallDisk => 1,
             Kind::LowBandwidth | Kind::StalledDisk => 3,
-            Kind::Failover | Kind::Slow => *rng.pick(&[3, 3, 5]),
+            Kind::Failover | Kind::Slow | Kind::Sessions => *rng.pick(&[3, 3, 5]),
             _ => *rng.weighted(&[(2, 1), (15, 3), (3, 5)]),
         };
         let is_standalone = voters == 1 && kind != Kind::NewPort;
@@ -263,7 +269,11 @@ impl Scenario {
             voters,
             is_standalone,
             observers: match kind {
-                Kind::Faults | Kind::Failover | Kind::Slow | Kind::HostileClients
+                Kind::Faults
+                | Kind::Failover
+                | Kind::Slow
+                | Kind::Sessions
+                | Kind::HostileClients
                     if !is_standalone =>
                 {
                     *rng.weighted(&[(9, 0), (2, 1), (1, 2)])
@@ -291,10 +301,11 @@ impl Scenario {
                 large_nodes: if is_busy { 800 } else { *rng.pick(&[200, 700]) },
             },
             faults,
+            disturbance: *of_elections.clone().fork().pick(DISTURBANCES),
             faults_until: rng.between(if has_faults { 6000 } else { 10_000 }, 15_000) * MS,
             pause,
             link_delay: (rng.between(0, 2000), rng.between(2000, 8000)),
-            // With a fast disk, the threads of clients and links write the log inline.
+            // With a fast disk, the threads of clients write or propose inline.
             disk_delay: (20, *rng.pick(&[200, 200, 2 * MS, 5 * MS, 12 * MS])),
             shrinks_by: match kind {
                 Kind::SmallDisk => 1,
@@ -337,7 +348,7 @@ impl Scenario {
         };
         // Without the marks, nothing tells a late member that another one has lost its data.
         scenario.has_late_member &= scenario.marks_new_servers;
-        if matches!(kind, Kind::Failover | Kind::Slow) {
+        if matches!(kind, Kind::Failover | Kind::Slow | Kind::Sessions) {
             scenario.make_ordinary(&mut of_elections);
         }
         scenario
@@ -353,7 +364,13 @@ impl Scenario {
         };
         self.behaviour.timeout_ms = (holders::TIMEOUT_MS_MIN, holders::TIMEOUT_MS_MIN);
         (self.behaviour.moves, self.clients, self.holders) = (3, 4, 6);
-        if self.kind == Kind::Failover {
+        if self.kind == Kind::Sessions {
+            (self.behaviour.moves, self.clients) = (0, rng.between(1, 3) as usize);
+            (self.holders, self.faults_until) = (2 * self.servers(), 14_000 * MS);
+            // A local session cannot move.
+            (self.local_sessions, self.request_bytes_max) = (false, 1 << 20);
+        }
+        if self.kind != Kind::Slow {
             (self.link_delay, self.disk_delay) = ((0, 2 * MS), (20, *rng.pick(&[200, 2 * MS])));
             (self.cpu_slowdown, self.preemptions) = (1, self.preemptions.min(5));
             // A survivor that needs a snapshot, or whose observer master fails, may close connections.
@@ -404,6 +421,9 @@ impl Scenario {
                 self.tick_ms * self.sync_limit
             );
         }
+        if self.kind == Kind::Sessions {
+            text += "maxSessionTimeout=40000\n";
+        }
         if !self.is_seamless {
             text += "election.seamless=false\n";
         }
@@ -424,7 +444,13 @@ impl Scenario {
         let is_ensemble = !self.is_standalone;
         let has_short_requests = self.request_bytes_max == SMALL_REQUEST_BYTES;
         let has_large_tree = is_ensemble && is_shrunk && self.faults == JOINS && !self.reconfigures;
+        let has = |disturbance| is(Kind::Sessions) && self.disturbance == disturbance;
         match bug {
+            Bug::RejoinTouchesSessions => has(Disturbance::Rejoin),
+            Bug::ElectionRestartsTimeouts => has(Disturbance::Election),
+            Bug::ShortHoldInSilence | Bug::OutageCountsAsSilence => has(Disturbance::Outage),
+            Bug::PingsBehindProposals => has(Disturbance::NarrowLink),
+            Bug::LeaderWritesInline => has(Disturbance::LeaderStall) && self.disk_delay.1 < MS,
             Bug::InitializeStays => {
                 self.marks_new_servers && self.has_late_member && self.voters == 3
             }

@@ -29,7 +29,7 @@ pub struct Search<'a> {
     pub bug: Option<InjectedBug>,
     /// Skips the seeds in which no member loses its data or brings foreign data.
     pub only_accidents: bool,
-    /// Skips the seeds other than those of plain failovers and slow machines.
+    /// Skips the seeds other than those of plain failovers, slow machines and disturbed sessions.
     pub only_failovers: bool,
     pub traces: bool,
     /// Prints each failure and continues.
@@ -102,7 +102,8 @@ impl Search<'_> {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
         let worlds = worlds.filter(|(_, world)| self.bug.is_none_or(|bug| world.can_expose(bug)));
         let worlds = worlds.filter(|(_, world)| !self.only_accidents || world.has_accidents());
-        let is_failover = |world: &Scenario| matches!(world.kind, Kind::Failover | Kind::Slow);
+        let is_failover =
+            |world: &Scenario| matches!(world.kind, Kind::Failover | Kind::Slow | Kind::Sessions);
         let worlds = worlds.filter(|(_, world)| !self.only_failovers || is_failover(world));
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
         let next = || {

@@ -1,6 +1,6 @@
 //! The network between simulated servers. Delays data, blocks directions, limits bandwidth, and breaks connections.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use base::rng::Rng;
@@ -66,12 +66,25 @@ impl Pipe {
 /// A bandwidth-limited link delivers one chunk per interval.
 const THROTTLE_INTERVAL: Time = 50 * MS;
 
+/// What is wrong with one direction between two servers.
+#[derive(Clone, Copy)]
+pub enum Impairment {
+    Delay(Time),
+    /// The delay is a part of the time that has passed, so the receiver notices no gap.
+    GrowingDelay {
+        since: Time,
+        percent: u64,
+    },
+    BytesPerSecond(u64),
+}
+
 #[derive(Default)]
 pub struct Wires {
     /// The pipes are indexed by the sending end.
     wires: Vec<(Opened, [Pipe; 2])>,
     /// Directions (from, to) that are blocked.
     blocked: BTreeSet<(usize, usize)>,
+    pub impaired: BTreeMap<(usize, usize), Impairment>,
     /// Latency is increased by up to `slow_by` until this time.
     pub slow_until: Time,
     pub slow_by: Time,
@@ -99,10 +112,20 @@ impl Wires {
         } else {
             0
         };
-        let bytes_max = |from, to| match self.bandwidth_limit.filter(|(server, _)| *server == to) {
+        let delay = |from, to| match self.impaired.get(&(from, to)) {
+            Some(Impairment::Delay(delay)) => *delay,
+            Some(Impairment::GrowingDelay { since, percent }) => (now - since) * percent / 100,
+            _ => 0,
+        };
+        let bandwidth = |from, to| match (self.impaired.get(&(from, to)), self.bandwidth_limit) {
+            (Some(Impairment::BytesPerSecond(limit)), _) => Some(*limit),
+            (_, Some((server, limit))) if server == to => Some(limit),
+            _ => None,
+        };
+        let bytes_max = |from, to| match bandwidth(from, to) {
             _ if self.blocked.contains(&(from, to)) => None,
             None => Some(usize::MAX),
-            Some((_, per_second)) => now
+            Some(per_second) => now
                 .is_multiple_of(THROTTLE_INTERVAL)
                 .then_some((per_second * THROTTLE_INTERVAL / (1000 * MS)) as usize),
         };
@@ -110,7 +133,8 @@ impl Wires {
             .retain_mut(|(Opened { servers, streams }, pipes)| {
                 let mut is_whole = true;
                 for (from, to) in [(0, 1), (1, 0)] {
-                    let arrives = || now + rng.between(delays.0, delays.1 + slow);
+                    let earliest = now + delay(servers[from], servers[to]);
+                    let arrives = || earliest + rng.between(delays.0, delays.1 + slow);
                     pipes[from].fill(&streams[from], arrives);
                     if let Some(bytes_max) = bytes_max(servers[from], servers[to]) {
                         is_whole &= pipes[from].empty(&streams[to], now, bytes_max);

@@ -160,3 +160,29 @@ pub fn outlasts_a_stalled_disk(context: ScriptContext) -> Outcome {
     let write = requests::set("/held", b"", -1);
     session.ask(OpCode::SET_DATA, write).map(drop)
 }
+
+/// Writes 5 MB as fast as a quorum takes them.
+pub fn writes_a_burst(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "the writer of a burst")?;
+    let path = format!("/burst-{}", session.id);
+    let create = requests::create(&path, b"", requests::EPHEMERAL);
+    session.ask(OpCode::CREATE, create)?;
+    for _ in 0..100 {
+        session.ask(OpCode::SET_DATA, requests::set(&path, &[0; 50_000], -1))?;
+    }
+    session.ask(OpCode::CLOSE_SESSION, Vec::new()).map(drop)
+}
+
+/// Stalls the server's disk for up to 7 s, on the write of a connection that has been the only writer for a while.
+pub fn stalls_the_disk(mut context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "the lone writer")?;
+    let path = format!("/lone-{}", session.id);
+    let create = requests::create(&path, b"", requests::EPHEMERAL);
+    session.ask(OpCode::CREATE, create)?;
+    for _ in 0..40 {
+        session.ask(OpCode::SET_DATA, requests::set(&path, b"", -1))?;
+    }
+    disks::of(context.server).hangs_until = threads::now() + context.rng.between(3000, 7000) * MS;
+    let write = session.request(OpCode::SET_DATA, requests::set(&path, b"", -1));
+    session.send(&[write])
+}

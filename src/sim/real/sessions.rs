@@ -1,0 +1,203 @@
+//! What becomes of sessions while links and disks misbehave, and no process dies. One disturbance follows another.
+//!
+//! - A dead session ends within twice its timeout of service, through rejoins and elections.
+//! - No living client loses its session.
+//! - An idle client keeps its connection wherever Java would keep the client, unless the lease is too short for that.
+
+use base::hooks::reached;
+use base::ids::SessionId;
+
+use super::scenario::Kind;
+use super::side_workloads::{administrator, hostile_clients};
+use super::system::{disks, threads};
+use super::wires::Impairment;
+use super::{MS, Node, Phase, STEP, Time, World};
+use crate::checkers::{Verdict, violated};
+use crate::workload::{Leave, Role};
+
+/// Less than `syncLimit`, so a Java ensemble would keep its leader and its clients.
+const LENGTH_MS: (u64, u64) = (3000, 8000);
+/// A client may get its last response T/3 before the lease of T/4 ends, and gives up 2T/3 later. With this timeout,
+/// those 7T/12 cover the longest disturbance and an election.
+pub const LONG_TIMEOUT_MS: i32 = 20_000;
+/// All members serve for this long before a disturbance, so that a quorum knows when each client was last heard.
+const REST: Time = 600 * MS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    /// A follower's connections break.
+    Rejoin,
+    /// The leader pauses, loses its connections, or hands over.
+    Election,
+    /// No packet passes between any two members.
+    Outage,
+    /// This and the next two affect one direction between the leader and a learner.
+    OneWayCut,
+    OneWayDelay,
+    GrowingDelay,
+    /// A burst of writes needs seconds to reach a learner.
+    NarrowLink,
+    /// The leader's disk hangs for less than `syncLimit`, and the leader's clients know no other member.
+    LeaderStall,
+    /// The leader's disk hangs for longer.
+    LongLeaderStall,
+}
+
+pub const DISTURBANCES: &[Disturbance] = &[
+    Disturbance::Rejoin,
+    Disturbance::Election,
+    Disturbance::Outage,
+    Disturbance::OneWayCut,
+    Disturbance::OneWayDelay,
+    Disturbance::GrowingDelay,
+    Disturbance::NarrowLink,
+    Disturbance::LeaderStall,
+    Disturbance::LongLeaderStall,
+];
+
+#[derive(Default)]
+pub struct SessionChecker {
+    /// The sessions of vanished clients, each with the service that the session may still last.
+    dead: Vec<(SessionId, Time)>,
+    /// The members may not have noticed yet that there is no service.
+    no_service_until: Time,
+    is_resting: bool,
+}
+
+impl World {
+    /// Alternates between a rest, at whose start a client dies, and a disturbance.
+    pub(super) fn disturb_sessions(&mut self) {
+        let mut clients = self.drivers.iter().map(|driver| &driver.client);
+        let is_whole = self.nodes.iter().all(|node| self.is_current(node))
+            && clients.all(|client| client.is_done || client.is_connected());
+        let Some(leader) = self.nodes.iter().position(Node::leads).filter(|_| is_whole) else {
+            return;
+        };
+        self.sessions.is_resting = !self.sessions.is_resting;
+        if self.sessions.is_resting {
+            self.kill_a_holder();
+            self.nemesis_at = self.now + REST;
+            return;
+        }
+        let disturbance = if self.rng.chance(850) {
+            self.scenario.disturbance
+        } else {
+            *self.rng.pick(DISTURBANCES)
+        };
+        for driver in &mut self.drivers {
+            let client = &driver.client;
+            let is_idle = client.role == Role::Holder && client.leaving.is_none();
+            driver.is_protected = match disturbance {
+                Disturbance::NarrowLink | Disturbance::LeaderStall => is_idle,
+                Disturbance::LongLeaderStall => is_idle && driver.server() != Some(leader),
+                _ => is_idle && client.timeout_ms >= LONG_TIMEOUT_MS,
+            };
+        }
+        let until = self.disturb(disturbance, leader);
+        (self.heal_at, self.nemesis_at) = (Some(until), until + REST);
+    }
+
+    /// Returns when the disturbance ends.
+    fn disturb(&mut self, disturbance: Disturbance, leader: usize) -> Time {
+        let count = self.nodes.len();
+        let learner = (leader + 1 + self.rng.index(count - 1)) % count;
+        let direction = *self.rng.pick(&[(leader, learner), (learner, leader)]);
+        trace!("{disturbance:?}; counted from 0: leader {leader}, direction {direction:?}");
+        let until = match disturbance {
+            Disturbance::Rejoin | Disturbance::Election => self.within(100, 1000),
+            Disturbance::LeaderStall => self.now + LENGTH_MS.1 * MS,
+            Disturbance::LongLeaderStall => self.within(12_000, 18_000),
+            _ => self.within(LENGTH_MS.0, LENGTH_MS.1),
+        };
+        match disturbance {
+            Disturbance::Rejoin => self.wires.cut(learner, || true),
+            Disturbance::Election => match self.rng.below(3) {
+                0 => self.wires.cut(leader, || true),
+                1 => drop(self.spawn_script(learner, administrator::asks_for_leadership)),
+                _ => {
+                    threads::freeze(leader, until);
+                    self.sessions.no_service_until = until;
+                }
+            },
+            Disturbance::Outage => {
+                let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+                self.wires.block(pairs.collect());
+                self.sessions.no_service_until = until;
+            }
+            Disturbance::OneWayCut => self.wires.block([direction].into()),
+            Disturbance::OneWayDelay => {
+                let delay = Impairment::Delay(self.rng.between(100, 1500) * MS);
+                self.wires.impaired.insert(direction, delay);
+            }
+            Disturbance::GrowingDelay => {
+                let (since, percent) = (self.now, self.rng.between(10, 60));
+                let delay = Impairment::GrowingDelay { since, percent };
+                self.wires.impaired.insert(direction, delay);
+            }
+            Disturbance::NarrowLink => {
+                let narrow = Impairment::BytesPerSecond(1_000_000);
+                self.wires.impaired.insert((leader, learner), narrow);
+                self.spawn_side_workload(leader, hostile_clients::writes_a_burst);
+            }
+            Disturbance::LeaderStall => {
+                self.spawn_side_workload(leader, hostile_clients::stalls_the_disk);
+                for driver in &mut self.drivers {
+                    driver.confined_to = driver.server().filter(|server| *server == leader);
+                }
+            }
+            Disturbance::LongLeaderStall => disks::of(leader).hangs_until = until,
+        }
+        until
+    }
+
+    /// The oldest holder with a short session vanishes, and a new one takes its place.
+    fn kill_a_holder(&mut self) {
+        let victim = self.drivers.iter_mut().find(|driver| {
+            let client = &driver.client;
+            client.role == Role::Holder && !client.is_done && client.timeout_ms < LONG_TIMEOUT_MS
+        });
+        if let Some(driver) = victim {
+            let client = &mut driver.client;
+            trace!("the client of session {} dies", client.session);
+            let service_max = 2 * client.timeout_ms as Time * MS;
+            self.sessions.dead.push((client.session, service_max));
+            (client.leaving, driver.wakes_at) = (Some(Leave::Vanish), Some(self.now));
+            self.add_client(Role::Holder);
+        }
+    }
+
+    fn is_current(&self, node: &Node) -> bool {
+        node.serves() && node.epoch == self.newest
+    }
+
+    /// Call at each step.
+    pub(super) fn check_sessions(&mut self) -> Verdict {
+        if self.scenario.kind != Kind::Sessions {
+            return Ok(());
+        }
+        for (at, driver) in self.drivers.iter().enumerate() {
+            let client = &driver.client;
+            let is_alive = !client.is_done && self.phase != Phase::Leaving;
+            if is_alive && self.truth.expiry_of(client.session).is_some() {
+                let what = format!("client {} has lost session {}", at + 1, client.session);
+                return violated("living session", what);
+            }
+        }
+        let voters = &self.nodes[..self.scenario.voters];
+        let serving = voters.iter().filter(|node| self.is_current(node)).count();
+        if serving <= voters.len() / 2 || self.now < self.sessions.no_service_until {
+            return Ok(());
+        }
+        for (session, left) in &mut self.sessions.dead {
+            if self.truth.expiry_of(*session).is_some() {
+                reached("dead session ended");
+            } else if *left < STEP {
+                let what = format!("session {session} outlives twice its timeout of service");
+                return violated("dead session", what);
+            } else {
+                *left -= STEP;
+            }
+        }
+        Ok(())
+    }
+}
