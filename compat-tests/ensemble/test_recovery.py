@@ -89,16 +89,42 @@ def test_leader_disk_stalls_on_a_large_write(start_mix):
     trees.compare(ensemble)
 
 
-@mixes(extended=["ferrokeeper"])
-def test_sessions_expire_while_the_data_directory_hangs(start_mix):
-    """The log's disk works, so the leader stays. Opening a FIFO blocks like a file on a frozen volume."""
-    ensemble = start_mix()
-    leader, follower = ensemble.leader(), ensemble.followers()[0]
-    writer = connected(follower)
-    mark = eventually("the leader's commit mark", lambda: next(leader.data.rglob("commit-mark"), None))
+def freeze_data_directory(server):
+    """Opening a FIFO blocks like a file on a frozen volume."""
+    mark = eventually(f"the commit mark of {server}", lambda: next(server.data.rglob("commit-mark"), None))
     fifo = mark.with_name("fifo")
     os.mkfifo(fifo)
     fifo.replace(mark)
+
+
+@mixes(extended=["ferrokeeper"])
+@pytest.mark.parametrize("has_working_quorum", [True, False])
+def test_leader_whose_data_directory_hangs_is_replaced_by_a_working_quorum(start_mix, has_working_quorum):
+    ensemble = start_mix()
+    leader, (follower, other) = ensemble.leader(), ensemble.followers()
+    writer = connected(follower)
+    frozen = [leader] if has_working_quorum else [leader, other]
+    for server in frozen:
+        freeze_data_directory(server)
+
+    def has_decided():
+        writer.set("/", b"")
+        return "is the next leader" in leader.log() or "hand-over abandoned" in leader.log()
+
+    eventually("the end of the hand-over", has_decided)
+    writer.create("/after")
+    assert (ensemble.leader() is not leader) == has_working_quorum
+    for server in frozen:
+        assert "disk of dataDir" in server.wait_alarm("slow_disk")
+        server.kill()
+
+
+@mixes(extended=["ferrokeeper"])
+def test_sessions_expire_while_the_data_directory_hangs(start_mix):
+    ensemble = start_mix(settings={"syncLimit": 1_000_000})
+    leader, follower = ensemble.leader(), ensemble.followers()[0]
+    writer = connected(follower)
+    freeze_data_directory(leader)
     silent = connected(follower, 4000)
     silent.create("/lock", flags=EPHEMERAL)
     eventually("the silent session's expiry", lambda: not writer.exists("/lock"))

@@ -68,8 +68,8 @@ impl QuorumPeer {
     fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
         match write {
             Write::Append(_) => unreachable!("appends are batched and go to the sync thread"),
-            Write::AcceptedEpoch(epoch) => self.epochs.lock().set_accepted(epoch.0),
-            Write::CurrentEpoch(epoch) => self.epochs.lock().set_current(epoch.0),
+            Write::AcceptedEpoch(epoch) => self.epochs.write(|epochs| epochs.set_accepted(epoch.0)),
+            Write::CurrentEpoch(epoch) => self.epochs.write(|epochs| epochs.set_current(epoch.0)),
             Write::Truncate(zxid) => {
                 log.truncate(zxid.0)?;
                 self.pipeline.commit.forget_logged_after(zxid);
@@ -79,7 +79,7 @@ impl QuorumPeer {
             Write::DropSnapshot(_) => self.drop_snapshot(),
             Write::SeenConfig(members) => self.keep(|files| files.see(&members)),
             Write::CommittedConfig(members) => self.keep(|files| files.commit(&members)),
-            Write::Record(record) => self.epochs.lock().set_record(*record),
+            Write::Record(record) => self.epochs.write(|epochs| epochs.set_record(*record)),
         }
     }
 

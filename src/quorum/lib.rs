@@ -13,6 +13,7 @@ mod combining_lock;
 mod config_files;
 mod disk;
 mod duplicates;
+mod epochs;
 mod error;
 mod events;
 mod extensions;
@@ -81,6 +82,7 @@ use storage::{Epochs, LogHandle, Purge, State, StoreDirs};
 use times::ElectionTimes;
 use tokio::runtime;
 use tokio::sync::oneshot;
+pub use zab::DataDirHealth;
 use zab::quorum::is_quorum;
 use zab::{Input, Mark, Output, Peer, Status, Timestamp, Txn, Write};
 
@@ -142,7 +144,7 @@ pub struct QuorumPeer {
     /// The link on which a learner forwards requests.
     upstream: RwLock<Option<Arc<Link>>>,
     snapshot: receive::IncomingSnapshot,
-    epochs: Mutex<Epochs>,
+    epochs: epochs::SharedEpochs,
     /// Sessions that are being closed because the data was restored from a backup.
     restored_sessions: Mutex<Option<Vec<SessionId>>>,
     /// `None` if reconfiguration is disabled.
@@ -250,6 +252,13 @@ impl QuorumPeer {
     /// Called while this server is the leader and rejects writes because the disk is full.
     pub fn is_out_of_space(self: &Arc<Self>) {
         self.input(Input::OutOfSpace);
+    }
+
+    /// Called periodically.
+    pub fn report_data_dir(self: &Arc<Self>, health: DataDirHealth) {
+        let mut core = self.core.lock();
+        self.step(&mut core, Input::DataDir(health));
+        self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 
     fn step(self: &Arc<Self>, core: &mut Core, input: Input) {
@@ -462,7 +471,7 @@ impl QuorumPeer {
     /// The first leader after a restore closes all restored sessions, because their clients cannot know what happened
     /// to their ephemeral znodes.
     fn end_restored_sessions(&self) {
-        let is_restored = self.epochs.lock().is_restored();
+        let is_restored = self.epochs.read(Epochs::is_restored);
         let is_over =
             |timeout_ms| is_restored || timeout_ms == datatree::session::RESTORED_TIMEOUT_MS;
         let ending = self.pipeline.session_tracker().end_sessions(is_over);
@@ -473,7 +482,7 @@ impl QuorumPeer {
 
     /// Called periodically. Clears the restored flag once all sessions from before the restore are closed.
     pub fn check_restored_sessions(&self) {
-        if !self.epochs.lock().is_restored() || self.pipeline.role() != Role::Leading {
+        if !self.epochs.read(Epochs::is_restored) || self.pipeline.role() != Role::Leading {
             return;
         }
         let is_over = {
@@ -489,9 +498,8 @@ impl QuorumPeer {
     }
 
     fn forget_restore(&self) {
-        let mut epochs = self.epochs.lock();
-        if epochs.is_restored()
-            && let Err(e) = epochs.set_restored(false)
+        if self.epochs.read(Epochs::is_restored)
+            && let Err(e) = self.epochs.write(|epochs| epochs.set_restored(false))
         {
             storage::fatal(&e);
         }

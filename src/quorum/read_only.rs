@@ -7,6 +7,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use config::Config;
 use pipeline::Role;
+use storage::Epochs;
 use zab::{Input, Status};
 
 use crate::{Core, DeferredAction, QuorumPeer};
@@ -23,13 +24,13 @@ impl QuorumPeer {
     /// Called periodically. Persists the zxid up to which the log is known to be committed.
     pub fn note_committed(&self) {
         let zxid = self.pipeline.tree().applied_zxid();
-        self.epochs.lock().note_committed(zxid.0);
+        self.epochs.write(|epochs| epochs.note_committed(zxid.0));
     }
 
     /// Without a leader the commit point is unknown, so this applies only what was recorded as committed, possibly
     /// before a restart.
     pub(super) fn begin_read_only(self: &Arc<Self>) {
-        let committed = self.epochs.lock().committed();
+        let committed = self.epochs.read(Epochs::committed);
         let mut core = self.core.lock();
         let status = core.peer.status();
         if !core.peer.has_tree() || core.peer.exclusion().is_some() {
@@ -46,9 +47,9 @@ impl QuorumPeer {
 
     /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.
     pub(super) fn tree_is_exact(&self) {
-        if self.epochs.lock().is_fuzzy() {
+        if self.epochs.read(Epochs::is_fuzzy) {
             let zxid = self.pipeline.tree().applied_zxid();
-            if let Err(e) = self.epochs.lock().set_exact_from(zxid.0) {
+            if let Err(e) = self.epochs.write(|epochs| epochs.set_exact_from(zxid.0)) {
                 storage::fatal(&e);
             }
         }
@@ -59,7 +60,7 @@ impl QuorumPeer {
             tracing::warn!("not serving read-only: this member has lost its data");
             return;
         }
-        if self.epochs.lock().is_fuzzy() {
+        if self.epochs.read(Epochs::is_fuzzy) {
             tracing::warn!(
                 "not serving read-only: the synchronisation with the last leader is incomplete"
             );

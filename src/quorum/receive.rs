@@ -120,7 +120,7 @@ impl QuorumPeer {
     pub(super) fn install_snapshot(&self, log: &mut Log, zxid: Zxid) -> Result<(), StorageError> {
         let snapshot = self.snapshot.take();
         let snapshot = snapshot.expect("a snapshot is installed only after it was received");
-        self.epochs.lock().set_fuzzy(true)?;
+        self.epochs.write(|epochs| epochs.set_fuzzy(true))?;
         let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
@@ -149,7 +149,8 @@ impl QuorumPeer {
         hooks::reached("dropped snapshot");
         drop(self.snapshot.take());
         tracing::info!("the snapshot is not installed: loading the tree from disk again");
-        let is_fuzzy = self.epochs.lock().is_fuzzy_at(self.state.durable_zxid());
+        let marker = self.state.durable_zxid();
+        let is_fuzzy = self.epochs.read(|epochs| epochs.is_fuzzy_at(marker));
         let checkpointer = self.pipeline.checkpointer(&self.state, &self.log);
         checkpointer.reload_tree(is_fuzzy)
     }

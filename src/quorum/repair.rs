@@ -67,7 +67,7 @@ impl QuorumPeer {
     /// Decides whether the stores that the leader's snapshot replaces go into the quarantine.
     pub(super) fn keep_replaced_data(&self, install: &Install) -> Result<(), StorageError> {
         if self.places.damage().is_some() {
-            return install.replace_damaged(&mut self.epochs.lock());
+            return self.epochs.write(|epochs| install.replace_damaged(epochs));
         }
         let committed = self.pipeline.tree().applied_zxid();
         let has = self.snapshot.leader_history.lock().has(committed);
@@ -87,7 +87,7 @@ impl QuorumPeer {
         );
         install.keep_old(Reason::Replaced, &why)?;
         // Beside Java and after an import, this member's idea of what was committed may be wrong.
-        let identity = self.epochs.lock().record().identity;
+        let identity = self.epochs.read(|epochs| epochs.record().identity);
         if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
             let text = format!(
                 "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper log` \

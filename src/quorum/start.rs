@@ -307,7 +307,7 @@ impl QuorumPeer {
             inbound: quorum::InboundSlots::default(),
             upstream: RwLock::new(None),
             snapshot: IncomingSnapshot::new(limits, config.extended_types_enabled),
-            epochs: Mutex::new(stores.epochs),
+            epochs: crate::epochs::SharedEpochs::new(stores.epochs),
             restored_sessions: Mutex::default(),
             config_files: config_files.map(Mutex::new),
             listeners: OnceLock::new(),
@@ -357,7 +357,7 @@ impl QuorumPeer {
         if self.core.lock().peer.is_outgrown() {
             return;
         }
-        let committed = self.epochs.lock().committed();
+        let committed = self.epochs.read(Epochs::committed);
         self.inputs(committed.map(|zxid| Input::WasCommitted(Zxid(zxid))));
     }
 }

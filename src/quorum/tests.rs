@@ -625,7 +625,7 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
     member.input(Input::Down(link));
     let [no_txn, first] = [0, 1].map(|counter| Zxid::new(EPOCH, counter));
     for (noted, delivered) in [(no_txn, Zxid::ZERO), (first, first)] {
-        member.epochs.lock().note_committed(noted.0);
+        member.epochs.write(|epochs| epochs.note_committed(noted.0));
         member.begin_read_only();
         assert_eq!(member.core.lock().peer.delivered(), delivered);
     }
@@ -795,7 +795,7 @@ async fn accepted_epoch_from_config_version_is_persisted() {
     );
     let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
-    assert_eq!(member.epochs.lock().accepted(), Some(2));
+    assert_eq!(member.epochs.read(Epochs::accepted), Some(2));
     member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
@@ -804,7 +804,11 @@ async fn accepted_epoch_from_config_version_is_persisted() {
 #[tokio::test]
 async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     let mut follower = Follower::connected("participant", "").await;
-    follower.member.epochs.lock().set_restored(true).unwrap();
+    follower
+        .member
+        .epochs
+        .write(|epochs| epochs.set_restored(true))
+        .unwrap();
     let begin = Zxid::new(EPOCH, 0).0;
     follower.hears().await;
     let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
@@ -819,7 +823,7 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     follower.leader.write_all(&bytes).await.unwrap();
     follower.say(&[new_leader]).await;
     follower.acknowledges(0).await;
-    assert!(!follower.member.epochs.lock().is_restored());
+    assert!(!follower.member.epochs.read(Epochs::is_restored));
     follower.member.leave();
     follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();

@@ -25,17 +25,18 @@ impl QuorumPeer {
     /// Called periodically, so that the log does not wait for these writes. Stores how far each voter is known to be.
     pub fn store_positions(&self) {
         let reached = self.core.lock().peer.record().reached.clone();
-        let mut epochs = self.epochs.lock();
-        let record = MemberRecord {
-            reached,
-            ..epochs.record().clone()
-        };
-        // The file is replaced atomically, and the older positions remain true.
-        if record != *epochs.record()
-            && let Err(e) = epochs.set_record(record)
-        {
-            tracing::warn!("cannot record the positions of the voters: {e}");
-        }
+        self.epochs.write(|epochs| {
+            let record = MemberRecord {
+                reached,
+                ..epochs.record().clone()
+            };
+            // The file is replaced atomically, and the older positions remain true.
+            if record != *epochs.record()
+                && let Err(e) = epochs.set_record(record)
+            {
+                tracing::warn!("cannot record the positions of the voters: {e}");
+            }
+        });
     }
 
     /// Called at startup, after each notification, and whenever the member record is written.

@@ -8,9 +8,10 @@ use base::alarms::{AlarmKind, Alarms};
 use base::timestamp;
 use config::Config;
 use pipeline::Pipeline;
-use quorum::QuorumPeer;
+use quorum::{DataDirHealth, QuorumPeer};
 use storage::LogHandle;
 
+use crate::data_dir::SLOW_ROUND;
 use crate::tls::Certificates;
 
 /// An ordinary failover, or a follower's catching up, is over sooner and raises no alarm.
@@ -18,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(3);
 /// The disk is slow after this many slow fsyncs, or after one write that takes as long as these together.
 const SLOW_SYNCS_MIN: u32 = 3;
 /// The disk is no longer slow after this long without a slow fsync.
-const SLOW_DISK_MEMORY: Duration = Duration::from_secs(60);
+pub(crate) const SLOW_DISK_MEMORY: Duration = Duration::from_secs(60);
 /// A certificate is about to expire in the last 1/`EXPIRY_PART` of its life. Tools that renew certificates act earlier.
 const EXPIRY_PART: i64 = 5;
 const EXPIRY_SECONDS_MAX: i64 = 30 * 86_400;
@@ -45,7 +46,13 @@ impl AlarmMonitor {
     }
 
     /// Call about once a second.
-    pub fn poll(&mut self, pipeline: &Pipeline, member: Option<&QuorumPeer>, now: Instant) {
+    pub fn poll(
+        &mut self,
+        pipeline: &Pipeline,
+        member: Option<&QuorumPeer>,
+        data_dir: DataDirHealth,
+        now: Instant,
+    ) {
         let alarms = &pipeline.alarms;
         if let Some(member) = member {
             self.poll_ensemble(alarms, member, now);
@@ -55,7 +62,12 @@ impl AlarmMonitor {
         let refusal = disk_space.refusal().or_else(|| pipeline.memory_refusal());
         alarms.set(AlarmKind::WritesRefused, refusal);
         alarms.set(AlarmKind::DiskLow, disk_space.warning());
-        alarms.set(AlarmKind::SlowDisk, self.slow_disk(pipeline, now));
+        let causes = [self.slow_log(pipeline, now), slow_data_dir(data_dir)];
+        let slow_disk = causes
+            .into_iter()
+            .flatten()
+            .reduce(|log, other| format!("{log}; {other}"));
+        alarms.set(AlarmKind::SlowDisk, slow_disk);
         alarms.set(AlarmKind::CertificateExpiring, self.expiring_certificate());
         alarms.sweep(now);
     }
@@ -71,7 +83,7 @@ impl AlarmMonitor {
         alarms.set(AlarmKind::NoSpareVoter, lack);
     }
 
-    fn slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
+    fn slow_log(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
         let count = self.slow_syncs.recent(self.log.slow_syncs(), now);
         let (busy, threshold) = (pipeline.sync.is_busy_for(), self.fsync_threshold);
         let what = if busy >= threshold.max(Duration::from_secs(1)) * SLOW_SYNCS_MIN {
@@ -105,6 +117,15 @@ impl AlarmMonitor {
             timestamp::iso_date(validity.end() * 1000)
         ))
     }
+}
+
+fn slow_data_dir(health: DataDirHealth) -> Option<String> {
+    (health != DataDirHealth::Works).then(|| {
+        format!(
+            "writing a small file has taken more than {} s: check the disk of dataDir",
+            SLOW_ROUND.as_secs()
+        )
+    })
 }
 
 fn expiry(left_s: i64) -> String {

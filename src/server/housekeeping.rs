@@ -11,6 +11,7 @@ use quorum::QuorumPeer;
 
 use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;
+use crate::data_dir::{DataDirMonitor, WritingSince};
 use crate::{client_log, footprint};
 
 /// Interval of housekeeping, such as closing connections that have not completed a handshake.
@@ -30,8 +31,9 @@ pub(crate) fn run(
     stop: &AtomicBool,
     handshake_timeout: Duration,
     alarms: AlarmMonitor,
+    data_dir: DataDirMonitor,
 ) {
-    let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout, alarms);
+    let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout, alarms, data_dir);
     while !stop.load(Ordering::Relaxed) {
         let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
         std::thread::park_timeout(housekeeper.until_due(pipeline).min(until_overdue));
@@ -45,11 +47,13 @@ pub(crate) fn write_files(
     member: Option<&Arc<QuorumPeer>>,
     stop: &AtomicBool,
     mut client_log: client_log::Writer,
+    writing_since: &WritingSince,
 ) {
     let (mut is_last, mut positions_due) = (false, Instant::now());
     while !is_last {
         std::thread::park_timeout(SWEEP);
         is_last = stop.load(Ordering::Relaxed);
+        *writing_since.lock() = Some(Instant::now());
         if let Some(member) = member {
             member.note_committed();
             member.check_restored_sessions();
@@ -59,6 +63,7 @@ pub(crate) fn write_files(
             }
         }
         client_log.append(&pipeline.client_log.take());
+        *writing_since.lock() = None;
     }
 }
 
@@ -67,6 +72,7 @@ pub(crate) fn write_files(
 struct Housekeeper {
     containers: Containers,
     alarms: AlarmMonitor,
+    data_dir: DataDirMonitor,
     handshake_timeout: Duration,
     next_sweep: Instant,
     /// Whether the startup code has been dropped from memory.
@@ -77,11 +83,17 @@ struct Housekeeper {
 }
 
 impl Housekeeper {
-    fn new(pipeline: &Pipeline, handshake_timeout: Duration, alarms: AlarmMonitor) -> Housekeeper {
+    fn new(
+        pipeline: &Pipeline,
+        handshake_timeout: Duration,
+        alarms: AlarmMonitor,
+        data_dir: DataDirMonitor,
+    ) -> Housekeeper {
         let now = Instant::now();
         Housekeeper {
             containers: Containers::new(pipeline.settings(), now),
             alarms,
+            data_dir,
             handshake_timeout,
             next_sweep: now + SWEEP,
             settled: false,
@@ -119,7 +131,10 @@ impl Housekeeper {
         pipeline
             .session_tracker()
             .check_connections(self.handshake_timeout);
+        let applied = pipeline.tree().applied_zxid();
+        let data_dir = self.data_dir.poll(applied, now);
         if let Some(member) = member {
+            member.report_data_dir(data_dir);
             member.send_heartbeat_if_due();
             member.compare_trees();
         }
@@ -128,7 +143,8 @@ impl Housekeeper {
         self.sample_hot_paths(pipeline, now);
         logging::level::revert_if_due(now);
         pipeline.check_memory();
-        self.alarms.poll(pipeline, member.map(Arc::as_ref), now);
+        self.alarms
+            .poll(pipeline, member.map(Arc::as_ref), data_dir, now);
         if !pipeline.prep.disk_space.is_low() {
             self.last_had_space = now;
         }

@@ -6,6 +6,7 @@ pub mod client_log;
 mod client_port;
 mod containers;
 mod data;
+mod data_dir;
 mod error;
 pub mod files;
 mod footprint;

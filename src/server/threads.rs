@@ -17,6 +17,7 @@ use storage::fatal;
 use crate::alarms::AlarmMonitor;
 use crate::client_port::loops::Loops;
 use crate::data::Writers;
+use crate::data_dir::DataDirMonitor;
 use crate::tls::TlsContexts;
 use crate::{client_log, housekeeping};
 
@@ -44,18 +45,34 @@ impl Threads {
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
         let (sync, checkpoint) = start_writers(config, pipeline, writers)?;
+        let tick = Duration::from_millis(config.tick_ms.into());
+        let data_dir = DataDirMonitor::new(tick * config.ensemble.sync_limit_ticks);
+        let writing_since = data_dir.writing_since.clone();
         let housekeeping = {
             let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
             let handshake_timeout = Duration::from_millis(config.sessionless_timeout_ms.into());
             thread("clock", move || {
-                housekeeping::run(&pipeline, member.as_ref(), &stop, handshake_timeout, alarms)
+                housekeeping::run(
+                    &pipeline,
+                    member.as_ref(),
+                    &stop,
+                    handshake_timeout,
+                    alarms,
+                    data_dir,
+                )
             })?
         };
         let files = {
             let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
             let client_log = client_log::Writer::new(&config.data_dir);
             thread("files", move || {
-                housekeeping::write_files(&pipeline, member.as_ref(), &stop, client_log)
+                housekeeping::write_files(
+                    &pipeline,
+                    member.as_ref(),
+                    &stop,
+                    client_log,
+                    &writing_since,
+                )
             })?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;

@@ -15,7 +15,7 @@ use crate::error::{StorageError, unless_damaged};
 use crate::{identity, mark};
 
 /// This server's accepted and current epochs, with related marks and flags.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Epochs {
     dir: PathBuf,
     accepted: Option<i64>,

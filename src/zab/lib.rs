@@ -175,6 +175,8 @@ pub enum Input {
     Persisted(Mark),
     /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
     OutOfSpace,
+    /// Periodically, in every role.
+    DataDir(DataDirHealth),
     /// In any role: asks the leader to hand over, to this server or to any. The result is [`Output::HandOverRefused`]
     /// with this ticket, or a new epoch. Nothing happens if `to` leads already.
     HandOver { to: Option<ServerId>, ticket: i64 },
@@ -199,6 +201,16 @@ pub enum Input {
     /// The log after this zxid is too large for a DIFF. Must be passed in before the ACKEPOCH of a learner at this
     /// zxid.
     FarBehind(Zxid),
+}
+
+/// The state of the disk that has the epochs, and that need not be the log's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataDirHealth {
+    Works,
+    /// A follower accepts no hand-over.
+    Slow,
+    /// In addition, a leader tries to hand over.
+    Hangs,
 }
 
 /// An action for the driver. Order must be preserved for each link, each server and the disk.

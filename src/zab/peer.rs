@@ -30,7 +30,8 @@ use crate::recovery;
 use crate::role::{Ctx, End, RoleEnd};
 use crate::vote::Vote;
 use crate::{
-    Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Timestamp, Write,
+    DataDirHealth, Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status,
+    Timestamp, Write,
 };
 
 /// One server's part in the protocol.
@@ -62,6 +63,7 @@ pub struct Peer {
     /// In a role that began with a hand-over: by when the successor has to start an epoch.
     successor_due: Option<Timestamp>,
     is_stopping: bool,
+    data_dir: DataDirHealth,
 }
 
 type DeferredNotifications = BTreeMap<ServerId, Notification>;
@@ -148,6 +150,7 @@ impl Peer {
             superseded_by: None,
             successor_due: None,
             is_stopping: false,
+            data_dir: DataDirHealth::Works,
         }
     }
 
@@ -248,6 +251,7 @@ impl Peer {
             Input::HandOver { to, ticket } => {
                 self.request_hand_over(now, to, Requester { link: None, ticket }, out);
             }
+            Input::DataDir(health) => self.check_data_dir(now, health, out),
             Input::Stopping => self.hand_over_before_stop(now, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {
                 return self.hand_over_packet(now, link, &packet, out);
@@ -494,7 +498,9 @@ impl Peer {
                 Next::Look
             }
             // The successor must not count on this server for a quorum.
-            (Role::Leading(_), End::Designated(_)) if self.is_stopping => {
+            (Role::Leading(_), End::Designated(_))
+                if self.is_stopping || self.data_dir == DataDirHealth::Hangs =>
+            {
                 Next::LookIn(STEP_DOWN_PAUSE_MS)
             }
             (Role::Leading(old), End::Designated(leader)) if old.has_announced_successor() => {

@@ -94,7 +94,9 @@ async fn read_only_mode_waits_for_the_old_tree() {
     follower.leader.shutdown().await.unwrap();
     until(|| member.core.lock().peer.status() == Status::Looking).await;
 
-    member.epochs.lock().note_committed(Zxid::new(EPOCH, 2).0);
+    member
+        .epochs
+        .write(|epochs| epochs.note_committed(Zxid::new(EPOCH, 2).0));
     member.begin_read_only();
     member.serve_read_only();
     assert_eq!(member.pipeline.role(), Role::Looking);

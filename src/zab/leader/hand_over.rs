@@ -35,6 +35,8 @@ const COUNTER_RESERVE_DIVISOR: u32 = 64;
 pub(super) struct HandOver {
     requester: Option<Requester>,
     phase: Phase,
+    /// The followers that accept the offer must be a quorum.
+    needs_quorum: bool,
     /// When the phase began.
     since: Timestamp,
     deadline: Timestamp,
@@ -74,6 +76,7 @@ impl HandOver {
         HandOver {
             requester,
             phase,
+            needs_quorum: false,
             since: ctx.now,
             deadline: ctx.now.after(limit_ms),
         }
@@ -141,6 +144,14 @@ impl Leader {
     pub(crate) fn hand_over_if_possible(&mut self, cause: &str, ctx: &mut Ctx<'_>) {
         if self.begin_hand_over(None, None, ctx).is_ok() {
             tracing::info!("handing leadership over: {cause}");
+        }
+    }
+
+    /// For a server that can go on leading, but cannot take part in the next epoch.
+    pub(crate) fn hand_over_to_quorum(&mut self, cause: &str, ctx: &mut Ctx<'_>) {
+        self.hand_over_if_possible(cause, ctx);
+        if let Some(hand_over) = &mut self.hand_over {
+            hand_over.needs_quorum = true;
         }
     }
 
@@ -269,7 +280,12 @@ impl Leader {
                     hand_over.deadline = limit;
                 }
                 let has_waited = ctx.now >= hand_over.since.after(STRAGGLER_WAIT_MS);
-                match self.choose(zxid, candidates, has_waited) {
+                let has_accepted = |id| candidates.get(&id) == Some(&true);
+                let may_choose = !hand_over.needs_quorum || ctx.configs.met(has_accepted);
+                match self
+                    .choose(zxid, candidates, has_waited)
+                    .filter(|_| may_choose)
+                {
                     Some(successor) => Ok(Some(drain(Some(successor), ctx))),
                     None if candidates.is_empty() => Err(Refusal::NOT_CONNECTED),
                     None if ctx.now >= limit => Err(Refusal::LAGS),

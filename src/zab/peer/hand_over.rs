@@ -5,10 +5,10 @@ use base::ids::{LinkId, ServerId};
 use proto::additions::hand_over::{HandOverMessage, Refusal};
 use proto::quorum::QuorumPacket;
 
-use super::{Peer, Role};
+use super::{Peer, Role, step_down_cooldown};
 use crate::leader::Requester;
 use crate::role::End;
-use crate::{Output, Timestamp};
+use crate::{DataDirHealth, Output, Timestamp};
 
 impl Peer {
     /// Whether this server leads, and is handing leadership over.
@@ -43,6 +43,25 @@ impl Peer {
             && leader.has_quorum_without_self(&ctx)
         {
             leader.hand_over_if_possible("the server is stopping", &mut ctx);
+        }
+    }
+
+    /// A leader whose `dataDir` hangs still serves, so stepping down would be wrong: if the other members' disks hang
+    /// too, nobody can store a new epoch.
+    pub(super) fn check_data_dir(
+        &mut self,
+        now: Timestamp,
+        health: DataDirHealth,
+        out: &mut Vec<Output>,
+    ) {
+        self.data_dir = health;
+        if health == DataDirHealth::Hangs
+            && let Some(pause_ms) = step_down_cooldown(self.stepped_down, now)
+            && let (Role::Leading(leader), mut ctx) = self.role(now, out)
+            && leader.has_quorum_without_self(&ctx)
+        {
+            leader.hand_over_to_quorum("the disk of dataDir hangs", &mut ctx);
+            self.stepped_down = Some((now, pause_ms));
         }
     }
 
@@ -105,7 +124,10 @@ impl Peer {
     }
 
     fn is_fit_to_lead(&self) -> bool {
-        !self.is_stopping && !self.withholds_tree() && !self.disk.is_outgrown()
+        !self.is_stopping
+            && self.data_dir == DataDirHealth::Works
+            && !self.withholds_tree()
+            && !self.disk.is_outgrown()
     }
 
     /// Call after every input.

@@ -216,3 +216,16 @@ fn leader_hands_over_before_the_zxid_counter_ends() {
     assert_eq!(cluster.leader(), Some(2));
     assert_eq!(cluster.history.len(), 126);
 }
+
+#[test]
+fn leader_whose_data_dir_hangs_hands_over_only_to_a_quorum_with_working_ones() {
+    use crate::DataDirHealth::{Hangs, Slow, Works};
+    for (own, of_follower, leader) in [(Hangs, Works, 2), (Hangs, Slow, 3), (Slow, Works, 3)] {
+        let mut cluster = ensemble();
+        cluster.input(1, Input::DataDir(of_follower));
+        cluster.input(3, Input::DataDir(own));
+        cluster.until("the end", |cluster| !cluster.peer(3).is_handing_over());
+        assert_eq!(cluster.leader(), Some(leader));
+        assert_eq!(has_noted(&cluster, 3, &Output::PausePrep), leader != 3);
+    }
+}

@@ -1,0 +1,81 @@
+//! Judges the disk of `dataDir` by the periodic writes of `housekeeping::write_files`. No request waits for that disk,
+//! so nothing else would notice that checkpoints have stopped.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::ids::Zxid;
+use base::locks::Mutex;
+use quorum::DataDirHealth;
+
+use crate::alarms::SLOW_DISK_MEMORY;
+
+/// A round of writes has two fsyncs.
+pub(crate) const SLOW_ROUND: Duration = Duration::from_secs(3);
+/// This long after a commit, every member has tried to write to its own `dataDir`, and knows whether that is slow too.
+const HANG_MIN: Duration = Duration::from_secs(10);
+
+/// When the current round of writes began. `None` between rounds.
+pub(crate) type WritingSince = Arc<Mutex<Option<Instant>>>;
+
+pub(crate) struct DataDirMonitor {
+    pub writing_since: WritingSince,
+    hang_limit: Duration,
+    last_slow_at: Option<Instant>,
+    applied: Zxid,
+    /// When the first commit was seen since the current round became slow.
+    behind_since: Option<Instant>,
+}
+
+impl DataDirMonitor {
+    pub fn new(sync_limit: Duration) -> DataDirMonitor {
+        DataDirMonitor {
+            writing_since: WritingSince::default(),
+            hang_limit: sync_limit.max(HANG_MIN),
+            last_slow_at: None,
+            applied: Zxid::ZERO,
+            behind_since: None,
+        }
+    }
+
+    /// Call about once a second.
+    pub fn poll(&mut self, applied: Zxid, now: Instant) -> DataDirHealth {
+        let has_committed = std::mem::replace(&mut self.applied, applied) != applied;
+        let writing_since = *self.writing_since.lock();
+        if writing_since.is_some_and(|since| now - since >= SLOW_ROUND) {
+            self.last_slow_at = Some(now);
+            self.behind_since = self.behind_since.or(has_committed.then_some(now));
+        } else {
+            self.behind_since = None;
+        }
+        match (self.behind_since, self.last_slow_at) {
+            (Some(since), _) if now - since >= self.hang_limit => DataDirHealth::Hangs,
+            (_, Some(at)) if now - at < SLOW_DISK_MEMORY => DataDirHealth::Slow,
+            _ => DataDirHealth::Works,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hang_counts_from_a_commit_and_slowness_is_remembered() {
+        use DataDirHealth::{Hangs, Slow, Works};
+        let (mut monitor, start) = (DataDirMonitor::new(Duration::ZERO), Instant::now());
+        for (second, is_writing, applied, expected) in [
+            (2, true, 1, Works),
+            (3, true, 1, Slow),
+            (50, true, 2, Slow),
+            (59, true, 3, Slow),
+            (60, true, 3, Hangs),
+            (61, false, 4, Slow),
+            (120, false, 5, Works),
+        ] {
+            *monitor.writing_since.lock() = is_writing.then_some(start);
+            let now = start + Duration::from_secs(second);
+            assert_eq!(monitor.poll(Zxid(applied), now), expected, "at {second} s");
+        }
+    }
+}
