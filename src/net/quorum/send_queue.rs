@@ -95,9 +95,11 @@ impl SendQueue {
         }
         let has_space = |batch: &Batch| batch.bytes.len() < BATCH_BYTES;
         let is_txn = has_logged_txn(packet.kind);
+        // Urgent packets are sent while stubs are filled, and a learner ignores heartbeats before UPTODATE.
+        let may_be_overtaken = packet.kind != PacketKind::UPTODATE;
         match self.items.back() {
             // Stubs stay together even if memory is available again, because each batch costs a seek in the log.
-            Some(Item::Stubs(batch, _)) if has_space(batch) => {}
+            Some(Item::Stubs(batch, _)) if has_space(batch) && may_be_overtaken => {}
             _ if is_txn && self.exceeds_share(packet.data_or_empty().len()) => {
                 hooks::reached("link stub");
                 let stubs = Item::Stubs(Batch::default(), Zxid(packet.zxid));
@@ -336,6 +338,17 @@ mod tests {
         queue.front();
         queue.push_urgent(&ping(9));
         assert_eq!(zxids(&mut queue), [4, 9, 5]);
+    }
+
+    #[test]
+    fn urgent_packets_wait_for_an_uptodate_that_follows_stubs() {
+        let mut queue = SendQueue::new(&Account::with_limit(LIMIT));
+        queue.push(&proposal(1, LIMIT));
+        queue.push(&QuorumPacket::new(PacketKind::UPTODATE, 1));
+        queue.pin_all();
+        queue.push_urgent(&QuorumPacket::new(PacketKind::PING, 1));
+        assert!(matches!(queue.pop(), Some(Item::Stubs(..))));
+        assert!(queue.take_urgent().is_none());
     }
 
     #[test]
