@@ -64,10 +64,15 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Queues the touches since that time again, because they may have been lost with a link or a leader.
+    /// Queues the touches since that time again, because they may have been lost with a link or a leader. Also
+    /// queues the connected sessions whose timeout the leader may not know.
     pub fn repeat_touches(self, since_ms: i64) {
         for session in self.0.context.sessions.global() {
-            if session.touched_ms() >= since_ms || is_enabled(InjectedBug::RejoinTouchesSessions) {
+            let has_new_timeout = session.is_renegotiated() && session.conn().is_some();
+            if session.touched_ms() >= since_ms
+                || has_new_timeout
+                || is_enabled(InjectedBug::RejoinTouchesSessions)
+            {
                 self.0.forwarder.touched(&session, session.touched_ms());
             }
         }

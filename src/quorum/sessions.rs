@@ -180,8 +180,8 @@ impl QuorumPeer {
             |one: &Touch| tracker.touch_remote(link, SessionId(one.session_id), one.timeout_ms);
         if packet.kind == PacketKind::PING {
             for one in Touch::decode_all(packet).ok()? {
+                touch(&one);
                 if leads {
-                    touch(&one);
                     core.sessions.reported.push(one);
                 } else {
                     tracker.relay_touch(SessionId(one.session_id));
@@ -265,7 +265,7 @@ impl QuorumPeer {
         }
     }
 
-    /// Leaving a session out is always safe.
+    /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
     fn silences(&self, core: &Core) -> SessionNews {
         let (now_ms, mut silences) = (self.pipeline.now_ms(), Vec::new());
         if let Knowledge::Complete = core.sessions.knowledge {
@@ -273,6 +273,7 @@ impl QuorumPeer {
             silences.extend(
                 sessions
                     .iter()
+                    .filter(|session| !session.is_renegotiated())
                     .take(self.entries_max())
                     .map(|session| Silence {
                         session_id: session.id.0,

@@ -8,7 +8,7 @@ import pytest
 from harness.ensemble import OVERDUE
 from harness.session import AUTH, DATA_CHANGED, EPHEMERAL, SYNC, Connection, set_body
 from harness.waiting import eventually
-from harness.wire import CREATE, GET, PATIENCE, PING, SET, Lost, blob, text
+from harness.wire import CREATE, GET, PATIENCE, PING, SET, Lost, Session, blob, text
 
 OURS = ["ferrokeeper"] * 3
 REPORT = r"\d+ ms without a leader: [1-9]\d* connections held, \d+ writes resent, \d+ connections closed"
@@ -101,3 +101,32 @@ def test_member_without_a_quorum_responds_to_nothing_and_then_closes(start_ensem
     survivor.wait_log(OVERDUE)
     with pytest.raises(Lost, match="closed|reset|pipe"):
         connect(survivor)
+
+
+def test_restarted_leader_learns_a_renegotiated_timeout(start_ensemble):
+    ensemble = start_ensemble(OURS)
+    leader = ensemble.leader()
+    holder, successor = sorted(ensemble.followers(), key=lambda member: member.sid)
+    first = Connection(holder.port, PATIENCE, timeout_ms=6000)
+    resumed = Connection(holder.port, PATIENCE, session=Session(first.session.id, first.session.password, 60_000))
+    resumed.create("/lock", flags=EPHEMERAL)
+
+    def outlast_first_timeout():
+        dead = Connection(successor.port, PATIENCE, timeout_ms=6000)
+        dead.create("/dead", flags=EPHEMERAL)
+        dead.drop()
+        reader = connect(successor)
+        eventually("a later session to expire", lambda: not reader.exists("/dead"))
+        assert reader.exists("/lock")
+
+    outlast_first_timeout()
+    successor.kill()
+    successor.start()
+    ensemble.wait_serving()
+    # The successor knows only the logged timeout, and never hears of the client.
+    outlast_first_timeout()
+    ensemble.wait_equal_zxid()
+    leader.kill()
+    ensemble.leader()
+    ensemble.wait_serving()
+    outlast_first_timeout()

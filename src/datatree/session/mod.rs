@@ -28,6 +28,7 @@ pub const RESTORED_TIMEOUT_MS: i32 = 0;
 pub struct Session {
     pub id: SessionId,
     timeout_ms: AtomicI32,
+    is_renegotiated: AtomicBool,
     expires_at_ms: AtomicI64,
     /// Extra time granted beyond the timeout since the client was last heard from.
     given_ms: AtomicI64,
@@ -233,6 +234,17 @@ impl Session {
         self.timeout_ms.load(Ordering::Relaxed)
     }
 
+    /// Whether the session has had another timeout than the logged one, which is all that a restarted member knows.
+    pub fn is_renegotiated(&self) -> bool {
+        self.is_renegotiated.load(Ordering::Relaxed)
+    }
+
+    fn detect_renegotiation(&self, timeout_ms: i32) {
+        if timeout_ms != self.timeout_ms() {
+            self.is_renegotiated.store(true, Ordering::Relaxed);
+        }
+    }
+
     pub fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
@@ -360,6 +372,7 @@ impl Sessions {
     /// it keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
         let (session, _) = self.find_or_add(Scope::Global, id, timeout_ms, now_ms);
+        session.detect_renegotiation(timeout_ms);
         self.renew(&session, now_ms);
         session.upgrade();
     }
@@ -393,6 +406,7 @@ impl Sessions {
         let session = Arc::new(Session {
             id,
             timeout_ms: AtomicI32::new(timeout_ms),
+            is_renegotiated: AtomicBool::new(false),
             expires_at_ms: AtomicI64::new(expires),
             given_ms: AtomicI64::new(0),
             check_at_ms: AtomicI64::new(expires),
@@ -463,6 +477,7 @@ impl Sessions {
     /// Touches a session with a new timeout. A shorter timeout may bring the next check forward.
     pub fn touch_with(&self, session: &Arc<Session>, timeout_ms: i32, now_ms: i64) {
         let shorter = timeout_ms < session.timeout_ms();
+        session.detect_renegotiation(timeout_ms);
         session.timeout_ms.store(timeout_ms, Ordering::Relaxed);
         session.heard_ms.store(now_ms, Ordering::Relaxed);
         let expires = self.bucket(now_ms + i64::from(timeout_ms));

@@ -292,6 +292,10 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
     };
     let session = is_alive.then(track);
     if let Some(session) = &session {
+        if let Requester::Observer(link) = question.requester {
+            // Touches from elsewhere, which may have the old timeout, no longer change the timeout.
+            session.move_to(link, None, Zxid::ZERO);
+        }
         // A ping response with the old timeout may have been sent after the revalidation request.
         stages.forwarder.touched(session, context.now_ms());
     }

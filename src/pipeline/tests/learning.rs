@@ -185,6 +185,31 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 20_000)]);
 }
 
+#[test]
+fn renegotiated_timeout_is_reported_to_each_leader() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let old = client_of(&mut learner, &mut leader);
+    let (pipeline, id) = (learner.pipeline(), old.client.session().unwrap().id);
+    let peer = learner.rig.peer();
+    learner.rig.send(&peer, &greeting(id, 20_000, false));
+    pipeline.revalidated(id, true);
+    pipeline.forwarder.take_touched();
+    pipeline.session_tracker().repeat_touches(i64::MAX);
+    assert_eq!(pipeline.forwarder.take_touched(), [(id, 20_000)]);
+}
+
+#[test]
+fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
+    let learner = Server::learner();
+    let (pipeline, id) = (learner.pipeline(), SessionId(7));
+    pipeline.sessions().track_created(id, 4000, 0);
+    let (forwarder, observer) = (&pipeline.forwarder, base::ids::LinkId(99));
+    forwarder.revalidate_for_observer(observer, id, 20_000, || {});
+    pipeline.revalidated(id, true);
+    pipeline.session_tracker().touch_remote(LINK, id, 4000);
+    assert_eq!(forwarder.take_touched(), [(id, 20_000)]);
+}
+
 /// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
 #[test]
 fn session_closed_during_revalidation_is_not_resumed() {
