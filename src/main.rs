@@ -63,10 +63,13 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(abort_on_panic));
     huge_pages_from_now_on();
     match Command::parse(std::env::args_os(), VERSION) {
-        Ok(Command::Run { start, definitions }) => run(&start, &properties(&definitions)),
+        Ok(Command::Run { start, definitions }) => run(&start, &server_properties(&definitions)),
         Ok(Command::CheckConfig { file, definitions }) => {
-            let report =
-                config::report::check(&file, &properties(&definitions), server::files::check);
+            let report = config::report::check(
+                &file,
+                &server_properties(&definitions),
+                server::files::check,
+            );
             let _ = write!(io::stdout(), "{}", report.text);
             if report.is_valid {
                 ExitCode::SUCCESS
@@ -149,19 +152,21 @@ fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
     std::process::abort();
 }
 
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
+}
+
 fn properties(definitions: &[String]) -> SystemProperties {
-    let flags = |name| std::env::var(name).unwrap_or_default();
-    SystemProperties::new(
-        &flags("SERVER_JVMFLAGS"),
-        &flags("JVMFLAGS"),
-        definitions.iter().map(String::as_str),
-    )
+    SystemProperties::new(variable, definitions.iter().map(String::as_str))
+}
+
+fn server_properties(definitions: &[String]) -> SystemProperties {
+    properties(definitions).reporting_dropped(variable)
 }
 
 /// The Java client's system properties, keyed without the `zookeeper.` prefix. `file` takes precedence.
 fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, String> {
-    let flags = |name| std::env::var(name).unwrap_or_default();
-    let (client, jvm) = (flags("CLIENT_JVMFLAGS"), flags("JVMFLAGS"));
+    let (client, jvm) = (variable("CLIENT_JVMFLAGS"), variable("JVMFLAGS"));
     let from_flags = |text: &str| {
         let definitions = text
             .split_whitespace()

@@ -68,6 +68,9 @@ impl Settings {
         for (name, value) in properties.iter() {
             settings.take_property(name, value, diagnostics);
         }
+        for (variable, flag) in &properties.dropped {
+            settings.report_dropped(variable, flag, diagnostics);
+        }
         settings
     }
 
@@ -136,6 +139,33 @@ impl Settings {
         }
     }
 
+    /// Never prints a value, which may be a password.
+    fn report_dropped(&self, variable: &str, flag: &str, diagnostics: &mut Diagnostics) {
+        if flag.starts_with("-javaagent") {
+            let text = format!(
+                "-javaagent in {variable} has no effect, because there is no JVM. In place of a JMX exporter, set \
+                 metricsProvider.className for Prometheus: see `ferrokeeper help monitoring`"
+            );
+            diagnostics.general(Level::Warn, text);
+        } else if let Some((property, value)) = crate::system_properties::definition(flag)
+            && let Some(Found { key, name, .. }) = keys::find_property(&property)
+            && matches!(key.verdict, Verdict::Honour | Verdict::EnsembleOnly)
+            && !self.values.contains_key(&name)
+        {
+            let text =
+                format!("this server does not read {variable}. Put the flag into SERVER_JVMFLAGS");
+            let origin = Origin::Property(property);
+            if restricts_access(&name, &value) {
+                let text = format!(
+                    "{text}, or unset {variable} to start without this restriction of access"
+                );
+                diagnostics.error(&origin, &name, text);
+            } else {
+                diagnostics.warn(&origin, text);
+            }
+        }
+    }
+
     fn take_property(&mut self, property: &str, value: &str, diagnostics: &mut Diagnostics) {
         let origin = Origin::Property(property.to_owned());
         let Some(Found { key, name, .. }) = keys::find_property(property) else {
@@ -151,6 +181,27 @@ impl Settings {
             let value = value.to_owned();
             self.values.insert(name, Setting { key, value, origin });
         }
+    }
+}
+
+/// Whether the server would admit more without this property.
+fn restricts_access(name: &str, value: &str) -> bool {
+    let is_true = value.eq_ignore_ascii_case("true");
+    match name.replace("ssl.quorum.", "ssl.").as_str() {
+        "sessionRequireClientSASLAuth"
+        | "enforce.auth.enabled"
+        | "admin.forceHttps"
+        | "admin.needClientAuth"
+        | "ssl.clientHostnameVerification"
+        | "ssl.crl"
+        | "ssl.ocsp"
+        | "com.sun.net.ssl.checkRevocation" => is_true,
+        "allowSaslFailedClients"
+        | "DigestAuthenticationProvider.enabled"
+        | "admin.enableServer"
+        | "admin.snapshot.enabled"
+        | "admin.restore.enabled" => !is_true,
+        other => other == "ensembleAuthName",
     }
 }
 

@@ -1,31 +1,53 @@
-//! Java system properties as passed to a ZooKeeper process: `-Dkey=value` arguments, JVMFLAGS and SERVER_JVMFLAGS.
+//! Java system properties as passed to a ZooKeeper process: `-Dkey=value` arguments, and variables with JVM flags.
 //!
 //! Knows no keys and does not read the environment: the caller passes in the strings. Corresponds to the part of
 //! `zkEnv.sh` that builds the java command line.
 
 use std::collections::BTreeMap;
 
-/// Values by property name. Later definitions win, as on a java command line.
+/// Every JVM reads the first two, and Apache's scripts pass on the others. Later ones win, as in Java.
+const READ: [&str; 4] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "SERVER_JVMFLAGS",
+    "JVMFLAGS",
+];
+/// Only the scripts of Debian, Puppet or Kafka pass these on. They may as well be meant for another program.
+const UNREAD: [&str; 3] = ["JAVA_OPTS", "KAFKA_OPTS", "EXTRA_ARGS"];
+
+/// Values by property name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SystemProperties {
     values: BTreeMap<String, String>,
+    /// The flags that have no effect, although a Java server may have obeyed them, with their variables.
+    pub(crate) dropped: Vec<(&'static str, String)>,
 }
 
 impl SystemProperties {
-    /// `arguments` are the `key=value` texts after `-D`. They win over JVMFLAGS, and JVMFLAGS wins over
-    /// SERVER_JVMFLAGS, because the script puts them on the command line in that order.
+    /// `arguments` are the `key=value` texts after `-D`, and win over all variables.
     pub fn new<'a>(
-        server_jvmflags: &str,
-        jvmflags: &str,
+        variable: impl Fn(&str) -> String,
         arguments: impl IntoIterator<Item = &'a str>,
     ) -> Self {
-        let mut properties = SystemProperties::default();
-        properties.add_flags(server_jvmflags);
-        properties.add_flags(jvmflags);
-        for definition in arguments {
-            properties.define(definition);
+        let flags = READ
+            .into_iter()
+            .flat_map(|name| split(name, &variable(name)));
+        let flags = flags.chain(arguments.into_iter().map(|text| format!("-D{text}")));
+        SystemProperties {
+            values: flags.filter_map(|flag| definition(&flag)).collect(),
+            dropped: Vec::new(),
         }
-        properties
+    }
+
+    /// For a server: has the configuration report the flags that have no effect.
+    #[must_use]
+    pub fn reporting_dropped(mut self, variable: impl Fn(&str) -> String) -> Self {
+        for name in READ.into_iter().chain(UNREAD) {
+            let is_dropped = |flag: &String| UNREAD.contains(&name) || !flag.starts_with("-D");
+            let flags = split(name, &variable(name)).into_iter().filter(is_dropped);
+            self.dropped.extend(flags.map(|flag| (name, flag)));
+        }
+        self
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -37,23 +59,27 @@ impl SystemProperties {
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
+}
 
-    /// Reads the `-Dk=v` of JVM flags. Other flags (-X.., -javaagent, -cp and its argument) only concern a JVM and are
-    /// ignored.
-    fn add_flags(&mut self, flags: &str) {
-        for token in flags.split_whitespace() {
-            if let Some(definition) = token.strip_prefix("-D") {
-                self.define(definition);
-            }
+/// The name and the value of a `-D` flag.
+pub(crate) fn definition(flag: &str) -> Option<(String, String)> {
+    let text = flag.strip_prefix("-D")?;
+    let (name, value) = text.split_once('=').unwrap_or((text, ""));
+    (!name.is_empty()).then(|| (name.to_owned(), value.trim().to_owned()))
+}
+
+/// The flags in a variable. The JVM removes quotes from its own variables, and a shell script does not.
+fn split(name: &str, text: &str) -> Vec<String> {
+    let (mut flags, mut flag, mut quote) = (Vec::new(), String::new(), None);
+    for next in text.chars().chain([' ']) {
+        match quote {
+            Some(open) if next == open => quote = None,
+            None if matches!(next, '"' | '\'') && name.ends_with("_OPTIONS") => quote = Some(next),
+            None if next.is_whitespace() => flags.push(std::mem::take(&mut flag)),
+            _ => flag.push(next),
         }
     }
-
-    fn define(&mut self, definition: &str) {
-        let (name, value) = definition.split_once('=').unwrap_or((definition, ""));
-        if !name.is_empty() {
-            self.values.insert(name.to_owned(), value.trim().to_owned());
-        }
-    }
+    flags
 }
 
 #[cfg(test)]
@@ -63,20 +89,21 @@ mod tests {
     #[test]
     fn only_property_definitions_are_read() {
         let flags = "-Xmx1g -XX:+UseG1GC -javaagent:/a.jar=7070 -cp /a:/b -Da=1  -Db -D=x\t-Dc=x=y";
-        let properties = SystemProperties::new("", flags, []);
+        let properties = SystemProperties::new(|_| flags.to_owned(), []);
         let all: Vec<_> = properties.iter().collect();
         assert_eq!(all, [("a", "1"), ("b", ""), ("c", "x=y")]);
     }
 
     #[test]
-    fn arguments_win_over_jvmflags_and_those_over_server_jvmflags() {
-        let properties = SystemProperties::new(
-            "-Da=server -Db=server -Dc=server",
-            "-Da=jvm -Db=jvm",
-            ["a=argument"],
-        );
-        assert_eq!(properties.get("a"), Some("argument"));
-        assert_eq!(properties.get("b"), Some("jvm"));
-        assert_eq!(properties.get("c"), Some("server"));
+    fn later_sources_win_and_only_the_jvm_removes_quotes() {
+        let variable = |name: &str| match name {
+            "JAVA_TOOL_OPTIONS" => "-Dd=tool '-De=a \"tool'",
+            "JDK_JAVA_OPTIONS" => "-Dc=jdk -Dd=\"jdk\"",
+            "SERVER_JVMFLAGS" => "-Db=server -Dc=server's",
+            _ => "-Da=jvm -Db=jvm",
+        };
+        let properties = SystemProperties::new(|name| variable(name).to_owned(), ["a=argument"]);
+        let values: Vec<_> = properties.iter().map(|(_, value)| value).collect();
+        assert_eq!(values, ["argument", "jvm", "server's", "jdk", "a \"tool"]);
     }
 }

@@ -51,6 +51,8 @@ def test_import_export_and_import_again(sandbox, start_server, subtests):
         """Ends with SIGKILL, so that the server writes nothing on shutdown."""
         server.kind = kind
         server.start()
+        if kind == "ferrokeeper":
+            server.wait_log("A copy of it is no backup")
         yield
         with subtests.test(f"{server.directory.name}, run {server.runs}: {kind} finds no digest mismatch"):
             assert server.mntr()["digest_mismatches_count"] == "0"

@@ -40,7 +40,10 @@ fn file(name: &str, text: &str) -> Option<SourceFile> {
 }
 
 fn try_read(text: &str, flags: &str) -> Result<Loaded, Invalid> {
-    Config::from_sources(&sources(text), &SystemProperties::new("", flags, []))
+    Config::from_sources(
+        &sources(text),
+        &SystemProperties::new(|_| flags.to_owned(), []),
+    )
 }
 
 /// Reads `BASE` and then `text`, which begins on line 3.

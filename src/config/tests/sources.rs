@@ -94,7 +94,7 @@ fn starts_without_a_file() {
         connections_per_ip_max: Some(5),
         ..arguments
     };
-    let properties = SystemProperties::new("", "", ["zookeeper.maxCnxns=3"]);
+    let properties = SystemProperties::new(|_| String::new(), ["zookeeper.maxCnxns=3"]);
     let (config, _) = Config::positional(&arguments, &properties).unwrap();
     assert_eq!(
         config.client_address,
