@@ -76,7 +76,7 @@ injected_bugs! {
         /// A learner does not report session touches to the leader, so live sessions expire.
         TouchesLost,
         /// The sessions of a learner that falls silent expire by their last report, while the learner still responds.
-        SilentLearnerNotCredited,
+        MissingReportsIgnored,
         /// A member that starts to serve reports all sessions as touched.
         RejoinTouchesSessions,
         /// Each new leader gives every session a full timeout.

@@ -14,10 +14,8 @@ impl QuorumPeer {
             .servers
             .contains_key(&self.settings.id);
         let holds = is_listed && peer.exclusion().is_none() && !peer.withholds_tree();
-        if peer.has_met_silence() && !is_enabled(InjectedBug::ShortHoldInSilence) {
-            self.pipeline
-                .gate
-                .ride_out_silence(self.settings.sync_limit);
+        if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
+            self.pipeline.gate.extend_hold(self.settings.sync_limit);
         }
         drop(core);
         if holds {

@@ -432,7 +432,7 @@ impl Events for Outbound {
         // The other half is for the groups that are logged but not yet applied.
         let budget = pipeline.settings().memory.outstanding.limit() / 2;
         let bytes_max = match pipeline.role() {
-            // The leader's pings arrive behind the proposals, so a serving learner reads as far as its memory allows.
+            // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
             Role::Learner => budget,
             _ => budget.min(JOINING_BYTES_MAX),
         };

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use base::ids::{LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::session::lease::LastReport;
-use proto::additions::lease::{ReportAge, SessionNews, Silence};
+use proto::additions::lease::{ReportAge, SessionUpdate, Silence};
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 use zab::{Status, Timestamp};
 
@@ -116,11 +116,11 @@ impl QuorumPeer {
         let mut all = std::mem::take(&mut core.sessions.reported);
         all.extend(self.take_touched());
         for touched in all.chunks(self.entries_max()) {
-            let news = SessionNews {
+            let update = SessionUpdate {
                 touched: touched.to_vec(),
-                ..SessionNews::default()
+                ..SessionUpdate::default()
             };
-            self.tell_followers(core, &news);
+            self.tell_followers(core, &update);
         }
     }
 
@@ -133,12 +133,12 @@ impl QuorumPeer {
                 asked_ms: ms_between(report.complete_ms, now_ms),
                 arrived_ms: ms_between(report.arrived_ms, now_ms),
             };
-            let news = SessionNews {
-                observers: self.recent_reports().into_iter().map(age).collect(),
-                ..SessionNews::default()
+            let update = SessionUpdate {
+                observers: self.prune_reports().into_iter().map(age).collect(),
+                ..SessionUpdate::default()
             };
-            if !news.observers.is_empty() {
-                self.send(core, link, &news.to_packet());
+            if !update.observers.is_empty() {
+                self.send(core, link, &update.to_packet());
             }
         }
         let touches = Touch::encode_all(&self.take_touched());
@@ -147,12 +147,14 @@ impl QuorumPeer {
         self.send(core, link, &response);
     }
 
-    /// Called periodically. If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
+    /// Called periodically. Prunes old reports, and spreads touches.
+    ///
+    /// If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
     /// and its sessions alive. A Java leader's pings may be stuck behind other traffic.
     pub fn send_heartbeat_if_due(self: &Arc<Self>) {
         let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
         let upstream = self.upstream.read().as_ref().map(|link| link.id);
-        self.recent_reports();
+        self.prune_reports();
         let mut core = self.core.lock();
         // A leader without learners sends no pings.
         self.spread_touches(&mut core);
@@ -189,15 +191,15 @@ impl QuorumPeer {
             }
             return Some(());
         }
-        let news = SessionNews::from_packet(packet)?;
+        let update = SessionUpdate::from_packet(packet)?;
         if let Some(learner) = core.sessions.learners.get_mut(&link) {
-            learner.observers = news.observers;
-            if let (server, Some(silences)) = (learner.server, news.silences) {
+            learner.observers = update.observers;
+            if let (server, Some(silences)) = (learner.server, update.silences) {
                 self.collect_silences(core, server, &silences);
             }
         } else if !leads {
-            news.touched.iter().for_each(touch);
-            if let Some(silences) = news.silences {
+            update.touched.iter().for_each(touch);
+            if let Some(silences) = update.silences {
                 self.set_heard(&silences, |_, of_leader| of_leader);
                 core.sessions.knowledge = Knowledge::Complete;
             }
@@ -208,7 +210,7 @@ impl QuorumPeer {
     /// Handles [`zab::Output::Reported`].
     pub(super) fn record_report(&self, core: &mut Core, link: LinkId, asked_at: Timestamp) {
         let learner = core.sessions.learners.get_mut(&link);
-        let Some(learner) = learner.filter(|_| !is_enabled(InjectedBug::SilentLearnerNotCredited))
+        let Some(learner) = learner.filter(|_| !is_enabled(InjectedBug::MissingReportsIgnored))
         else {
             return;
         };
@@ -266,7 +268,7 @@ impl QuorumPeer {
     }
 
     /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
-    fn silences(&self, core: &Core) -> SessionNews {
+    fn silences(&self, core: &Core) -> SessionUpdate {
         let (now_ms, mut silences) = (self.pipeline.now_ms(), Vec::new());
         if let Knowledge::Complete = core.sessions.knowledge {
             let sessions = self.pipeline.sessions().global();
@@ -281,19 +283,19 @@ impl QuorumPeer {
                     }),
             );
         }
-        SessionNews {
+        SessionUpdate {
             silences: Some(silences),
-            ..SessionNews::default()
+            ..SessionUpdate::default()
         }
     }
 
-    fn tell_followers(&self, core: &mut Core, news: &SessionNews) {
+    fn tell_followers(&self, core: &mut Core, update: &SessionUpdate) {
         let followers = core
             .sessions
             .learners
             .iter()
             .filter(|(_, learner)| learner.is_follower);
-        let packet = news.to_packet();
+        let packet = update.to_packet();
         for link in followers.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.send(core, link, &packet);
         }
@@ -313,11 +315,11 @@ impl QuorumPeer {
     }
 
     /// Forgets the reports whose leases have ended for every session.
-    fn recent_reports(&self) -> BTreeMap<ServerId, LastReport> {
+    fn prune_reports(&self) -> BTreeMap<ServerId, LastReport> {
         let timeout_ms_max = i64::from(self.pipeline.settings().session_timeout_ms_max);
         self.pipeline
             .liveness
-            .reports_since(self.pipeline.now_ms() - timeout_ms_max)
+            .prune_reports(self.pipeline.now_ms() - timeout_ms_max)
     }
 
     fn entries_max(&self) -> usize {

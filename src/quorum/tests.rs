@@ -355,7 +355,7 @@ async fn follower_records_metrics_for_leader_packets() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// Pings can be late because they queue behind everything else that the leader sends.
+/// A Java leader's pings can be late, because they queue behind its proposals.
 #[tokio::test]
 async fn follower_sends_touches_when_pings_are_late() {
     let mut follower = Follower::serving().await;

@@ -63,7 +63,7 @@ pub(crate) struct FailureDetector {
     /// The leader that this server left last because of silence.
     suspicion: Option<Suspicion>,
     /// The role in which this server served last has ended because other members were silent.
-    pub(crate) has_met_silence: bool,
+    pub(crate) role_timed_out: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +82,7 @@ impl FailureDetector {
             leader: None,
             gap: (0, now),
             suspicion: None,
-            has_met_silence: false,
+            role_timed_out: false,
         }
     }
 
@@ -108,7 +108,7 @@ impl FailureDetector {
         is_leased: bool,
         now: Timestamp,
     ) {
-        (self.is_leased, self.has_met_silence) = (is_leased, false);
+        (self.is_leased, self.role_timed_out) = (is_leased, false);
         if self.leader.replace(leader) != Some(leader) {
             self.gap = (0, now);
         }

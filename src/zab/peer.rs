@@ -632,8 +632,8 @@ impl Peer {
     }
 
     /// Whether this server stopped serving because other members fell silent, and has not served since.
-    pub fn has_met_silence(&self) -> bool {
-        self.detector.has_met_silence
+    pub fn role_timed_out(&self) -> bool {
+        self.detector.role_timed_out
     }
 
     /// Whether these servers are a quorum, also of a proposed configuration.

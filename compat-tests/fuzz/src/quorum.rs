@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use proto::additions::hand_over::HandOverMessage;
-use proto::additions::lease::{Lease, SessionNews};
+use proto::additions::lease::{Lease, SessionUpdate};
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Revalidate};
 use proto::additions::tree_check::TreeCheck;
 use proto::quorum::{
@@ -50,7 +50,7 @@ pub fn run(input: &[u8]) {
         let _ = Revalidated::decode(packet);
         let _ = HandOverMessage::from_packet(packet);
         let _ = Lease::from_packet(packet);
-        let _ = SessionNews::from_packet(packet);
+        let _ = SessionUpdate::from_packet(packet);
         let _ = TreeCheck::from_packet(packet);
     }
 }
@@ -66,7 +66,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     packets.extend([
         QuorumPacket::new(PacketKind::PING, 1).with_trailer(&crate::election::trailer()),
         TreeCheck::Request.to_packet(1),
-        SessionNews::default().to_packet(),
+        SessionUpdate::default().to_packet(),
     ]);
     let seed = |packet: &QuorumPacket| {
         let mut input = BytesMut::from(&[3][..]);

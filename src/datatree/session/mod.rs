@@ -119,7 +119,7 @@ impl Session {
         self.server_byte.store(code, Ordering::Relaxed);
     }
 
-    /// Whether the client's last handshake is known to have come another way.
+    /// Whether the client's last handshake is known to have another owner.
     pub fn has_other_owner(&self, owner: Owner) -> bool {
         let current = self.owner.load(Ordering::Acquire);
         let was_resumed = self.resumed_at.load(Ordering::Relaxed) != NOT_RESUMED;
@@ -488,7 +488,7 @@ impl Sessions {
         }
     }
 
-    /// Has the session time out at `at_ms`, unless it does so earlier.
+    /// Moves the expiry to `at_ms`, if that is earlier.
     pub fn shorten(&self, session: &Arc<Session>, at_ms: i64) {
         let (mut table, expires) = (self.table.lock(), self.bucket(at_ms));
         session.expires_at_ms.fetch_min(expires, Ordering::Relaxed);

@@ -45,7 +45,7 @@ pub struct Gate {
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
     /// For how long connections are held because the other members are silent. Otherwise 0.
-    patience_ms: AtomicI64,
+    silence_hold_ms: AtomicI64,
     /// How old the contact usually is when it is renewed.
     contact_age_ms: AtomicI64,
     waiters: Mutex<BTreeMap<ConnId, Waker>>,
@@ -59,7 +59,7 @@ impl Gate {
             contact_ms: AtomicI64::new(NEVER),
             leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
-            patience_ms: AtomicI64::new(0),
+            silence_hold_ms: AtomicI64::new(0),
             contact_age_ms: AtomicI64::new(0),
             waiters: Mutex::default(),
         }
@@ -94,14 +94,14 @@ impl Gate {
 
     /// Call when a role ends because the other members are silent. Nothing suggests that one of them serves, and a Java
     /// server would keep its clients for `sync_limit`.
-    pub fn ride_out_silence(&self, sync_limit: Duration) {
-        self.patience_ms
+    pub fn extend_hold(&self, sync_limit: Duration) {
+        self.silence_hold_ms
             .store(sync_limit.as_millis() as i64, Ordering::Release);
     }
 
     /// Whether a ping gets its response although the gate is shut.
     pub(crate) fn passes_pings(&self, timeout_ms: i32) -> bool {
-        self.patience_ms.load(Ordering::Acquire) > 0 && self.has_lease(timeout_ms)
+        self.silence_hold_ms.load(Ordering::Acquire) > 0 && self.has_lease(timeout_ms)
     }
 
     /// Whether the current or the last role has had a lease.
@@ -117,7 +117,7 @@ impl Gate {
     /// Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub(crate) fn open(&self) {
         self.shut_at_ms.store(NEVER, Ordering::Release);
-        self.patience_ms.store(0, Ordering::Release);
+        self.silence_hold_ms.store(0, Ordering::Release);
     }
 
     /// Has all held connections check the gate again.
@@ -161,7 +161,7 @@ impl Gate {
     /// with each request that it sends.
     pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
         let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
-        let hold_ms = hold_ms.max(self.patience_ms.load(Ordering::Acquire));
+        let hold_ms = hold_ms.max(self.silence_hold_ms.load(Ordering::Acquire));
         let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
         let lease_end_ms = self.lease_end_ms(timeout_ms);
         let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));

@@ -108,7 +108,7 @@ impl Liveness {
     }
 
     /// Forgets the reports that arrived before that time, and returns the others.
-    pub fn reports_since(&self, since_ms: i64) -> BTreeMap<ServerId, LastReport> {
+    pub fn prune_reports(&self, since_ms: i64) -> BTreeMap<ServerId, LastReport> {
         let mut reports = self.reports.lock();
         reports.retain(|_, report| report.arrived_ms >= since_ms);
         reports.clone()

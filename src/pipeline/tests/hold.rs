@@ -165,7 +165,7 @@ fn member_that_rides_out_a_silence_answers_pings_while_its_lease_lasts() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
     renew(&learner);
-    pipeline.gate.ride_out_silence(Duration::from_secs(600));
+    pipeline.gate.extend_hold(Duration::from_secs(600));
     pipeline.hold_clients(None);
     pipeline.close_overdue_at(pipeline.now_ms() + 9000);
     assert!(responds(&learner, &peer));

@@ -1,5 +1,5 @@
 //! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
-//! such packets, and is never sent one. `zab/PROTOCOL.md` says what the fields mean.
+//! such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ impl Lease {
 
 /// The data of SESSIONS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SessionNews {
+pub struct SessionUpdate {
     /// From the leader, before a ping: the sessions that any member has touched since the last ping.
     pub touched: Vec<Touch>,
     /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts as just heard.
@@ -52,13 +52,13 @@ pub struct ReportAge {
     pub arrived_ms: i32,
 }
 
-impl SessionNews {
+impl SessionUpdate {
     pub fn to_packet(&self) -> QuorumPacket {
         packet(PacketKind::SESSIONS, self)
     }
 
     /// `None` for malformed data. Later releases may append fields.
-    pub fn from_packet(packet: &QuorumPacket) -> Option<SessionNews> {
+    pub fn from_packet(packet: &QuorumPacket) -> Option<SessionUpdate> {
         jute::from_slice(packet.data_or_empty()).ok()
     }
 }

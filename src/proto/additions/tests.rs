@@ -94,7 +94,7 @@ fn lease() {
 
 #[test]
 fn sessions() {
-    let news = SessionNews {
+    let update = SessionUpdate {
         touched: vec![TOUCH],
         silences: Some(vec![Silence {
             session_id: 3,
@@ -106,12 +106,15 @@ fn sessions() {
             arrived_ms: 7,
         }],
     };
-    for (news, golden) in [
-        (news, "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4"),
-        (SessionNews::default(), "0/4 ffffffff 0/4"),
+    for (update, golden) in [
+        (update, "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4"),
+        (SessionUpdate::default(), "0/4 ffffffff 0/4"),
     ] {
-        assert_packet(&news.to_packet(), ("SESSIONS", 1011), golden);
-        assert_eq!(SessionNews::from_packet(&news.to_packet()), Some(news));
+        assert_packet(&update.to_packet(), ("SESSIONS", 1011), golden);
+        assert_eq!(
+            SessionUpdate::from_packet(&update.to_packet()),
+            Some(update)
+        );
     }
 }
 

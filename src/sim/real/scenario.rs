@@ -470,7 +470,7 @@ impl Scenario {
                     && !self.local_sessions
                     && !self.reconfigures
             }
-            Bug::LeaseIgnored | Bug::SilentLearnerNotCredited => {
+            Bug::LeaseIgnored | Bug::MissingReportsIgnored => {
                 is(Kind::Failover) && self.detects_slowly && !self.local_sessions
             }
             Bug::StaleUpgrade => is(Kind::HostileClients) && self.local_sessions && is_ensemble,

@@ -133,7 +133,7 @@ impl Monitor {
                 epoch,
                 silence_ms,
             });
-            ctx.detector.has_met_silence = true;
+            ctx.detector.role_timed_out = true;
             return End::look(format!(
                 "nothing heard from the leader for {silence_ms} ms (election.failureTimeoutMs)"
             ));

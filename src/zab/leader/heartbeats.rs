@@ -17,7 +17,7 @@ impl Leader {
     /// Call when the epoch is established.
     pub(super) fn start_heartbeats(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.config.heartbeat.is_some() {
-            ctx.detector.has_met_silence = false;
+            ctx.detector.role_timed_out = false;
             self.update_contact(ctx);
             self.next_heartbeat = Some(ctx.now);
         }
@@ -110,7 +110,7 @@ impl Leader {
         }
         let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
         if ctx.configs.met(is_connected) {
-            ctx.detector.has_met_silence = true;
+            ctx.detector.role_timed_out = true;
             // The followers may hear this server, and would vote for it again.
             Err(End::StepDown("too few followers respond"))
         } else {

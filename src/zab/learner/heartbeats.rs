@@ -11,7 +11,8 @@ use crate::{PeerConfig, Timestamp};
 
 impl Learner {
     /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`. Packets that overtake
-    /// proposals do not, because a leader whose disk hangs may send nothing else. A ping gets the zxid that has arrived.
+    /// proposals do not, because a leader whose disk hangs may send nothing else.
+    /// Lowers the zxid of such a ping to the end of the log, so that the response confirms only what has arrived.
     pub(super) fn monitor_packet(&mut self, packet: &mut QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
         let is_lease = packet.kind == PacketKind::LEASE;
         let lease = is_lease.then(|| Lease::from_packet(packet)).flatten();
