@@ -119,6 +119,23 @@ def test_version_1_root_issues_certificates(site):
     assert site.accepts(site.issue("bob", site.version_1_root, version=1))
 
 
+@pytest.mark.parametrize("version", [1, 3])
+def test_client_may_have_the_name_of_its_ca(site, version):
+    """ZooKeeper's gencerts.sh makes such certificates."""
+    root, common_name = (site.version_1_root, "Old Root") if version == 1 else (site.root, "Test Root")
+    assert site.identity(site.issue(common_name, root, version=version)) == f"CN={common_name}"
+    assert not site.accepts(site.issue(common_name, root, version=version, years=(2010, 2020)))
+    impostor = site.issue(common_name, version=version)
+    assert not site.accepts(impostor)
+    assert not site.accepts(site.issue(common_name, impostor, version=version))
+
+
+def test_client_with_the_name_of_its_ca_can_be_revoked(site):
+    crl = pki.crl_at(site.publish(pki.crl(site.root, [b"\7"])))
+    assert site.accepts(site.issue("Test Root", site.root, crl), site.crl_server)
+    assert not site.accepts(site.issue("Test Root", site.root, crl, serial=b"\7"), site.crl_server)
+
+
 def test_version_1_client_in_the_trust_store_cannot_issue(site):
     assert site.accepts(site.version_1_client)
     # Java takes every version 1 certificate in the trust store for a CA.

@@ -48,7 +48,25 @@ const OUT_OF_MEMORY: Error = Error::Other("out of memory");
 impl X509 {
     /// Also returns `None` if an extension is invalid, because such a certificate cannot be part of a chain.
     pub fn parse(der: &[u8]) -> Option<X509> {
+        X509::new(decode(der, sys::d2i_X509, sys::X509_free)?, der)
+    }
+
+    /// Parses a peer's own certificate. AWS-LC takes a certificate with its CA's name for self-signed, and looks for no
+    /// issuer. So the parsed subject gets another attribute. The signature is still verified over the original bytes.
+    pub fn parse_leaf(der: &[u8]) -> Option<X509> {
         let raw = decode(der, sys::d2i_X509, sys::X509_free)?;
+        // SAFETY: the certificate is alive, owns both names, and is not shared yet. A length of -1 means a C string.
+        unsafe {
+            let subject = sys::X509_get_subject_name(raw.get());
+            if sys::X509_NAME_cmp(subject, sys::X509_get_issuer_name(raw.get())) == 0 {
+                let (kind, text) = (sys::V_ASN1_UTF8STRING, c"leaf".as_ptr().cast());
+                sys::X509_NAME_add_entry_by_NID(subject, sys::NID_title, kind, text, -1, -1, 0);
+            }
+        }
+        X509::new(raw, der)
+    }
+
+    fn new(raw: Owned<sys::X509>, der: &[u8]) -> Option<X509> {
         // SAFETY: the certificate is alive.
         let flags = unsafe {
             let flags = sys::X509_get_extension_flags(raw.get());

@@ -128,7 +128,8 @@ impl Trust {
             };
             return Err(CertificateError::Other(OtherError(Arc::new(why))));
         }
-        let leaf = X509::parse(own).ok_or(aws_lc::Error::Other("the certificate is malformed"))?;
+        let leaf =
+            X509::parse_leaf(own).ok_or(aws_lc::Error::Other("the certificate is malformed"))?;
         let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
         // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being replaced.
         let mut why = aws_lc::Error::UnknownIssuer;
