@@ -3,7 +3,6 @@ package compat
 import (
 	"bytes"
 	"fmt"
-	"os"
 	"sort"
 	"strings"
 	"sync"
@@ -183,20 +182,17 @@ func TestBigData(t *testing.T) {
 	}
 }
 
-// A frame above jute.maxbuffer is refused. On the Java server it costs the connection, not the session.
+// A frame above jute.maxbuffer costs the connection, not the session.
 func TestTooBigDataIsRefused(t *testing.T) {
 	s := shared(t)
 	c := connect(t, s, 20*time.Second)
 	root := home(t, c)
 	session := c.SessionID()
 	_, err := c.Create(root+"/big", make([]byte, 1_048_576), 0, zk.WorldACL(zk.PermAll))
-	if os.Getenv("SERVER") == "ferrokeeper" {
-		equal(t, "error", err, zk.ErrBadArguments)
-	} else if err == nil {
+	if err == nil {
 		t.Fatal("a frame above the limit was accepted")
-	} else {
-		c.await(t, zk.StateHasSession)
 	}
+	c.await(t, zk.StateHasSession)
 	equal(t, "session id", c.SessionID(), session)
 	there, _, err := c.Exists(root + "/big")
 	must(t, err)

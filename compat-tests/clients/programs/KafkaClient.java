@@ -18,7 +18,6 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
  * For a line "work NAME": creates that topic, produces records, and prints "consumed" and the records that it consumes.
- * For "long NAME": the same with so many partitions that their assignment exceeds jute.maxbuffer.
  */
 public class KafkaClient {
     static final int RECORDS = 10;
@@ -32,7 +31,7 @@ public class KafkaClient {
             for (String line; (line = lines.readLine()) != null; ) {
                 String topic = line.substring(5);
                 try {
-                    create(admin, topic, line.startsWith("long ") ? 100_000 : 1);
+                    create(admin, topic);
                     List<Future<?>> sent = new ArrayList<>();
                     for (int n = 0; n < RECORDS; n++) {
                         sent.add(producer.send(new ProducerRecord<>(topic, topic + "-" + n)));
@@ -48,9 +47,9 @@ public class KafkaClient {
         }
     }
 
-    static void create(Admin admin, String topic, int partitions) throws Exception {
+    static void create(Admin admin, String topic) throws Exception {
         try {
-            admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 1))).all().get();
+            admin.createTopics(List.of(new NewTopic(topic, 1, (short) 1))).all().get();
         } catch (ExecutionException e) {
             if (!(e.getCause() instanceof TopicExistsException)) {
                 throw e;

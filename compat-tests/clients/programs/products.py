@@ -121,12 +121,6 @@ class Kafka(Product):
         # A set, because a record that is sent again after a lost response may be there twice.
         assert set(words) == {"consumed", *(f"{name}-{n}" for n in range(10))}, " ".join(words)
 
-    def send_oversized(self):
-        """Causes a request beyond jute.maxbuffer, and returns what the product reports."""
-        response = exchange(self.client, "long long")
-        # The client learns only that there was an error. The broker logs which.
-        return response if response.startswith("consumed") else self.log()
-
 
 class HBase(Product):
     LOG4J = """
@@ -223,10 +217,6 @@ class Solr(Product):
         assert [document["id"] for document in found["docs"]] == [name]
         self.request("admin/collections", action="DELETE", name=name)
 
-    def send_oversized(self):
-        file = {"name": "plain", "filePath": "long.txt", "overwrite": "true"}
-        return error_of(lambda: self.request("admin/configs", b"x" * OVERSIZED, action="UPLOAD", **file))
-
 
 class ClickHouse(Product):
     """Debian's server, which is old, with two replicas of a table."""
@@ -276,11 +266,6 @@ class ClickHouse(Product):
         self.query("system sync replica other")
         rows = self.query("select name from other order by toUInt32(substring(name, 5))")
         assert rows == [f"work{n}" for n in range(self.jobs_done + 1)]
-
-    def send_oversized(self):
-        engine = "ReplicatedMergeTree('/tables/long', 'one')"
-        sql = f"create table long (name String default '{'x' * OVERSIZED}') engine={engine} order by name"
-        return error_of(lambda: self.query(sql, max_query_size=1 << 30))
 
 
 class KeeperMap(Product):

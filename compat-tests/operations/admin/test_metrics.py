@@ -17,7 +17,6 @@ pytestmark = pytest.mark.xdist_group("admin-metrics")
 
 CREATE_TTL, FILTERED_LIST, CREATE_IF_NOT_EXISTS, TRY_REMOVE = 21, 500, 502, 505
 PERSISTENT_WITH_TTL = 5
-BAD_ARGUMENTS = -8
 
 
 @pytest.fixture
@@ -141,8 +140,8 @@ def test_znodes_near_the_client_limit_are_reported(server, sandbox):
             lambda: scrape(server).samples["ferrokeeper_nodes_near_client_limit"] == count,
             interval=0.1,
         )
-    error, _ = session.write(wire.SET, set_body("/long", bytes(2 << 20), -1))
-    assert error == BAD_ARGUMENTS
+    with pytest.raises(wire.Lost):
+        server.connect().call(wire.SET, set_body("/long", bytes(2 << 20), -1))
     assert get(server, "/dashboard/api/overview").json()["long_nodes"] == 2
     assert {node["path"] for node in get(server, "/dashboard/api/hot").json()["long"]} == {"/long", "/later"}
     assert "Nodes nearly too long for clients: 2" in sandbox.run([FERROKEEPER, "status", server.connect_string]).stdout
@@ -150,5 +149,5 @@ def test_znodes_near_the_client_limit_are_reported(server, sandbox):
     # The warning is logged once an hour, so the second znode has none.
     assert re.findall(r'nearly too long for clients: (\d+)\. .*?"(.*?)"', server.log()) == [("1", "/long")]
     assert re.search(
-        r'request of 2097177 bytes is refused: jute.maxbuffer .* setData "/long" from 127.0.0.1:', server.log()
+        r'request of 2097177 bytes is refused, .*: jute.maxbuffer .* setData "/long" from 127.0.0.1:', server.log()
     )

@@ -277,7 +277,7 @@ impl<'b> FrameReader<'_, 'b> {
         if request.left_bytes == 0 {
             let xid = request.xid;
             self.router.state.oversized = None;
-            // Clients report this error to the application and do not retry.
+            // ClickHouse reports this error to its user, and does not retry.
             self.router.refuse(xid, ErrorCode::BAD_ARGUMENTS);
             self.frames += 1;
         }

@@ -1,8 +1,6 @@
-//! Requests longer than `jute.maxbuffer`. They are read and discarded without being buffered, and get an error
-//! response: if the connection were closed, the client would reconnect and resend the request forever. Java has no
-//! equivalent.
-
-use std::sync::atomic::Ordering;
+//! Requests longer than `jute.maxbuffer`. They close the connection, as in Java: some programs split a batch only on
+//! ConnectionLoss. ClickHouse would resend the request instead, so its requests are discarded without being buffered,
+//! and get an error response.
 
 use datatree::ops::{self, Read, Route};
 use proto::OpCode;
@@ -21,7 +19,7 @@ pub(super) const SEEN_BYTES: usize = 4096;
 pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usize {
     let header = jute::from_slice::<RequestHeader>(beginning);
     let is_multi_read = header.is_ok_and(|header| header.op == OpCode::MULTI_READ);
-    if is_multi_read && client.is_extended.load(Ordering::Relaxed) {
+    if is_multi_read && client.uses_extensions() {
         context.rules.extensions.request_bytes_max()
     } else {
         context.settings.frame_bytes_max
@@ -41,7 +39,8 @@ pub(super) fn begin(
     let Some(session) = state.session.as_ref().filter(|one| !one.is_closing()) else {
         return state.close_in_order();
     };
-    let gets_error = may_get_error(op) && context.accepts_identities(&state.ids);
+    let is_clickhouse = client.uses_extensions() || state.output.xid64.is_some();
+    let gets_error = is_clickhouse && may_get_error(op) && context.accepts_identities(&state.ids);
     let outcome = if gets_error {
         "refused"
     } else {

@@ -204,10 +204,29 @@ fn send_in_pieces(rig: &Rig, peer: &Peer, bytes: &[u8]) -> usize {
     kept
 }
 
-#[test]
-fn oversized_request_is_rejected_and_session_survives() {
-    let rig = Rig::new();
+fn clickhouse(rig: &Rig) -> Peer {
     let peer = rig.connected();
+    rig.send(&peer, &get(1, "/keeper/feature_flags"));
+    rig.answers(&peer);
+    peer
+}
+
+#[test]
+fn oversized_request_closes_connection() {
+    let rig = Rig::new();
+    for op in [OpCode::SET_DATA, OpCode::MULTI_READ] {
+        let peer = rig.connected();
+        let frame = request(1, op, &vec![0i32; 1 << 19]);
+        rig.pipeline.receive(&peer.client, &frame, None);
+        assert!(!peer.client.state().is_open());
+        assert_eq!(rig.answers(&peer), []);
+    }
+}
+
+#[test]
+fn oversized_request_of_clickhouse_gets_an_error() {
+    let rig = Rig::new();
+    let peer = clickhouse(&rig);
     let data = vec![1; 3 << 20];
     let long = SetDataRequest {
         path: Text::from("/a"),
@@ -228,7 +247,7 @@ fn oversized_request_is_rejected_and_session_survives() {
 #[test]
 fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
     let rig = Rig::new();
-    let peer = rig.connected();
+    let peer = clickhouse(&rig);
     let path = format!("/{}", "a".repeat(10_000));
     let outcome = |op, part, parts| {
         let frame = framed(|out| {
@@ -248,9 +267,6 @@ fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
     };
     let read_past = (ErrorCode::BAD_ARGUMENTS.0, false);
     let reads = |parts| outcome(OpCode::MULTI_READ, OpCode::GET_DATA, parts);
-    assert_eq!(reads(200), read_past);
-    rig.send(&peer, &get(1, "/keeper/feature_flags"));
-    rig.answers(&peer);
     assert_eq!(reads(200), (OK, true));
     assert_eq!(reads(1700), read_past);
     assert_eq!(outcome(OpCode::MULTI, OpCode::CHECK, 200), read_past);
@@ -260,7 +276,7 @@ fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
 #[test]
 fn discarded_bytes_are_not_parsed_as_a_frame() {
     let rig = Rig::new();
-    let peer = rig.connected();
+    let peer = clickhouse(&rig);
     let mut frame = request(1, OpCode::SET_DATA, &vec![0i32; 5000]);
     frame[..4].copy_from_slice(&(2u32 << 20).to_be_bytes());
     let received = rig.pipeline.receive(&peer.client, &frame, None);
@@ -281,7 +297,7 @@ fn only_the_beginning_of_an_oversized_request_is_buffered() {
 fn huge_or_essential_oversized_request_closes_connection() {
     let rig = Rig::new();
     let begin = |op: OpCode, length: u32| {
-        let peer = rig.connected();
+        let peer = clickhouse(&rig);
         let mut frame = request(1, op, &vec![0i32; 5000]);
         frame[..4].copy_from_slice(&length.to_be_bytes());
         rig.pipeline.receive(&peer.client, &frame, None);

@@ -34,7 +34,7 @@ impl LearnerFeatures {
 /// The data of UPTODATE and of a PING to a learner. The default describes a Java leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnsembleFeatures {
-    /// Who supports ClickHouse Keeper's extensions: 1 for the leader, 2 for all members.
+    /// The members that support ClickHouse Keeper's extensions: 1 for the leader, 2 for all members.
     pub reach: u8,
     pub all_have_ttl: Trailing<bool>,
     /// The bytes of requests that the learner may have in flight.

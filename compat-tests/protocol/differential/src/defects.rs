@@ -85,13 +85,6 @@ fn cases() -> Vec<Case> {
             requests: (0..=4).map(|flags| (negative_ttl(flags), -8)).collect(),
         },
         Case {
-            name: "a request that is too long",
-            requests: vec![
-                (create("/long", &[0; 1 << 20]), -8),
-                (create("/long", b""), 0),
-            ],
-        },
-        Case {
             name: "createSession from a client",
             requests: vec![(Request::new(-10, vec![Field::Int(1000)]), -6)],
         },

@@ -58,8 +58,8 @@ pub const LIST: &[Deliberate] = &[
     },
     Deliberate {
         name: "too-long-requests",
-        reason: "a request above jute.maxbuffer closes the connection to the Java server, and its client sends it again \
-                 on the next one, for ever; Ferrokeeper reads past it and answers -8. Not sent.",
+        reason: "a request above jute.maxbuffer closes the connection, but Ferrokeeper answers -8 to a client that has \
+                 read ClickHouse's feature flags. Not sent.",
     },
     Deliberate {
         name: "order-of-expanded-auth",

@@ -197,8 +197,7 @@ class DataTest extends ClientTest {
         assertEquals(List.of(root + "/p/e0000000000"), get(some));
     }
 
-    static final Class<? extends KeeperException> TOO_LONG = Server.isJava()
-            ? KeeperException.ConnectionLossException.class : KeeperException.BadArgumentsException.class;
+    static final Class<? extends KeeperException> TOO_LONG = KeeperException.ConnectionLossException.class;
 
     @Test
     void largeDataAndTheFrameLimit() throws Exception {
@@ -208,12 +207,10 @@ class DataTest extends ClientTest {
         zk.setData(path, large, -1);
         assertArrayEquals(large, zk.getData(path, false, null));
         long id = zk.getSessionId();
-        // One byte more than a frame may have is refused. The Java server closes the connection; the session comes back.
+        // One byte more than a frame may have is refused. The server closes the connection; the session comes back.
         assertThrows(TOO_LONG, () -> zk.setData(path, new byte[1_048_576], -1));
-        if (Server.isJava()) {
-            session.events.awaitState(KeeperState.Disconnected);
-            session.events.awaitState(KeeperState.SyncConnected);
-        }
+        session.events.awaitState(KeeperState.Disconnected);
+        session.events.awaitState(KeeperState.SyncConnected);
         assertEquals(id, zk.getSessionId());
         assertEquals(1, stat(zk, path).getVersion());
     }
