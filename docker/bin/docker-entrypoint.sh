@@ -1,29 +1,62 @@
 #!/bin/bash
 # Takes the place of the entry points of three images, the official one, Bitnami's and Confluent's: a configuration out of
-# the variables unless there is one, the server's number unless there is one, and away from root. Whose variables and
-# volumes are there says where the data is.
+# the variables unless there is one, the server's number unless there is one, and away from root. Data on a volume
+# decides the directories. Variables decide them only where there is no data.
 set -euo pipefail
 
 [ "$#" -gt 0 ] || set -- zkServer.sh start-foreground
+stop() { echo "$*" >&2; exit 2; }
 
 # Bitnami's variables may name a file with the value. Those of key stores and logs name files as well.
 for name in $(compgen -e | grep -E '^(ZOO_.*|JVMFLAGS)_FILE$' | grep -vE 'STORE_FILE$|^ZOO_LOG_FILE$'); do
-  value=$(cat "${!name}") || { echo "$name names a file that cannot be read" >&2; exit 2; }
+  value=$(cat "${!name}") || stop "$name names a file that cannot be read"
   export "${name%_FILE}=$value"
   unset "$name"
 done
 
 # A Kubernetes service called zookeeper-client makes a ZOOKEEPER_CLIENT_PORT, too: tcp://...
-if [[ "${ZOOKEEPER_CLIENT_PORT:-}${ZOOKEEPER_SECURE_CLIENT_PORT:-}" =~ ^[0-9]+$ ]] || [ -n "$(ls -A /var/lib/zookeeper/data)" ]; then
-  IMAGE=confluent ZOO_DATA_DIR=/var/lib/zookeeper/data ZOO_DATA_LOG_DIR=/var/lib/zookeeper/log
+if [[ "${ZOOKEEPER_CLIENT_PORT:-}${ZOOKEEPER_SECURE_CLIENT_PORT:-}" =~ ^[0-9]+$ ]]; then
+  IMAGE=confluent default=/var/lib/zookeeper/data
   export JVMFLAGS="${JVMFLAGS:-} ${KAFKA_OPTS:-}"
 elif [ -n "${ALLOW_ANONYMOUS_LOGIN:-}${ZOO_ENABLE_AUTH:-}" ] || grep -q ' /bitnami' /proc/self/mounts; then
-  IMAGE=bitnami ZOO_DATA_DIR=/bitnami/zookeeper/data
+  IMAGE=bitnami default=/bitnami/zookeeper/data
 else
-  IMAGE=official
+  IMAGE=official default=/data
 fi
-[ "$IMAGE" != bitnami ] || : "${ZOO_DATA_LOG_DIR:=$ZOO_DATA_DIR}"
-export IMAGE ZOO_DATA_DIR ZOO_DATA_LOG_DIR="${ZOO_DATA_LOG_DIR:-/datalog}"
+
+setting() { sed -n "s/[[:space:]]*$//; s/^ *$1 *[=:] *//p" "$ZOO_CONF_DIR/zoo.cfg" | tail -n 1; }
+# Old releases write no snapshot for long.
+has_data() {
+  [ -e "$1/ferrokeeper/state" ] || compgen -G "$1/version-2/snapshot.*" > /dev/null ||
+    { [ -d "$1/version-2" ] && [ "$1" != "${ZOO_DATA_LOG_DIR:-}" ]; }
+}
+
+if [ -f "$ZOO_CONF_DIR/zoo.cfg" ] && has_data "$(setting dataDir)"; then
+  ZOO_DATA_DIR=$(setting dataDir) ZOO_DATA_LOG_DIR=$(setting dataLogDir)
+  : "${ZOO_DATA_LOG_DIR:=$ZOO_DATA_DIR}"
+elif [ "$ZOO_DATA_DIR" = /data ] || ! has_data "$ZOO_DATA_DIR"; then
+  # The image itself sets the variable to /data.
+  [ "$ZOO_DATA_DIR" = /data ] || default=$ZOO_DATA_DIR
+  found=
+  for dir in /data /bitnami/zookeeper/data /var/lib/zookeeper/data /opt/zookeeper-3*/data; do
+    if ! has_data "$dir" || [ "$dir" -ef "$found" ]; then continue; fi
+    [ -z "$found" ] || [ "$1" != zkServer.sh ] || stop "there is data in both $found and $dir: unmount one of them"
+    found=$dir
+  done
+  ZOO_DATA_DIR=${found:-$default}
+  [ "$ZOO_DATA_DIR" = "$default" ] || echo "using the data in $ZOO_DATA_DIR, because $default has none" >&2
+fi
+case $IMAGE:$ZOO_DATA_DIR in
+  *:/data) default=/datalog ;;
+  confluent:/var/lib/zookeeper/data) default=/var/lib/zookeeper/log ;;
+  bitnami:* | *:/bitnami/* | *:/opt/zookeeper-3*/data) default=$ZOO_DATA_DIR ;;
+  *) default=/datalog ;;
+esac
+# Confluent's volumes under another image's variables.
+if [ "$ZOO_DATA_DIR" = /var/lib/zookeeper/data ] && compgen -G '/var/lib/zookeeper/log/*' > /dev/null; then
+  default=/var/lib/zookeeper/log
+fi
+export IMAGE ZOO_DATA_DIR ZOO_DATA_LOG_DIR="${ZOO_DATA_LOG_DIR:-$default}"
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
 
 if [ "$1" = zkServer.sh ] && [ "$(id -u)" = 0 ]; then
@@ -46,7 +79,7 @@ if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
 fi
 [ -f "$ZOO_DATA_DIR/myid" ] || echo "${ZOO_MY_ID:-${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-1}}}" > "$ZOO_DATA_DIR/myid"
 
-# A volume that a Java server filled is taken over once; its files stay as they are. Old releases write no snapshot for long.
+# A volume that a Java server filled is taken over once; its files stay as they are.
 if [ "$1" = zkServer.sh ] &&
   [ -n "$(ls "$ZOO_DATA_DIR"/version-2/snapshot.* "$ZOO_DATA_LOG_DIR"/version-2/log.* 2> /dev/null)" ] &&
   { [ ! -e "$ZOO_DATA_DIR/ferrokeeper/state" ] || [ -e "$ZOO_DATA_DIR/ferrokeeper/importing" ]; }; then

@@ -260,6 +260,37 @@ def test_volumes_and_variables_of_confluent(sandbox, docker, image):
     assert " INFO " not in log
 
 
+@pytest.mark.java
+@pytest.mark.root
+@pytest.mark.parametrize(
+    "data_dir, log_dir, variables",
+    [
+        ("/data", "/datalog", {"ALLOW_ANONYMOUS_LOGIN": "yes"}),
+        ("/data", "/datalog", {"ZOOKEEPER_CLIENT_PORT": "2181"}),
+        ("/bitnami/zookeeper/data", None, {"ZOOKEEPER_CLIENT_PORT": "2181"}),
+        ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log", {}),
+        ("/opt/zookeeper-3.4.13/data", None, {}),
+        ("/own", None, {"ALLOW_ANONYMOUS_LOGIN": "yes", "ZOO_DATA_DIR": "/own"}),
+    ],
+    ids=["stray-bitnami", "stray-confluent", "bitnami", "confluent", "wurstmeister", "explicit"],
+)
+def test_data_decides_the_directories(sandbox, docker, image, data_dir, log_dir, variables):
+    data = sandbox.directory("data")
+    logs = sandbox.directory("logs") if log_dir else data
+    stat = fill_with_java(docker, data, logs)
+    mounts = {f"--volume={data}:{data_dir}", f"--volume={logs}:{log_dir or data_dir}"}
+    assert_imports_once(docker, docker.start(image, *mounts, env=variables), stat)
+
+
+def test_data_in_two_places_prevents_the_start(sandbox, docker, image):
+    first, second = sandbox.directory("first"), sandbox.directory("second")
+    for volume in (first, second):
+        (volume / "version-2").mkdir()
+    container = docker.start(image, f"--volume={first}:/data", f"--volume={second}:/bitnami/zookeeper/data")
+    assert container.wait_exit() == 2
+    assert "there is data in both /data and /bitnami/zookeeper/data" in container.log()
+
+
 def test_kubernetes_service_is_not_taken_for_a_variable_of_confluent(docker, image):
     """Kubernetes sets this variable for a service named zookeeper-client."""
     container = docker.start(image, env={"ZOOKEEPER_CLIENT_PORT": "tcp://10.0.0.1:2181"})
