@@ -53,6 +53,11 @@ fn servers_as_they_ship_lose_nothing() {
 }
 
 #[test]
+fn follower_on_a_narrow_link_outlasts_a_backlog_of_heartbeats() {
+    assert_eq!(SEARCH.run(9_000_002..=9_000_002).failures, []);
+}
+
+#[test]
 fn injected_server_bugs_are_detected() {
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,

@@ -511,7 +511,8 @@ async fn read(
                 limit = (kind == PacketKind::SNAP).then_some(limits.snapshot_silence);
             }
             if !packets.is_empty() {
-                is_part = false;
+                // A narrow link can take `syncLimit` for a backlog of heartbeats, which do not count as progress.
+                is_part = !buffer.is_empty();
                 events.packets(link, &mut packets)?;
                 packets.clear();
             }
