@@ -92,7 +92,12 @@ impl Pipeline {
         }
         let is_seamless = self.settings.seamless_elections;
         self.sessions.restart(self.now_ms(), |session| {
-            let is_open = !session.is_closing() && tree.session_timeout(session.id).is_some();
+            let is_open =
+                tree.session_timeout(session.id).is_some() && !session.has_ended_locally();
+            if is_open && is_seamless {
+                // The expiry may have been lost with the role. A new entry would count as just heard.
+                session.undo_closing();
+            }
             held.contains(&session.id) || (is_seamless && (is_open || session.is_local()))
         });
         if let Some(cost) = &mut *self.hold.0.lock() {

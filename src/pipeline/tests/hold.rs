@@ -202,6 +202,8 @@ fn expiry_that_was_lost_with_the_role_is_repeated() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
+    let session = peer.client.session().unwrap();
+    session.set_heard(|_| -1000);
     for epoch in [2, 3] {
         let tracker = leader.pipeline().session_tracker();
         tracker.check_sessions(i64::MAX / 2);
@@ -209,6 +211,8 @@ fn expiry_that_was_lost_with_the_role_is_repeated() {
         leader.pipeline().hold_clients(None);
         leader.pipeline().lead(Epoch(epoch));
         assert!(has_ended(&peer));
+        let tracked = leader.pipeline().sessions().get(session.id).unwrap();
+        assert_eq!(tracked.heard_ms(), -1000, "an election is no sign of life");
     }
 }
 
