@@ -76,7 +76,10 @@ impl Disk {
 fn bytes_below(path: PathBuf) -> u64 {
     match path.read_dir() {
         Ok(entries) => entries.flatten().map(|e| bytes_below(e.path())).sum(),
-        Err(_) => path.metadata().map_or(0, |file| file.len()),
+        // A table has two hard links while RocksDB ingests it, and takes its space once.
+        Err(_) => path
+            .metadata()
+            .map_or(0, |file| file.len() / file.nlink().max(1)),
     }
 }
 
