@@ -52,9 +52,10 @@ case $IMAGE:$ZOO_DATA_DIR in
   bitnami:* | *:/bitnami/* | *:/opt/zookeeper-3*/data) default=$ZOO_DATA_DIR ;;
   *) default=/datalog ;;
 esac
-# Confluent's volumes under another image's variables.
-if [ "$ZOO_DATA_DIR" = /var/lib/zookeeper/data ] && compgen -G '/var/lib/zookeeper/log/*' > /dev/null; then
-  default=/var/lib/zookeeper/log
+# A transaction log on Confluent's volume wins over another image's variables.
+logs=/var/lib/zookeeper/log
+if [ "$ZOO_DATA_DIR" = /var/lib/zookeeper/data ] && [[ -d $logs/version-2 || -d $logs/ferrokeeper ]]; then
+  ZOO_DATA_LOG_DIR=$logs
 fi
 export IMAGE ZOO_DATA_DIR ZOO_DATA_LOG_DIR="${ZOO_DATA_LOG_DIR:-$default}"
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"

@@ -268,7 +268,7 @@ def test_volumes_and_variables_of_confluent(sandbox, docker, image):
         ("/data", "/datalog", {"ALLOW_ANONYMOUS_LOGIN": "yes"}),
         ("/data", "/datalog", {"ZOOKEEPER_CLIENT_PORT": "2181"}),
         ("/bitnami/zookeeper/data", None, {"ZOOKEEPER_CLIENT_PORT": "2181"}),
-        ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log", {}),
+        ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log", {"ZOO_DATA_LOG_DIR": "/datalog"}),
         ("/opt/zookeeper-3.4.13/data", None, {}),
         ("/own", None, {"ALLOW_ANONYMOUS_LOGIN": "yes", "ZOO_DATA_DIR": "/own"}),
     ],
