@@ -66,7 +66,8 @@ pub struct Stop {
 }
 
 /// The usage line of the Java server, which scripts may match.
-const USAGE: &str = "Usage: ZooKeeperServerMain configfile | port datadir [ticktime] [maxcnxns]";
+pub const USAGE: &str =
+    "Usage: ZooKeeperServerMain configfile | port datadir [ticktime] [maxcnxns]";
 
 /// A server for ZooKeeper clients.
 #[derive(Parser)]
@@ -319,7 +320,7 @@ pub fn no_such_command(word: &str) -> Option<Stop> {
     })
 }
 
-fn start(arguments: &[String]) -> Result<Start, Stop> {
+pub fn start(arguments: &[String]) -> Result<Start, Stop> {
     let (port, data_dir, rest) = match arguments {
         [] => return Ok(Start::Embedded),
         [file] => return Ok(Start::File(PathBuf::from(file))),

@@ -3,6 +3,7 @@
 
 mod cli;
 mod handbook;
+mod java;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -62,8 +63,13 @@ const ADMIN_SERVER: u8 = 4;
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(abort_on_panic));
     huge_pages_from_now_on();
+    if java::is_called() {
+        return java::main();
+    }
     match Command::parse(std::env::args_os(), VERSION) {
-        Ok(Command::Run { start, definitions }) => run(&start, &server_properties(&definitions)),
+        Ok(Command::Run { start, definitions }) => {
+            run(&start, &server_properties(&definitions), false)
+        }
         Ok(Command::CheckConfig { file, definitions }) => {
             let report = config::report::check(
                 &file,
@@ -102,16 +108,7 @@ fn main() -> ExitCode {
                 }
             }
         }
-        Ok(Command::Shell(arguments)) => match client_properties(
-            &arguments.definitions,
-            arguments.client_configuration.as_deref(),
-        ) {
-            Ok(properties) => shell::run(arguments, &properties),
-            Err(why) => {
-                eprintln!("{why}");
-                ExitCode::from(INVALID)
-            }
-        },
+        Ok(Command::Shell(arguments)) => run_shell(arguments),
         Ok(Command::Bench(arguments)) => ferrokeeper_bench::run("ferrokeeper bench", arguments),
         Ok(Command::Completions { shell }) => {
             let mut script = Vec::new();
@@ -139,6 +136,19 @@ fn main() -> ExitCode {
         Err(stop) => {
             eprintln!("{}", stop.text);
             ExitCode::from(stop.exit_code)
+        }
+    }
+}
+
+fn run_shell(arguments: shell::arguments::Arguments) -> ExitCode {
+    match client_properties(
+        &arguments.definitions,
+        arguments.client_configuration.as_deref(),
+    ) {
+        Ok(properties) => shell::run(arguments, &properties),
+        Err(why) => {
+            eprintln!("{why}");
+            ExitCode::from(INVALID)
         }
     }
 }
@@ -240,7 +250,7 @@ fn migrate(
     }
 }
 
-fn run(start: &Start, properties: &SystemProperties) -> ExitCode {
+fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> ExitCode {
     if let Start::File(path) = start
         && !path.exists()
         && let Some(stop) = path.to_str().and_then(cli::no_such_command)
@@ -260,6 +270,9 @@ fn run(start: &Start, properties: &SystemProperties) -> ExitCode {
                 logging::set_my_id(id);
             }
             notices.iter().for_each(log);
+            if replaces_java {
+                java::warn_of_differences(&config);
+            }
             config
         }
         Err(invalid) => return ExitCode::from(refuse(&invalid)),

@@ -5,6 +5,7 @@
 //! ```
 //! Corresponds to the pattern in Java's `logback.xml`.
 
+mod file;
 pub mod level;
 mod lossy_writer;
 mod rate_limit;
@@ -13,6 +14,7 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+pub use file::copy_to;
 use lossy_writer::LossyWriter;
 use rate_limit::CallSiteLimiter;
 use tracing::callsite::Identifier;

@@ -31,11 +31,22 @@ impl SystemProperties {
     ) -> Self {
         let flags = READ
             .into_iter()
-            .flat_map(|name| split(name, &variable(name)));
+            .flat_map(|name| split_flags(name, &variable(name)));
         let flags = flags.chain(arguments.into_iter().map(|text| format!("-D{text}")));
         SystemProperties {
             values: flags.filter_map(|flag| definition(&flag)).collect(),
             dropped: Vec::new(),
+        }
+    }
+
+    /// From exactly the flags that a JVM would have seen.
+    pub fn of_jvm(flags: &[String]) -> Self {
+        let others = flags.iter().filter(|flag| !flag.starts_with("-D"));
+        SystemProperties {
+            values: flags.iter().filter_map(|flag| definition(flag)).collect(),
+            dropped: others
+                .map(|flag| ("the options of java", flag.clone()))
+                .collect(),
         }
     }
 
@@ -44,7 +55,9 @@ impl SystemProperties {
     pub fn reporting_dropped(mut self, variable: impl Fn(&str) -> String) -> Self {
         for name in READ.into_iter().chain(UNREAD) {
             let is_dropped = |flag: &String| UNREAD.contains(&name) || !flag.starts_with("-D");
-            let flags = split(name, &variable(name)).into_iter().filter(is_dropped);
+            let flags = split_flags(name, &variable(name))
+                .into_iter()
+                .filter(is_dropped);
             self.dropped.extend(flags.map(|flag| (name, flag)));
         }
         self
@@ -69,7 +82,7 @@ pub(crate) fn definition(flag: &str) -> Option<(String, String)> {
 }
 
 /// The flags in a variable. The JVM removes quotes from its own variables, and a shell script does not.
-fn split(name: &str, text: &str) -> Vec<String> {
+pub fn split_flags(name: &str, text: &str) -> Vec<String> {
     let (mut flags, mut flag, mut quote) = (Vec::new(), String::new(), None);
     for next in text.chars().chain([' ']) {
         match quote {
@@ -79,6 +92,7 @@ fn split(name: &str, text: &str) -> Vec<String> {
             _ => flag.push(next),
         }
     }
+    flags.retain(|flag| !flag.is_empty());
     flags
 }
 

@@ -251,6 +251,16 @@ pub struct Remote {
 }
 
 impl Remote {
+    /// The server of this configuration and its ensemble, without credentials.
+    pub(crate) fn of_config(config: &Config) -> Result<Remote, Stopped> {
+        Ok(Remote {
+            target: Target::of_file(config, None)?,
+            sasl: client::sasl::settings(&Properties::new()).map_err(Stopped::wrong)?,
+            auth: Vec::new(),
+            is_json: false,
+        })
+    }
+
     pub fn is_json(&self) -> bool {
         self.is_json
     }

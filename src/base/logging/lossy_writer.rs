@@ -52,6 +52,8 @@ impl<W: Write + AsFd> LossyWriter<W> {
 
 impl<W: Write + AsFd> Write for LossyWriter<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        // A full disk must not cost the line on stderr too.
+        let _ = super::file::append(line);
         if self.lost > 0 && self.put(lost_lines(self.lost, self.shape).as_bytes())? {
             self.lost = 0;
         }

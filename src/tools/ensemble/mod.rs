@@ -6,6 +6,7 @@ mod directory;
 mod drain;
 mod enable_reconfig;
 mod health;
+pub mod java_members;
 mod new_settings;
 mod remove;
 pub mod report;

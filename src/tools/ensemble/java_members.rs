@@ -1,0 +1,54 @@
+//! Checks what the handbook asks to prepare on the Java members of a mixed ensemble.
+
+use config::Config;
+
+use super::survey::Survey;
+use crate::remote::Remote;
+
+/// Returns warnings, if Java members respond. Java tells its version but neither of the two settings, so this member's
+/// configuration stands for theirs.
+pub fn check(config: &Config) -> Vec<String> {
+    let survey = Remote::of_config(config).map(|remote| Survey::take(&remote));
+    let mut members = survey.unwrap_or_default().members;
+    members.retain(|member| member.is_java());
+    let mut warnings = Vec::new();
+    if members.is_empty() {
+        return warnings;
+    }
+    for member in &members {
+        if let Ok(report) = &member.report
+            && is_too_old(&report.version)
+        {
+            warnings.push(format!(
+                "{} runs ZooKeeper {}, whose synchronisation can lose writes. Upgrade the Java members to 3.9.3 or \
+                 later, or switch all members at once",
+                member.name(),
+                report.version
+            ));
+        }
+    }
+    let sends_no_log = config
+        .source
+        .properties
+        .iter()
+        .any(|(name, value)| name == "zookeeper.snapshotSizeFactor" && value.starts_with('-'));
+    if !sends_no_log {
+        let text = "check that the Java members have snapshotSizeFactor=-1, or they can send a log with a gap";
+        warnings.push(text.to_owned());
+    }
+    if config.reconfig_enabled {
+        warnings.push("set reconfigEnabled=false while the ensemble has Java members".to_owned());
+    }
+    warnings
+}
+
+fn is_too_old(version: &str) -> bool {
+    let numbers: Vec<u32> = version
+        .split('.')
+        .map_while(|number| number.parse().ok())
+        .collect();
+    matches!(
+        numbers[..],
+        [3, 0..=7, ..] | [3, 8, 0..=4, ..] | [3, 9, 0..=2, ..]
+    )
+}
