@@ -10,6 +10,7 @@ from harness.ports import free_port
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, four_letter
 from harness.waiting import eventually
+from security.tls import pki
 from security.tls.stores import NETTY, accepts, client_context, connect, listens, store_settings
 
 pytestmark = [pytest.mark.java, pytest.mark.openssl]
@@ -60,6 +61,41 @@ def test_replication_and_failover(start_ensemble, kinds):
     leader.spawn()
     ensemble.wait_serving()
     check_replication(ensemble, "/after")
+
+
+@pytest.mark.parametrize("version", [1, 3])
+def test_members_and_tools_may_have_the_name_of_their_ca(start_ensemble, sandbox, version):
+    """ZooKeeper's gencerts.sh makes such certificates."""
+    authority = pki.Pki(sandbox.directory("pki"))
+    root = authority.issue("localhost", None, *([pki.IS_CA] if version == 3 else []), version=version)
+    ca = sandbox.path / "ca.pem"
+    ca.write_text(pki.pem(root.certificate))
+
+    def key_store(issuer):
+        holder = authority.issue("localhost", issuer, version=version)
+        path = holder.key.with_suffix(".pem")
+        path.write_text(holder.key.read_text() + pki.pem(holder.certificate))
+        return path
+
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"sslQuorum": "true"} | NETTY, start=False)
+    impostor, *members = ensemble
+    for server in ensemble:
+        own = key_store(None if server is impostor else root)
+        server.settings = store_settings(own, ca) | store_settings(own, ca, "ssl.quorum")
+        server.settings |= {"secureClientPort": free_port(), "secureClientPortAddress": "127.0.0.1"}
+        server.spawn()
+    ensemble.wait_serving(*members)
+    check_replication(members, "/node")
+    members[0].wait_log("election connection of")
+    assert impostor.mode() is None
+
+    def dump(server):
+        address = f"localhost:{server.settings['secureClientPort']}"
+        options = ["--server", address, "--cacert", ca, "--cert", key_store(root)]
+        return sandbox.run([FERROKEEPER, "tree", "dump", *options], check=False)
+
+    assert "/node-2" in dump(members[0]).stdout
+    assert "does not trust the server's certificate" in dump(impostor).stderr
 
 
 def test_rolling_upgrade_from_plaintext(start_ensemble):
