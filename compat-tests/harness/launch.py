@@ -2,7 +2,7 @@
 
 launch port                                  prints a free port
 launch serve DIR PORT [KEY=VALUE ...]        becomes a standalone server on a new or used directory
-launch config FILE [-DKEY=VALUE ...]         becomes a server on a zoo.cfg that the caller wrote
+launch config FILE                           becomes a server on a zoo.cfg that the caller wrote
 launch supervise KINDS DIR [KEY=VALUE ...]   starts a standalone server, or an ensemble of KIND,KIND,...; prints the
                                              client ports, the leader's first; ends the servers when stdin ends
 """
@@ -40,8 +40,8 @@ def serve(directory, port, *lines):
     become(server.command(), directory)
 
 
-def config(file, *flags):
-    become(server_command(KIND, file, [*FLAGS, *flags]), Path(file).parent)
+def config(file):
+    become(server_command(KIND, file, FLAGS), Path(file).parent)
 
 
 def supervise(kinds, directory, *lines):

@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from harness.ensemble import Ensemble
-from harness.project import KIND, TESTS
+from harness.project import FERROKEEPER, KIND, TESTS
 from harness.server import Server
 
 HANGS_AFTER_S = 3000
@@ -106,6 +106,12 @@ class Sandbox:
         if check and done.returncode != 0:
             raise AssertionError(report if len(report) < 8000 else f"{report[:1000]}\n[...]\n{report[-7000:]}")
         return done
+
+    def stand_in(self):
+        """A new link named java to the binary under test, alone in its directory."""
+        link = self.directory("bin") / "java"
+        link.symlink_to(FERROKEEPER)
+        return link
 
     def launcher_environment(self):
         """The variables with which a suite in another language starts its servers; see `harness/launch`."""

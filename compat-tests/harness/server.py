@@ -84,6 +84,7 @@ class Server:
     admin       switches the AdminServer on, at `admin_port`
     memory_mib  the size of the machine that the server sees; nothing enforces it; needs the marker `mounts`
     jvm         options of the JVM, and `classpath`, for a Java server
+    stand_in    a link named java, through which Ferrokeeper is started
     """
 
     def __init__(
@@ -99,6 +100,7 @@ class Server:
         memory_mib=None,
         jvm=java.TEST_JVM,
         classpath=None,
+        stand_in=None,
     ):
         self.directory = Path(directory)
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -106,7 +108,7 @@ class Server:
         self.config = self.directory / "zoo.cfg"
         self.disk_faults = self.directory / "disk-faults"
         self.kind, self.settings, self.flags, self.env = kind, dict(settings or {}), list(flags), dict(env or {})
-        self.memory_mib, self.jvm, self.classpath = memory_mib, jvm, classpath
+        self.memory_mib, self.jvm, self.classpath, self.stand_in = memory_mib, jvm, classpath, stand_in
         self.port = port or free_port()
         self.admin_port = free_port() if admin else None
         self.process = None
@@ -181,6 +183,8 @@ class Server:
         if self.kind != "ferrokeeper" and not classpath:
             classpath = java.classpath(self.kind, admin=self.admin_port is not None)
         command = server_command(self.kind, self.config, self.flags, self.jvm, classpath)
+        if self.stand_in and self.kind == "ferrokeeper":
+            command = [self.stand_in, *self.flags, MAIN_CLASS, self.config]
         if self.disk_faults.exists():
             command = ["env", f"LD_PRELOAD={disk_library()}", f"FAULT_DISK={self.disk_faults}", *command]
         if self.memory_mib:

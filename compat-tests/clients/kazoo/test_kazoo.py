@@ -30,16 +30,20 @@ PORTS_PER_SERVER = 10
     ],
 )
 def test_upstream_suite(sandbox, subtests, servers):
-    environment = sandbox.launcher_environment() | {
-        "PATH": f"{HERE / 'bin'}:{os.environ['PATH']}",
+    environment = {
         "PYTHONPATH": python.packages("kazoo"),
         "TMPDIR": sandbox.directory("tmp"),
         "CI": 1,  # Enables the test that compares the server's version with ZOOKEEPER_VERSION.
         "ZOOKEEPER_VERSION": java.VERSIONS[KIND if IS_JAVA else "java-3.9"],
-        "ZOOKEEPER_CLASSPATH": "unused",
+        "ZOOKEEPER_CLASSPATH": java.classpath(KIND) if IS_JAVA else "unused",
         "ZOOKEEPER_CLUSTER_SIZE": servers,
         "ZOOKEEPER_PORT_OFFSET": first_of_consecutive_ports(servers * PORTS_PER_SERVER),
     }
+    if IS_JAVA:
+        # The SASL tests use DIGEST-MD5, which recent releases refuse by default.
+        environment["JAVA_TOOL_OPTIONS"] = f"-Dzookeeper.fips-mode=false {java.logging_flag(sandbox.path)}"
+    else:
+        environment["PATH"] = f"{sandbox.stand_in().parent}:{os.environ['PATH']}"
     sections = ["always", KIND, "standalone" if servers == 1 else "ensemble"]
     command = [
         *(sys.executable, "-m", "pytest", "-c", os.devnull, "-p", "no:cacheprovider", "--timeout=180"),

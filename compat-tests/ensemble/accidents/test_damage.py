@@ -98,8 +98,9 @@ def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensem
     assert "less than an hour ago" in damaged.log()
 
 
-def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_ensemble):
-    ensemble = start_ensemble(THREE)
+@pytest.mark.parametrize("is_stand_in", [False, True], ids=["own_name", "as_java"])
+def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_ensemble, sandbox, is_stand_in):
+    ensemble = start_ensemble(THREE, stand_in=sandbox.stand_in() if is_stand_in else None)
     lagging = ensemble.followers()[0]
     ensemble.wait_equal_zxid()
     lagging.kill()
@@ -119,6 +120,9 @@ def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_e
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
     assert "restarting for a self-repair" in leader.log()
+    if is_stand_in:
+        shown = sandbox.run(["ps", "-ww", "-o", "comm=,args=", leader.process.pid]).stdout
+        assert shown.split() == ["java", *map(str, leader.command())]
 
 
 def test_standalone_server_with_a_damaged_log_starts_after_a_salvage(start_server, sandbox):
