@@ -10,7 +10,6 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use client::shell;
 use config::Positional;
 use tools::Tool;
-use tools::salvage::QuarantineArgs;
 
 use crate::handbook::{PAGES, Page};
 
@@ -23,16 +22,6 @@ pub enum Command {
     },
     CheckConfig {
         file: PathBuf,
-        definitions: Vec<String>,
-    },
-    Import {
-        file: PathBuf,
-        definitions: Vec<String>,
-    },
-    Export {
-        file: PathBuf,
-        to: PathBuf,
-        copy: QuarantineArgs,
         definitions: Vec<String>,
     },
     Tool {
@@ -99,20 +88,6 @@ enum Action {
         #[arg(value_name = "CONFIG", allow_negative_numbers = true, value_hint = ValueHint::FilePath)]
         server: Vec<String>,
     },
-    /// Take over the data of the Java server that uses this configuration file. Stop that server first
-    Import {
-        /// The configuration file of the Java server
-        file: PathBuf,
-    },
-    /// Write the data of this server for a Java server. Stop this server first
-    Export {
-        /// The configuration file of this server
-        file: PathBuf,
-        /// The directory that the Java server will use as dataDir and dataLogDir
-        to: PathBuf,
-        #[command(flatten)]
-        copy: QuarantineArgs,
-    },
     /// A client with the commands of zkCli.sh: see `cli --help`
     Cli,
     /// Measure how fast a server is: see `bench --help`
@@ -177,15 +152,6 @@ impl Command {
                 action: ConfigAction::Check { file },
             }) => {
                 return Ok(Command::CheckConfig { file, definitions });
-            }
-            Some(Action::Import { file }) => return Ok(Command::Import { file, definitions }),
-            Some(Action::Export { file, to, copy }) => {
-                return Ok(Command::Export {
-                    file,
-                    to,
-                    copy,
-                    definitions,
-                });
             }
             Some(Action::Tool(tool)) => return Ok(Command::Tool { tool, definitions }),
             Some(Action::Completions { shell }) => return Ok(Command::Completions { shell }),

@@ -15,7 +15,7 @@ use client::shell;
 use client::tls::Properties;
 use config::{Config, Invalid, Level, Notice, SystemProperties};
 use server::ServerError;
-use tools::migrate::{self, Migrated};
+use tools::migrate::switch;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -83,21 +83,6 @@ fn main() -> ExitCode {
                 ExitCode::from(INVALID)
             }
         }
-        Ok(Command::Import { file, definitions }) => migrate(
-            &file,
-            &properties(&definitions),
-            "imported",
-            migrate::import,
-        ),
-        Ok(Command::Export {
-            file,
-            to,
-            copy,
-            definitions,
-        }) => migrate(&file, &properties(&definitions), "exported", |config| {
-            tools::raise_descriptor_limit();
-            migrate::export(&copy.select(config), &to, &to)
-        }),
         Ok(Command::Tool { tool, definitions }) => {
             begin_logging("warn");
             match client_properties(&definitions, None) {
@@ -215,41 +200,6 @@ fn begin_logging(level: &str) {
     );
 }
 
-fn migrate(
-    file: &Path,
-    properties: &SystemProperties,
-    done: &str,
-    work: impl FnOnce(&Config) -> Result<Migrated, ServerError>,
-) -> ExitCode {
-    begin_logging("warn");
-    let config = match Config::load(file, properties) {
-        Ok((config, _)) => config,
-        Err(invalid) => {
-            eprintln!("{invalid}");
-            return ExitCode::from(INVALID);
-        }
-    };
-    tools::progress::enable();
-    match work(&config) {
-        Ok(migrated) => {
-            let _ = writeln!(io::stdout(), "{done}: {migrated}");
-            if migrated.mismatches > 0 {
-                eprintln!(
-                    "{} digests differ from those computed for the local data, so writes may be missing. Compare the \
-                     data before you rely on it. A member of an ensemble can start empty instead, and get the data \
-                     from its leader",
-                    migrated.mismatches
-                );
-            }
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::from(UNEXPECTED)
-        }
-    }
-}
-
 fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> ExitCode {
     if let Start::File(path) = start
         && !path.exists()
@@ -277,7 +227,11 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         }
         Err(invalid) => return ExitCode::from(refuse(&invalid)),
     };
-    server::run(&config, explain)
+    server::run(
+        &config,
+        &mut switch::on_phase(&config, replaces_java),
+        explain,
+    )
 }
 
 /// Prints why the server cannot start, and returns the exit code.
@@ -290,6 +244,7 @@ fn explain(error: ServerError) -> u8 {
         ServerError::Admin(server::OpenError::Admin { .. }) => {
             ("Unable to start AdminServer", ADMIN_SERVER)
         }
+        ServerError::Refused(_) => ("Unable to access datadir", UNEXPECTED),
         _ => ("Unexpected exception", UNEXPECTED),
     };
     report_fatal(what, &format!("{error}{}", error.advice()));

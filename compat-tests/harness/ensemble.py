@@ -69,13 +69,8 @@ class Member(Server):
         if not keep_data:
             shutil.rmtree(self.data)
         elif before == "ferrokeeper" and kind != before:
-            # A new directory: what an earlier Java server left in the old one is stale.
-            exported = self.directory / f"data{self.runs}"
-            ferrokeeper("export", self.config, exported)
-            self.data = exported
+            ferrokeeper("export", self.config)
         self.configure()
-        if keep_data and kind == "ferrokeeper" and kind != before:
-            ferrokeeper("import", self.config)
 
     def take_over(self, kind):
         """Puts another implementation in the place of the stopped server, with its zoo.cfg and without data."""

@@ -12,7 +12,6 @@ use pipeline::checkpoint::Pending;
 use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::{Pipeline, Settings};
 use quorum::Stores;
-use storage::java::ImportedFiles;
 use storage::snapshot::Limits;
 use storage::{Log, Replay, State, Storage, StorageConfig};
 
@@ -41,12 +40,6 @@ pub(crate) fn load(
     } else {
         open_store(config, &storage)?
     };
-    if ImportedFiles::list(&config.data_dir, &config.data_log_dir) != ImportedFiles::default() {
-        tracing::warn!(
-            "version-2 holds the Java server's files from before the import, and is never updated. A copy of it is no \
-             backup, and Java would serve an old tree from it. See `ferrokeeper help backups`"
-        );
-    }
     let opened = store.opened;
     let (pipeline, checkpoints) = Pipeline::new(tree, rules, settings);
     tracing::info!(

@@ -55,10 +55,9 @@ pub enum StorageError {
     JavaData { dir: PathBuf, example: String },
 
     #[error(
-        "{dir} holds Java ZooKeeper files that are newer than this server's data ({example}): a Java server may have \
-         run on them since. Nothing in it was changed. To continue from Java's data, remove {own} (and the directory \
-         of this name in dataLogDir) and run `ferrokeeper import` with the same configuration file; to continue from \
-         this server's, move {dir}/version-2 away.",
+        "{dir} holds Java ZooKeeper files that are newer than this server's data ({example}), and may lack this \
+         server's writes. Nothing in it was changed. To continue from Java's data, move {own} (and the directory \
+         of this name in dataLogDir) away; to continue from this server's, move {dir}/version-2 away.",
         dir = dir.display(), own = own.display()
     )]
     JavaWentOn {

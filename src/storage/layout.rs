@@ -3,7 +3,7 @@
 //! ```text
 //! <dataDir>/ferrokeeper/state/     FORMAT LOCK acceptedEpoch currentEpoch identity db/
 //! <dataLogDir>/ferrokeeper/log/    FORMAT LOCK ack-mark purge-mark ballast outgrown db/
-//! <dataDir>/ferrokeeper/taken-over the Java server's files that were read once, and how far
+//! <dataDir>/ferrokeeper/taken-over Java's files that were imported or exported
 //! ```
 //! See `install` for the layout after a snapshot install, and `repair` and `quarantine` for their files.
 //!
@@ -69,7 +69,7 @@ pub(super) fn claim(config: &StorageConfig) -> Result<Layout, StorageError> {
         );
     }
     let locks = Locks::take(config)?;
-    if !config.allow_java_files && is_there(&config.data_dir) {
+    if !config.allow_java_files && is_any_there(config) {
         check_no_newer_java_data(config)?;
     }
     Ok(Layout { state, log, locks })

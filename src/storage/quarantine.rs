@@ -4,15 +4,18 @@
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason incomplete ferrokeeper/state/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    ferrokeeper/log/
 //! ```
-//! A copy has the layout of a data directory. Earlier `damaged` and `replaced` copies are renamed to `<reason>-1` and so
-//! on, and only the operator deletes them. The file `incomplete` is durable before an install switches, and lets the next
-//! startup finish the copy. Java has no counterpart.
+//! A copy has the layout of a data directory. Earlier `damaged`, `replaced` and `reset` copies are renamed to
+//! `<reason>-1` and so on, and only the operator deletes them. The file `incomplete` is durable before an install
+//! switches, and lets the next startup finish the copy. Java has no counterpart.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
+use proto::additions::identity::MemberRecord;
+
+use crate::{StorageConfig, identity, layout};
 
 const QUARANTINE: &str = "quarantine";
 const INCOMPLETE: &str = "incomplete";
@@ -37,6 +40,10 @@ pub enum Reason {
     Diverged,
     /// The stores held transactions that the replacement lacks.
     Replaced,
+    /// The operator has reset the server.
+    Reset,
+    /// A Java server has continued from the same data. Such a copy replaces the previous one.
+    Exported,
 }
 
 impl Reason {
@@ -45,6 +52,8 @@ impl Reason {
             Reason::Damaged => "damaged",
             Reason::Diverged => "diverged",
             Reason::Replaced => "replaced",
+            Reason::Reset => "reset",
+            Reason::Exported => "exported",
         }
     }
 }
@@ -78,7 +87,7 @@ impl Quarantined {
     pub(super) fn begin(&self, why: &str) -> io::Result<()> {
         match self.reason {
             Reason::Diverged => self.discard()?,
-            Reason::Damaged | Reason::Replaced => self.rename_previous()?,
+            _ => self.rename_previous()?,
         }
         for root in [&self.log, &self.state] {
             let target = self.counterpart(root);
@@ -145,6 +154,35 @@ impl Quarantined {
     fn dir(&self, root: &Path) -> PathBuf {
         root.with_file_name(QUARANTINE).join(self.reason.name())
     }
+}
+
+/// Moves both stores of a stopped server into the quarantine, and returns the copy's directory. The caller holds the locks.
+pub fn move_stores(config: &StorageConfig, reason: Reason, why: &str) -> io::Result<PathBuf> {
+    let (log, state) = layout::roots(config);
+    let copy = Quarantined::of(&log, &state, reason);
+    if reason != Reason::Exported {
+        copy.rename_previous()?;
+    }
+    for root in [&log, &state].into_iter().filter(|root| root.exists()) {
+        let target = copy.counterpart(root);
+        remove(&target)?;
+        fs::create_dir_all(&target)?;
+        atomic_file::replace(&copy.dir(root).join(REASON), why.as_bytes())?;
+        fs::rename(root, &target)?;
+        target
+            .ancestors()
+            .take(4)
+            .try_for_each(atomic_file::sync_parent)?;
+    }
+    crate::repair::take_report(&log, &state);
+    Ok(copy.dir(&state))
+}
+
+/// The member record in the newest copy for this reason.
+pub fn record(config: &StorageConfig, reason: Reason) -> Option<MemberRecord> {
+    let (log, state) = layout::roots(config);
+    let dir = Quarantined::of(&log, &state, reason).counterpart(&state);
+    identity::read(&dir).ok().filter(|_| dir.exists())
 }
 
 /// The directory with the copies, for a dataDir or a dataLogDir.

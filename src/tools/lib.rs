@@ -23,7 +23,7 @@ mod top;
 mod tree;
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use backup::restore;
@@ -34,6 +34,7 @@ use clap::{Args, Subcommand};
 use client::tls::Properties;
 use config::{Config, Invalid, SystemProperties};
 use history::{Change, Filter};
+use migrate::switch;
 use net::descriptors;
 use proto::txn::TxnHeader;
 use server::ServerError;
@@ -45,6 +46,28 @@ const WRONG: u8 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum Tool {
+    /// Import the data of a stopped Java server. The server does that too, when it starts
+    Import {
+        /// The configuration file of the Java server
+        file: PathBuf,
+    },
+    /// Write the data of this server for a Java server. Stop this server first
+    Export {
+        /// The configuration file of this server
+        file: PathBuf,
+        /// The directory that Java will use as dataDir and dataLogDir. By default the server's own directories
+        to: Option<PathBuf>,
+        #[command(flatten)]
+        copy: salvage::QuarantineArgs,
+    },
+    /// Commands for a migration from ZooKeeper
+    #[command(subcommand)]
+    Migration(MigrationTool),
+    /// Let a stopped server start without data. A member then gets the data from its leader. Keeps the old files
+    Reset {
+        /// The server's configuration file
+        file: PathBuf,
+    },
     /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
     Status(StatusArgs),
     /// Back up a server, over the network or from its files. The next backup into the same directory adds what is new
@@ -66,6 +89,15 @@ pub enum Tool {
     Tree(Box<tree::TreeTool>),
     /// Show the health of an ensemble and its members, wait until it is healthy, or change it
     Ensemble(Box<ensemble::EnsembleArgs>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum MigrationTool {
+    /// Stop exporting the data for Java at every stop. The server may be running
+    Finish {
+        /// The server's configuration file
+        file: PathBuf,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -178,6 +210,28 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
     let _ = client::sasl::select_krb5_conf(client);
     progress::enable();
     let done = match tool {
+        Tool::Import { file } => on_files(file, properties, |config| {
+            Ok(format!("imported: {}", migrate::import(config)?))
+        }),
+        Tool::Export { file, to, copy } => on_files(file, properties, |config| {
+            let exported = match (to, &copy.quarantine) {
+                (Some(to), _) => migrate::export(&copy.select(config), to, to),
+                (None, None) => switch::export_in_place(config),
+                (None, Some(_)) => Err(refused("--quarantine needs a directory to export to")),
+            };
+            Ok(format!("exported: {}", exported?))
+        }),
+        Tool::Migration(MigrationTool::Finish { file }) => on_files(file, properties, |config| {
+            switch::finish(config)?;
+            Ok("finished: from now on Java can start only after `ferrokeeper export`".to_owned())
+        }),
+        Tool::Reset { file } => on_files(file, properties, |config| {
+            let copy = switch::reset(config)?;
+            Ok(format!(
+                "reset: any previous data stays in {} until you delete it",
+                copy.display()
+            ))
+        }),
         Tool::Status(arguments) => status::run(
             arguments
                 .server_option
@@ -206,6 +260,16 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
             ExitCode::from(exit_code)
         }
     }
+}
+
+/// Runs a tool on the directories that a configuration file names, and prints the outcome.
+fn on_files(
+    file: &Path,
+    properties: &SystemProperties,
+    work: impl FnOnce(&Config) -> Result<String, ServerError>,
+) -> Result<(), Stopped> {
+    let outcome = work(&Config::load(file, properties)?.0)?;
+    Ok(writeln!(io::stdout(), "{outcome}")?)
 }
 
 /// A view keeps all of a server's tables open, and there may be thousands.

@@ -1,5 +1,7 @@
 //! Imports and exports data directories in Java's format. Neither direction changes the source data.
 
+pub mod switch;
+
 use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
@@ -15,16 +17,18 @@ use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::checkpoint::write_aside;
 use pipeline::restore::{GROUP_BYTES, begin_epoch};
 use pipeline::settings::rules;
-use proto::additions::identity::MemberRecord;
+use proto::additions::identity::{Identity, MemberRecord};
 use proto::membership::Role;
 use server::ServerError;
-use storage::java::{self, ImportedFiles, LogWriter};
+use storage::java::{self, ImportedFiles, LogWriter, Origin};
+use storage::quarantine::{self, Reason};
 use storage::snapshot::Limits;
-use storage::{Importing, Replay, StorageConfig, group};
+use storage::view::View;
+use storage::{Importing, Locks, Replay, StorageConfig, group};
 
 use crate::chown::ChownGuard;
 use crate::progress::Progress;
-use crate::staging::Staging;
+use crate::staging::{ACCEPTED_EPOCH, Staging};
 use crate::{refused, salvage};
 
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
@@ -58,7 +62,17 @@ impl std::fmt::Display for Migrated {
             self.snapshot,
             crate::text::count(self.txns, "transaction"),
             self.last
-        )
+        )?;
+        if self.mismatches > 0 {
+            write!(
+                f,
+                ". {} digests differ from those computed for the local data, so writes may be missing. Compare the \
+                 data before you rely on it. After `ferrokeeper reset`, a member of an ensemble gets the data from its \
+                 leader instead",
+                self.mismatches
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -68,6 +82,12 @@ pub fn import(config: &Config) -> Result<Migrated, ServerError> {
     check_java_has_stopped(config)?;
     let _chown_guards = chown_guards(config);
     let _lock = Importing::lock(&config.data_dir)?;
+    if switch::has_java_continued(config)? && Importing::check_ended(&config.data_dir).is_ok() {
+        let storage = storage_config(config);
+        let _locks = Locks::take(&storage)?;
+        let why = "a Java server has continued from this data";
+        quarantine::move_stores(&storage, Reason::Exported, why).map_err(refused)?;
+    }
     import_from(config, &config.data_dir, &config.data_log_dir, None, None)
 }
 
@@ -78,7 +98,7 @@ pub(super) fn chown_guards(config: &Config) -> [Option<ChownGuard>; 2] {
 
 /// Fails if a Java server is still running, because the import would miss its later writes.
 fn check_java_has_stopped(config: &Config) -> Result<(), ServerError> {
-    const ADVICE: &str = "Stop the Java server, and import again";
+    const ADVICE: &str = "Stop the Java server, and try again";
     for dir in [&config.data_dir, &config.data_log_dir] {
         if let Some(pid) = java::writer(dir) {
             let dir = dir.display();
@@ -241,12 +261,12 @@ pub(super) fn import_from(
     {
         return Err(refused(format!(
             "{} cannot be read, and without it changes up to zxid {zxid} would be missing, because the log lacks them. \
-             If it is compressed, start the Java server once without snapshot.compression.method. To skip this \
-             snapshot, move it away",
+             To skip this snapshot, move it away",
             path.display()
         )));
     }
     let is_import = data_dir == config.data_dir;
+    taken_over.origin = is_import.then_some(Origin::Import);
     if let Some(end) = java.log.end().filter(|_| is_import) {
         taken_over.ends(end);
     }
@@ -284,10 +304,7 @@ pub(super) fn import_from(
     // Also clears the flag left by an interrupted restore.
     store.epochs.set_restored(is_whole)?;
     if config.is_distributed() {
-        store.epochs.set_record(MemberRecord {
-            is_imported: true,
-            ..MemberRecord::default()
-        })?;
+        store.epochs.set_record(member_record(config, is_import)?)?;
     }
     // A backup has no epoch files, so use the epoch of the last transaction.
     let of_end = (!is_import).then(|| end.epoch().0);
@@ -309,6 +326,23 @@ pub(super) fn import_from(
         nodes,
         txns,
         mismatches: of_txns + u64::from(differs),
+    })
+}
+
+/// A member that returns from Java has its whole history, and so keeps its vote. Its identity is tentative, as after
+/// any time under a Java leader.
+fn member_record(config: &Config, is_import: bool) -> Result<MemberRecord, ServerError> {
+    let has_returned = is_import && ImportedFiles::read(&config.data_dir)?.origin.is_some();
+    let before =
+        quarantine::record(&storage_config(config), Reason::Exported).filter(|_| has_returned);
+    let tentative = |identity| Identity {
+        is_confirmed: false,
+        ..identity
+    };
+    Ok(MemberRecord {
+        is_imported: before.as_ref().is_none_or(|before| before.is_imported),
+        identity: before.and_then(|before| before.identity).map(tentative),
+        ..MemberRecord::default()
     })
 }
 
@@ -350,35 +384,54 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     // Locking may create files.
     let _own = chown_guards(config);
     let (view, _locks) = salvage::open_stopped(config)?;
-    salvage::check_and_warn(config, &view)?;
+    let tree = first_exact_tree(config, &view)?;
+    let _chown_guards = [to, log_to].map(|dir| ChownGuard::of(&dir.join("version-2")));
+    let (exported, [for_snapshot, for_log]) = stage(config, &view, &tree, [to, log_to])?;
+    java::remove_current_epoch(to).map_err(refused)?;
+    for_snapshot.move_file(ACCEPTED_EPOCH, to)?;
+    for_log.move_to(log_to)?;
+    for_snapshot.move_to(to)?;
+    Ok(exported)
+}
+
+/// The stored tree may come from a leader's fuzzy snapshot.
+fn first_exact_tree(config: &Config, view: &View) -> Result<Tree, ServerError> {
+    let mut tree = salvage::first_tree(config, view, config.tree_digest_enabled)?;
+    let mut reader = view.log.read_from(tree.last_zxid().0 + 1);
+    while tree.last_zxid() < tree.exact_from()
+        && let Some((zxid, txn)) = reader.next()?
+    {
+        replay(&mut tree, zxid, txn)?;
+    }
+    Ok(tree)
+}
+
+/// Writes the tree, the log after the tree, and the epochs into the staging directories of a dataDir and a dataLogDir.
+fn stage(
+    config: &Config,
+    view: &View,
+    tree: &Tree,
+    [to, log_to]: [&Path; 2],
+) -> Result<(Migrated, [Staging; 2]), ServerError> {
+    salvage::check_and_warn(config, view)?;
     for dir in [to, log_to] {
         java::check_unused(dir).map_err(refused)?;
     }
-    let _chown_guards = [to, log_to].map(|dir| ChownGuard::of(&dir.join("version-2")));
     if view.epochs.is_restored() {
         return Err(refused(
             "this data is from a backup, and a Java server would revive its sessions and their locks. Let this \
              member serve for a few seconds, and export again",
         ));
     }
-    let mut tree = salvage::first_tree(config, &view, config.tree_digest_enabled)?;
-    let (mut txns, mut last) = (0, tree.last_zxid().0);
-    let mut reader = view.log.read_from(last + 1);
-    // The tree may come from a leader's fuzzy snapshot.
-    while last < tree.exact_from().0
-        && let Some((zxid, txn)) = reader.next()?
-    {
-        replay(&mut tree, zxid, txn)?;
-        last = zxid;
-    }
     let snapshot = tree.last_zxid();
+    let (mut txns, mut last) = (0, snapshot.0);
     // Stage the files: a partial export would block both this server's startup and another export.
     let (for_snapshot, for_log) = (Staging::begin(to)?, Staging::begin(log_to)?);
     let mut log = None;
     let progress = Progress::new("copying transactions", 0);
     // Include the snapshot's last transaction. Java can only truncate its log at a transaction that the log contains,
     // and a leader may truncate back to the snapshot.
-    reader = view.log.read_from(snapshot.0);
+    let mut reader = view.log.read_from(snapshot.0);
     while let Some((zxid, txn)) = reader.next()? {
         progress.at(txns);
         let log = match &mut log {
@@ -393,23 +446,20 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     }
     drop(progress);
     let _progress = Progress::new("writing the snapshot", 0);
-    java::write_snapshot(for_snapshot.dir(), &tree).map_err(refused)?;
+    java::write_snapshot(for_snapshot.dir(), tree).map_err(refused)?;
     // Java refuses to start with an epoch older than that of its last transaction. Raising the epoch is safe: a member
     // with that transaction has the whole history of that epoch's leader.
     let raised = |epoch: Option<i64>| epoch.map(|epoch| epoch.max(Zxid(last).epoch().0));
     let [accepted, current] = [view.epochs.accepted(), view.epochs.current()].map(raised);
-    java::write_epochs(for_snapshot.dir(), None, current).map_err(refused)?;
-    java::write_epochs(to, accepted, None).map_err(refused)?;
-    java::remove_current_epoch(to).map_err(refused)?;
-    for_log.move_to(log_to)?;
-    for_snapshot.move_to(to)?;
-    Ok(Migrated {
+    java::write_epochs(for_snapshot.dir(), accepted, current).map_err(refused)?;
+    let exported = Migrated {
         snapshot,
         last: Zxid(last),
         nodes: tree.node_count(),
         txns,
         mismatches: 0,
-    })
+    };
+    Ok((exported, [for_snapshot, for_log]))
 }
 
 #[cfg(test)]

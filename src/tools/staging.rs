@@ -11,7 +11,8 @@ use storage::java;
 use crate::refused;
 
 pub(super) const STAGING: &str = "incoming";
-const CURRENT_EPOCH: &str = "version-2/currentEpoch";
+pub(super) const ACCEPTED_EPOCH: &str = "version-2/acceptedEpoch";
+pub(super) const CURRENT_EPOCH: &str = "version-2/currentEpoch";
 
 /// The staging directory. Removed on drop, so that a failed run does not waste space.
 pub(super) struct Staging(PathBuf);
@@ -35,16 +36,19 @@ impl Staging {
     pub fn move_to(self, dir: &Path) -> Result<(), ServerError> {
         let mut names = java::files(&self.0);
         names.sort_unstable();
-        if self.0.join(CURRENT_EPOCH).exists() {
-            names.push(CURRENT_EPOCH.into());
+        names.push(CURRENT_EPOCH.into());
+        names.iter().try_for_each(|name| self.move_file(name, dir))
+    }
+
+    /// Durably moves one file, if that file was staged.
+    pub fn move_file(&self, name: &str, dir: &Path) -> Result<(), ServerError> {
+        let (staged, place) = (self.0.join(name), dir.join(name));
+        if !staged.exists() {
+            return Ok(());
         }
-        for name in names {
-            let place = dir.join(&name);
-            fs::rename(self.0.join(name), &place)
-                .and_then(|()| atomic_file::sync_parent(&place))
-                .map_err(|e| refused(format!("{}: {e}", place.display())))?;
-        }
-        Ok(())
+        fs::rename(staged, &place)
+            .and_then(|()| atomic_file::sync_parent(&place))
+            .map_err(|e| refused(format!("{}: {e}", place.display())))
     }
 }
 

@@ -76,7 +76,7 @@ def test_foreign_volume_replaces_nothing_and_the_advice_brings_the_member_back(s
     assert top_of(leader) == top_of(follower) == {"ours"}
     assert stranger.mode() is None
 
-    assert "move the directory `ferrokeeper` out of dataDir" in advice
+    assert "run `ferrokeeper reset zoo.cfg`" in advice
     stranger.stop()
     (stranger.data / "ferrokeeper").rename(stranger.directory / "aside")
     start(ensemble, stranger)

@@ -52,7 +52,7 @@ def test_import_export_and_import_again(sandbox, start_server, subtests):
         server.kind = kind
         server.start()
         if kind == "ferrokeeper":
-            server.wait_log("A copy of it is no backup")
+            server.wait_log("a copy of version-2 is no backup")
         yield
         with subtests.test(f"{server.directory.name}, run {server.runs}: {kind} finds no digest mismatch"):
             assert server.mntr()["digest_mismatches_count"] == "0"
@@ -66,10 +66,6 @@ def test_import_export_and_import_again(sandbox, start_server, subtests):
         tree = client.dump(original)
     java_files = checksums(original.data / "version-2")
 
-    with subtests.test("Ferrokeeper refuses to start on Java's files, and names the command"):
-        original.kind = "ferrokeeper"
-        assert original.spawn().wait_exit() != 0
-        assert "ferrokeeper import" in original.log()
     with subtests.test("import has no warnings, and leaves Java's files unchanged"):
         ferrokeeper("import", original.config)
         assert checksums(original.data / "version-2") == java_files
@@ -80,6 +76,9 @@ def test_import_export_and_import_again(sandbox, start_server, subtests):
     with running(original, "ferrokeeper"):
         client.fill(original, "two")
         tree = client.dump(original)
+
+    with subtests.test("the server keeps Java's files"):
+        assert checksums(*original.data.glob("version-2.until-*")) == java_files
 
     exported = start_server(SETTINGS, start=False)
     ferrokeeper("export", original.config, exported.data)

@@ -1,4 +1,4 @@
-"""`import` reads the files of ZooKeeper 3.4 to 3.7, as the handbook's procedure for those releases needs."""
+"""The server takes turns with ZooKeeper 3.4 to 3.7 on the same files."""
 
 import struct
 
@@ -6,7 +6,7 @@ import pytest
 
 from harness import java
 from harness.ensemble import Ensemble, Member
-from harness.project import FERROKEEPER
+from harness.server import ferrokeeper
 from harness.session import EPHEMERAL, GET_ACL, SEQUENTIAL, multi_body, set_body
 from harness.waiting import PATIENCE
 from harness.wire import DELETE, SET, create_body, text
@@ -56,7 +56,7 @@ def dump(session, path="/app"):
     # 3.4 writes no snapshot at its first start, so a young server has only a log.
     [("3.4.14", 100_000), ("3.4.14", 100), ("3.5.10", 100), ("3.6.4", 100), ("3.7.2", 100)],
 )
-def test_standalone_server_keeps_tree_and_sessions(sandbox, start_server, version, snap_count):
+def test_standalone_server_keeps_tree_and_sessions(start_server, version, snap_count):
     jars = java.release_classpath("zookeeper", version)
     server = start_server(SETTINGS | {"snapCount": snap_count}, "java", classpath=jars)
     session = fill(server)
@@ -64,12 +64,21 @@ def test_standalone_server_keeps_tree_and_sessions(sandbox, start_server, versio
     assert "/app/m" in tree
     server.kill()
 
-    sandbox.run([FERROKEEPER, "import", server.config])
     server.kind = "ferrokeeper"
     server.start()
     assert dump(session) == tree
     session.close()
-    assert server.session().exists("/app/ephemeral") is None
+    session = server.session(SESSION_MS)
+    assert session.exists("/app/ephemeral") is None
+    session.set("/app", b"later")
+    tree = dump(session)
+
+    server.kill()
+    server.kind = "java"
+    assert server.spawn().wait_exit() != 0
+    ferrokeeper("export", server.config)
+    server.start()
+    assert dump(session) == tree
 
 
 class OldMember(Member):
@@ -87,7 +96,7 @@ class OldEnsemble(Ensemble):
     member = OldMember
 
 
-def test_stopped_ensemble_keeps_tree_and_sessions(sandbox, start_ensemble):
+def test_stopped_ensemble_keeps_tree_and_sessions(start_ensemble):
     jars = java.release_classpath("zookeeper", "3.4.14")
     ensemble = start_ensemble(["java"] * 3, settings=SETTINGS, cls=OldEnsemble, classpath=jars)
     session = fill(ensemble.leader())
@@ -95,7 +104,6 @@ def test_stopped_ensemble_keeps_tree_and_sessions(sandbox, start_ensemble):
     ensemble.kill()
 
     for member in ensemble:
-        sandbox.run([FERROKEEPER, "import", member.config])
         member.kind = "ferrokeeper"
         member.spawn()
     ensemble.wait_serving()

@@ -1,10 +1,12 @@
-//! Tracks Java's files in this server's data directories: which ones were imported, and whether a Java server has
-//! written more since.
+//! Tracks Java's files in this server's data directories: which ones were imported or exported, and whether a Java
+//! server has written more since.
 //!
 //! `<dataDir>/ferrokeeper/taken-over` has a line for each file, and one for the log that was read last:
 //!
 //! ```text
+//! origin import
 //! version-2/log.1
+//! currentEpoch 5
 //! end version-2/log.1 <offset> <bytes> <crc32>       the bytes after the last entry that was read
 //! ```
 
@@ -15,23 +17,32 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 
-use super::VERSION_DIR;
 use super::log::LogEnd;
+use super::{EPOCH_FILES, VERSION_DIR, guard};
 
-/// The Java files that were imported.
+/// The Java files that the stores supersede.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ImportedFiles {
+    /// Set if the files also have everything that the stores have, so that Java may continue from the files.
+    pub origin: Option<Origin>,
     files: Vec<String>,
     end: Option<(String, LogEnd)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Import,
+    Export,
 }
 
 impl ImportedFiles {
     /// Lists Java's files. Call before reading the first one: files that appear later do not count as imported.
     pub fn list(data_dir: &Path, data_log_dir: &Path) -> ImportedFiles {
-        let mut names = [files(data_dir), files(data_log_dir)].concat();
+        let mut names = [files(data_dir), files(data_log_dir), epochs(data_dir)].concat();
         names.sort_unstable();
         names.dedup();
         ImportedFiles {
+            origin: None,
             files: names,
             end: None,
         }
@@ -47,7 +58,12 @@ impl ImportedFiles {
     /// server starts a new log and writes a snapshot at startup. One that is still running appends to its last log.
     pub fn is_outdated<'a>(&self, dirs: [&'a Path; 2]) -> Option<(&'a Path, String)> {
         dirs.into_iter().find_map(|dir| {
-            let new = files(dir)
+            let mut found = files(dir);
+            if self.origin.is_some() && dir == dirs[0] {
+                // A member can take part in an election without logging a transaction.
+                found.extend(epochs(dir));
+            }
+            let new = found
                 .into_iter()
                 .find(|name| !self.files.iter().any(|known| number(known) == number(name)));
             let grown = || {
@@ -66,9 +82,11 @@ impl ImportedFiles {
         };
         let mut taken = ImportedFiles::default();
         for line in String::from_utf8_lossy(&text).lines() {
-            match line.strip_prefix("end ") {
-                Some(end) => taken.end = parse_end(end),
-                None => taken.files.push(line.to_owned()),
+            match line.split_once(' ') {
+                Some(("end", end)) => taken.end = parse_end(end),
+                Some(("origin", "import")) => taken.origin = Some(Origin::Import),
+                Some(("origin", "export")) => taken.origin = Some(Origin::Export),
+                _ => taken.files.push(line.to_owned()),
             }
         }
         Ok(taken)
@@ -80,9 +98,26 @@ impl ImportedFiles {
         let end = end.map(|(name, LogEnd { offset, bytes, crc })| {
             format!("end {name} {offset} {bytes} {crc:08x}")
         });
-        let lines: Vec<String> = self.files.iter().cloned().chain(end).collect();
+        let origin = self.origin.iter().map(|origin| match origin {
+            Origin::Import => "origin import".to_owned(),
+            Origin::Export => "origin export".to_owned(),
+        });
+        let lines: Vec<String> = origin.chain(self.files.clone()).chain(end).collect();
         atomic_file::replace(&place(data_dir), lines.join("\n").as_bytes())
     }
+
+    /// Call when the files are gone. Durable on return.
+    pub fn forget(data_dir: &Path) -> io::Result<()> {
+        atomic_file::remove(&place(data_dir))
+    }
+}
+
+fn epochs(data_dir: &Path) -> Vec<String> {
+    let line = |name| {
+        let epoch = fs::read_to_string(data_dir.join(VERSION_DIR).join(name)).ok()?;
+        Some(format!("{name} {}", epoch.trim()))
+    };
+    EPOCH_FILES.into_iter().filter_map(line).collect()
 }
 
 fn parse_end(text: &str) -> Option<(String, LogEnd)> {
@@ -120,8 +155,8 @@ pub fn files(dir: &Path) -> Vec<String> {
     };
     let name = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
-        (name.starts_with("snapshot.") || name.starts_with("log."))
-            .then(|| format!("{VERSION_DIR}/{name}"))
+        let is_snapshot = name.starts_with("snapshot.") && !name.starts_with(guard::NAME);
+        (is_snapshot || name.starts_with("log.")).then(|| format!("{VERSION_DIR}/{name}"))
     };
     entries.flatten().filter_map(name).collect()
 }

@@ -8,6 +8,7 @@
 //! the end of the log. A torn last entry is where the server crashed. A torn entry in the middle is corruption, which
 //! Java's reader silently skips. Corresponds to Java's `FileTxnSnapLog` and `FileTxnLog`.
 
+pub mod guard;
 mod imported;
 mod log;
 mod read;
@@ -17,7 +18,7 @@ mod write;
 
 use std::path::{Path, PathBuf};
 
-pub use imported::{ImportedFiles, files, writer};
+pub use imported::{ImportedFiles, Origin, files, writer};
 pub use log::{LogEnd, LogFiles};
 pub use read::{JavaData, all_logs, logs_after, read, read_snapshot};
 pub use write::{
@@ -26,7 +27,8 @@ pub use write::{
 
 use crate::snapshot::SnapshotError;
 
-pub(crate) const VERSION_DIR: &str = "version-2";
+pub const VERSION_DIR: &str = "version-2";
+const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum JavaError {
@@ -54,6 +56,12 @@ pub enum JavaError {
     NoSnapshot { dir: PathBuf },
     #[error("there is no Java ZooKeeper data in {dir}", dir = dir.display())]
     Nothing { dir: PathBuf },
+    #[error(
+        "{dir} is from a running Ferrokeeper server, whose data is in the directory `ferrokeeper` instead. Bring that \
+         directory back, or restore a backup. To start without data, run `ferrokeeper reset zoo.cfg`",
+        dir = dir.display()
+    )]
+    Guarded { dir: PathBuf },
     #[error(
         "the transaction log directory {dir} does not exist: without it the last writes would be missing. Is its disk \
          mounted, and is dataLogDir the one that the Java server used? If there never was a log, create the directory",
@@ -93,7 +101,7 @@ fn numbered(dir: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, JavaError> 
         let path = entry.map_err(io("listing", dir))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let mut parts = name.split('.');
-        if parts.next() != Some(prefix) {
+        if parts.next() != Some(prefix) || name.starts_with(guard::NAME) {
             continue;
         }
         let zxid = parts

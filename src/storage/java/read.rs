@@ -1,7 +1,7 @@
 //! Reads the data that a Java server would start from.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
@@ -56,6 +56,7 @@ pub fn read(
     let (zxid, snapshot) = match newest {
         Some(newest) => newest,
         None => match numbered(&logs, "log")?.first() {
+            _ if super::guard::exists(data_dir) => return Err(JavaError::Guarded { dir: state }),
             None => return Err(JavaError::Nothing { dir: state }),
             Some((first, _)) if is_the_beginning(Zxid(*first), !unreadable.is_empty()) => {
                 (Zxid::ZERO, nothing(&bare()))
@@ -140,23 +141,74 @@ pub fn read_snapshot(
         path: path.to_path_buf(),
         error,
     };
-    if let Some(found @ ("gz" | "snappy")) = path.extension().and_then(|e| e.to_str()) {
-        return Err(wrong(SnapshotError {
-            offset: 0,
-            expected: "a snapshot without compression",
-            found: found.to_owned(),
-        }));
-    }
-    let mut file = File::open(path).map_err(io("opening", path))?;
+    let file = File::open(path).map_err(io("opening", path))?;
+    let mut decoder = Decoder::new(file, path);
     let mut reader = SnapshotReader::file(into, limits);
-    let mut buffer = vec![0; 1 << 20];
+    let mut offset = 0;
     loop {
-        match file.read(&mut buffer).map_err(io("reading", path))? {
-            0 => break,
-            len => reader.push(&buffer[..len]).map_err(wrong)?,
-        };
+        match decoder.next() {
+            Ok(chunk) if chunk.is_empty() => return reader.finish(zxid).map_err(wrong),
+            Ok(chunk) => {
+                reader.push(&chunk).map_err(wrong)?;
+                offset += chunk.len() as u64;
+            }
+            Err(e) if e.raw_os_error().is_some() => return Err(io("reading", path)(e)),
+            Err(e) => {
+                return Err(wrong(SnapshotError {
+                    offset,
+                    expected: "compressed data",
+                    found: e.to_string(),
+                }));
+            }
+        }
     }
-    reader.finish(zxid).map_err(wrong)
+}
+
+/// Reads a snapshot file in chunks, with the compression that its name shows. Corresponds to Java's `SnapStream`.
+enum Decoder {
+    Stream(Box<dyn Read>),
+    /// The format of snappy-java: a header, then raw blocks with a length prefix.
+    Snappy(File),
+}
+
+impl Decoder {
+    const BYTES_MAX: usize = 1 << 20;
+    const SNAPPY_MAGIC: &[u8] = b"\x82SNA";
+
+    fn new(file: File, path: &Path) -> Decoder {
+        match path.extension().and_then(|extension| extension.to_str()) {
+            Some("gz") => Decoder::Stream(Box::new(flate2::read::GzDecoder::new(file))),
+            Some("snappy") => Decoder::Snappy(file),
+            _ => Decoder::Stream(Box::new(file)),
+        }
+    }
+
+    /// Empty at the end of the file.
+    fn next(&mut self) -> io::Result<Vec<u8>> {
+        let file = match self {
+            Decoder::Stream(stream) => return read_up_to(stream, Self::BYTES_MAX),
+            Decoder::Snappy(file) => file,
+        };
+        let mut prefix = read_up_to(file, 4)?;
+        if prefix == Self::SNAPPY_MAGIC {
+            read_up_to(file, 12)?;
+            prefix = read_up_to(file, 4)?;
+        }
+        let Ok(len) = prefix.try_into().map(u32::from_be_bytes) else {
+            return Ok(Vec::new());
+        };
+        let block = read_up_to(file, Self::BYTES_MAX.min(len as usize))?;
+        if snap::raw::decompress_len(&block)? > Self::BYTES_MAX {
+            return Err(io::Error::other("an oversized block"));
+        }
+        Ok(snap::raw::Decoder::new().decompress_vec(&block)?)
+    }
+}
+
+fn read_up_to(from: &mut impl Read, len: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(len);
+    from.take(len as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn epoch(path: &Path) -> Result<Option<i64>, JavaError> {

@@ -8,7 +8,7 @@ use base::atomic_file;
 use datatree::tree::Tree;
 
 use super::log::{END_OF_ENTRY, HEADER};
-use super::{JavaError, VERSION_DIR, io, numbered};
+use super::{EPOCH_FILES, JavaError, VERSION_DIR, io, numbered};
 use crate::snapshot::SnapshotWriter;
 
 const PIECE: usize = 1 << 20;
@@ -72,7 +72,7 @@ pub fn write_epochs(
     current: Option<i64>,
 ) -> Result<(), JavaError> {
     let dir = version_dir(data_dir)?;
-    for (name, epoch) in [("acceptedEpoch", accepted), ("currentEpoch", current)] {
+    for (name, epoch) in EPOCH_FILES.into_iter().zip([accepted, current]) {
         if let Some(epoch) = epoch {
             let path = dir.join(name);
             atomic_file::replace(&path, epoch.to_string().as_bytes())

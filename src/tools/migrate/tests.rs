@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used)]
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use config::SystemProperties;
 use storage::testing::golden_txns;
@@ -299,27 +298,15 @@ fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
     }
 }
 
-/// A FIFO in place of the last small file blocks the export, which leaves the directory as a kill would.
 #[test]
 fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
     let (dir, config) = imported();
-    let (back, killed) = (dir.path().join("back"), dir.path().join("killed"));
-    let pipe = back.join("version-2/acceptedEpoch.tmp");
-    let staged = back.join("version-2/incoming/version-2/currentEpoch");
-    fs::create_dir_all(back.join("version-2")).unwrap();
-    let run = |command: &mut Command| assert!(command.status().unwrap().success());
-    run(Command::new("mkfifo").arg(&pipe));
-    std::thread::scope(|scope| {
-        let held = scope.spawn(|| export(&config, &back, &back));
-        while !staged.exists() && !held.is_finished() {
-            std::thread::yield_now();
-        }
-        run(Command::new("cp").arg("-R").args([&back, &killed]));
-        let _reader = fs::File::options().read(true).write(true).open(&pipe);
-        held.join().unwrap().unwrap_err();
-    });
+    let killed = dir.path().join("killed");
+    let view = View::open(&storage_config(&config)).unwrap();
+    let tree = first_exact_tree(&config, &view).unwrap();
+    // A killed process cleans nothing up.
+    std::mem::forget(stage(&config, &view, &tree, [&killed; 2]).unwrap());
     assert_eq!(java::files(&killed), [""; 0]);
-    fs::remove_file(killed.join("version-2/acceptedEpoch.tmp")).unwrap();
     export(&config, &killed, &killed).unwrap();
     assert_java_accepts(&killed);
     assert_eq!(fs::read_dir(killed.join("version-2")).unwrap().count(), 4);
@@ -556,8 +543,8 @@ fn an_export_leaves_the_files_of_a_java_server_alone() {
     let config = config(dir.path());
     let (old, last) = (&config.data_dir, golden_txns().len() - 1);
     java_directory(old, last, last);
-    import_files(&config).unwrap();
     java::write_epochs(old, Some(4), Some(4)).unwrap();
+    import_files(&config).unwrap();
     export(&config, old, old).unwrap_err();
     assert_eq!(fs::read(old.join("version-2/currentEpoch")).unwrap(), b"4");
     export(&config, &dir.path().join("new"), old).unwrap_err();

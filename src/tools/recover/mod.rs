@@ -162,7 +162,7 @@ fn propose(
         if report.record.is_recovering && last > report.last && !options.force {
             return Err(refused(format!(
                 "{survey}refused: server {other} was recovered but has not served yet, and this server is ahead. To \
-                 keep this server's data, stop server {other}, move its data away, and repeat this command with \
+                 keep this server's data, stop server {other}, run `ferrokeeper reset` there, and repeat this command with \
                  --force. To give up this server's data, use --force while server {other} runs"
             )));
         }
