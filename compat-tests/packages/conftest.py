@@ -8,6 +8,15 @@ from packages.docker import Docker, start_engine
 
 
 @pytest.fixture(scope="session")
+def package():
+    """The Debian package. Its tests are in `xdist_group("debian")`."""
+    with Sandbox("package") as sandbox:
+        sandbox.run([ROOT / "docker/debian/build", sandbox.path], env={"FERROKEEPER": FERROKEEPER})
+        [file] = sandbox.path.glob("ferrokeeper_*.deb")
+        yield file
+
+
+@pytest.fixture(scope="session")
 def docker_environment():
     """The variables that select the engine: the machine's if one is running, otherwise one that is started here."""
     environment = {"DOCKER_BUILDKIT": "0"}

@@ -4,18 +4,15 @@ The package is installed into an overlay of this machine's root directory, which
 """
 
 import re
-import shutil
 import signal
-import subprocess
-from pathlib import Path
 
 import pytest
 
 from harness.ports import free_port
-from harness.project import FERROKEEPER, ROOT
 from harness.server import four_letter
 from harness.waiting import eventually
 from packages.installed import InstalledServer, assert_reads_its_write
+from packages.system import System
 
 pytestmark = pytest.mark.xdist_group("debian")
 
@@ -23,61 +20,15 @@ CONFIG = "/etc/ferrokeeper/zoo.cfg"
 UNIT = "/lib/systemd/system/ferrokeeper.service"
 ZK_SERVER = "/usr/share/ferrokeeper/bin/zkServer.sh"
 
-# The upper layer is a tmpfs because it cannot be on an overlay, and the machine's own root may be one.
-MOUNT_OVERLAY = """
-mount -t tmpfs tmpfs "$1"
-cd "$1"
-mkdir upper work root
-mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
-mount -t proc proc root/proc
-mount --rbind /dev root/dev
-exec chroot root sh -c 'echo mounted; exec sleep infinity'
-"""
 
-
-class System:
-    """An overlay of the root directory. Its mounts are private to a namespace that ends with the sandbox."""
-
-    def __init__(self, sandbox):
-        self.sandbox = sandbox
-        command = ["unshare", "--mount", "sh", "-ec", MOUNT_OVERLAY, "sh", sandbox.directory("overlay")]
-        holder = sandbox.spawn(command, stdout=subprocess.PIPE)
-        with holder.stdout:
-            assert holder.stdout.readline() == b"mounted\n", sandbox.log_tails()
-        self.root = Path(f"/proc/{holder.pid}/root")
-        self.enter = ["nsenter", f"--target={holder.pid}", "--mount", "--root", "--wd"]
-
-    def path(self, name):
-        return self.root / name.lstrip("/")
-
-    def run(self, *command, **options):
-        environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
-        return self.sandbox.run([*self.enter, *command], env=environment, **options)
-
-    def output(self, *command):
-        return self.run(*command).stdout.strip()
-
-    def install(self, package):
-        shutil.copyfile(package, self.path("/ferrokeeper.deb"))
-        # Without triggers, because man-db takes seconds to rebuild its index.
-        self.run("dpkg", "--no-triggers", "--force-depends", "--install", "/ferrokeeper.deb")
-        return self
-
-    def service(self):
-        """The server as systemd would start it. It is not started yet."""
-        unit = dict(re.findall(r"(?m)^(\w+)=(.*)", self.path(UNIT).read_text()))
-        user = ["setpriv", f"--reuid={unit['User']}", f"--regid={unit['Group']}", "--init-groups"]
-        command_line = [*self.enter, *user, *unit["ExecStart"].split()]
-        return self.sandbox.server(
-            kind="ferrokeeper", start=False, cls=InstalledServer, command_line=command_line, config=self.path(CONFIG)
-        )
-
-
-@pytest.fixture(scope="module")
-def package(module_sandbox):
-    module_sandbox.run([ROOT / "docker/debian/build", module_sandbox.path], env={"FERROKEEPER": FERROKEEPER})
-    [file] = module_sandbox.path.glob("ferrokeeper_*.deb")
-    return file
+def service(system):
+    """The server as systemd would start it. It is not started yet."""
+    unit = dict(re.findall(r"(?m)^(\w+)=(.*)", system.path(UNIT).read_text()))
+    user = ["setpriv", f"--reuid={unit['User']}", f"--regid={unit['Group']}", "--init-groups"]
+    command_line = [*system.enter, *user, *unit["ExecStart"].split()]
+    return system.sandbox.server(
+        kind="ferrokeeper", start=False, cls=InstalledServer, command_line=command_line, config=system.path(CONFIG)
+    )
 
 
 @pytest.fixture(scope="module")
@@ -177,7 +128,7 @@ def test_package_never_starts_a_server(sandbox, package):
 @pytest.mark.root
 def test_service_from_start_to_removal(sandbox, package, subtests):
     system = System(sandbox).install(package)
-    server = system.service()
+    server = service(system)
     cli = ["ferrokeeper", "cli", "-server", server.connect_string]
 
     with subtests.test("starts"):

@@ -1,0 +1,45 @@
+"""A disposable copy of this machine, into which packages are installed."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+# The upper layer is a tmpfs because it cannot be on an overlay, and the machine's own root may be one.
+MOUNT_OVERLAY = """
+mount -t tmpfs tmpfs "$1"
+cd "$1"
+mkdir upper work root
+mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
+mount -t proc proc root/proc
+mount --rbind /dev root/dev
+exec chroot root sh -c 'echo mounted; exec sleep infinity'
+"""
+
+
+class System:
+    """An overlay of the root directory. Its mounts are private to a namespace that ends with the sandbox."""
+
+    def __init__(self, sandbox):
+        self.sandbox = sandbox
+        command = ["unshare", "--mount", "sh", "-ec", MOUNT_OVERLAY, "sh", sandbox.directory("overlay")]
+        holder = sandbox.spawn(command, stdout=subprocess.PIPE)
+        with holder.stdout:
+            assert holder.stdout.readline() == b"mounted\n", sandbox.log_tails()
+        self.root = Path(f"/proc/{holder.pid}/root")
+        self.enter = ["nsenter", f"--target={holder.pid}", "--mount", "--root", "--wd"]
+
+    def path(self, name):
+        return self.root / name.lstrip("/")
+
+    def run(self, *command, **options):
+        environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
+        return self.sandbox.run([*self.enter, *command], env=environment, **options)
+
+    def output(self, *command):
+        return self.run(*command).stdout.strip()
+
+    def install(self, package):
+        shutil.copyfile(package, self.path("/ferrokeeper.deb"))
+        # Without triggers, because man-db takes seconds to rebuild its index.
+        self.run("dpkg", "--no-triggers", "--force-depends", "--install", "/ferrokeeper.deb")
+        return self
