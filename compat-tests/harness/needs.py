@@ -80,12 +80,14 @@ NEEDS = {
         program("dockerd", "docker.io", "iptables"),
         program("ip", "iproute2"),
         program("docker-compose", "docker-compose"),
+        program("curl", "curl"),
         program("git", "git"),  # docker/release
         # Debian installs a dynamic busybox with its kernel, and the image needs a static one.
         succeeds("a static busybox", 'found=$(command -v busybox) && ! ldd "$found"', "busybox-static"),
         succeeds("MIT's GSSAPI library", "/sbin/ldconfig -p | grep -q libgssapi_krb5.so.2", "libgssapi-krb5-2"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
     ],
+    "aarch64": [program("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu"), program("qemu-aarch64", "qemu-user")],
     "systemd": [program("systemd-analyze", "systemd")],
     "micromamba": [program("micromamba")],
 }
