@@ -129,7 +129,11 @@ fn serve<Stop: Future<Output = ()>>(
     audit_start(config);
     match member.zip(inbox) {
         Some((member, inbox)) => member.begin(inbox, listeners),
-        None => tracing::info!("serving as a standalone server: {listeners}"),
+        None => {
+            // Testcontainers waits for this line of Java's, after the AdminServer's.
+            tracing::info!("PrepRequestProcessor (sid:0) started");
+            tracing::info!("serving as a standalone server: {listeners}");
+        }
     }
     systemd.ready(&status);
 
