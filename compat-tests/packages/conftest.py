@@ -2,7 +2,8 @@
 
 import pytest
 
-from harness.project import FERROKEEPER, ROOT, lock
+from harness import java
+from harness.project import FERROKEEPER, ROOT, TESTS, lock
 from harness.sandbox import Sandbox
 from packages.docker import Docker, start_engine
 
@@ -34,6 +35,21 @@ def image(docker_environment):
         docker = Docker(sandbox, docker_environment)
         tag = docker.tag("test")
         docker.run([ROOT / "docker/build", tag], env={"FERROKEEPER": FERROKEEPER})
+        yield tag
+
+
+@pytest.fixture(scope="session")
+def java_image(docker_environment):
+    """The tag of a stand-in for the official image of ZooKeeper 3.9, whose metrics existing dashboards use."""
+    # Not every release has its exporter on Maven Central.
+    exporter = "org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4"
+    classpath = java.release_classpath(
+        "zookeeper-monitored", java.VERSIONS["java-3.9"], exporter, *java.JETTY_9, f"{java.JACKSON}:2.18.1"
+    )
+    with Sandbox("java-image") as sandbox:
+        docker = Docker(sandbox, docker_environment)
+        tag = docker.tag("java")
+        docker.run([TESTS / "packages/containers/java-image", tag, classpath])
         yield tag
 
 

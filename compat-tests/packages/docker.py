@@ -74,7 +74,7 @@ class Docker:
     def tag(self, name):
         """A unique tag for an image that the caller builds."""
         tag = f"ferrokeeper:{name}-{os.getpid()}"
-        self.sandbox.on_close(lambda: self("image", "rm", "--force", tag, check=False))
+        self.sandbox.on_close(lambda: self("image", "rm", "--force", tag, f"{tag}-plain", check=False))
         return tag
 
     def network(self):
@@ -120,8 +120,9 @@ class Container:
         return json.loads(self.docker("inspect", "--format={{json .State}}", self))
 
     def log(self):
-        """The standard error stream, to which the server and the entry point log."""
-        return self.docker.run(["docker", "logs", self]).stderr
+        """What the entry point wrote to standard error, then what the server wrote to standard output."""
+        done = self.docker.run(["docker", "logs", self])
+        return done.stderr + done.stdout
 
     def address(self):
         """The published client port. It changes with every start."""
@@ -133,6 +134,15 @@ class Container:
     def wait_serving(self):
         """Waits until a client gets a session."""
         self.client().stop()
+
+    def wait_probe(self, command):
+        """Waits until a health check succeeds."""
+
+        def succeeds():
+            assert self.state()["Running"], self.log()
+            return self.succeeds("sh", "-c", command)
+
+        eventually(command, succeeds, interval=POLL_INTERVAL)
 
     def wait_exit(self):
         return int(self.docker("wait", self))

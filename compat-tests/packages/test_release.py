@@ -2,10 +2,10 @@
 
 import platform
 import re
-import shutil
 
 import pytest
 
+from harness.ports import free_port
 from harness.project import ROOT, TARGET
 from harness.waiting import eventually
 from packages.docker import POLL_INTERVAL, Docker
@@ -84,7 +84,7 @@ class TestRelease:
     @pytest.mark.root
     def test_version_names_the_commit(self, sandbox, release, root):
         unpack_archive(sandbox, release, root)
-        version = sandbox.run(["chroot", root, "/ferrokeeper", "--version"]).stdout.strip()
+        version = sandbox.run(["chroot", root, "/bin/ferrokeeper", "--version"]).stdout.strip()
         if (ROOT / ".git").exists():
             commit = sandbox.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT).stdout.strip()
             assert re.search(rf" \({commit}.*, 20\d\d-\d\d-\d\d\)$", version)
@@ -95,8 +95,21 @@ class TestRelease:
     def test_archive_serves(self, sandbox, release, root):
         unpack_archive(sandbox, release, root)
         assert_has_notices(root)
-        shutil.copy(ROOT / "docker/debian/zoo.cfg", root)
-        assert_serves(sandbox, root, "/ferrokeeper", "zoo.cfg")
+        assert_serves(sandbox, root, "/bin/ferrokeeper", "conf/zoo_sample.cfg")
+
+    def test_scripts_of_the_archive_need_no_variables(self, sandbox, release):
+        home, port = sandbox.directory("any where"), free_port()
+        unpack_archive(sandbox, release, home)
+        sample = (home / "conf/zoo_sample.cfg").read_text()
+        (home / "conf/zoo.cfg").write_text(f"{sample}dataDir={home}/data\nclientPort={port}\n")
+        run = lambda script, *arguments: sandbox.run(["env", "-i", home / "bin" / script, *arguments]).stdout
+        run("zkServer.sh", "start")
+        assert_reads_its_write(run, "zkCli.sh", "-waitforconnection", "-server", f"127.0.0.1:{port}")
+        assert "Mode: standalone" in run("zkServer.sh", "status")
+        run("zkServer.sh", "stop")
+        [log] = home.glob("logs/*.out")
+        assert "Exiting normally" in log.read_text()
+        assert (home / "bin/java").samefile(home / "bin/ferrokeeper")
 
     @pytest.mark.root
     def test_debian_package_serves(self, sandbox, release, root):

@@ -4,8 +4,13 @@
 # decides the directories. Variables decide them only where there is no data.
 set -euo pipefail
 
+# Bitnami's command and Confluent's are links to this script.
+[ ! "${1:-}" -ef "$0" ] || shift
 [ "$#" -gt 0 ] || set -- zkServer.sh start-foreground
+program=${1##*/}
 stop() { echo "$*" >&2; exit 2; }
+# A shell still starts, so that the operator can look at the volumes.
+stop_server() { [ "$program" != zkServer.sh ] || stop "$@"; }
 
 # Bitnami's variables may name a file with the value. Those of key stores and logs name files as well.
 for name in $(compgen -e | grep -E '^(ZOO_.*|JVMFLAGS)_FILE$' | grep -vE 'STORE_FILE$|^ZOO_LOG_FILE$'); do
@@ -18,10 +23,23 @@ done
 if [[ "${ZOOKEEPER_CLIENT_PORT:-}${ZOOKEEPER_SECURE_CLIENT_PORT:-}" =~ ^[0-9]+$ ]]; then
   IMAGE=confluent default=/var/lib/zookeeper/data
   export JVMFLAGS="${JVMFLAGS:-} ${KAFKA_OPTS:-}"
+  unset KAFKA_OPTS
 elif [ -n "${ALLOW_ANONYMOUS_LOGIN:-}${ZOO_ENABLE_AUTH:-}" ] || grep -q ' /bitnami' /proc/self/mounts; then
   IMAGE=bitnami default=/bitnami/zookeeper/data
 else
   IMAGE=official default=/data
+fi
+
+if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
+  if [ ! -w "$ZOO_CONF_DIR" ]; then
+    # A read-only container. The host's name is in the path because containers may share /dev/shm.
+    ZOOCFGDIR=$ZOO_FALLBACK_DIR/$(uname -n)
+    mkdir -p "$ZOOCFGDIR"
+    for file in "$ZOO_CONF_DIR"/*; do [ ! -f "$file" ] || cp "$file" "$ZOOCFGDIR"; done
+    ZOO_CONF_DIR=$ZOOCFGDIR
+  fi
+  # Files that are mounted for wurstmeister/zookeeper.
+  for file in /opt/zookeeper-3*/conf/*; do [ ! -f "$file" ] || ln -sf "$file" "$ZOO_CONF_DIR"; done
 fi
 
 setting() { sed -n "s/[[:space:]]*$//; s/^ *$1 *[=:] *//p" "$ZOO_CONF_DIR/zoo.cfg" | tail -n 1; }
@@ -30,42 +48,63 @@ has_data() {
   [ -e "$1/ferrokeeper/state" ] || compgen -G "$1/version-2/snapshot.*" > /dev/null ||
     { [ -d "$1/version-2" ] && [ "$1" != "${ZOO_DATA_LOG_DIR:-}" ]; }
 }
+has_log() { [ -d "$1/ferrokeeper/log" ] || compgen -G "$1/version-2/log.*" > /dev/null; }
 
-if [ -f "$ZOO_CONF_DIR/zoo.cfg" ] && has_data "$(setting dataDir)"; then
-  ZOO_DATA_DIR=$(setting dataDir) ZOO_DATA_LOG_DIR=$(setting dataLogDir)
-  : "${ZOO_DATA_LOG_DIR:=$ZOO_DATA_DIR}"
-elif [ "$ZOO_DATA_DIR" = /data ] || ! has_data "$ZOO_DATA_DIR"; then
-  # The image itself sets the variable to /data.
-  [ "$ZOO_DATA_DIR" = /data ] || default=$ZOO_DATA_DIR
-  found=
-  for dir in /data /bitnami/zookeeper/data /var/lib/zookeeper/data /opt/zookeeper-3*/data; do
-    if ! has_data "$dir" || [ "$dir" -ef "$found" ]; then continue; fi
-    [ -z "$found" ] || [ "$1" != zkServer.sh ] || stop "there is data in both $found and $dir: unmount one of them"
+# locate TEST DEFAULT DIRECTORY...: prints the one directory that passes the test, or else the default.
+locate() {
+  local dir found=
+  for dir in "${@:3}"; do
+    if ! "$1" "$dir" || [ "$dir" -ef "$found" ]; then continue; fi
+    [ -z "$found" ] || stop_server "there is data in both $found and $dir: unmount one of them"
     found=$dir
   done
-  ZOO_DATA_DIR=${found:-$default}
-  [ "$ZOO_DATA_DIR" = "$default" ] || echo "using the data in $ZOO_DATA_DIR, because $default has none" >&2
+  [ "${found:-$2}" = "$2" ] || echo "found data in $found, and none in $2" >&2
+  echo "${found:-$2}"
+}
+
+data_dirs=(/data /bitnami/zookeeper/data /var/lib/zookeeper{,/data} /opt/zookeeper-3*/data)
+if [ -f "$ZOO_CONF_DIR/zoo.cfg" ] && [ -n "$(setting dataDir)" ]; then
+  ZOO_DATA_DIR=$(setting dataDir) ZOO_DATA_LOG_DIR=$(setting dataLogDir)
+  has_data "$ZOO_DATA_DIR" || [ "$(locate has_data "$ZOO_DATA_DIR" "${data_dirs[@]}")" = "$ZOO_DATA_DIR" ] ||
+    stop_server "the server would start empty: correct dataDir in $ZOO_CONF_DIR/zoo.cfg, or unmount that data"
+  : "${ZOO_DATA_LOG_DIR:=$ZOO_DATA_DIR}"
+else
+  # The image itself sets the variable to /data.
+  if [ "$ZOO_DATA_DIR" = /data ]; then
+    ZOO_DATA_DIR=$(locate has_data "$default" "${data_dirs[@]}")
+  elif ! has_data "$ZOO_DATA_DIR"; then
+    ZOO_DATA_DIR=$(locate has_data "$ZOO_DATA_DIR" "${data_dirs[@]}")
+  fi
+  case $IMAGE:$ZOO_DATA_DIR in
+    *:/data) default=/datalog ;;
+    confluent:/var/lib/zookeeper/data) default=/var/lib/zookeeper/log ;;
+    bitnami:* | *:/bitnami/* | *:/opt/zookeeper-3*/data) default=$ZOO_DATA_DIR ;;
+    *) default=/datalog ;;
+  esac
+  has_log "${ZOO_DATA_LOG_DIR:=$default}" ||
+    ZOO_DATA_LOG_DIR=$(locate has_log "$ZOO_DATA_LOG_DIR" "$ZOO_DATA_DIR" /datalog /var/lib/zookeeper/{log,datalog})
 fi
-case $IMAGE:$ZOO_DATA_DIR in
-  *:/data) default=/datalog ;;
-  confluent:/var/lib/zookeeper/data) default=/var/lib/zookeeper/log ;;
-  bitnami:* | *:/bitnami/* | *:/opt/zookeeper-3*/data) default=$ZOO_DATA_DIR ;;
-  *) default=/datalog ;;
-esac
-# A transaction log on Confluent's volume wins over another image's variables.
-logs=/var/lib/zookeeper/log
-if [ "$ZOO_DATA_DIR" = /var/lib/zookeeper/data ] && [[ -d $logs/version-2 || -d $logs/ferrokeeper ]]; then
-  ZOO_DATA_LOG_DIR=$logs
-fi
-export IMAGE ZOO_DATA_DIR ZOO_DATA_LOG_DIR="${ZOO_DATA_LOG_DIR:-$default}"
+export IMAGE ZOO_DATA_DIR ZOO_DATA_LOG_DIR
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
 
-if [ "$1" = zkServer.sh ] && [ "$(id -u)" = 0 ]; then
-  # Volumes that the engine made belong to root. What is on them already may belong to anybody.
-  chown -R zookeeper:zookeeper "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR" "$ZOO_CONF_DIR" 2> /dev/null ||
-    echo "cannot change the owner of everything in $ZOO_DATA_DIR, $ZOO_DATA_LOG_DIR, $ZOO_LOG_DIR, $ZOO_CONF_DIR" >&2
-  # shellcheck disable=SC2016 # The shell that su starts expands these.
-  exec su -m -s /bin/sh -c 'exec "$0" "$@"' zookeeper "$0" "$@"
+if [ "$program" = zkServer.sh ] && [ "$(id -u)" = 0 ]; then
+  # The server runs as the owner of the data, so that the old image can use the volume again.
+  owner=1000:1000
+  [[ $ZOO_DATA_DIR != /bitnami/* ]] || owner=1001:0
+  for dir in "$ZOO_DATA_DIR"/{ferrokeeper,version-2}; do
+    [[ ! -d $dir || -O $dir ]] || owner=$(stat -L -c %u:%g "$dir")
+  done
+  as_owner=(setpriv --reuid "${owner%:*}" --regid "${owner#*:}" --clear-groups)
+  if "${as_owner[@]}" true 2> /dev/null; then
+    # Volumes that the engine made belong to root.
+    chown -R "$owner" "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR" "$ZOO_CONF_DIR" 2> /dev/null ||
+      echo "cannot change the owner of everything in $ZOO_DATA_DIR, $ZOO_DATA_LOG_DIR, $ZOO_LOG_DIR, $ZOO_CONF_DIR" >&2
+    exec "${as_owner[@]}" "$0" "$@"
+  fi
+  # Without capabilities, root is a user like any other.
+  for dir in "$ZOO_DATA_DIR"/{ferrokeeper,version-2}; do
+    [[ ! -d $dir || -O $dir ]] || stop "$dir belongs to $owner, and this container may not change its user: set its user to $owner"
+  done
 fi
 
 # Log4j's levels.
@@ -79,13 +118,5 @@ if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
   mv "$ZOO_CONF_DIR/zoo.cfg.new" "$ZOO_CONF_DIR/zoo.cfg"
 fi
 [ -f "$ZOO_DATA_DIR/myid" ] || echo "${ZOO_MY_ID:-${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-1}}}" > "$ZOO_DATA_DIR/myid"
-
-# A volume that a Java server filled is taken over once; its files stay as they are.
-if [ "$1" = zkServer.sh ] &&
-  [ -n "$(ls "$ZOO_DATA_DIR"/version-2/snapshot.* "$ZOO_DATA_LOG_DIR"/version-2/log.* 2> /dev/null)" ] &&
-  { [ ! -e "$ZOO_DATA_DIR/ferrokeeper/state" ] || [ -e "$ZOO_DATA_DIR/ferrokeeper/importing" ]; }; then
-  echo "taking over the data of the Java server in $ZOO_DATA_DIR" >&2
-  ferrokeeper import "$ZOO_CONF_DIR/zoo.cfg"
-fi
 
 exec "$@"

@@ -1,9 +1,6 @@
 #!/bin/sh
 # The client under the name that scripts call.
-conf=${ZOOCFGDIR:-/etc/zookeeper/conf}
+bin=$(dirname "$(readlink -f "$0")")
 # shellcheck source=/dev/null
-[ ! -f "$conf/zookeeper-env.sh" ] || . "$conf/zookeeper-env.sh"
-# shellcheck source=/dev/null
-[ ! -f "$conf/java.env" ] || . "$conf/java.env"
-export JVMFLAGS CLIENT_JVMFLAGS
-exec "${FERROKEEPER:-ferrokeeper}" cli "$@"
+. "$bin/environment.sh"
+exec "$FERROKEEPER" cli "$@"

@@ -1,40 +1,30 @@
 #!/bin/sh
 # The verbs of ZooKeeper's script of this name, for the scripts, units and images that call it.
-set -u
 
 usage() {
   echo "Usage: $0 [--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd} [config-file]" >&2
   exit 1
 }
 
-: "${FERROKEEPER:=ferrokeeper}"
-conf=${ZOOCFGDIR:-/etc/zookeeper/conf}
 if [ "${1:-}" = --config ]; then
   [ $# -ge 2 ] || usage
-  conf=$2
+  export ZOOCFGDIR="$2"
   shift 2
 fi
 [ $# -ge 1 ] || usage
 verb=$1
 shift
 
-# settings FILE: what ZooKeeper's scripts read beside the configuration: zookeeper-env.sh for themselves, java.env for a JVM,
-# -D among it.
-settings() {
-  set +u
-  # shellcheck source=/dev/null
-  [ ! -f "$conf/$1" ] || . "$conf/$1"
-  set -u
-}
-settings zookeeper-env.sh
+bin=$(dirname "$(readlink -f "$0")")
+# shellcheck source=/dev/null
+. "$bin/environment.sh"
+set -u
 case ${1:-} in
-  "") file=$conf/${ZOOCFG:-zoo.cfg} ;;
+  "") file=${conf:?}/${ZOOCFG:-zoo.cfg} ;;
   */*) file=$1 ;;
   *) file=$conf/$1 ;;
 esac
-settings java.env
 [ -z "${ZOO_DATADIR_AUTOCREATE_DISABLE:-}" ] || JVMFLAGS="-Dzookeeper.datadir.autocreate=false ${JVMFLAGS:-}"
-export JVMFLAGS SERVER_JVMFLAGS
 
 # The last value of a key, as the server takes it.
 value() {
@@ -66,7 +56,7 @@ start() {
   # The server makes its directory as well, but later.
   [ -n "${ZOO_DATADIR_AUTOCREATE_DISABLE:-}" ] || mkdir -p "$(dirname "$(pid_file)")"
   mkdir -p "${ZOO_LOG_DIR:-.}"
-  out=${ZOO_LOG_DIR:-.}/zookeeper-${USER:-$(id -un)}-server-$(hostname).out
+  out=${ZOO_LOG_DIR:-.}/zookeeper-${USER:-$(id -un)}-server-$(uname -n).out
   printf 'Starting zookeeper ... '
   nohup "$FERROKEEPER" server "$file" > "$out" 2>&1 < /dev/null &
   pid=$!
@@ -96,9 +86,13 @@ stop() {
 }
 
 [ "$verb" = version ] || echo "Using config: $file" >&2
+# Only the image has this script.
+if [ "${verb%-foreground}" = start ] && [ -x "$bin/check-volumes.sh" ]; then
+  "$bin/check-volumes.sh" "$(value dataDir)" "$(value dataLogDir)" || exit
+fi
 case $verb in
   start) start ;;
-  start-foreground) exec "$FERROKEEPER" server "$file" ;;
+  start-foreground) exec "$FERROKEEPER" server "$file" 2>&1 ;; # Java logs to standard output.
   stop) stop ;;
   restart) stop; start ;;
   status) exec "$FERROKEEPER" status "$file" ;;

@@ -12,7 +12,8 @@ keys="tickTime initLimit syncLimit maxClientCnxns maxCnxns minSessionTimeout max
   quorumListenOnAllIPs electionAlg cnxTimeout leaderServes syncEnabled preAllocSize snapCount forceSync
   fsync.warningthresholdms autopurge.purgeInterval autopurge.snapRetainCount jute.maxbuffer skipACL
   4lw.commands.whitelist admin.enableServer admin.serverAddress admin.serverPort admin.idleTimeout admin.commandURL
-  serverCnxnFactory authProvider.x509 authProvider.sasl X509AuthenticationProvider.superUser sslQuorum"
+  serverCnxnFactory X509AuthenticationProvider.superUser sslQuorum
+  requireClientAuthScheme jaasLoginRenew"
 for key in authProvider clientAuth ciphersuites enabledProtocols hostnameVerification crl ocsp \
   handshakeDetectionTimeoutMillis context.supplier.class {keyStore,trustStore}.{location,password,type}; do
   keys+=" ssl.$key ssl.quorum.$key"
@@ -63,10 +64,12 @@ case $IMAGE in
   official)
     config=([tickTime]=2000 [initLimit]=5 [syncLimit]=2 [maxClientCnxns]=60 [standaloneEnabled]=true
       [autopurge.snapRetainCount]=3 [autopurge.purgeInterval]=0 [admin.enableServer]=true)
-    : "${ZOO_SERVERS:=server.1=localhost:2888:3888;2181}" ;;
+    # Kubernetes sets ZOO_PORT=tcp://... for a service called zoo.
+    [[ ${ZOO_PORT:-} == +([0-9]) ]] && port=$ZOO_PORT || port=2181
+    : "${ZOO_SERVERS:=server.1=localhost:2888:3888;$port}" ;;
   bitnami)
     config=([tickTime]=2000 [initLimit]=10 [syncLimit]=5 [maxClientCnxns]=60 [clientPort]=2181
-      [admin.enableServer]=false [4lw.commands.whitelist]='srvr, mntr') ;;
+      [admin.enableServer]=true [4lw.commands.whitelist]='srvr, mntr') ;;
   confluent)
     config=([initLimit]=10 [syncLimit]=5 [admin.enableServer]=true) ;;
 esac
@@ -83,7 +86,8 @@ for name in $(compgen -e); do
     ZOO_CFG_*) key=${name#ZOO_CFG_} config[${key//_/.}]=$value ;;
     ZOO_@(MY|SERVER)_ID | ZOOKEEPER_SERVER_ID | ZOO_*_DIR | ZOOCFG* | KAFKA_OPTS) ;;
     ZOO_@(LOG_LEVEL|LOG4J_PROP|HC_TIMEOUT) | ZOOKEEPER_LOG4J_ROOT_LOGLEVEL) ;;
-    ZOO_SERVERS | ZOOKEEPER_@(SERVERS|GROUPS|WEIGHTS)) ;;
+    ZOO_@(SERVERS|PORT) | ZOOKEEPER_@(SERVERS|GROUPS|WEIGHTS|SASL_ENABLED)) ;;
+    ZOOKEEPER_AUTH_PROVIDER_*) key=${name#*PROVIDER_} config[authProvider.${key,,}]=$value ;;
     ZOO_ENABLE_PROMETHEUS_METRICS | ZOO_PROMETHEUS_METRICS_PORT_NUMBER) ;;
     ZOO_ENABLE_?(QUORUM_)AUTH | ZOO_@(CLIENT|QUORUM_LEARNER)_@(USER|PASSWORD) | ZOO_?(QUORUM_)SERVER_@(USERS|PASSWORDS)) ;;
     ZOO_TLS_@(PORT_NUMBER|CLIENT_AUTH|QUORUM_CLIENT_AUTH|@(CLIENT|QUORUM)_@(ENABLE|*STORE_@(FILE|TYPE|PASSWORD)))) ;;
@@ -103,6 +107,17 @@ for name in $(compgen -e); do
     KAFKA_* | ZK_SERVER_HEAP) say "$name has no effect here" ;;
   esac
 done
+
+# Only the official image of 3.4 serves clients with such variables.
+is_3_4=
+if [[ $IMAGE == official && $ZOO_SERVERS != *';'* && -z ${config[clientPort]:-}${config[secureClientPort]:-} ]]; then
+  config[clientPort]=$port
+  is_3_4=yes
+fi
+# That release answers these commands by default.
+if [[ ($is_3_4 || $ZOO_DATA_DIR == /opt/zookeeper-3.4*) && ${JVMFLAGS:-}${SERVER_JVMFLAGS:-} != *4lw.commands* ]]; then
+  : "${config[4lw.commands.whitelist]:=conf,cons,crst,dump,envi,gtmk,isro,mntr,ruok,srst,srvr,stat,stmk,wchs}"
+fi
 
 if is_on ZOO_ENABLE_PROMETHEUS_METRICS; then
   config[metricsProvider.className]=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider

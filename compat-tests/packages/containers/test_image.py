@@ -5,6 +5,7 @@ Covers their variables, volumes and users, docker/compose.yaml and docker/kubern
 
 import contextlib
 import json
+import re
 import sys
 
 import pytest
@@ -31,7 +32,7 @@ def test_standalone_without_variables(docker, image):
     zk.stop()
     assert container.mode() == "standalone"
     pid, user, program, *_ = container.exec("ps", "-o", "pid,user,args").splitlines()[1].split()
-    assert (pid, user[:8], program) == ("1", "zookeepe", "ferrokeeper")  # ps truncates the user's name.
+    assert (pid, user[:8], program) == ("1", "zookeepe", "/usr/bin/ferrokeeper")  # ps truncates the user's name.
     # Test tools wait for this line.
     eventually("the port in the log", lambda: "binding to port" in container.log(), interval=POLL_INTERVAL)
     eventually("the health check", lambda: container.state()["Health"]["Status"] == "healthy", interval=POLL_INTERVAL)
@@ -42,9 +43,40 @@ def test_standalone_without_variables(docker, image):
     assert container.client().get("/kept")[0] == b"value"
 
 
-def test_unprivileged_user_and_read_only_root(docker, image):
-    container = docker.start(image, "--user=1000", "--read-only", "--tmpfs=/conf:uid=1000", "--cap-drop=ALL")
-    container.client().create("/a")
+@pytest.mark.parametrize("options", ["--read-only", "--cap-drop=ALL", "--user=1000 --read-only --cap-drop=ALL"])
+def test_restricted_container(docker, image, options):
+    container = docker.start(image, *options.split())
+    container.wait_probe("zkServer.sh status")
+    container.exec("zkCli.sh", "create", "/a")
+    docker("restart", container)
+    container.wait_probe("zkCli.sh stat /a")
+
+
+def test_lines_that_testcontainers_waits_for(docker, image):
+    container = docker.start(image, env={"ALLOW_ANONYMOUS_LOGIN": "yes"})
+    lines = r"(?s)Started AdminServer.*PrepRequestProcessor \(sid:0\) started"
+    eventually("the lines on stdout", lambda: re.search(lines, docker("logs", container)), interval=POLL_INTERVAL)
+    assert container.mode() == "standalone"
+
+
+def test_health_checks_of_confluent(sandbox, docker, image):
+    jaas = sandbox.path / "jaas.conf"
+    jaas.write_text('Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_kafka="secret"; };')
+    provider = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+    variables = {
+        "ZOOKEEPER_CLIENT_PORT": 2181,
+        "ZOOKEEPER_AUTH_PROVIDER_1": provider,
+        "ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME": "sasl",
+        "KAFKA_OPTS": "-Djava.security.auth.login.config=/jaas.conf",
+    }
+    # Many compose files have this volume, although Confluent's image writes nothing to it.
+    parent = f"--volume={sandbox.directory('parent')}:/var/lib/zookeeper"
+    container = docker.start(image, f"--volume={jaas}:/jaas.conf:ro", parent, env=variables)
+    container.wait_probe("cub zk-ready localhost:2181 5")
+    assert not container.succeeds("cub", "zk-ready", "localhost:2182", "1")
+    assert container.exec("zookeeper-shell", "localhost:2181", "ls", "/").endswith("[zookeeper]")
+    assert not container.succeeds("zookeeper-shell", "localhost:2181", "ls", "/missing")
+    assert f"authProvider.1={provider}" in container.config()
 
 
 def test_gssapi_library_loads(docker, image):
@@ -177,6 +209,11 @@ def test_volume_and_variables_of_bitnami(sandbox, docker, image):
     volume = sandbox.directory("volume")
     mount = f"--volume={volume}:/bitnami/zookeeper"
     stat = fill_with_java(docker, volume / "data", volume / "data")
+    sandbox.run(["chown", "-R", "1001:0", volume])
+
+    powerless = docker.start(image, mount, "--cap-drop=ALL")
+    assert powerless.wait_exit() == 2
+    assert "set its user to 1001:0" in powerless.log()
 
     # As in a compose file.
     limit = sandbox.path / "limit"
@@ -197,7 +234,8 @@ def test_volume_and_variables_of_bitnami(sandbox, docker, image):
     assert_imports_once(docker, container, stat)
     assert set(container.config()) == {
         "4lw.commands.whitelist=srvr, mntr",
-        "admin.enableServer=false",
+        "admin.enableServer=true",
+        "admin.serverAddress=0.0.0.0",
         "autopurge.purgeInterval=1",
         "clientPort=2181",
         "dataDir=/bitnami/zookeeper/data",
@@ -212,10 +250,13 @@ def test_volume_and_variables_of_bitnami(sandbox, docker, image):
     }
     assert "ZOO_HEAP_SIZE has no effect here" in container.log()
     container.exec("/opt/bitnami/scripts/zookeeper/healthcheck.sh")
+    # SigNoz's health check.
+    container.exec("sh", "-c", "curl -s -m 60 http://localhost:8080/commands/ruok | grep error | grep null")
+    docker("stop", container)
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in volume.rglob("*")} == {(1001, 0)}
     container.remove()
 
     # As in Bitnami's chart.
-    sandbox.run(["chown", "-R", "1001:0", volume])
     config = sandbox.path / "zoo.cfg"
     config.write_text("dataDir=/bitnami/zookeeper/data\nclientPort=2181\ntickTime=1234\n")
     options = ["--user=1001", "--read-only", "--cap-drop=ALL", "--entrypoint=bash"]
@@ -266,8 +307,8 @@ def test_volumes_and_variables_of_confluent(sandbox, docker, image):
     "data_dir, log_dir, variables",
     [
         ("/data", "/datalog", {"ALLOW_ANONYMOUS_LOGIN": "yes"}),
-        ("/data", "/datalog", {"ZOOKEEPER_CLIENT_PORT": "2181"}),
-        ("/bitnami/zookeeper/data", None, {"ZOOKEEPER_CLIENT_PORT": "2181"}),
+        ("/data", "/datalog", {"ZOOKEEPER_CLIENT_PORT": "2181", "ZOO_DATA_LOG_DIR": "/stray"}),
+        ("/bitnami/zookeeper/data", None, {"ZOOKEEPER_CLIENT_PORT": "2181", "ZOO_DATA_LOG_DIR": "/datalog"}),
         ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log", {"ZOO_DATA_LOG_DIR": "/datalog"}),
         ("/opt/zookeeper-3.4.13/data", None, {}),
         ("/own", None, {"ALLOW_ANONYMOUS_LOGIN": "yes", "ZOO_DATA_DIR": "/own"}),
@@ -278,8 +319,52 @@ def test_data_decides_the_directories(sandbox, docker, image, data_dir, log_dir,
     data = sandbox.directory("data")
     logs = sandbox.directory("logs") if log_dir else data
     stat = fill_with_java(docker, data, logs)
+    if "3.4" in data_dir:
+        (data / "version-2/snapshot.0").unlink()  # That release writes no snapshot at its first start.
     mounts = {f"--volume={data}:{data_dir}", f"--volume={logs}:{log_dir or data_dir}"}
     assert_imports_once(docker, docker.start(image, *mounts, env=variables), stat)
+
+
+# Like Altinity's manifests for ClickHouse, this command replaces the entry point.
+OWN_COMMAND = """
+top=/var/lib/zookeeper &&
+printf '%s\\n' clientPort=2181 initLimit=300 syncLimit=10 standaloneEnabled=false dataDir=$top/data \\
+  dataLogDir=$top/datalog "server.1=$(hostname -s).$(hostname -d):2888:3888" group.1=1 weight.1=10 > /conf/zoo.cfg &&
+echo 'JVMFLAGS="-Xmx4G -Djute.maxbuffer=8388608"' > /conf/java.env &&
+mkdir -pv $top/data $top/datalog &&
+chown -Rv zookeeper $top/data $top/datalog &&
+echo 1 > $top/data/myid &&
+zkServer.sh start-foreground
+"""
+
+
+@pytest.mark.java
+@pytest.mark.root
+def test_own_command_with_a_volume_at_var_lib_zookeeper(sandbox, docker, image):
+    volume = sandbox.directory("volume")
+    stat = fill_with_java(docker, volume / "data", volume / "datalog")
+    sandbox.run(["chown", "-R", "1000:1000", volume])
+    options = [f"--volume={volume}:/var/lib/zookeeper", "--user=1000", "--hostname=zk-0.zk.test", "--entrypoint=bash"]
+
+    hidden = docker.start(image, *options, command=["-c", OWN_COMMAND])
+    assert hidden.wait_exit() == 2
+    assert "append -plain to the image's tag" in hidden.log()
+
+    container = docker.start(f"{image}-plain", *options, command=["-c", OWN_COMMAND])
+    container.wait_probe("./bin/zkCli.sh ls /")
+    assert_imports_once(docker, container, stat)
+    docker("stop", container)
+    assert container.state()["ExitCode"] == 0, "only a clean stop leaves the data for Java"
+
+
+def test_zoo_cfg_that_misses_the_data_prevents_the_start(sandbox, docker, image):
+    volume = sandbox.directory("volume")
+    (volume / "data/version-2").mkdir(parents=True)
+    (volume / "conf").mkdir()
+    (volume / "conf/zoo.cfg").write_text("dataDir=/data\nclientPort=2181\n")
+    container = docker.start(image, f"--volume={volume}:/opt/zookeeper-3.4.13")
+    assert container.wait_exit() == 2
+    assert "found data in /opt/zookeeper-3.4.13/data, and none in /data" in container.log()
 
 
 def test_data_in_two_places_prevents_the_start(sandbox, docker, image):
@@ -346,6 +431,39 @@ def test_ensemble_of_confluent(docker, image):
     shared = {"ZOOKEEPER_SERVERS": ";".join(f"{host}:2888:3888" for host in HOSTS), "ZOOKEEPER_CLIENT_PORT": 2181}
     members = start_three(docker, image, lambda sid, _: {"ZOOKEEPER_SERVER_ID": sid, **shared})
     docker.client(*(member.address() for member in members)).create("/a")
+
+
+def test_ensemble_with_the_variables_of_3_4(docker, image):
+    servers = " ".join(f"server.{sid}={host}:2888:3888" for sid, host in enumerate(HOSTS, 1))
+    members = start_three(docker, image, lambda sid, _: {"ZOO_MY_ID": sid, "ZOO_SERVERS": servers, "ZOO_PORT": 2190})
+    assert members[0].exec("sh", "-c", "echo ruok | nc localhost 2190") == "imok"
+
+
+@pytest.mark.java
+@pytest.mark.parametrize("hosts", [HOSTS[:1], HOSTS], ids=["standalone", "ensemble"])
+def test_compose_switches_from_java_and_back_by_the_name_of_the_image(sandbox, docker, image, java_image, hosts):
+    """The volumes are anonymous. Each server of each phase must have the writes of all earlier phases."""
+    servers = " ".join(f"server.{sid}={host}:2888:3888;2181" for sid, host in enumerate(hosts, 1))
+    shared = {"image": "${IMAGE}", "ports": ["127.0.0.1::2181"], "stop_grace_period": f"{PATIENCE}s"}
+    services = {
+        host: shared | {"hostname": host, "environment": {"ZOO_MY_ID": sid, "ZOO_SERVERS": servers}}
+        for sid, host in enumerate(hosts, 1)
+    }
+    file = sandbox.path / "compose.json"
+    file.write_text(json.dumps({"version": "3.1", "services": services}))
+    compose = Compose(docker, file)
+
+    written = {}
+    for phase, name in enumerate([java_image, image, java_image, image]):
+        compose.env = {"IMAGE": name}
+        compose("up", "--detach")
+        for host in hosts:
+            zk = compose.container(host).client()
+            path = f"/{phase}-{host}"
+            zk.retry(zk.ensure_path, path)
+            assert {each: zk.retry(zk.exists, each) for each in written} == written
+            written[path] = zk.retry(zk.exists, path)
+            zk.stop()
 
 
 def test_compose_file(docker, image):

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from harness import java
 from harness.ports import free_port
 from harness.project import ROOT
 from harness.server import four_letter
@@ -85,10 +84,8 @@ MAY_BE_ZERO = {
 }
 
 
-def test_dashboard_and_alerts_survive_the_switch_from_java(sandbox, docker, image):
+def test_dashboard_and_alerts_survive_the_switch_from_java(sandbox, docker, image, java_image):
     sandbox.run(["promtool", "check", "rules", RULES])
-    java_image = docker.tag("java")
-    docker.run([HERE / "java-image", java_image, exporter_classpath()])
     project = Project(docker)
 
     project.up(java_image)
@@ -114,14 +111,6 @@ def test_dashboard_and_alerts_survive_the_switch_from_java(sandbox, docker, imag
     for mode, exposition in project.expositions().items():
         compare_expositions(sandbox, java_expositions[mode], exposition)
     trigger_alerts(project, prometheus)
-
-
-def exporter_classpath():
-    """ZooKeeper 3.9, whose metrics existing dashboards use. Not every release has its exporter on Maven Central."""
-    exporter = "org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4"
-    return java.release_classpath(
-        "zookeeper-monitored", java.VERSIONS["java-3.9"], exporter, *java.JETTY_9, f"{java.JACKSON}:2.18.1"
-    )
 
 
 class Project:
