@@ -6,7 +6,13 @@ on:
 permissions:
   contents: read
 jobs:
+  # The steps of .ci/run, side by side.
   test:
+    name: ${{ matrix.tier }}
+    strategy:
+      fail-fast: false
+      matrix:
+        tier: [style, standard, extended]
     runs-on: ubuntu-24.04
     # The tests install Debian 12's packages, create namespaces and start a Docker engine.
     container:
@@ -17,9 +23,5 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - run: .ci/run
+      - uses: ./.github/actions/setup
+      - run: compat-tests/run ${{ matrix.tier }}
