@@ -5,7 +5,6 @@
 #
 #   (empty)   the server of zoo.cfg is running
 #   stopped   the server is stopped, and has data
-#   java      the server is stopped, and its data is in Java's format
 #
 # The processes that the example starts end with this one.
 set -euo pipefail
@@ -21,12 +20,7 @@ done
 ferrokeeper cli --quiet create /before "a value"
 case $1 in
   '') ;;
-  stopped | java) kill "$server"; wait "$server" ;;
+  stopped) kill "$server"; wait "$server" ;;
   *) echo "unknown state: $1"; exit 1 ;;
 esac
-if [ "$1" = java ]; then
-  ferrokeeper export zoo.cfg java
-  rm -r data
-  mv java data
-fi
 exec bash -euxo pipefail example
