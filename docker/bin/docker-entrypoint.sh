@@ -27,7 +27,8 @@ if [[ "${ZOOKEEPER_CLIENT_PORT:-}${ZOOKEEPER_SECURE_CLIENT_PORT:-}" =~ ^[0-9]+$ 
 elif [ -n "${ALLOW_ANONYMOUS_LOGIN:-}${ZOO_ENABLE_AUTH:-}" ] || grep -q ' /bitnami' /proc/self/mounts; then
   IMAGE=bitnami default=/bitnami/zookeeper/data
 else
-  IMAGE=official default=/data
+  # Only a volume for wurstmeister/zookeeper makes that directory exist.
+  IMAGE=official default=$(compgen -G '/opt/zookeeper-3*/data' || echo /data)
 fi
 
 if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
@@ -118,5 +119,8 @@ if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
   mv "$ZOO_CONF_DIR/zoo.cfg.new" "$ZOO_CONF_DIR/zoo.cfg"
 fi
 [ -f "$ZOO_DATA_DIR/myid" ] || echo "${ZOO_MY_ID:-${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-1}}}" > "$ZOO_DATA_DIR/myid"
+
+# With this directory, a new server also leaves its data to the old image at every stop. The chart replaces no image.
+[[ $program != zkServer.sh || -d $ZOO_DATA_DIR/ferrokeeper || -n ${IS_CHART:-} ]] || mkdir -p "$ZOO_DATA_DIR/version-2"
 
 exec "$@"

@@ -146,7 +146,7 @@ start() {
   join &
   # The server does not wait for children, so the kernel must not keep them.
   trap '' CHLD
-  exec /docker-entrypoint.sh zkServer.sh start-foreground
+  IS_CHART=yes exec /docker-entrypoint.sh zkServer.sh start-foreground
 }
 
 admin() {

@@ -114,9 +114,11 @@ if [[ $IMAGE == official && $ZOO_SERVERS != *';'* && -z ${config[clientPort]:-}$
   config[clientPort]=$port
   is_3_4=yes
 fi
-# That release answers these commands by default.
-if [[ ($is_3_4 || $ZOO_DATA_DIR == /opt/zookeeper-3.4*) && ${JVMFLAGS:-}${SERVER_JVMFLAGS:-} != *4lw.commands* ]]; then
-  : "${config[4lw.commands.whitelist]:=conf,cons,crst,dump,envi,gtmk,isro,mntr,ruok,srst,srvr,stat,stmk,wchs}"
+# That release has no AdminServer for other hosts to reach, and answers these commands by default.
+if [[ $is_3_4 || $ZOO_DATA_DIR == /opt/zookeeper-3.4* ]]; then
+  : "${config[admin.serverAddress]:=127.0.0.1}"
+  [[ ${JVMFLAGS:-}${SERVER_JVMFLAGS:-} == *4lw.commands* ]] ||
+    : "${config[4lw.commands.whitelist]:=conf,cons,crst,dump,envi,gtmk,isro,mntr,ruok,srst,srvr,stat,stmk,wchs}"
 fi
 
 if is_on ZOO_ENABLE_PROMETHEUS_METRICS; then

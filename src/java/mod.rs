@@ -94,7 +94,7 @@ fn serve(line: &CommandLine) -> ExitCode {
     ExitCode::from(crate::refuse(&ConfigError::general(why).into()))
 }
 
-/// Logs what an operator needs to know who has changed nothing but the path of `java`.
+/// Warns about differences from Java that an unchanged configuration hides.
 pub fn warn_of_differences(config: &Config) {
     // Listening on all addresses could open what was closed: without Jetty's jars, Java has no AdminServer.
     if config.admin.enabled && !config.admin.is_address_explicit {

@@ -52,7 +52,7 @@ use crate::tls::{Certificates, TlsContexts};
 pub enum Phase<'a> {
     /// The configuration is valid, and the stores are not open yet.
     Loading,
-    /// The stores are open, and nothing has been logged yet.
+    /// The stores are open, and no transaction has been appended yet.
     Serving {
         is_damaged: bool,
     },

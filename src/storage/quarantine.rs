@@ -4,7 +4,7 @@
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason incomplete ferrokeeper/state/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    ferrokeeper/log/
 //! ```
-//! A copy has the layout of a data directory. Earlier `damaged`, `replaced` and `reset` copies are renamed to
+//! A copy has the layout of a data directory. Earlier copies, except of a diverged tree, are renamed to
 //! `<reason>-1` and so on, and only the operator deletes them. The file `incomplete` is durable before an install
 //! switches, and lets the next startup finish the copy. Java has no counterpart.
 
@@ -42,7 +42,7 @@ pub enum Reason {
     Replaced,
     /// The operator has reset the server.
     Reset,
-    /// A Java server has continued from the same data. Such a copy replaces the previous one.
+    /// A Java server has continued from the same data.
     Exported,
 }
 
@@ -160,12 +160,9 @@ impl Quarantined {
 pub fn move_stores(config: &StorageConfig, reason: Reason, why: &str) -> io::Result<PathBuf> {
     let (log, state) = layout::roots(config);
     let copy = Quarantined::of(&log, &state, reason);
-    if reason != Reason::Exported {
-        copy.rename_previous()?;
-    }
+    copy.rename_previous()?;
     for root in [&log, &state].into_iter().filter(|root| root.exists()) {
         let target = copy.counterpart(root);
-        remove(&target)?;
         fs::create_dir_all(&target)?;
         atomic_file::replace(&copy.dir(root).join(REASON), why.as_bytes())?;
         fs::rename(root, &target)?;

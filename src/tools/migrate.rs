@@ -1,4 +1,4 @@
-//! Imports and exports data directories in Java's format. Neither direction changes the source data.
+//! Imports and exports data directories in Java's format. Only `switch` moves or deletes Java's files.
 
 pub mod switch;
 
@@ -24,7 +24,7 @@ use storage::java::{self, ImportedFiles, LogWriter, Origin};
 use storage::quarantine::{self, Reason};
 use storage::snapshot::Limits;
 use storage::view::View;
-use storage::{Importing, Locks, Replay, StorageConfig, group};
+use storage::{Importing, Replay, StorageConfig, group};
 
 use crate::chown::ChownGuard;
 use crate::progress::Progress;
@@ -82,12 +82,7 @@ pub fn import(config: &Config) -> Result<Migrated, ServerError> {
     check_java_has_stopped(config)?;
     let _chown_guards = chown_guards(config);
     let _lock = Importing::lock(&config.data_dir)?;
-    if switch::has_java_continued(config)? && Importing::check_ended(&config.data_dir).is_ok() {
-        let storage = storage_config(config);
-        let _locks = Locks::take(&storage)?;
-        let why = "a Java server has continued from this data";
-        quarantine::move_stores(&storage, Reason::Exported, why).map_err(refused)?;
-    }
+    switch::prepare_import(config)?;
     import_from(config, &config.data_dir, &config.data_log_dir, None, None)
 }
 

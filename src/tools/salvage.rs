@@ -93,6 +93,9 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks), ServerError
     let view = View::salvage(&storage)?;
     // Otherwise the data would lack writes that Java has acknowledged since the import.
     storage::check_no_newer_java_data(&storage)?;
+    if view.salvaged.is_some() {
+        crate::migrate::switch::check_no_intact_copy(config)?;
+    }
     Ok((view, locks))
 }
 

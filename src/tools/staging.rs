@@ -12,7 +12,7 @@ use crate::refused;
 
 pub(super) const STAGING: &str = "incoming";
 pub(super) const ACCEPTED_EPOCH: &str = "version-2/acceptedEpoch";
-pub(super) const CURRENT_EPOCH: &str = "version-2/currentEpoch";
+const CURRENT_EPOCH: &str = "version-2/currentEpoch";
 
 /// The staging directory. Removed on drop, so that a failed run does not waste space.
 pub(super) struct Staging(PathBuf);

@@ -6,12 +6,13 @@ import socket
 
 import pytest
 
+from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
 from harness.waiting import eventually
 
 pytestmark = pytest.mark.java
 
-GUARD = "version-2/snapshot.7fffffffffffffff"
+GUARD = "version-2/snapshot.7ffffffffffffffe"
 
 
 class Writes:
@@ -77,11 +78,11 @@ def test_java_needs_an_export_after_a_crash_and_after_the_finish(migrated, write
 
 
 @pytest.mark.parametrize(
-    ("appears", "java_starts"),
-    [("incoming/version-2/snapshot.tmp", False), ("../../../logs/version-2/log.*", False), ("snapshot.?", True)],
+    "appears",
+    ["incoming/version-2/snapshot.tmp", "../../../logs/version-2/log.*", "snapshot.?"],
     ids=["while-staging", "after-the-log", "after-the-snapshot"],
 )
-def test_kill_during_the_stop(migrated, writes, appears, java_starts):
+def test_kill_during_the_stop(migrated, writes, appears):
     migrated.set_disk_faults()
     switch(migrated, "ferrokeeper").set_disk_faults(slow_ms=250)
     migrated.process.send_signal(signal.SIGTERM)
@@ -90,7 +91,7 @@ def test_kill_during_the_stop(migrated, writes, appears, java_starts):
     migrated.kill()
     migrated.set_disk_faults()
     # On a starved machine the kill comes later than intended.
-    if java_starts or list(files.glob("snapshot.?")):
+    if not (migrated.data / GUARD).exists():
         writes.extend(switch(migrated, "java"))
     else:
         assert "has not stopped cleanly" in refusal(migrated, "java")
@@ -124,20 +125,43 @@ def test_failed_start_leaves_the_files_to_java(start_server, writes):
 
 
 def test_copy_of_version_2_is_current_or_refused(start_server, writes):
-    server = writes.extend(switch(start_server({}, "java"), "ferrokeeper"))
+    server = start_server({}, "java")
     hot, cold = (start_server({}, "ferrokeeper", start=False) for _ in range(2))
+    # An incremental copy keeps the files from before the migration.
     shutil.copytree(server.data / "version-2", hot.data / "version-2")
+    writes.extend(switch(server, "ferrokeeper"))
+    shutil.copytree(server.data / "version-2", hot.data / "version-2", dirs_exist_ok=True)
+    refusal(hot, "java")
     server.stop()
     shutil.copytree(server.data / "version-2", cold.data / "version-2")
     assert "is from a running Ferrokeeper server" in refusal(hot, "ferrokeeper")
     writes.extend(cold.start())
 
 
-def test_tree_that_java_began_empty_does_not_replace_the_data(migrated):
-    migrated.kill()
-    (migrated.data / GUARD).unlink()
+@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM], ids=["crash", "stop"])
+def test_tree_that_java_began_empty_does_not_replace_the_data(migrated, how):
+    migrated.stop(how)
+    for base in (migrated.data, migrated.settings["dataLogDir"]):
+        shutil.rmtree(base / "version-2")
     switch(migrated, "java").stop()
     assert "may lack this server's writes" in refusal(migrated, "ferrokeeper")
+
+
+def test_unusable_java_files_do_not_displace_the_data(migrated, writes):
+    migrated.stop()
+    (snapshot,) = migrated.data.glob("version-2/snapshot.*")
+    snapshot.rename(snapshot.with_suffix(".ff")).write_text("garbage")
+    refusal(migrated, "ferrokeeper")
+    shutil.rmtree(migrated.data / "version-2")
+    writes.extend(migrated.start())
+
+
+def test_salvage_points_to_the_intact_export(sandbox, migrated, writes):
+    migrated.stop()
+    shutil.rmtree(migrated.settings["dataLogDir"] / "ferrokeeper")
+    assert "version-2 has a copy" in sandbox.run([FERROKEEPER, "salvage", migrated.config], check=False).stderr
+    shutil.rmtree(migrated.data / "ferrokeeper")
+    writes.extend(migrated.start())
 
 
 def test_ensemble_switches_at_once_and_a_member_is_reset(start_ensemble, writes):

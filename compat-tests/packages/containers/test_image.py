@@ -364,7 +364,7 @@ def test_zoo_cfg_that_misses_the_data_prevents_the_start(sandbox, docker, image)
     (volume / "conf/zoo.cfg").write_text("dataDir=/data\nclientPort=2181\n")
     container = docker.start(image, f"--volume={volume}:/opt/zookeeper-3.4.13")
     assert container.wait_exit() == 2
-    assert "found data in /opt/zookeeper-3.4.13/data, and none in /data" in container.log()
+    assert "admin.serverAddress=127.0.0.1" in container.exec("cat", "/conf/zoo.cfg")
 
 
 def test_data_in_two_places_prevents_the_start(sandbox, docker, image):

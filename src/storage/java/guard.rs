@@ -1,8 +1,8 @@
-//! The guard: a file that keeps a Java server from starting on a `version-2` without data.
+//! The guard: two false snapshots with the highest zxids, which keep a Java server from starting on `version-2`.
 //!
-//! Java starts with an empty tree if there is no snapshot, but exits if there are snapshots and none can be loaded. The
-//! guard is such a snapshot. Its only znode has no parent, and Java logs the znode's path, which is our advice. Beside a
-//! real snapshot the guard has no effect.
+//! Without a snapshot Java starts with an empty tree. Otherwise Java tries the newest one first, logs an `IOException`
+//! and goes on to the next, but exits at any other exception. The first file has a znode without a parent, whose path is
+//! our advice. The second has a null ACL, so Java exits even where an incremental copy has kept older snapshots.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -10,58 +10,52 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 
-use super::{EPOCH_FILES, JavaError, VERSION_DIR, files, io, numbered, version_dir};
+use super::{EPOCH_FILES, JavaError, VERSION_DIR, files, io, version_dir};
 
-pub(super) const NAME: &str = "snapshot.7fffffffffffffff";
+pub(super) const PREFIX: &str = "snapshot.7ffffffffffffff";
 const ADVICE: &str = "/ferrokeeper/ has the data, because Ferrokeeper is running, has not stopped cleanly, or has \
     finished the migration. DO NOT DELETE THIS FILE. Stop Ferrokeeper, and run `ferrokeeper export zoo.cfg`";
 
-fn path(data_dir: &Path) -> PathBuf {
-    data_dir.join(VERSION_DIR).join(NAME)
+fn paths(data_dir: &Path) -> [PathBuf; 2] {
+    ['f', 'e'].map(|digit| data_dir.join(format!("{VERSION_DIR}/{PREFIX}{digit}")))
 }
 
 pub fn exists(data_dir: &Path) -> bool {
-    path(data_dir).exists()
+    paths(data_dir).iter().any(|path| path.exists())
 }
 
 /// Durable on return. Needs no disk space if the guard exists.
 pub fn create(data_dir: &Path) -> Result<(), JavaError> {
-    const STAT_BYTES: usize = 60;
-    if exists(data_dir) {
-        return Ok(());
+    /// The magic, the version, the database id, and no sessions.
+    const HEADER: &[u8] = b"ZKSN\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\0";
+    const STAT: &[u8] = &[0; 60];
+    let int = i32::to_be_bytes;
+    let string = |text: &str| [&int(text.len() as i32), text.as_bytes()].concat();
+    let (open_acl, end) = ((-1_i64).to_be_bytes(), string("/"));
+    let znode = [&string(ADVICE)[..], &string(""), &open_acl, STAT].concat();
+    let advice = [HEADER, &int(0), &znode, &end].concat();
+    let null_acl = [HEADER, &int(1), &open_acl, &int(-1), &end].concat();
+    version_dir(data_dir)?;
+    for (path, content) in paths(data_dir).iter().zip([advice, null_acl]) {
+        if !path.exists() {
+            atomic_file::replace(path, &content).map_err(io("writing", path))?;
+        }
     }
-    let string = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
-    let content: [&[u8]; 8] = [
-        b"ZKSN\0\0\0\x02",
-        &[0xff; 8], // The database id.
-        &[0; 8],    // No sessions and no ACLs.
-        &string(ADVICE),
-        &string(""),
-        &[0xff; 8], // The open ACL.
-        &[0; STAT_BYTES],
-        &string("/"), // Java skips a snapshot that ends otherwise.
-    ];
-    let path = version_dir(data_dir)?.join(NAME);
-    atomic_file::replace(&path, &content.concat()).map_err(io("writing", &path))
+    Ok(())
 }
 
 pub fn remove(data_dir: &Path) -> Result<(), JavaError> {
-    atomic_file::remove(&path(data_dir)).map_err(io("removing", &path(data_dir)))
+    let remove = |path: &PathBuf| atomic_file::remove(path).map_err(io("removing", path));
+    paths(data_dir).iter().rev().try_for_each(remove)
 }
 
 /// Durably replaces Java's files with the guard. They move to the directory `keep_in` beside `version-2`, or are deleted.
-/// The snapshots go first, and the newest of them last, so at every step Java has all of its data or does not start.
 pub fn replace_files(dirs: [&Path; 2], keep_in: Option<&str>) -> Result<(), JavaError> {
     create(dirs[0])?;
     for base in dirs {
         let dir = version_dir(base)?;
-        let snapshots = numbered(&dir, "snapshot")?
-            .into_iter()
-            .map(|(_, path)| path);
-        let others = files(base).into_iter().map(|name| base.join(name));
-        let all = snapshots
-            .chain(others)
-            .chain(EPOCH_FILES.map(|name| dir.join(name)));
+        let data = files(base).into_iter().map(|name| base.join(name));
+        let all = data.chain(EPOCH_FILES.map(|name| dir.join(name)));
         for file in all.filter(|file| file.exists()) {
             let removed = match keep_in {
                 None => atomic_file::remove(&file),

@@ -155,7 +155,7 @@ pub fn files(dir: &Path) -> Vec<String> {
     };
     let name = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
-        let is_snapshot = name.starts_with("snapshot.") && !name.starts_with(guard::NAME);
+        let is_snapshot = name.starts_with("snapshot.") && !name.starts_with(guard::PREFIX);
         (is_snapshot || name.starts_with("log.")).then(|| format!("{VERSION_DIR}/{name}"))
     };
     entries.flatten().filter_map(name).collect()

@@ -58,7 +58,8 @@ pub enum JavaError {
     Nothing { dir: PathBuf },
     #[error(
         "{dir} is from a running Ferrokeeper server, whose data is in the directory `ferrokeeper` instead. Bring that \
-         directory back, or restore a backup. To start without data, run `ferrokeeper reset zoo.cfg`",
+         directory back, or restore a backup. To start without data, run `ferrokeeper reset zoo.cfg`. To start from \
+         any older Java files there, run `ferrokeeper import zoo.cfg`",
         dir = dir.display()
     )]
     Guarded { dir: PathBuf },
@@ -101,7 +102,7 @@ fn numbered(dir: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, JavaError> 
         let path = entry.map_err(io("listing", dir))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let mut parts = name.split('.');
-        if parts.next() != Some(prefix) || name.starts_with(guard::NAME) {
+        if parts.next() != Some(prefix) || name.starts_with(guard::PREFIX) {
             continue;
         }
         let zxid = parts

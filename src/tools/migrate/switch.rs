@@ -8,7 +8,7 @@
 //! ```
 //! A crash at any step leaves one of these two states, so Java has every write or does not start. The files are replaced
 //! only when the server is about to serve: a start that fails leaves them to Java. Once the operator has finished the
-//! migration, a stop exports nothing. A server that has never met Java has no `version-2`.
+//! migration, a stop exports nothing. A server that was never migrated has no `version-2`.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ use datatree::tree::Tree;
 use server::{Phase, ServerError};
 use storage::java::{self, ImportedFiles, Origin, VERSION_DIR, guard};
 use storage::quarantine::{self, Reason};
+use storage::snapshot::Limits;
 use storage::view::View;
 use storage::{Importing, Locks};
 
@@ -28,14 +29,14 @@ use super::{
     Migrated, check_java_has_stopped, chown_guards, first_exact_tree, import, stage, storage_config,
 };
 use crate::chown::ChownGuard;
-use crate::staging::{ACCEPTED_EPOCH, CURRENT_EPOCH};
+use crate::staging::ACCEPTED_EPOCH;
 use crate::{refused, salvage};
 
 /// Empty files in dataDir.
 const BEGUN: &str = "ferrokeeper/migration-begun";
 const FINISHED: &str = "ferrokeeper/migration-finished";
 
-/// The callback for [`server::run`]. With `replaces_java`, a server that starts without data keeps the way back open too.
+/// The callback for [`server::run`]. With `replaces_java`, a server that starts without data also exports at a stop.
 pub fn on_phase(
     config: &Config,
     replaces_java: bool,
@@ -46,7 +47,10 @@ pub fn on_phase(
         match phase {
             Phase::Loading => {
                 wait_for_previous_stop(config);
-                is_migrated |= has_java_files(config) || config.data_dir.join(BEGUN).exists();
+                is_migrated |= has_java_files(config)
+                    || [VERSION_DIR, BEGUN]
+                        .iter()
+                        .any(|name| config.data_dir.join(name).exists());
                 import_if_needed(config)?;
             }
             _ if !is_migrated => {}
@@ -85,12 +89,13 @@ fn wait_for_previous_stop(config: &Config) {
 fn import_if_needed(config: &Config) -> Result<(), ServerError> {
     let (storage, data_dir) = (storage_config(config), &config.data_dir);
     let has_stores = storage::is_any_there(&storage);
+    if !has_stores && guard::exists(data_dir) {
+        let dir = data_dir.join(VERSION_DIR);
+        return Err(refused(java::JavaError::Guarded { dir }));
+    }
     if !has_java_files(config) {
         if has_stores {
             warn_if_deleted(config);
-        } else if guard::exists(data_dir) {
-            let dir = data_dir.join(VERSION_DIR);
-            return Err(refused(java::JavaError::Guarded { dir }));
         }
         return Ok(());
     }
@@ -110,8 +115,67 @@ fn import_if_needed(config: &Config) -> Result<(), ServerError> {
     Ok(())
 }
 
+/// Moves the stores into the quarantine if Java has continued their history.
+pub(super) fn prepare_import(config: &Config) -> Result<(), ServerError> {
+    let storage = storage_config(config);
+    if has_java_continued(config)? && Importing::check_ended(&config.data_dir).is_ok() {
+        let _locks = Locks::take(&storage)?;
+        let committed = match View::open(&storage) {
+            Ok(view) if config.is_distributed() => view.committed(),
+            Ok(view) => view.log.last_zxid(),
+            Err(_) => 0,
+        };
+        if last_zxid_of_java(config).map_err(refused)? < committed {
+            // Java has started empty, or from an old copy.
+            storage::check_no_newer_java_data(&storage)?;
+        }
+        let why = "a Java server has continued from this data";
+        let copy = quarantine::move_stores(&storage, Reason::Exported, why).map_err(refused)?;
+        tracing::info!(
+            "the previous data stays in {} until you delete it",
+            copy.display()
+        );
+    }
+    if has_java_files(config) {
+        mark_begun(config)?;
+    }
+    Ok(())
+}
+
+/// Reads all of Java's data, so that unusable files do not displace the stores.
+fn last_zxid_of_java(config: &Config) -> Result<i64, java::JavaError> {
+    let field_bytes_max = config.field_bytes_max();
+    let bare = || Tree::bare(config.extended_types_enabled).without_digest();
+    let [data_dir, log_dir] = dirs(config);
+    let mut java = java::read(data_dir, log_dir, Limits { field_bytes_max }, bare)?;
+    let mut last = java.zxid.0;
+    while let Some((zxid, _)) = java.log.next()? {
+        last = zxid;
+    }
+    Ok(last)
+}
+
+/// Fails if `version-2` has the same data as the damaged stores, which a salvage would replace with less.
+pub(crate) fn check_no_intact_copy(config: &Config) -> Result<(), ServerError> {
+    if ImportedFiles::read(&config.data_dir)?.origin.is_some() && has_java_files(config) {
+        return Err(refused(
+            "the data is damaged, but version-2 has a copy. To use that copy, move the directory `ferrokeeper` out of \
+             dataDir and dataLogDir, and start the server. To read the damaged data instead, move version-2 away",
+        ));
+    }
+    Ok(())
+}
+
+fn mark_begun(config: &Config) -> std::io::Result<()> {
+    let path = config.data_dir.join(BEGUN);
+    if !path.exists() {
+        atomic_file::replace(&path, b"")?;
+    }
+    Ok(())
+}
+
 /// Whether Java has written to files that had all of this server's data.
-pub(super) fn has_java_continued(config: &Config) -> Result<bool, ServerError> {
+fn has_java_continued(config: &Config) -> Result<bool, ServerError> {
     let known = ImportedFiles::read(&config.data_dir)?;
     Ok(known.origin.is_some() && known.is_outdated(dirs(config)).is_some())
 }
@@ -130,15 +194,12 @@ fn take_over(config: &Config, is_damaged: bool) -> Result<(), ServerError> {
     // Loading may have taken long.
     storage::check_no_newer_java_data(&storage_config(config))?;
     let is_export = ImportedFiles::read(&config.data_dir)?.origin == Some(Origin::Export);
-    let begun = config.data_dir.join(BEGUN);
-    if !begun.exists() {
-        atomic_file::replace(&begun, b"")?;
-    }
+    mark_begun(config)?;
     replace_files(config, !is_export || is_damaged)
 }
 
-fn replace_files(config: &Config, keeps_them: bool) -> Result<(), ServerError> {
-    let keep_in = keeps_them.then(|| format!("{VERSION_DIR}.until-{}", wall_ms() / 1000));
+fn replace_files(config: &Config, keeps_files: bool) -> Result<(), ServerError> {
+    let keep_in = keeps_files.then(|| format!("{VERSION_DIR}.until-{}", wall_ms() / 1000));
     if let Some(name) = keep_in.as_ref().filter(|_| has_java_files(config)) {
         tracing::info!("moving Java's files to {name}, where they stay until you delete them");
     }
@@ -193,15 +254,12 @@ pub fn export_in_place(config: &Config) -> Result<Migrated, ServerError> {
     hand_back(config, &view, &tree)
 }
 
-/// The guard is in force until the snapshot arrives, so the snapshot moves last.
 fn hand_back(config: &Config, view: &View, tree: &Tree) -> Result<Migrated, ServerError> {
     let (exported, [for_snapshot, for_log]) = stage(config, view, tree, dirs(config))?;
     let mut files = ImportedFiles::list(for_snapshot.dir(), for_log.dir());
     files.origin = Some(Origin::Export);
     files.write(&config.data_dir)?;
-    for name in [ACCEPTED_EPOCH, CURRENT_EPOCH] {
-        for_snapshot.move_file(name, &config.data_dir)?;
-    }
+    for_snapshot.move_file(ACCEPTED_EPOCH, &config.data_dir)?;
     for_log.move_to(&config.data_log_dir)?;
     for_snapshot.move_to(&config.data_dir)?;
     guard::remove(&config.data_dir).map_err(refused)?;
@@ -229,6 +287,7 @@ pub(crate) fn reset(config: &Config) -> Result<PathBuf, ServerError> {
     let why = "the operator has reset the server";
     let copy = quarantine::move_stores(&storage, Reason::Reset, why).map_err(refused)?;
     Importing::begin(&config.data_dir)?.end()?;
+    ImportedFiles::forget(&config.data_dir)?;
     guard::remove(&config.data_dir).map_err(refused)?;
     Ok(copy)
 }
