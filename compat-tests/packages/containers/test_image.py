@@ -325,6 +325,16 @@ def test_data_decides_the_directories(sandbox, docker, image, data_dir, log_dir,
     assert_imports_once(docker, docker.start(image, *mounts, env=variables), stat)
 
 
+def test_new_server_on_the_volume_of_3_4_leaves_its_data_to_java(sandbox, docker, image):
+    data = sandbox.directory("data")
+    container = docker.start(image, f"--volume={data}:/opt/zookeeper-3.4.13/data")
+    eventually("the server to serve", lambda: container.succeeds("zkCli.sh", "create", "/new-znode"))
+    assert "admin.serverAddress=127.0.0.1" in container.exec("cat", "/conf/zoo.cfg")
+    docker("stop", "--time=300", container)
+    (snapshot,) = data.glob("version-2/snapshot.*")
+    assert b"/new-znode" in snapshot.read_bytes()
+
+
 # Like Altinity's manifests for ClickHouse, this command replaces the entry point.
 OWN_COMMAND = """
 top=/var/lib/zookeeper &&
@@ -364,7 +374,7 @@ def test_zoo_cfg_that_misses_the_data_prevents_the_start(sandbox, docker, image)
     (volume / "conf/zoo.cfg").write_text("dataDir=/data\nclientPort=2181\n")
     container = docker.start(image, f"--volume={volume}:/opt/zookeeper-3.4.13")
     assert container.wait_exit() == 2
-    assert "admin.serverAddress=127.0.0.1" in container.exec("cat", "/conf/zoo.cfg")
+    assert "found data in /opt/zookeeper-3.4.13/data, and none in /data" in container.log()
 
 
 def test_data_in_two_places_prevents_the_start(sandbox, docker, image):
