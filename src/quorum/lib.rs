@@ -6,40 +6,68 @@
 //! are queued for the log under the lock. Work that is slow or takes pipeline locks (applying, responding, changing
 //! roles) is deferred, and runs in the same order on the first available thread.
 
+#[path = "status/acks.rs"]
 mod acks;
+#[path = "forwarding/backlog.rs"]
 mod backlog;
+#[path = "election/mod.rs"]
 mod client_addresses;
+#[path = "driver/combining_lock.rs"]
 mod combining_lock;
+#[path = "records/config_files.rs"]
 mod config_files;
+#[path = "records/mod.rs"]
 mod disk;
+#[path = "election/duplicates.rs"]
 mod duplicates;
+#[path = "records/epochs.rs"]
 mod epochs;
 mod error;
+#[path = "status/events.rs"]
 mod events;
+#[path = "role/extensions.rs"]
 mod extensions;
+#[path = "forwarding/mod.rs"]
 mod forwarded;
+#[path = "role/hand_over.rs"]
 mod hand_over;
+#[path = "status/health.rs"]
 pub mod health;
 mod hold;
+#[path = "status/alarms.rs"]
 mod identity;
 mod jitter;
+#[path = "links/dial.rs"]
 mod learner_master;
 mod links;
 mod listeners;
+#[path = "status/metrics.rs"]
 mod metrics;
+#[path = "driver/order.rs"]
 mod order;
 mod read_only;
+#[path = "sync/mod.rs"]
 mod receive;
+#[path = "records/recovery.rs"]
 pub mod recovery;
+#[path = "sync/repair.rs"]
 mod repair;
+#[path = "role/sessions.rs"]
 mod sessions;
+#[path = "driver/shutdown.rs"]
 mod shutdown;
+#[path = "records/start.rs"]
 mod start;
 mod status;
+#[path = "sync/streams.rs"]
 mod sync_stream;
+#[path = "driver/timer.rs"]
 mod timer;
+#[path = "status/monitor.rs"]
 mod times;
+#[path = "status/tree_check.rs"]
 mod tree_check;
+#[path = "status/view.rs"]
 pub mod view;
 mod voters;
 
