@@ -2,7 +2,7 @@
 //!
 //! With `quorumListenOnAllIPs`, a copy of a member starts on any machine. The other members dial the configured
 //! address, so they may never hear from the copy. The copy finds out by asking who responds at that address. Other
-//! cases are detected by `quorum::duplicates`.
+//! cases are detected by `quorum::election::duplicates`.
 
 use std::sync::Arc;
 use std::time::Duration;

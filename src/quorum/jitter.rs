@@ -3,8 +3,14 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-pub(super) fn random_below(bound: u64) -> u64 {
+use proto::additions::identity::EnsembleId;
+
+pub(crate) fn random_below(bound: u64) -> u64 {
     // Each `RandomState` has different keys.
     let drawn = RandomState::new().hash_one(());
     drawn.checked_rem(bound).unwrap_or(0)
+}
+
+pub(crate) fn fresh_identity() -> EnsembleId {
+    EnsembleId(random_below(u64::MAX))
 }

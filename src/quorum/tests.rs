@@ -9,25 +9,28 @@ mod snapshots;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
-use base::ids::{ServerId, SessionId};
+use base::ids::{Epoch, ServerId, SessionId, Zxid};
 use base::memory::{Account, MemoryBudget};
 use bytes::BytesMut;
 use config::{Config, SystemProperties};
 use net::peer_stream::PeerSecurity;
+use net::quorum::{self, Chunks};
 use pipeline::checkpoint::recovery::Restoring;
 use pipeline::role::Role;
 use pipeline::settings::{rules, settings};
 use proto::election::{Notification, PeerState};
-use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, Touch};
-use proto::txn::{SetDataTxn, TxnHeader};
-use proto::{Buffer, OpCode, Text};
-use storage::{Log, Replay, Storage, StorageConfig, StorageError};
+use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, QuorumPacket, Touch};
+use proto::txn::{ErrorTxn, SetDataTxn, TxnHeader};
+use proto::{Buffer, ErrorCode, OpCode, Text};
+use storage::{Epochs, Log, LogHandle, Replay, Storage, StorageConfig, StorageError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use zab::{Input, Output, Status, Txn};
 
 use super::*;
-use crate::links::tests::txn;
+use crate::sync::streams::Snapshot;
 
 struct NoListeners;
 
@@ -210,7 +213,7 @@ impl Follower {
         member.begin(inbox, NoListeners);
         let leader = accept(&listener, &member).await;
         Follower {
-            log: member.log.clone(),
+            log: member.records.log.clone(),
             member,
             disk,
             listener,
@@ -303,13 +306,13 @@ async fn stopping_member_accepts_no_new_proposals() {
     let mut follower = Follower::serving().await;
     follower.say(&[proposal(1)]).await;
     follower.acknowledges(1).await;
-    let links: Vec<LinkId> = follower.member.links.lock().keys().copied().collect();
+    let links = follower.member.links.all();
     assert_eq!(links.len(), 1);
 
     follower.member.leave();
     // A packet that was read just before. With no await in between, the member has not yet noticed that the link is
     // closed.
-    let late = links.iter().map(|link| Input::Packet(*link, proposal(2)));
+    let late = links.iter().map(|link| Input::Packet(link.id, proposal(2)));
     follower.member.inputs(late);
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(PATIENCE, follower.leader.read_to_end(&mut rest));
@@ -391,8 +394,8 @@ async fn follower_sends_touches_when_pings_are_late() {
 #[tokio::test]
 async fn stopping_member_logs_accepted_proposals() {
     let follower = Follower::serving().await;
-    let links: Vec<LinkId> = follower.member.links.lock().keys().copied().collect();
-    let taken = links.iter().map(|link| Input::Packet(*link, proposal(1)));
+    let links = follower.member.links.all();
+    let taken = links.iter().map(|link| Input::Packet(link.id, proposal(1)));
     follower.member.inputs(taken);
     follower.member.leave();
     follower.member.pipeline.sync.stop();
@@ -565,7 +568,7 @@ async fn way_to_join(mut leader: TcpStream, last: i64) -> PacketKind {
 #[tokio::test]
 async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let txns = (links::HISTORY_BYTES_MAX >> 20) as i64 + 8;
+    let txns = (sync::HISTORY_BYTES_MAX >> 20) as i64 + 8;
     write_long_log(dir.path(), txns);
     let host = own_host();
     let zoo_cfg = format!(
@@ -621,11 +624,14 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
         follower.acknowledges(counter).await;
     }
     let member = follower.member;
-    let link = *member.links.lock().keys().next().unwrap();
+    let link = member.links.all()[0].id;
     member.input(Input::Down(link));
     let [no_txn, first] = [0, 1].map(|counter| Zxid::new(EPOCH, counter));
     for (noted, delivered) in [(no_txn, Zxid::ZERO), (first, first)] {
-        member.epochs.write(|epochs| epochs.note_committed(noted.0));
+        member
+            .records
+            .epochs
+            .write(|epochs| epochs.note_committed(noted.0));
         member.begin_read_only();
         assert_eq!(member.core.lock().peer.delivered(), delivered);
     }
@@ -686,7 +692,7 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     }
     let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
     let sessions = [restored, live].map(|id| member.pipeline.sessions().track(id, 4000, 0));
-    member.end_restored_sessions();
+    member.records.end_restored_sessions();
     assert_eq!(sessions.map(|session| session.is_closing()), [true, false]);
     member.leave();
     member.pipeline.sync.stop();
@@ -711,11 +717,17 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
         same.run_deferred();
     });
     began.recv().unwrap();
-    let link = *member.links.lock().keys().next().unwrap();
+    let link = member.links.all()[0].id;
     member.input(Input::Down(link));
     // Each sleep lets all other tasks run, however slow the machine is, because they share this thread.
     let turn = || tokio::time::sleep(Duration::from_millis(1));
-    while member.core.lock().dialing.is_none() {
+    while !matches!(
+        member.core.lock().role,
+        role::Role::Following {
+            dialing: Some(_),
+            ..
+        }
+    ) {
         member.inputs(notifications());
         turn().await;
     }
@@ -752,8 +764,7 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
         let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
         follower.say(&[info]).await;
         follower.hears().await;
-        let mut snapshot =
-            sync_stream::snapshot(member.pipeline.clone(), &zab::LogShape::default());
+        let mut snapshot = Snapshot::new(member.pipeline.clone(), &zab::LogShape::default());
         let mut bytes = BytesMut::new();
         while snapshot.next(&mut bytes).unwrap() {}
         QuorumPacket::new(PacketKind::NEWLEADER, begin).encode(&mut bytes);
@@ -767,7 +778,7 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
                 tokio::task::yield_now().await;
             }
         }
-        let link = *member.links.lock().keys().next().unwrap();
+        let link = member.links.all()[0].id;
         member.input(Input::Down(link));
         while member.pipeline.role() != Role::Looking {
             tokio::task::yield_now().await;
@@ -795,7 +806,7 @@ async fn accepted_epoch_from_config_version_is_persisted() {
     );
     let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
-    assert_eq!(member.epochs.read(Epochs::accepted), Some(2));
+    assert_eq!(member.records.epochs.read(Epochs::accepted), Some(2));
     member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
@@ -806,6 +817,7 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     let mut follower = Follower::connected("participant", "").await;
     follower
         .member
+        .records
         .epochs
         .write(|epochs| epochs.set_restored(true))
         .unwrap();
@@ -823,7 +835,7 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     follower.leader.write_all(&bytes).await.unwrap();
     follower.say(&[new_leader]).await;
     follower.acknowledges(0).await;
-    assert!(!follower.member.epochs.read(Epochs::is_restored));
+    assert!(!follower.member.records.epochs.read(Epochs::is_restored));
     follower.member.leave();
     follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
@@ -844,7 +856,7 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
         let _ = hang.recv();
         Ok(())
     }));
-    let bytes_max = links::JOINING_BYTES_MAX;
+    let bytes_max = driver::inputs::JOINING_BYTES_MAX;
     let (mut packets, txns) = (vec![QuorumPacket::new(PacketKind::DIFF, 0)], 48);
     for zxid in begin + 1..=begin + txns {
         let long = [txn(zxid), vec![0; bytes_max / 32]].concat();
@@ -868,4 +880,17 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     member.leave();
     sync.stop();
     follower.disk.join().unwrap().unwrap();
+}
+
+/// A transaction that changes nothing.
+pub(crate) fn txn(zxid: i64) -> Vec<u8> {
+    let header = TxnHeader {
+        client_id: 1,
+        cxid: 2,
+        zxid,
+        time: 3,
+        op: OpCode::ERROR,
+    };
+    let err = ErrorCode::NO_NODE;
+    jute::to_vec(&(header, ErrorTxn { err })).unwrap()
 }

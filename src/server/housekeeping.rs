@@ -55,8 +55,7 @@ pub(crate) fn write_files(
         is_last = stop.load(Ordering::Relaxed);
         *writing_since.lock() = Some(Instant::now());
         if let Some(member) = member {
-            member.note_committed();
-            member.check_restored_sessions();
+            member.store_progress();
             if is_last || positions_due <= Instant::now() {
                 member.store_positions();
                 positions_due = Instant::now() + POSITIONS_INTERVAL;

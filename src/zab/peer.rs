@@ -15,7 +15,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::{Notification, PeerState};
-use proto::membership::Membership;
+use proto::membership::{Membership, ServerLine};
 use proto::quorum::PacketKind;
 use tree_check::TreeChecker;
 pub use tree_check::TreeVerdict;
@@ -651,6 +651,15 @@ impl Peer {
         self.status
     }
 
+    /// `None` while looking.
+    pub fn leader(&self) -> Option<ServerId> {
+        match self.status {
+            Status::Looking => None,
+            Status::Leading => Some(self.config.id),
+            Status::Following(leader) | Status::Observing(leader) => Some(leader),
+        }
+    }
+
     /// Why the previous role has ended.
     pub fn last_end(&self) -> Option<&RoleEnd> {
         self.last_end.as_ref()
@@ -707,6 +716,11 @@ impl Peer {
         self.configs.committed()
     }
 
+    /// This server's line in the committed configuration.
+    pub fn own_line(&self) -> Option<&ServerLine> {
+        self.configs.committed().servers.get(&self.config.id)
+    }
+
     pub fn last_seen_config(&self) -> &Membership {
         self.configs.last_seen()
     }
@@ -723,6 +737,13 @@ impl Peer {
             Role::Learning(learner) => learner.observers(),
             _ => Vec::new(),
         }
+    }
+
+    /// The followers that have this leader's initial history.
+    pub fn synced_followers(&self) -> Vec<ServerId> {
+        let learners = self.learners().into_iter();
+        let synced = learners.filter(|learner| learner.is_synced && !learner.is_observer);
+        synced.filter_map(|learner| learner.server).collect()
     }
 
     /// Whether a learner is being synchronised from the log.

@@ -7,7 +7,7 @@ use std::time::Instant;
 use base::locks::Mutex;
 use base::time_slice::TimeSlice;
 
-pub(super) struct CombiningLock<T> {
+pub(crate) struct CombiningLock<T> {
     /// Locked by the combining thread, and empty otherwise.
     doing: Mutex<VecDeque<T>>,
 }
@@ -23,7 +23,7 @@ impl<T> Default for CombiningLock<T> {
 impl<T> CombiningLock<T> {
     /// `swap` exchanges an empty queue for the queue of new work. Returns true if the time limit was reached. Work may
     /// then remain, and another thread must continue.
-    pub(super) fn run(
+    pub(crate) fn run(
         &self,
         swap: impl Fn(&mut VecDeque<T>),
         is_more_left: impl Fn() -> bool,

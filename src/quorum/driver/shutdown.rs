@@ -8,14 +8,17 @@ use net::quorum::Link;
 use proto::quorum::PacketKind;
 use zab::Input;
 
-use crate::{Core, QuorumPeer};
+use super::Core;
+use crate::QuorumPeer;
 
-/// How often a stopping leader checks whether the followers have caught up.
+/// How long a stopping leader tries to hand over.
+const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
+/// How often a stopping leader checks whether it may go on.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// A leaving member processes only log completions, local or from followers. New work is refused: if others sent faster
 /// than the disk writes, the log would never drain.
-pub(super) fn still_counts(input: &Input) -> bool {
+pub(crate) fn still_counts(input: &Input) -> bool {
     match input {
         Input::Persisted(_) => true,
         Input::Packet(_, packet) => {
@@ -49,15 +52,14 @@ impl QuorumPeer {
             tracing::warn!("server {server} has not logged all that is committed; stopping anyway");
         }
         // The core is still locked, so nothing more has been committed.
-        let links: Vec<_> = self.links.lock().values().cloned().collect();
-        for link in links {
+        for link in self.links.all() {
             link.close();
         }
     }
 
     /// Closes a new link if this member is leaving, because nothing would respond. An observer may reconnect to its old
     /// leader during the election, and would otherwise hang until the final checkpoint is written.
-    pub(super) fn close_if_leaving(&self, link: &Link) {
+    pub(crate) fn close_if_leaving(&self, link: &Link) {
         if self.leaving.load(Ordering::Relaxed) {
             link.close();
         }
@@ -67,8 +69,20 @@ impl QuorumPeer {
     fn followers_behind(&self, core: &Core) -> Vec<ServerId> {
         let learners = core.peer.learners().into_iter();
         learners
-            .filter(|learner| learner.is_behind && self.link(learner.link).is_some())
+            .filter(|learner| learner.is_behind && self.links.get(learner.link).is_some())
             .filter_map(|learner| learner.server)
             .collect()
+    }
+
+    /// Call at shutdown, while clients are still served. On a leader, blocks until the hand-over has ended.
+    pub fn hand_over_before_stop(&self) {
+        if !self.pipeline.settings().seamless_elections {
+            return;
+        }
+        self.input(Input::Stopping);
+        let began = Instant::now();
+        while self.core.lock().peer.is_handing_over() && began.elapsed() < HAND_OVER_LIMIT {
+            std::thread::sleep(LOOK_EVERY);
+        }
     }
 }

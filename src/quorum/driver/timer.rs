@@ -1,22 +1,27 @@
-//! The thread that ticks the state machine, and so sends the pings.
+//! Periodic work: the thread that ticks the state machine, and so sends the pings, and what housekeeping calls.
 //!
 //! Silence deposes a leader within the failure timeout, so a ping must not wait for the runtime: its workers may be
 //! reading the log or applying a large transaction. This thread does neither. It takes the core, writes to sockets
 //! without blocking, and leaves deferred work to the runtime.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::ids::LinkId;
-use zab::Input;
+use base::alarms::AlarmKind;
+use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::quorum::NO_ZXID;
+use storage::Epochs;
+use zab::{DataDirHealth, Input};
 
 use crate::QuorumPeer;
+use crate::role::Role;
+use crate::status::tree_check::alarm_text;
 
 impl QuorumPeer {
     /// The thread ends when the member leaves.
-    pub(super) fn start_timer(self: &Arc<Self>) {
-        let member = self.clone();
+    pub(crate) fn start_timer(&self) {
+        let member = self.feed.member();
         let run = move || {
             while member.await_deadline() {
                 member.tick();
@@ -30,7 +35,7 @@ impl QuorumPeer {
         let mut core = self.core.lock();
         while !self.leaving.load(Ordering::Relaxed) {
             core.wake_at = core.peer.deadline();
-            match core.wake_at.map(|at| at.ms_since(self.now())) {
+            match core.wake_at.map(|at| at.ms_since(self.clock.now())) {
                 Some(0) => return true,
                 Some(ms) => {
                     self.timer.wait_for(&mut core, Duration::from_millis(ms));
@@ -41,30 +46,107 @@ impl QuorumPeer {
         false
     }
 
-    fn tick(self: &Arc<Self>) {
+    fn tick(&self) {
         let mut core = self.core.lock();
         if self.leaving.load(Ordering::Relaxed) {
             return;
         }
-        let now = self.now();
+        let now = self.clock.now();
         if core.peer.is_contact_overdue(now) {
-            for link in self.links_with_unread_input() {
+            for link in self.links.with_unread_input() {
                 self.step_at(now, &mut core, Input::Unread(link));
                 // The worker that polled the sockets may be blocked. An empty task wakes another one to take over.
-                self.runtime.spawn(async {});
+                self.feed.spawn(async {});
             }
         }
         self.step_at(now, &mut core, Input::Tick);
         if core.peer.serving().is_none() {
-            self.report_exclusion(&mut core);
+            self.check_exclusion(&mut core);
         }
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 
-    fn links_with_unread_input(&self) -> Vec<LinkId> {
-        let mut links: Vec<_> = self.links.lock().values().cloned().collect();
-        links.sort_unstable_by_key(|link| link.id);
-        let unread = links.iter().filter(|link| link.has_unread());
-        unread.map(|link| link.id).collect()
+    /// Called while this server is the leader and rejects writes because the disk is full.
+    pub fn is_out_of_space(&self) {
+        self.input(Input::OutOfSpace);
+    }
+
+    /// Called periodically.
+    pub fn report_data_dir(&self, health: DataDirHealth) {
+        let mut core = self.core.lock();
+        self.step(&mut core, Input::DataDir(health));
+        self.finish_with(core, QuorumPeer::run_deferred_later);
+    }
+
+    /// Called periodically. Prunes old reports, and spreads touches.
+    ///
+    /// If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
+    /// and its sessions alive. A Java leader's pings may be stuck behind other traffic.
+    pub fn send_heartbeat_if_due(&self) {
+        let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
+        let upstream = self.forwarding.upstream_id();
+        crate::role::prune_reports(&self.pipeline);
+        let mut guard = self.core.lock();
+        let core = &mut *guard;
+        // A leader without learners sends no pings.
+        core.sessions.spread_touches(&core.peer, &mut core.outbox);
+        let pinged_at = core.sessions.pinged_at;
+        let is_due = pinged_at.is_none_or(|at| at.elapsed() >= tick);
+        if let Some(link) = upstream.filter(|link| is_due && self.links.get(*link).is_some())
+            && !is_enabled(InjectedBug::LinkWaitsForDisk)
+        {
+            core.answer_ping(link, Zxid(NO_ZXID));
+        }
+        self.finish_with(guard, QuorumPeer::run_deferred_later);
+    }
+
+    /// Called periodically.
+    pub fn compare_trees(&self) {
+        let may_repair = self.sync.may_repair();
+        self.input(Input::CompareTrees { may_repair });
+        let (count, applied) = {
+            let tree = self.pipeline.tree();
+            let count = tree.digest().map_or(0, |digest| digest.mismatches());
+            (count, tree.applied_zxid())
+        };
+        let mut core = self.core.lock();
+        core.monitor.mismatches.update(count, applied);
+        let has_mismatches = core.monitor.mismatches.are_recent;
+        let (verdict, status) = (core.peer.tree_verdict(), core.peer.status());
+        drop(core);
+        let text = alarm_text(verdict, status, may_repair, has_mismatches);
+        self.pipeline.alarms.set(AlarmKind::TreesDiffer, text);
+    }
+
+    pub(crate) fn measure_tree(&self, zxid: Zxid) {
+        let digest = {
+            let tree = self.pipeline.tree();
+            // The role may have ended since, and a snapshot may be arriving.
+            tree.digest_sum().filter(|_| !tree.is_placeholder())
+        };
+        if let Some(digest) = digest {
+            self.input(Input::TreeMeasured(zxid, digest));
+        }
+    }
+
+    /// Called periodically. Persists the zxid up to which the log is known to be committed, and the end of a restore.
+    pub fn store_progress(&self) {
+        self.records.note_committed();
+        let is_restored = self.records.epochs.read(Epochs::is_restored);
+        if is_restored && self.pipeline.role() == pipeline::Role::Leading {
+            let sessions = match &self.core.lock().role {
+                Role::Leading { restored, .. } => restored.clone(),
+                _ => None,
+            };
+            if let Some(sessions) = sessions {
+                self.records.forget_restore_once_closed(&sessions);
+            }
+        }
+    }
+
+    /// Called periodically, so that the log does not wait for these writes. Stores how far each voter is known to be.
+    pub fn store_positions(&self) {
+        let known = self.core.lock().peer.record().clone();
+        self.records.store_positions(known);
     }
 }

@@ -7,12 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use base::alarms::{Alarm, AlarmKind};
+use base::alarms::{Alarm, AlarmKind, Alarms};
 use base::ids::{Epoch, LinkId, ServerId};
 use proto::election::{Notification, PeerState};
-use zab::Status;
-
-use crate::QuorumPeer;
+use zab::{Peer, Status};
 
 /// A new election connection repeats the last notification, however old. So a few notifications prove nothing.
 const NOTIFICATIONS_MIN: u32 = 5;
@@ -23,7 +21,7 @@ const QUIET: Duration = Duration::from_secs(150);
 type Bond = (Epoch, Option<LinkId>);
 
 /// The members that have a link, and still claim to be looking.
-pub(super) struct Duplicates {
+pub(crate) struct Duplicates {
     /// The link of a member that is really looking does not last this long.
     link_limit: Duration,
     suspects: BTreeMap<ServerId, Suspect>,
@@ -45,9 +43,9 @@ impl Duplicates {
     }
 
     /// Call for each notification.
-    pub fn check(&mut self, member: &QuorumPeer, from: ServerId, notification: &Notification) {
-        if notification.state == PeerState::Looking
-            && let Some(bond) = member.bond_with(from)
+    pub fn check(&mut self, peer: &Peer, alarms: &Alarms, from: ServerId, said: &Notification) {
+        if said.state == PeerState::Looking
+            && let Some(bond) = bond_with(peer, from)
             && self.is_proven(from, bond, Instant::now())
         {
             let text = format!(
@@ -55,7 +53,6 @@ impl Duplicates {
                  for votes under that id. Stop the second process, or correct its myid"
             );
             let alarm = Alarm::new(AlarmKind::DuplicateId, text);
-            let alarms = &member.pipeline.alarms;
             alarms.raise(alarm.about(from).lasting(QUIET));
         }
     }
@@ -76,17 +73,14 @@ impl Duplicates {
     }
 }
 
-impl QuorumPeer {
-    fn bond_with(&self, other: ServerId) -> Option<Bond> {
-        let core = self.core.lock();
-        let epoch = core.peer.serving()?;
-        match core.peer.status() {
-            Status::Following(leader) if leader == other => Some((epoch, None)),
-            _ => {
-                let mut learners = core.peer.learners().into_iter();
-                let learner = learners.find(|one| one.server == Some(other) && one.is_synced)?;
-                Some((epoch, Some(learner.link)))
-            }
+fn bond_with(peer: &Peer, other: ServerId) -> Option<Bond> {
+    let epoch = peer.serving()?;
+    match peer.status() {
+        Status::Following(leader) if leader == other => Some((epoch, None)),
+        _ => {
+            let mut learners = peer.learners().into_iter();
+            let learner = learners.find(|one| one.server == Some(other) && one.is_synced)?;
+            Some((epoch, Some(learner.link)))
         }
     }
 }

@@ -1,45 +1,59 @@
+//! The member's election port. `zab::election` decides what to send.
+//!
 //! Members tell each other where they listen for clients, because the usual `server.N` line does not say. That lets a
 //! tool find all members from any one.
 //!
 //! The addresses travel in the trailer of notifications, so they are known without a quorum. Java members tell nothing.
+
+mod duplicates;
 
 use std::collections::BTreeMap;
 
 use base::ids::ServerId;
 use base::locks::Mutex;
 use config::Config;
+pub(crate) use duplicates::Duplicates;
+use net::election::{ElectionInbox, ElectionNet};
 use proto::additions::identity::ClientAddresses;
 use proto::election::Notification;
 
-use crate::QuorumPeer;
+use crate::JoinError;
+use crate::settings::{Settings, election_config};
 
 /// Servers that are about to join send notifications too, under any id.
 const SERVERS_MAX: usize = 256;
 
-/// The lock is a leaf.
-pub(crate) struct AddressBook {
+pub(crate) struct ElectionPort {
+    pub net: ElectionNet,
     own: ClientAddresses,
     others: Mutex<BTreeMap<ServerId, ClientAddresses>>,
 }
 
-impl AddressBook {
-    pub fn new(config: &Config) -> AddressBook {
-        AddressBook {
-            own: ClientAddresses {
-                plain: config.client_address.clone(),
-                secure: config.secure_client_address.clone(),
-            },
-            others: Mutex::default(),
-        }
+impl ElectionPort {
+    pub async fn open(
+        config: &Config,
+        settings: &Settings,
+    ) -> Result<(ElectionPort, ElectionInbox), JoinError> {
+        let (security, auth) = (settings.security.clone(), settings.auth.clone());
+        let started =
+            ElectionNet::start(election_config(config, settings.id, security, auth)).await;
+        let (net, inbox) = started.map_err(|e| JoinError::Ensemble(e.to_string()))?;
+        let own = ClientAddresses {
+            plain: config.client_address.clone(),
+            secure: config.secure_client_address.clone(),
+        };
+        let others = Mutex::default();
+        Ok((ElectionPort { net, own, others }, inbox))
     }
 
-    pub fn announce(&self, notification: &mut Notification) {
+    pub fn send(&self, to: ServerId, mut notification: Notification) {
         if let Some(trailer) = &mut notification.trailer {
             trailer.clients = self.own.clone();
         }
+        self.net.send(to, &notification);
     }
 
-    pub fn learn(&self, from: ServerId, notification: &Notification) {
+    pub fn learn_addresses(&self, from: ServerId, notification: &Notification) {
         let mut others = self.others.lock();
         // The entry of a member that Java has replaced stays: the port is probably the same.
         if let Some(trailer) = &notification.trailer
@@ -48,16 +62,10 @@ impl AddressBook {
             others.insert(from, trailer.clients.clone());
         }
     }
-}
 
-impl QuorumPeer {
-    /// The addresses that the members were started with, as far as known. A `server.N` line with a port takes
-    /// precedence, because a reconfiguration may have moved the port.
-    pub fn client_addresses(&self) -> BTreeMap<ServerId, ClientAddresses> {
-        let mut all = self.address_book.others.lock().clone();
-        all.insert(self.settings.id, self.address_book.own.clone());
-        let core = self.core.lock();
-        all.retain(|id, _| core.peer.committed_config().servers.contains_key(id));
+    pub fn client_addresses(&self, own_id: ServerId) -> BTreeMap<ServerId, ClientAddresses> {
+        let mut all = self.others.lock().clone();
+        all.insert(own_id, self.own.clone());
         all
     }
 }

@@ -4,48 +4,55 @@
 //!
 //! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
 //! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their
-//! account is exhausted, the learner with the largest backlog is disconnected. All of this runs as [`DeferredAction`]
+//! account is exhausted, the learner with the largest backlog is disconnected. All of this runs as deferred
 //! work, one action at a time.
 //!
 //! So that ordinary load does not exhaust the account, each learner is given a window, and makes its own clients wait
 //! beyond that. A Java learner knows no window.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::hooks;
 use base::ids::{LinkId, SessionId};
 use base::memory::Reservation;
 use net::quorum::Link;
+use pipeline::Pipeline;
 use proto::client::DeleteRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
 use proto::{OpCode, Text};
-use tokio::task::AbortHandle;
 
-use crate::{DeferredAction, QuorumPeer};
+use super::Forwarding;
+use crate::driver::Task;
 
-/// An observer's budget in a follower's send queue to the leader.
-const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 /// Bytes dequeued at a time before yielding to other work.
 const SLICE_BYTES: usize = 4 << 20;
+
 /// Backlogs are polled at this interval, so freeing budget needs no wakeup.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     waiting: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
     /// Pays for `waiting`.
     charge: Reservation,
-    /// For each batch in flight: the completion position and the size. See [`QuorumPeer::positions`].
+    /// For each batch in flight: the completion position and the size. See [`Forwarding::positions`].
     in_flight: VecDeque<(i64, usize)>,
     in_flight_bytes: usize,
     /// When this learner last exhausted a time slice.
     stopped_at: Option<Instant>,
-    poller: AbortHandle,
+    _poller: Task,
 }
 
 impl Backlog {
+    pub fn extend(&mut self, packets: Vec<QuorumPacket>) {
+        self.waiting_bytes += packets.iter().map(bytes_of).sum::<usize>();
+        self.waiting.extend(packets);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        !self.is_paused() && self.waiting.is_empty()
+    }
+
     fn is_paused(&self) -> bool {
         self.stopped_at
             .is_some_and(|at| at.elapsed() < POLL_INTERVAL)
@@ -82,7 +89,7 @@ impl Backlog {
     }
 
     /// Requeues requests that were dequeued but not handled before the time slice ended.
-    fn stop(&mut self, left: Vec<QuorumPacket>) {
+    pub fn stop(&mut self, left: Vec<QuorumPacket>) {
         self.stopped_at = Some(Instant::now());
         for packet in left.into_iter().rev() {
             let bytes = bytes_of(&packet);
@@ -90,12 +97,6 @@ impl Backlog {
             self.in_flight_bytes -= bytes;
             self.waiting.push_front(packet);
         }
-    }
-}
-
-impl Drop for Backlog {
-    fn drop(&mut self) {
-        self.poller.abort();
     }
 }
 
@@ -127,12 +128,66 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
     }
 }
 
-impl QuorumPeer {
-    /// The bytes that each of `learners` may have in flight. All windows together take half of the account. The other
-    /// half is for Java learners, for what admission lets in beyond a window, and for windows that have just shrunk.
-    pub(super) fn learner_window(&self, learners: usize) -> usize {
-        let share = self.pipeline.settings().memory.backlogs.limit() / 2 / learners;
-        share.min(self.pipeline.outstanding_bytes_max())
+/// The bytes that each of `learners` may have in flight. All windows together take half of the account. The other
+/// half is for Java learners, for what admission lets in beyond a window, and for windows that have just shrunk.
+pub(crate) fn learner_window(pipeline: &Pipeline, learners: usize) -> usize {
+    let share = pipeline.settings().memory.backlogs.limit() / 2 / learners;
+    share.min(pipeline.outstanding_bytes_max())
+}
+
+impl Forwarding {
+    pub(super) fn new_backlog(&self, id: LinkId) -> Backlog {
+        let feed = self.feed.clone();
+        let poller = self.feed.spawn(async move {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                feed.poll_backlog(id);
+            }
+        });
+        Backlog {
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            charge: self.pipeline.settings().memory.backlogs.reserve(0),
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            stopped_at: None,
+            _poller: Task(poller),
+        }
+    }
+
+    pub fn drop_backlog(&self, link: LinkId) {
+        self.backlogs.lock().remove(&link);
+    }
+
+    /// Handles the oldest requests, as far as the budget `share` and the time slice allow.
+    pub(super) fn work_off(
+        &self,
+        backlog: &mut Backlog,
+        share: usize,
+        link: &Link,
+        upstream: Option<&Link>,
+    ) {
+        let (done, _) = self.positions(upstream);
+        let mut taken = backlog.take(done, share);
+        if !taken.is_empty() {
+            if let Some(handled) = self.handle(link, &taken, upstream) {
+                backlog.stop(taken.split_off(handled));
+            }
+            let (_, last) = self.positions(upstream);
+            let bytes = taken.iter().map(bytes_of).sum();
+            backlog.in_flight.push_back((last, bytes));
+        }
+        backlog.update_charge();
+    }
+
+    /// The positions of the last completed request and the last dequeued one. On a leader these are zxids.
+    fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
+        if let Some(leader) = upstream {
+            return leader.request_positions();
+        }
+        let applied = self.pipeline.tree().last_zxid();
+        let prepared = self.pipeline.prep.prepared().unwrap_or(applied);
+        (applied.0, prepared.0)
     }
 
     /// Called when a session has moved to this follower, or to its observer `to`. The session's writes that are still
@@ -149,98 +204,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Handles or queues packets that are not part of ZAB.
-    pub(super) fn handle_forwarded(self: &Arc<Self>, id: LinkId, mut packets: Vec<QuorumPacket>) {
-        let backlog = self.backlogs.lock().remove(&id);
-        let Some(link) = self.link(id) else { return };
-        let upstream = self.upstream.read().clone();
-        let upstream = upstream.as_deref();
-        // No learner's window is larger, so a learner within its window never waits for its share on a leader. Below
-        // this load, requests bypass the backlog.
-        let window = self.pipeline.outstanding_bytes_max();
-        let (load, share) = match upstream {
-            None => (self.pipeline.outstanding_bytes(), window + window / 2),
-            Some(leader) if leader.id == id => {
-                self.handle_forwarded_now(&link, &packets, upstream);
-                return;
-            }
-            Some(leader) => (leader.unsent_bytes(), hooks::scaled(PASSED_ON_BYTES_MAX)),
-        };
-        let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
-        let is_prep_paused = self.pipeline.prep.is_paused();
-        let share = if is_prep_paused { 0 } else { share };
-        let is_loaded = is_prep_paused || load + new > window;
-        let mut backlog = match backlog {
-            Some(backlog) => backlog,
-            None if is_loaded => self.new_backlog(id),
-            None => {
-                let Some(handled) = self.handle_forwarded_now(&link, &packets, upstream) else {
-                    return;
-                };
-                packets.drain(..handled);
-                let mut backlog = self.new_backlog(id);
-                backlog.stopped_at = Some(Instant::now());
-                backlog
-            }
-        };
-        backlog.waiting_bytes += packets.iter().map(bytes_of).sum::<usize>();
-        backlog.waiting.extend(packets);
-
-        let (done, _) = self.positions(upstream);
-        let mut taken = backlog.take(done, share);
-        if !taken.is_empty() {
-            if let Some(handled) = self.handle_forwarded_now(&link, &taken, upstream) {
-                backlog.stop(taken.split_off(handled));
-            }
-            let (_, last) = self.positions(upstream);
-            let bytes = taken.iter().map(bytes_of).sum();
-            backlog.in_flight.push_back((last, bytes));
-        }
-        backlog.update_charge();
-        if is_loaded || backlog.is_paused() || !backlog.waiting.is_empty() {
-            self.backlogs.lock().insert(id, backlog);
-            self.limit_backlogs();
-        }
-    }
-
-    /// The positions of the last completed request and the last dequeued one. On a leader these are zxids.
-    fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
-        if let Some(leader) = upstream {
-            return leader.request_positions();
-        }
-        let applied = self.pipeline.tree().last_zxid();
-        let prepared = self.pipeline.prep.prepared().unwrap_or(applied);
-        (applied.0, prepared.0)
-    }
-
-    fn new_backlog(self: &Arc<Self>, id: LinkId) -> Backlog {
-        let member = self.clone();
-        let is_poll = move |action: &DeferredAction| matches!(action, DeferredAction::Forwarded(of, _) if *of == id);
-        let poller = self.runtime.spawn(async move {
-            loop {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                let mut core = member.core.lock();
-                if !core.deferred.iter().any(is_poll) {
-                    core.deferred
-                        .push_back(DeferredAction::Forwarded(id, Vec::new()));
-                }
-                member.finish(core);
-            }
-        });
-        Backlog {
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            charge: self.pipeline.settings().memory.backlogs.reserve(0),
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
-            stopped_at: None,
-            poller: poller.abort_handle(),
-        }
-    }
-
     /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept until the link is
     /// gone, so that no later request overtakes the queued ones.
-    fn limit_backlogs(&self) {
+    pub(super) fn limit_backlogs(&self) {
         let account = &self.pipeline.settings().memory.backlogs;
         if !account.is_exceeded() {
             return;
@@ -251,7 +217,7 @@ impl QuorumPeer {
         let largest = candidates.map(|(id, one)| (one.waiting_bytes, *id)).max();
         drop(backlogs);
         if let Some((bytes, id)) = largest
-            && let Some(link) = self.link(id)
+            && let Some(link) = self.links.get(id)
             && link.close()
         {
             account.count_refusal();

@@ -1,40 +1,196 @@
 //! The traffic on links that is not part of ZAB, in both directions: requests, revalidations and syncs. Corresponds
 //! to the parts of Java's `LearnerHandler`, `Learner` and `ObserverMaster` that handle these packets.
 
+mod backlog;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::{Epoch, LinkId, SessionId};
+use backlog::Backlog;
+pub(crate) use backlog::learner_window;
+use base::hooks;
+use base::ids::{LinkId, SessionId};
+use base::locks::{Mutex, RwLock};
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use net::quorum::Link;
-use pipeline::forward::{Forward, ServingPeriod};
+use pipeline::Pipeline;
+use pipeline::forward::Forward;
 use proto::OpCode;
 use proto::additions::piggyback::Revalidate;
 use proto::quorum::{ForwardedRequest, PacketError, PacketKind, QuorumPacket, Revalidated, Touch};
 use smallvec::SmallVec;
-use zab::Input;
+use zab::{Input, Status};
 
-use crate::{Core, DeferredAction, QuorumPeer};
+use crate::driver::Feed;
+use crate::links::Links;
 
 /// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the
 /// leader applies committed transactions and validates other writes.
 const TIME_SLICE: Duration = TimeSlice::LONG;
 
-impl QuorumPeer {
+/// An observer's budget in a follower's send queue to the leader.
+const PASSED_ON_BYTES_MAX: usize = 1 << 20;
+
+pub(crate) struct Forwarding {
+    pipeline: Arc<Pipeline>,
+    links: Arc<Links>,
+    feed: Feed,
+    route: RwLock<Route>,
+    backlogs: Mutex<BTreeMap<LinkId, Backlog>>,
+}
+
+/// Where requests go. Changes with the pipeline's role, which lags behind that of the state machine.
+enum Route {
+    /// This member leads, or does not serve.
+    Local,
+    Follower(Arc<Link>),
+    Observer(Arc<Link>),
+}
+
+impl Route {
+    fn link(&self) -> Option<&Arc<Link>> {
+        match self {
+            Route::Local => None,
+            Route::Follower(link) | Route::Observer(link) => Some(link),
+        }
+    }
+}
+
+/// Forwards the requests of a learner's clients to the leader. Without a leader the packet is dropped: the request is
+/// resent in the next role, or its client is disconnected.
+impl Forward for Forwarding {
+    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
+        let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
+        let joined_at = self.pipeline.forwarder.joined_at();
+        if let Some(link) = self.route.read().link() {
+            link.ask(|out| ForwardedRequest::put(out, joined_at, session.0, cxid, op, body, &ids));
+        }
+    }
+
+    fn revalidate(&self, session: SessionId, timeout_ms: i32, server_byte: Option<u8>) {
+        let touch = Touch {
+            session_id: session.0,
+            timeout_ms,
+        };
+        let packet = Revalidate { touch, server_byte }.to_packet();
+        if let Some(link) = self.route.read().link() {
+            link.ask(|out| packet.encode(out));
+        }
+    }
+
+    fn flush(&self) {
+        // As in Java, the size excludes the packet being dequeued.
+        if let Some(link) = self.upstream()
+            && let Some(waiting) = link.flush().checked_sub(1)
+        {
+            let metrics = &self.pipeline.stats.metrics;
+            metrics
+                .learner_request_processor_queue_size
+                .record(waiting as i64);
+        }
+    }
+}
+
+impl Forwarding {
+    pub fn new(pipeline: &Arc<Pipeline>, links: &Arc<Links>, feed: &Feed) -> Arc<Forwarding> {
+        Arc::new(Forwarding {
+            pipeline: pipeline.clone(),
+            links: links.clone(),
+            feed: feed.clone(),
+            route: RwLock::new(Route::Local),
+            backlogs: Mutex::default(),
+        })
+    }
+
+    /// Call when a learner starts to serve.
+    pub fn start(&self, status: Status, upstream: LinkId) {
+        *self.route.write() = match (self.links.get(upstream), status) {
+            (None, _) => Route::Local,
+            (Some(link), Status::Observing(_)) => Route::Observer(link),
+            (Some(link), _) => Route::Follower(link),
+        };
+    }
+
+    /// Call when a role has ended.
+    pub fn stop(&self) {
+        *self.route.write() = Route::Local;
+        self.backlogs.lock().clear();
+    }
+
+    pub fn upstream(&self) -> Option<Arc<Link>> {
+        self.route.read().link().cloned()
+    }
+
+    pub fn upstream_id(&self) -> Option<LinkId> {
+        self.route.read().link().map(|link| link.id)
+    }
+
+    pub fn is_observer(&self) -> bool {
+        matches!(*self.route.read(), Route::Observer(_))
+    }
+
+    /// Handles or queues packets that are not part of ZAB.
+    pub(crate) fn receive(&self, id: LinkId, mut packets: Vec<QuorumPacket>) {
+        let backlog = self.backlogs.lock().remove(&id);
+        let Some(link) = self.links.get(id) else {
+            return;
+        };
+        let upstream = self.upstream();
+        let upstream = upstream.as_deref();
+        // No learner's window is larger, so a learner within its window never waits for its share on a leader. Below
+        // this load, requests bypass the backlog.
+        let window = self.pipeline.outstanding_bytes_max();
+        let (load, share) = match upstream {
+            None => (self.pipeline.outstanding_bytes(), window + window / 2),
+            Some(leader) if leader.id == id => {
+                self.handle(&link, &packets, upstream);
+                return;
+            }
+            Some(leader) => (leader.unsent_bytes(), hooks::scaled(PASSED_ON_BYTES_MAX)),
+        };
+        let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
+        let is_prep_paused = self.pipeline.prep.is_paused();
+        let share = if is_prep_paused { 0 } else { share };
+        let is_loaded = is_prep_paused || load + new > window;
+        let mut backlog = match backlog {
+            Some(backlog) => backlog,
+            None if is_loaded => self.new_backlog(id),
+            None => {
+                let Some(handled) = self.handle(&link, &packets, upstream) else {
+                    return;
+                };
+                packets.drain(..handled);
+                let mut backlog = self.new_backlog(id);
+                backlog.stop(Vec::new());
+                backlog
+            }
+        };
+        backlog.extend(packets);
+        self.work_off(&mut backlog, share, &link, upstream);
+        if is_loaded || !backlog.is_idle() {
+            self.backlogs.lock().insert(id, backlog);
+            self.limit_backlogs();
+        }
+    }
+
     /// Returns the number of packets handled if the learner's writes exhausted their time slice, or `None` if all were
     /// handled.
-    pub(super) fn handle_forwarded_now(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
+    fn handle(
+        &self,
+        link: &Link,
         packets: &[QuorumPacket],
         upstream: Option<&Link>,
     ) -> Option<usize> {
         let taken = match upstream {
             Some(upstream) if upstream.id != link.id => {
-                self.pass_all_on(link, packets, upstream).map(|()| None)
+                let pass_on = |packet| self.pass_on(link, packet, upstream);
+                let passed = packets.iter().try_for_each(pass_on);
+                upstream.flush();
+                passed.map(|()| None)
             }
-            _ => self.process_all_forwarded(link, packets, upstream.is_some()),
+            _ => self.process_all(link, packets, upstream.is_some()),
         };
         taken.unwrap_or_else(|e| {
             tracing::warn!("closing the connection to {link}: {e}");
@@ -43,9 +199,9 @@ impl QuorumPeer {
         })
     }
 
-    fn process_all_forwarded(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
+    fn process_all(
+        &self,
+        link: &Link,
         packets: &[QuorumPacket],
         is_learning: bool,
     ) -> Result<Option<usize>, PacketError> {
@@ -54,7 +210,7 @@ impl QuorumPeer {
             // Consecutive writes go through prep as one batch.
             let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
             if writes.is_empty() {
-                self.process_forwarded(link, first, is_learning)?;
+                self.process(link, first, is_learning)?;
                 taken += 1;
                 continue;
             }
@@ -68,9 +224,9 @@ impl QuorumPeer {
         Ok(None)
     }
 
-    fn process_forwarded(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
+    fn process(
+        &self,
+        link: &Link,
         packet: &QuorumPacket,
         is_learning: bool,
     ) -> Result<(), PacketError> {
@@ -100,8 +256,9 @@ impl QuorumPeer {
                 if response.is_valid {
                     self.cancel_writes_left_behind(session, observer);
                 }
-                if let Some(observer) = observer {
-                    self.send_down(observer, packet);
+                if let Some(observer) = observer.and_then(|link| self.links.get(link)) {
+                    observer.send(packet);
+                    observer.flush();
                 }
             }
             PacketKind::REQUEST => {
@@ -111,7 +268,7 @@ impl QuorumPeer {
                 if request.op == OpCode::SYNC
                     && let Some(last) = self.pipeline.prep.prepared()
                 {
-                    self.input(Input::Sync(link.id, last));
+                    self.feed.input(Input::Sync(link.id, last));
                 }
             }
             PacketKind::SYNC => self.pipeline.synced(),
@@ -120,38 +277,21 @@ impl QuorumPeer {
         Ok(())
     }
 
-    /// Relays an observer's packets to the leader.
-    fn pass_all_on(
-        &self,
-        observer: &Link,
-        packets: &[QuorumPacket],
-        upstream: &Link,
-    ) -> Result<(), PacketError> {
-        let passed = packets
-            .iter()
-            .try_for_each(|packet| self.pass_on(observer, packet, upstream));
-        upstream.flush();
-        passed
-    }
-
+    /// Relays an observer's packet to the leader.
     fn pass_on(
         &self,
         observer: &Link,
         packet: &QuorumPacket,
         upstream: &Link,
     ) -> Result<(), PacketError> {
+        let forwarder = &self.pipeline.forwarder;
         let up = || upstream.ask(|out| packet.encode(out));
         match packet.kind {
             PacketKind::REVALIDATE => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
                 let session = SessionId(touch.session_id);
-                self.pipeline.forwarder.revalidate_for_observer(
-                    observer.id,
-                    session,
-                    touch.timeout_ms,
-                    up,
-                );
+                forwarder.revalidate_for_observer(observer.id, session, touch.timeout_ms, up);
             }
             PacketKind::REQUEST => {
                 let request = ForwardedRequest::decode(packet)?;
@@ -159,7 +299,7 @@ impl QuorumPeer {
                     self.pipeline.track_requested(&request);
                 }
                 match request.op {
-                    OpCode::SYNC => self.pipeline.forwarder.sync_for_observer(observer.id, up),
+                    OpCode::SYNC => forwarder.sync_for_observer(observer.id, up),
                     _ => up(),
                 }
             }
@@ -168,62 +308,17 @@ impl QuorumPeer {
         Ok(())
     }
 
-    /// Tells the pipeline about the period that [`DeferredAction::Serve`] begins next.
-    pub(super) fn announce_period(&self, core: &mut Core, epoch: Epoch) {
-        let period = ServingPeriod {
-            epoch,
-            fenced_since: core.peer.fenced_since(),
-            is_relayed: core.peer.is_observer() && self.settings.observer_master_port.is_some(),
-        };
-        core.deferred
-            .push_back(DeferredAction::ServingPeriod(period));
-    }
-
-    /// Call when a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
-    pub(super) fn note_learner(&self, core: &mut Core, link: LinkId) {
-        let mut learners = core.peer.learners().into_iter();
-        let learner = learners.find(|learner| learner.link == link);
-        let Some((server, learner)) = learner.and_then(|one| Some((one.server?, one))) else {
-            return;
-        };
-        if learner.is_ferrokeeper && self.pipeline.settings().seamless_elections {
-            self.add_session_learner(core, link, server, !learner.is_observer);
-        }
-        self.record_join(core, server);
-        if let Some(old) = core.last_links.insert(server, link) {
-            core.deferred.push_back(DeferredAction::DropBacklog(old));
-        }
-    }
-
     /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
     /// the input with one for that observer.
-    pub(super) fn addressed(&self, input: Input) -> Input {
-        let is_response = match &input {
-            Input::Packet(link, packet) if packet.kind == PacketKind::SYNC => {
-                let upstream = self.upstream.read();
-                upstream.as_ref().is_some_and(|leader| leader.id == *link)
-            }
-            _ => false,
-        };
-        let observer = is_response
-            .then(|| self.pipeline.forwarder.sync_answered())
-            .flatten();
-        observer.map_or(input, Input::Synced)
-    }
-
-    /// Relays the leader's response to an observer, if still connected.
-    fn send_down(&self, observer: LinkId, packet: &QuorumPacket) {
-        if let Some(link) = self.link(observer) {
-            link.send(packet);
-            link.flush();
+    pub fn addressed(&self, input: Input) -> Input {
+        if let Input::Packet(link, packet) = &input
+            && packet.kind == PacketKind::SYNC
+            && self.upstream_id() == Some(*link)
+            && let Some(observer) = self.pipeline.forwarder.sync_answered()
+        {
+            return Input::Synced(observer);
         }
-    }
-
-    fn with_upstream(&self, send: impl FnOnce(&Link)) {
-        // Without a leader, drop the packet: the request is resent in the next role, or its client is disconnected.
-        if let Some(link) = &*self.upstream.read() {
-            send(link);
-        }
+        input
     }
 }
 
@@ -232,35 +327,11 @@ fn is_write(packet: &QuorumPacket) -> bool {
     packet.kind == PacketKind::REQUEST && ForwardedRequest::op_of(packet) != Some(OpCode::SYNC)
 }
 
-/// Forwards the requests of a learner's clients to the leader.
-impl Forward for QuorumPeer {
-    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
-        let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
-        let joined_at = self.pipeline.forwarder.joined_at();
-        self.with_upstream(|link| {
-            link.ask(|out| ForwardedRequest::put(out, joined_at, session.0, cxid, op, body, &ids));
-        });
-    }
-
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, server_byte: Option<u8>) {
-        let touch = Touch {
-            session_id: session.0,
-            timeout_ms,
-        };
-        let packet = Revalidate { touch, server_byte }.to_packet();
-        self.with_upstream(|link| link.ask(|out| packet.encode(out)));
-    }
-
-    fn flush(&self) {
-        let link = self.upstream.read().clone();
-        // As in Java, the size excludes the packet being dequeued.
-        if let Some(link) = link
-            && let Some(waiting) = link.flush().checked_sub(1)
-        {
-            let metrics = &self.pipeline.stats.metrics;
-            metrics
-                .learner_request_processor_queue_size
-                .record(waiting as i64);
+#[cfg(test)]
+mod tests {
+    impl super::Forwarding {
+        pub fn has_no_backlog(&self) -> bool {
+            self.backlogs.lock().is_empty()
         }
     }
 }

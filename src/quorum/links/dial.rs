@@ -1,4 +1,4 @@
-//! Chooses an observer's learner master, if followers serve observers.
+//! Connects a learner to the leader, or an observer to a follower if followers serve observers.
 //!
 //! An observer tries all voters in a random order. Each attempt starts with a different voter, even if the previous one
 //! worked well before failing, which spreads observers over the followers. The leader is one of the voters, but does
@@ -15,17 +15,138 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::ServerId;
+use bytes::BytesMut;
 use net::peer_stream::PeerStream;
-use proto::membership::{Membership, Role};
+use net::quorum::{self, Events};
+use tokio::time::timeout;
+use zab::Peer;
 
+use super::{Addresses, Links, addresses};
 use crate::jitter::random_below;
-use crate::{Core, QuorumPeer};
 
 /// Delay between rounds: a follower may not be serving yet.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
+pub(crate) enum Destination {
+    Leader(Addresses),
+    /// Best first.
+    Followers(Vec<Addresses>),
+}
+
+type Connection = (PeerStream, SocketAddr);
+
+impl Links {
+    /// Where the next attempt goes. `None` if the leader is not in the configuration.
+    pub fn destination(&self, peer: &Peer, leader: ServerId) -> Option<Destination> {
+        let committed = peer.committed_config();
+        let leader = committed.servers.get(&leader)?;
+        let port = self.settings.observer_master_port;
+        let mut masters = self.masters.lock();
+        masters.visits_leader = std::mem::take(&mut masters.visits_next) && peer.is_observer();
+        if port.is_none() || !peer.is_observer() || masters.visits_leader {
+            return Some(Destination::Leader(addresses(leader, None)));
+        }
+        let voters = committed.voters().map(|voter| voter.id).collect();
+        let order = masters.next(&voters, random_below).iter();
+        let followers = order.map(|id| addresses(&committed.servers[id], port));
+        Some(Destination::Followers(followers.collect()))
+    }
+
+    /// Adds jitter, because many observers may have lost the same leader at once.
+    pub fn dial_delay(&self, peer: &Peer) -> Duration {
+        if peer.is_observer() {
+            Duration::from_millis(random_below(self.settings.observer_reconnect_ms_max))
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    pub async fn dial(self: Arc<Self>, to: Destination, events: Arc<dyn Events>) -> io::Result<()> {
+        let (stream, remote) = match to {
+            Destination::Leader(hosts) => {
+                let dial = quorum::dial(&hosts, &self.settings.dialling, &self.settings.security);
+                self.prove(dial.await?, &hosts).await?
+            }
+            Destination::Followers(masters) => self.connect_to_one(masters).await?,
+        };
+        // A separate task, because the link outlives the connection attempt.
+        tokio::spawn(async move {
+            let (transport, limits) = (&self.transport, self.settings.link_limits);
+            let link = transport.run(stream, BytesMut::new(), remote, events, limits, None);
+            link.await;
+        });
+        Ok(())
+    }
+
+    /// Tries the voters in rounds, until one accepts or the timeout expires.
+    async fn connect_to_one(&self, masters: Vec<Addresses>) -> io::Result<Connection> {
+        let attempts = async {
+            loop {
+                for (place, addresses) in masters.iter().enumerate() {
+                    match self.connect_once(addresses).await {
+                        Ok(connected) => {
+                            self.masters.lock().chose(place);
+                            return Ok(connected);
+                        }
+                        Err(e) => tracing::debug!(
+                            "cannot connect to the observer master at {addresses:?}: {e}"
+                        ),
+                    }
+                }
+                let delay = random_below(self.settings.observer_reconnect_ms_max);
+                tokio::time::sleep(ROUND_PAUSE + Duration::from_millis(delay)).await;
+            }
+        };
+        let limit = self.settings.dialling.limit;
+        if let Ok(connected) = timeout(limit, attempts).await {
+            return connected;
+        }
+        self.masters.lock().visits_next = true;
+        let why = "no follower serves observers";
+        Err(io::Error::new(io::ErrorKind::TimedOut, why))
+    }
+
+    async fn connect_once(&self, addresses: &Addresses) -> io::Result<Connection> {
+        let settings = &self.settings;
+        let dialled = settings.dialling.once(addresses, &settings.security);
+        self.prove(dialled.await?, addresses).await
+    }
+
+    /// Authenticates this member to the member with these addresses, if required.
+    async fn prove(&self, connection: Connection, hosts: &Addresses) -> io::Result<Connection> {
+        let (mut stream, remote) = connection;
+        if let (Some(auth), Some((host, _))) = (&self.settings.auth, hosts.last()) {
+            let proof = auth.prove(&mut stream, host, remote);
+            let proof = timeout(self.settings.handshake_limit, proof).await;
+            let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
+            proof.map_err(timed_out)??;
+        }
+        Ok((stream, remote))
+    }
+
+    /// The voter that accepted this observer last.
+    pub fn master(&self) -> Option<ServerId> {
+        self.masters.lock().order.first().copied()
+    }
+
+    /// Called on NEWLEADER. A leader that gives up now may have needed other observers too, so a visiting observer
+    /// returns to the leader immediately. Observers that tried the followers in between could miss each other forever.
+    pub(crate) fn leader_waits_for_quorum(&self) {
+        let mut masters = self.masters.lock();
+        masters.visits_next = masters.visits_leader;
+    }
+
+    /// Call when an observer is in sync. Returns true if the observer was visiting the leader, and so has to disconnect:
+    /// the operator wants observers attached to followers.
+    pub fn end_visit(&self) -> bool {
+        let mut masters = self.masters.lock();
+        masters.visits_next &= !masters.visits_leader;
+        masters.visits_leader
+    }
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Masters {
+pub(crate) struct Masters {
     /// The order of the current attempt.
     order: Vec<ServerId>,
     /// The next attempt goes to the leader: no follower accepted this observer, or the last visit ended without a
@@ -34,9 +155,6 @@ pub(super) struct Masters {
     /// The current attempt goes to the leader.
     visits_leader: bool,
 }
-
-/// The addresses of one voter.
-type Addresses = Vec<(String, u16)>;
 
 impl Masters {
     /// The order for the next attempt: all voters, beginning after the first one of the last order.
@@ -61,90 +179,6 @@ impl Masters {
         let count = place.min(self.order.len());
         self.order.rotate_left(count);
     }
-
-    /// The voter that accepted this observer last.
-    pub(super) fn serving(&self) -> Option<ServerId> {
-        self.order.first().copied()
-    }
-
-    /// A visiting observer disconnects once in sync, because the operator wants observers attached to followers.
-    pub(super) fn visits_leader(&self) -> bool {
-        self.visits_leader
-    }
-
-    /// Called on NEWLEADER. A leader that gives up now may have needed other observers too, so a visiting observer
-    /// returns to the leader immediately. Observers that tried the followers in between could miss each other forever.
-    pub(super) fn waits_for_quorum(&mut self) {
-        self.visits_next = self.visits_leader;
-    }
-
-    pub(super) fn end_visit(&mut self) {
-        self.visits_next = false;
-    }
-}
-
-impl QuorumPeer {
-    /// Addresses to try, best first. `None`: learn from the leader.
-    pub(super) fn masters(&self, core: &mut Core) -> Option<Vec<Addresses>> {
-        let port = self.settings.observer_master_port?;
-        let is_observer = core.peer.is_observer();
-        core.masters.visits_leader = std::mem::take(&mut core.masters.visits_next) && is_observer;
-        if !is_observer || core.masters.visits_leader {
-            return None;
-        }
-        let committed = core.peer.committed_config();
-        let servers = committed.servers.iter();
-        let voters = servers.filter(|(_, line)| line.role == Role::Participant);
-        let voters = voters.map(|(id, _)| *id).collect();
-        let order = core.masters.next(&voters, random_below).iter();
-        let addresses = order.map(|id| addresses(committed, *id, port));
-        Some(addresses.collect())
-    }
-
-    /// Tries the voters in rounds, until one accepts or the timeout expires.
-    pub(super) async fn connect_to_one(
-        self: &Arc<Self>,
-        masters: Vec<Addresses>,
-    ) -> io::Result<(PeerStream, SocketAddr)> {
-        let attempts = async {
-            loop {
-                for (place, addresses) in masters.iter().enumerate() {
-                    match self.connect_once(addresses).await {
-                        Ok(connected) => {
-                            self.core.lock().masters.chose(place);
-                            return Ok(connected);
-                        }
-                        Err(e) => tracing::debug!(
-                            "cannot connect to the observer master at {addresses:?}: {e}"
-                        ),
-                    }
-                }
-                let delay = random_below(self.settings.observer_reconnect_ms_max);
-                tokio::time::sleep(ROUND_PAUSE + Duration::from_millis(delay)).await;
-            }
-        };
-        let limit = self.settings.dialling.limit;
-        if let Ok(connected) = tokio::time::timeout(limit, attempts).await {
-            return connected;
-        }
-        self.core.lock().masters.visits_next = true;
-        let why = "no follower serves observers";
-        Err(io::Error::new(io::ErrorKind::TimedOut, why))
-    }
-
-    async fn connect_once(&self, addresses: &Addresses) -> io::Result<(PeerStream, SocketAddr)> {
-        let settings = &self.settings;
-        let dialled = settings.dialling.once(addresses, &settings.security);
-        let (mut stream, remote) = dialled.await?;
-        self.prove(&mut stream, addresses, remote).await?;
-        Ok((stream, remote))
-    }
-}
-
-fn addresses(membership: &Membership, id: ServerId, port: u16) -> Addresses {
-    let line = membership.servers.get(&id);
-    let addresses = line.map_or(&[][..], |line| &line.addresses);
-    addresses.iter().map(|a| (a.host.clone(), port)).collect()
 }
 
 #[cfg(test)]
@@ -169,7 +203,7 @@ mod tests {
         assert_eq!(order(&masters), [3, 1, 2]);
         // The second voter accepted. After a failure, the next attempt starts with a different one.
         masters.chose(1);
-        assert_eq!(masters.serving(), Some(ServerId(1)));
+        assert_eq!(order(&masters), [1, 2, 3]);
         masters.next(&ids(&[1, 2, 3]), |_| 0);
         assert_eq!(order(&masters), [2, 3, 1]);
         masters.next(&ids(&[1, 4]), |_| 1);

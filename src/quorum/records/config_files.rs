@@ -13,7 +13,7 @@ use config::dynamic::{self, DynamicFiles};
 use proto::membership::{Membership, ServerLine};
 use storage::StorageError;
 
-use crate::error::JoinError;
+use crate::JoinError;
 
 pub(super) struct ConfigFiles {
     files: DynamicFiles,

@@ -3,7 +3,7 @@
 use base::locks::Mutex;
 use storage::Epochs;
 
-pub(super) struct SharedEpochs {
+pub(crate) struct SharedEpochs {
     /// Held during file I/O.
     writer: Mutex<Epochs>,
     /// A copy as of the last complete write. A leaf lock.
@@ -11,19 +11,19 @@ pub(super) struct SharedEpochs {
 }
 
 impl SharedEpochs {
-    pub(super) fn new(epochs: Epochs) -> SharedEpochs {
+    pub(crate) fn new(epochs: Epochs) -> SharedEpochs {
         SharedEpochs {
             written: Mutex::new(epochs.clone()),
             writer: Mutex::new(epochs),
         }
     }
 
-    pub(super) fn read<T>(&self, read: impl FnOnce(&Epochs) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Epochs) -> T) -> T {
         read(&self.written.lock())
     }
 
     /// Blocks for as long as `dataDir` hangs.
-    pub(super) fn write<T>(&self, write: impl FnOnce(&mut Epochs) -> T) -> T {
+    pub(crate) fn write<T>(&self, write: impl FnOnce(&mut Epochs) -> T) -> T {
         let mut epochs = self.writer.lock();
         let result = write(&mut epochs);
         self.written.lock().clone_from(&epochs);

@@ -1,96 +1,152 @@
-//! Executes the writes that the ZAB state machine requests. All of them go through the log thread, in order.
+//! What a member keeps on disk: the stores, the epochs, the member record and the configuration files.
+
+mod config_files;
+mod epochs;
+pub mod recovery;
+mod start;
 
 use std::sync::Arc;
 
-use storage::{Log, StorageError};
-use zab::{Input, Write};
+use base::alarms::AlarmKind;
+use base::hooks::reached;
+use base::ids::SessionId;
+use base::locks::Mutex;
+use config_files::ConfigFiles;
+use epochs::SharedEpochs;
+use pipeline::Pipeline;
+use proto::additions::identity::MemberRecord;
+pub use start::{forget_initialize, start_standalone};
+use storage::{Epochs, Log, LogHandle, State, StorageError, StoreDirs};
+use zab::{Peer, Write};
 
-use crate::config_files::ConfigFiles;
-use crate::{Core, QuorumPeer};
+const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \
+    brought it up to date. If there is no leader, start all other voters. If one is gone for good, or they still elect \
+    none, stop the member with the newest data, and run `ferrokeeper ensemble recover zoo.cfg` there. See `ferrokeeper \
+    help recovery`";
 
-impl QuorumPeer {
-    /// Submits this step's transactions as one batch, so that the log thread is woken only once.
-    pub(super) fn append(&self, core: &mut Core) {
-        if !core.appended.is_empty() {
-            self.pipeline.sync.append(&core.appended);
-            core.appended.clear();
-        }
-    }
+/// The stores on disk, which a leader's snapshot may replace.
+pub struct Stores {
+    pub log: LogHandle,
+    pub state: Arc<State>,
+    pub places: StoreDirs,
+    pub epochs: Epochs,
+    /// See [`storage::Opened`].
+    pub ran_out_of_space: bool,
+}
 
-    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
-    /// [`QuorumPeer::disk_is_ready`].
-    pub(super) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
-        if self.settings.observes_lazily {
-            self.log_job(core, move |log| log.set_sync_on_append(sync_on_append));
-        }
-    }
+pub(crate) struct Records {
+    pipeline: Arc<Pipeline>,
+    pub log: LogHandle,
+    pub state: Arc<State>,
+    pub places: StoreDirs,
+    pub epochs: SharedEpochs,
+    /// `None` if reconfiguration is disabled, because then only the operator's file exists.
+    config_files: Option<Mutex<ConfigFiles>>,
+}
 
-    /// Waits until the log is as durable as the current role requires. Await this before reporting the log's contents
-    /// to other servers: an observer that becomes a voter acknowledges earlier log entries.
-    pub(super) async fn disk_is_ready(&self) {
-        if self.settings.observes_lazily {
-            let (done, ready) = tokio::sync::oneshot::channel();
-            let job = move |_: &mut Log| {
-                let _ = done.send(());
-                Ok(())
-            };
-            self.pipeline.sync.log_job(Box::new(job));
-            // An error means that the disk thread has exited, and the process is about to.
-            let _ = ready.await;
-        }
-    }
-
-    /// Queues a job for the log writer, after this step's earlier appends.
-    pub(crate) fn log_job(
-        &self,
-        core: &mut Core,
-        job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
-    ) {
-        self.append(core);
-        core.has_log_jobs = true;
-        self.pipeline.sync.log_job(Box::new(job));
-    }
-
-    /// Executes any write other than an append.
-    pub(crate) fn persist(self: &Arc<Self>, core: &mut Core, write: Write) {
-        if let Write::Record(_) = write {
-            self.report_lost_data(&core.peer);
-        }
-        let member = self.clone();
-        self.log_job(core, move |log| {
-            let mark = write.mark();
-            member.write(log, write)?;
-            member.input(Input::Persisted(mark));
-            Ok(())
-        });
-    }
-
-    fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
+impl Records {
+    /// Executes a write of the state machine. Call on the log writer, which keeps the writes in order.
+    pub fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
+        let files = self.config_files.as_ref();
         match write {
-            Write::Append(_) => unreachable!("appends are batched and go to the sync thread"),
             Write::AcceptedEpoch(epoch) => self.epochs.write(|epochs| epochs.set_accepted(epoch.0)),
             Write::CurrentEpoch(epoch) => self.epochs.write(|epochs| epochs.set_current(epoch.0)),
+            Write::Record(record) => self.epochs.write(|epochs| epochs.set_record(*record)),
+            Write::SeenConfig(new) => files.map_or(Ok(()), |files| files.lock().see(&new)),
+            Write::CommittedConfig(new) => files.map_or(Ok(()), |files| files.lock().commit(&new)),
             Write::Truncate(zxid) => {
                 log.truncate(zxid.0)?;
                 self.pipeline.commit.forget_logged_after(zxid);
                 Ok(())
             }
-            Write::Snapshot { zxid, .. } => self.install_snapshot(log, zxid),
-            Write::DropSnapshot(_) => self.drop_snapshot(),
-            Write::SeenConfig(members) => self.keep(|files| files.see(&members)),
-            Write::CommittedConfig(members) => self.keep(|files| files.commit(&members)),
-            Write::Record(record) => self.epochs.write(|epochs| epochs.set_record(*record)),
+            Write::Append(_) | Write::Snapshot { .. } | Write::DropSnapshot(_) => {
+                unreachable!("appends go to the pipeline, and snapshots to the synchroniser")
+            }
         }
     }
 
-    /// A no-op if reconfiguration is disabled, because then only the operator's file exists.
-    fn keep(
-        &self,
-        write: impl FnOnce(&mut ConfigFiles) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        match &self.config_files {
-            Some(files) => write(&mut files.lock()),
-            None => Ok(()),
+    pub fn is_reconfig_enabled(&self) -> bool {
+        self.config_files.is_some()
+    }
+
+    /// Persists the zxid up to which the log is known to be committed.
+    pub fn note_committed(&self) {
+        let zxid = self.pipeline.tree().applied_zxid();
+        self.epochs.write(|epochs| epochs.note_committed(zxid.0));
+    }
+
+    /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.
+    pub(crate) fn tree_is_exact(&self) {
+        if self.epochs.read(Epochs::is_fuzzy) {
+            let zxid = self.pipeline.tree().applied_zxid();
+            if let Err(e) = self.epochs.write(|epochs| epochs.set_exact_from(zxid.0)) {
+                storage::fatal(&e);
+            }
         }
+    }
+
+    /// Stores how far each voter is known to be. The rest of `known` must wait for its turn among the writes.
+    pub fn store_positions(&self, known: MemberRecord) {
+        self.epochs.write(|epochs| {
+            let record = MemberRecord {
+                reached: known.reached,
+                ..epochs.record().clone()
+            };
+            // The file is replaced atomically, and the older positions remain true.
+            if record != *epochs.record()
+                && let Err(e) = epochs.set_record(record)
+            {
+                tracing::warn!("cannot record the positions of the voters: {e}");
+            }
+        });
+    }
+
+    /// The first leader after a restore closes all restored sessions, because their clients cannot know what happened
+    /// to their ephemeral znodes. Returns the sessions if this member is the restored one.
+    pub fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
+        let is_restored = self.epochs.read(Epochs::is_restored);
+        let is_over =
+            |timeout_ms| is_restored || timeout_ms == datatree::session::RESTORED_TIMEOUT_MS;
+        let ending = self.pipeline.session_tracker().end_sessions(is_over);
+        is_restored.then_some(ending)
+    }
+
+    pub fn forget_restore(&self) {
+        if self.epochs.read(Epochs::is_restored)
+            && let Err(e) = self.epochs.write(|epochs| epochs.set_restored(false))
+        {
+            storage::fatal(&e);
+        }
+    }
+
+    pub fn forget_restore_once_closed(&self, sessions: &[SessionId]) {
+        let tree = self.pipeline.tree();
+        let is_closed = |id: &SessionId| tree.session_timeout(*id).is_none();
+        if sessions.iter().all(is_closed) {
+            drop(tree);
+            self.forget_restore();
+        }
+    }
+
+    /// Called at startup, after each notification, and whenever the member record is written.
+    pub(crate) fn report_lost_data(&self, peer: &Peer) {
+        let has_lost_data = peer.record().has_lost_data;
+        if has_lost_data {
+            reached("lost data");
+        }
+        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(LOST_DATA.to_owned()));
+        self.pipeline.alarms.set(AlarmKind::LostData, text);
+    }
+
+    /// The text of the alarm `lost_data`, if the cause is damage.
+    fn damage_advice(&self) -> Option<String> {
+        let damage = self.places.damage()?;
+        Some(format!(
+            "{damage}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
+             If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \
+             voter has intact data, stop all members, run `ferrokeeper salvage zoo.cfg` on each, and start them. If \
+             the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \
+             data instead. See `ferrokeeper help recovery corrupted-data`"
+        ))
     }
 }

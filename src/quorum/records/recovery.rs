@@ -5,18 +5,17 @@
 //! there, nothing is lost by giving that ensemble up. A member that was away meanwhile follows the others later.
 
 use std::fmt;
-use std::sync::Arc;
 
 use base::ids::{Epoch, ServerId, Zxid};
 use datatree::tree::quota::QUOTA_ROOT;
 use proto::OpCode;
-use proto::additions::identity::MemberRecord;
+use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::Notification;
 use proto::txn::{MultiTxn, TxnHeader};
-use zab::Input;
+use zab::Peer;
 use zab::identity::Exclusion;
 
-use crate::QuorumPeer;
+use super::Records;
 
 /// Bounds the time for which a notification or a status query waits for the log.
 const TAIL_TXNS_MAX: usize = 10_000;
@@ -76,51 +75,24 @@ impl HistoryReport {
     }
 }
 
-impl QuorumPeer {
-    pub fn history_report(&self) -> HistoryReport {
-        let unused_at = self.unused_at();
-        let peer = &self.core.lock().peer;
-        let voters = peer.committed_config().voters();
-        HistoryReport {
-            is_serving: peer.serving().is_some(),
-            is_unused: unused_at >= Some(peer.log().last()),
-            is_damaged: self.places.damage().is_some(),
-            accepted_epoch: peer.accepted_epoch(),
-            current_epoch: peer.current_epoch(),
-            last: peer.log().last(),
-            voters: voters.map(|voter| voter.id).collect(),
-            record: peer.record().clone(),
-        }
-    }
+/// The sender's identity, if an unused ensemble has to yield to the sender.
+pub(crate) fn successor(peer: &Peer, from: ServerId, said: &Notification) -> Option<Identity> {
+    let record = &said.trailer.as_ref()?.record;
+    let recovered = record.identity?;
+    let prevails = record.is_recovering || recovered.is_confirmed && has_missed_recovery(peer);
+    (prevails && peer.committed_config().servers.contains_key(&from)).then_some(recovered)
+}
 
-    /// Call before the state machine gets the notification. The state machine does not know the tree.
-    pub(crate) fn yield_if_unused(self: &Arc<Self>, from: ServerId, notification: &Notification) {
-        if let Some(trailer) = &notification.trailer
-            && let Some(recovered) = trailer.record.identity
-            && (trailer.record.is_recovering
-                || recovered.is_confirmed && self.has_missed_recovery())
-            && self.is_member(from)
-            && let Some(unused_at) = self.unused_at()
-        {
-            self.input(Input::Recovered(recovered, unused_at));
-        }
-    }
+/// Whether so many voters have left this server's ensemble that no quorum remains. A member that has yielded counts
+/// as having lost data, and so does not go back and forth between two other ensembles.
+fn has_missed_recovery(peer: &Peer) -> bool {
+    !peer.record().has_lost_data && matches!(peer.exclusion(), Some(Exclusion::Outnumbered(_)))
+}
 
-    fn is_member(&self, server: ServerId) -> bool {
-        let peer = &self.core.lock().peer;
-        peer.committed_config().servers.contains_key(&server)
-    }
-
-    /// Whether so many voters have left this server's ensemble that no quorum remains. A member that has yielded counts
-    /// as having lost data, and so does not go back and forth between two other ensembles.
-    fn has_missed_recovery(&self) -> bool {
-        let peer = &self.core.lock().peer;
-        !peer.record().has_lost_data && matches!(peer.exclusion(), Some(Exclusion::Outnumbered(_)))
-    }
-
+impl Records {
     /// The last zxid up to which no client has changed a znode, unless the tree shows a change already. Includes the
     /// uncommitted end of the log, which never commits once the other members have yielded.
-    fn unused_at(&self) -> Option<Zxid> {
+    pub fn unused_at(&self) -> Option<Zxid> {
         let mut last = self.tree_unused_at()?;
         let mut reader = self.log.read_after(last.0)?;
         for _ in 0..TAIL_TXNS_MAX {

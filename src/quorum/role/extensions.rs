@@ -3,25 +3,28 @@
 //! serves, so the follower lists them.
 //!
 //! The same records carry two limits. The leader refuses writes that would not fit on the smallest connected voter,
-//! because followers cannot refuse what is committed. Each learner gets a window: see [`crate::backlog`].
+//! because followers cannot refuse what is committed. Each learner gets a window: see [`learner_window`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId};
 use datatree::ops::keeper::Reach;
+use pipeline::Pipeline;
 use proto::Trailing;
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Support};
 use proto::quorum::{PacketKind, QuorumPacket};
-use zab::Status;
+use zab::{Peer, Status};
 
-use crate::{Core, DeferredAction, QuorumPeer};
+use crate::driver::{Deferred, Outbox};
+use crate::forwarding::learner_window;
+use crate::settings::Settings;
 
 type Learner = (ServerId, Support);
 
 /// What the ensemble supports.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Served {
+pub(crate) struct Served {
     reach: Reach,
     others_have_ttl: bool,
     /// Only a leader knows this.
@@ -30,9 +33,22 @@ pub(super) struct Served {
     tree_bytes_max: Option<usize>,
 }
 
+impl Served {
+    /// Makes this what clients get.
+    pub(crate) fn publish(self, pipeline: &Pipeline) {
+        let extensions = &pipeline.rules().extensions;
+        extensions.set_others_have_ttl(self.others_have_ttl);
+        extensions.set_has_unknown_members(self.has_unknown_members);
+        extensions.set_reach(self.reach);
+        let tree_limit = &pipeline.rules().tree_limit;
+        tree_limit.set_lowest_of_voters(self.tree_bytes_max);
+    }
+}
+
 /// What this server knows about the members' support.
-#[derive(Default)]
-pub(super) struct ExtensionState {
+pub(crate) struct Extensions {
+    settings: Arc<Settings>,
+    pipeline: Arc<Pipeline>,
     /// Announced to other members immediately. Clients see the change later, ordered with role changes.
     served: Served,
     /// What the learners of the current role have announced.
@@ -45,109 +61,75 @@ pub(super) struct ExtensionState {
     known: BTreeSet<ServerId>,
 }
 
-impl ExtensionState {
-    fn features(&self, link: LinkId) -> LearnerFeatures {
-        self.links.get(&link).copied().unwrap_or_default()
+impl Extensions {
+    pub fn new(settings: &Arc<Settings>, pipeline: &Arc<Pipeline>) -> Extensions {
+        Extensions {
+            settings: settings.clone(),
+            pipeline: pipeline.clone(),
+            served: Served::default(),
+            links: BTreeMap::new(),
+            observers: BTreeMap::new(),
+            last_heard: BTreeMap::new(),
+            known: BTreeSet::new(),
+        }
     }
 
-    fn learners_with_window(&self) -> usize {
-        let learners = self.links.values();
-        learners.filter_map(|one| one.tree_bytes_max.0).count()
-    }
-}
-
-/// The lowest tree limit of a connected voter. A voter that is down must not restrict an intact majority.
-fn lowest_tree_limit(core: &Core) -> Option<usize> {
-    let is_voter = |server| core.peer.committed_config().is_voter(server);
-    let learners = core.peer.learners().into_iter();
-    let voters = learners.filter(|learner| learner.server.is_some_and(is_voter));
-    let limits = voters.filter_map(|voter| core.extended.features(voter.link).tree_bytes_max.0);
-    limits.map(|bytes| bytes as usize).min()
-}
-
-/// The learners that are connected to this server.
-fn learners(core: &Core) -> impl Iterator<Item = Learner> {
-    core.peer.learners().into_iter().filter_map(|learner| {
-        let support = core.extended.features(learner.link).support();
-        Some((learner.server?, support))
-    })
-}
-
-fn set_served(core: &mut Core, served: Served) {
-    if std::mem::replace(&mut core.extended.served, served) != served {
-        core.deferred.push_back(DeferredAction::Extensions(served));
-    }
-}
-
-impl QuorumPeer {
-    fn has_extensions(&self) -> bool {
-        self.pipeline.rules().extensions.is_enabled()
-    }
-
-    pub(super) fn serve_extensions(&self, served: Served) {
-        let extensions = &self.pipeline.rules().extensions;
-        extensions.set_others_have_ttl(served.others_have_ttl);
-        extensions.set_has_unknown_members(served.has_unknown_members);
-        extensions.set_reach(served.reach);
-        let tree_limit = &self.pipeline.rules().tree_limit;
-        tree_limit.set_lowest_of_voters(served.tree_bytes_max);
-    }
-
-    /// Called when a role ends. Clients keep the extensions until the pipeline has left that role too.
-    pub(super) fn forget_extensions(&self, core: &mut Core) {
-        core.extended.links.clear();
-        core.extended.observers.clear();
-        core.extended.known.clear();
-        core.extended.served = Served::default();
+    /// Clients keep the extensions until the pipeline has left the role too.
+    pub(crate) fn role_ended(&mut self) {
+        self.links.clear();
+        self.observers.clear();
+        self.known.clear();
+        self.served = Served::default();
         self.pipeline.set_forwarding_window(None);
     }
 
     /// Records the support and the tree limit announced in a learner's greeting.
-    pub(super) fn greeted(&self, core: &mut Core, link: LinkId, greeting: &QuorumPacket) {
+    pub(crate) fn greeted(&mut self, link: LinkId, greeting: &QuorumPacket) {
         let features = LearnerFeatures::of(greeting);
-        core.extended.links.insert(link, features);
+        self.links.insert(link, features);
     }
 
-    pub(super) fn left(&self, core: &mut Core, link: LinkId) {
-        core.extended.links.remove(&link);
-        core.extended.observers.remove(&link);
+    pub(crate) fn left(&mut self, link: LinkId) {
+        self.links.remove(&link);
+        self.observers.remove(&link);
     }
 
     /// Adds this follower's observers to the ping response.
-    pub(super) fn report_observers(&self, core: &Core, response: &mut QuorumPacket) {
-        let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
-        if serves_them && self.has_extensions() && core.extended.served.reach != Reach::Nowhere {
-            response.authinfo = Some(learners(core).map(Support::to_entry).collect());
+    pub(crate) fn report_observers(&self, peer: &Peer, response: &mut QuorumPacket) {
+        let serves_them = self.settings.observer_master_port.is_some() && !peer.is_observer();
+        if serves_them && self.has_extensions() && self.served.reach != Reach::Nowhere {
+            response.authinfo = Some(self.learners(peer).map(Support::to_entry).collect());
         }
     }
 
     /// Reads the list of observers from a follower's ping response.
-    pub(super) fn read_observer_report(
-        &self,
-        core: &mut Core,
+    pub(crate) fn read_observers(
+        &mut self,
+        peer: &Peer,
+        outbox: &mut Outbox,
         link: LinkId,
         response: &QuorumPacket,
     ) {
         if let Some(listed) = &response.authinfo
-            && core.extended.features(link).has_extensions
+            && self.features(link).has_extensions
         {
             let observers = listed.iter().filter_map(Support::from_entry).collect();
-            core.extended.observers.insert(link, observers);
-            self.update_extensions(core);
+            self.observers.insert(link, observers);
+            self.update(peer, outbox);
         }
     }
 
     /// Recomputes the ensemble's support on the leader. Called when serving starts, and when members join, leave or
     /// change.
-    pub(super) fn update_extensions(&self, core: &mut Core) {
-        if core.peer.status() != Status::Leading {
+    pub(crate) fn update(&mut self, peer: &Peer, outbox: &mut Outbox) {
+        if peer.status() != Status::Leading {
             return;
         }
-        let tree_bytes_max = lowest_tree_limit(core);
-        let behind_followers = core.extended.observers.values().flatten().copied();
-        let connected: Vec<Learner> = behind_followers.chain(learners(core)).collect();
-        let members = &core.peer.committed_config().servers;
-        let last_heard = &mut core.extended.last_heard;
+        let tree_bytes_max = self.lowest_tree_limit(peer);
+        let behind_followers = self.observers.values().flatten().copied();
+        let connected: Vec<Learner> = behind_followers.chain(self.learners(peer)).collect();
+        let members = &peer.committed_config().servers;
+        let last_heard = &mut self.last_heard;
         last_heard.retain(|server, _| members.contains_key(server));
         last_heard.extend(connected.iter().copied());
         // Check `connected` too: observers that are not members may share an id.
@@ -160,7 +142,7 @@ impl QuorumPeer {
             Some(Support::Extensions) => (Reach::Everywhere, false),
             Some(Support::ExtensionsAndTtl) | None => (Reach::Everywhere, true),
         };
-        let known = &mut core.extended.known;
+        let known = &mut self.known;
         known.retain(|server| members.contains_key(server));
         known.extend(connected.iter().map(|(server, _)| server));
         let is_known = |id: &ServerId| *id == self.settings.id || known.contains(id);
@@ -170,12 +152,12 @@ impl QuorumPeer {
             has_unknown_members: !members.keys().all(is_known),
             tree_bytes_max,
         };
-        set_served(core, served);
+        self.set_served(outbox, served);
     }
 
     /// Appends the extension bytes to a packet for another member.
-    pub(super) fn announce_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
-        let (rules, state) = (self.pipeline.rules(), &core.extended);
+    pub(crate) fn announce(&self, link: LinkId, packet: &mut QuorumPacket) {
+        let rules = self.pipeline.rules();
         match packet.kind {
             PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
                 let limit = self.pipeline.settings().memory.tree.limit();
@@ -186,15 +168,15 @@ impl QuorumPeer {
                 });
             }
             PacketKind::UPTODATE | PacketKind::PING => {
-                let learner = state.features(link);
+                let learner = self.features(link);
                 let is_extended = self.has_extensions() && learner.has_extensions;
                 let reach = if is_extended {
-                    state.served.reach
+                    self.served.reach
                 } else {
                     Reach::Nowhere
                 };
-                let all_have_ttl = rules.extended_types && state.served.others_have_ttl;
-                let window = |_| self.learner_window(state.learners_with_window()) as i64;
+                let all_have_ttl = rules.extended_types && self.served.others_have_ttl;
+                let window = |_| learner_window(&self.pipeline, self.learners_with_window()) as i64;
                 let window_bytes = learner.tree_bytes_max.0.map(window);
                 if is_extended || window_bytes.is_some() {
                     packet.append(&EnsembleFeatures {
@@ -208,37 +190,64 @@ impl QuorumPeer {
         }
     }
 
-    /// Reads the extension bytes in packets from the leader.
-    pub(super) fn read_leader_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
-        let last = packets
-            .iter()
-            .rev()
-            .find(|packet| matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING));
-        let Some(last) = last else { return };
-        let features = EnsembleFeatures::of(last);
-        let mut core = self.core.lock();
+    /// Reads the extension bytes in the leader's latest UPTODATE or PING.
+    pub(crate) fn learn(&mut self, peer: &Peer, outbox: &mut Outbox, packet: &QuorumPacket) {
+        let features = EnsembleFeatures::of(packet);
         let served = Served {
             reach: Reach::of(features.reach),
             others_have_ttl: features.all_have_ttl.0 == Some(true),
             ..Served::default()
         };
-        match core.peer.status() {
+        match peer.status() {
             Status::Following(leader) => {
                 if served.reach == Reach::Nowhere {
-                    core.extended.last_heard.insert(leader, Support::Plain);
+                    self.last_heard.insert(leader, Support::Plain);
                 }
-                set_served(&mut core, served);
+                self.set_served(outbox, served);
             }
-            Status::Observing(_) => set_served(&mut core, served),
-            Status::Looking | Status::Leading => return self.finish(core),
+            Status::Observing(_) => self.set_served(outbox, served),
+            Status::Looking | Status::Leading => return,
         }
         // The requests of this follower's observers reach the leader on the same link.
-        let sharers = 1 + core.extended.learners_with_window();
-        let window = features
-            .window_bytes
-            .0
-            .map(|bytes| bytes as usize / sharers);
+        let sharers = 1 + self.learners_with_window();
+        let Trailing(window) = features.window_bytes;
+        let window = window.map(|bytes| bytes as usize / sharers);
         self.pipeline.set_forwarding_window(window);
-        self.finish(core);
+    }
+
+    fn has_extensions(&self) -> bool {
+        self.pipeline.rules().extensions.is_enabled()
+    }
+
+    fn features(&self, link: LinkId) -> LearnerFeatures {
+        self.links.get(&link).copied().unwrap_or_default()
+    }
+
+    fn learners_with_window(&self) -> usize {
+        let learners = self.links.values();
+        learners.filter_map(|one| one.tree_bytes_max.0).count()
+    }
+
+    /// The lowest tree limit of a connected voter. A voter that is down must not restrict an intact majority.
+    fn lowest_tree_limit(&self, peer: &Peer) -> Option<usize> {
+        let is_voter = |server| peer.committed_config().is_voter(server);
+        let learners = peer.learners().into_iter();
+        let voters = learners.filter(|learner| learner.server.is_some_and(is_voter));
+        let limits = voters.filter_map(|voter| self.features(voter.link).tree_bytes_max.0);
+        limits.map(|bytes| bytes as usize).min()
+    }
+
+    /// The learners that are connected to this server.
+    fn learners(&self, peer: &Peer) -> impl Iterator<Item = Learner> {
+        peer.learners().into_iter().filter_map(|learner| {
+            let support = self.features(learner.link).support();
+            Some((learner.server?, support))
+        })
+    }
+
+    fn set_served(&mut self, outbox: &mut Outbox, served: Served) {
+        if std::mem::replace(&mut self.served, served) != served {
+            outbox.defer(Deferred::Extensions(served));
+        }
     }
 }

@@ -5,23 +5,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::ids::{LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::session::lease::LastReport;
+use pipeline::Pipeline;
 use proto::additions::lease::{ReportAge, SessionUpdate, Silence};
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
-use zab::{Status, Timestamp};
+use proto::quorum::{PacketKind, QuorumPacket, Touch};
+use zab::{LearnerStatus, Peer, Status, Timestamp};
 
-use crate::{Core, DeferredAction, QuorumPeer};
+use crate::driver::{Clock, Deferred, Outbox};
+use crate::settings::Settings;
 
 /// Keeps a packet within the default `jute.maxbuffer`, whatever this member's own setting is.
 const PACKET_BYTES_MAX: usize = 1 << 20;
 
-/// The state of one role.
-#[derive(Default)]
-pub(super) struct SessionExchange {
+pub(crate) struct Sessions {
+    settings: Arc<Settings>,
+    pipeline: Arc<Pipeline>,
+    clock: Clock,
+    /// When this server last responded to a ping from a leader.
+    pub pinged_at: Option<Instant>,
     knowledge: Knowledge,
     /// The served learners that take leases.
     learners: BTreeMap<LinkId, Learner>,
@@ -37,10 +42,8 @@ struct Learner {
 }
 
 /// Whether the times at which sessions were last heard are of use to another member.
-#[derive(Default)]
 enum Knowledge {
     /// As after a start, and under a Java leader.
-    #[default]
     Incomplete,
     /// A new leader has the times of these members, and was without service for `outage_ms`.
     Collecting {
@@ -50,83 +53,109 @@ enum Knowledge {
     Complete,
 }
 
-impl SessionExchange {
-    /// Whether the packet overtakes the proposals on that link.
-    pub(super) fn is_urgent(&self, link: LinkId, kind: PacketKind) -> bool {
-        matches!(
-            kind,
-            PacketKind::PING | PacketKind::LEASE | PacketKind::SESSIONS
-        ) && self.learners.contains_key(&link)
-            && !is_enabled(InjectedBug::PingsBehindProposals)
+impl Sessions {
+    pub fn new(settings: &Arc<Settings>, pipeline: &Arc<Pipeline>, clock: Clock) -> Sessions {
+        Sessions {
+            settings: settings.clone(),
+            pipeline: pipeline.clone(),
+            clock,
+            pinged_at: None,
+            knowledge: Knowledge::Incomplete,
+            learners: BTreeMap::new(),
+            reported: Vec::new(),
+        }
     }
 
-    pub(super) fn left(&mut self, link: LinkId) {
+    /// Heartbeats for a learner that takes leases overtake the proposals on the link.
+    pub fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
+        let heartbeats = [PacketKind::PING, PacketKind::LEASE, PacketKind::SESSIONS];
+        let is_urgent = heartbeats.contains(&packet.kind)
+            && self.learners.contains_key(&link)
+            && !is_enabled(InjectedBug::PingsBehindProposals);
+        match outbox.link(link) {
+            Some(link) if is_urgent => link.send_urgent(packet),
+            Some(link) => link.send(packet),
+            None => {}
+        }
+    }
+
+    /// Call after UPTODATE.
+    pub fn joined(&mut self, outbox: &mut Outbox, server: ServerId, status: &LearnerStatus) {
+        if !status.is_ferrokeeper || !self.pipeline.settings().seamless_elections {
+            return;
+        }
+        let learner = Learner {
+            server,
+            is_follower: !status.is_observer,
+            observers: Vec::new(),
+        };
+        self.learners.insert(status.link, learner);
+        if !status.is_observer {
+            self.send(outbox, status.link, &self.silences().to_packet());
+        }
+    }
+
+    pub(crate) fn left(&mut self, link: LinkId) {
         self.learners.remove(&link);
     }
-}
 
-impl QuorumPeer {
-    /// Call when this member starts to serve, before its contact with the quorum is renewed.
-    pub(super) fn begin_session_exchange(&self, core: &mut Core, upstream: Option<LinkId>) {
+    /// Call when this member starts to serve. `contact` is the last contact with the previous quorum.
+    pub(crate) fn begin(
+        &mut self,
+        peer: &Peer,
+        outbox: &mut Outbox,
+        contact: Option<Timestamp>,
+        upstream: Option<LinkId>,
+    ) {
         let (pipeline, now_ms) = (&self.pipeline, self.pipeline.now_ms());
-        let confirmed_ms = match (core.contact, core.pinged_at) {
-            (Some(contact), _) => pipeline.ms_at(self.instant(contact)),
+        let confirmed_ms = match (contact, self.pinged_at) {
+            (Some(contact), _) => pipeline.ms_at(self.clock.instant(contact)),
             // A Java leader confirms nothing.
             (None, Some(at)) => pipeline.ms_at(at) - i64::from(pipeline.settings().tick_ms),
             (None, None) => 0,
         };
         pipeline.session_tracker().repeat_touches(confirmed_ms);
-        let own = self.silences(core);
-        core.sessions = SessionExchange::default();
+        let own = self.silences();
+        self.knowledge = Knowledge::Incomplete;
+        self.learners.clear();
+        self.reported.clear();
         match upstream {
-            _ if core.peer.contact().is_none() || core.peer.is_observer() => {}
-            Some(leader) => self.send(core, leader, &own.to_packet()),
+            _ if peer.contact().is_none() || peer.is_observer() => {}
+            Some(leader) => self.send(outbox, leader, &own.to_packet()),
             None => {
                 let (from, outage_ms) = (BTreeSet::new(), now_ms - confirmed_ms);
-                core.sessions.knowledge = Knowledge::Collecting { from, outage_ms };
-                self.collect_silences(core, self.settings.id, &own.silences.unwrap_or_default());
+                self.knowledge = Knowledge::Collecting { from, outage_ms };
+                let own = own.silences.unwrap_or_default();
+                self.collect_silences(peer, outbox, self.settings.id, &own);
             }
         }
     }
 
-    /// Call after UPTODATE to a Ferrokeeper learner.
-    pub(super) fn add_session_learner(
-        &self,
-        core: &mut Core,
-        link: LinkId,
-        server: ServerId,
-        is_follower: bool,
-    ) {
-        let learner = Learner {
-            server,
-            is_follower,
-            observers: Vec::new(),
-        };
-        core.sessions.learners.insert(link, learner);
-        if is_follower {
-            self.send(core, link, &self.silences(core).to_packet());
-        }
-    }
-
     /// Call before each ping to a learner. A leader passes all touches on to its followers.
-    pub(super) fn spread_touches(&self, core: &mut Core) {
-        if core.peer.status() != Status::Leading || core.peer.serving().is_none() {
+    pub(crate) fn spread_touches(&mut self, peer: &Peer, outbox: &mut Outbox) {
+        if peer.status() != Status::Leading || peer.serving().is_none() {
             return;
         }
-        let mut all = std::mem::take(&mut core.sessions.reported);
+        let mut all = std::mem::take(&mut self.reported);
         all.extend(self.take_touched());
         for touched in all.chunks(self.entries_max()) {
             let update = SessionUpdate {
                 touched: touched.to_vec(),
                 ..SessionUpdate::default()
             };
-            self.tell_followers(core, &update);
+            self.tell_followers(outbox, &update);
         }
     }
 
-    /// Responds with the sessions that were touched since the last response.
-    pub(super) fn answer_ping(&self, core: &mut Core, link: LinkId, zxid: Zxid) {
-        if self.settings.observer_master_port.is_some() && core.peer.contact().is_some() {
+    /// Sends the observers' reports, and returns the response, which has the sessions touched since the last one.
+    pub(crate) fn ping_response(
+        &self,
+        peer: &Peer,
+        outbox: &mut Outbox,
+        link: LinkId,
+        zxid: Zxid,
+    ) -> QuorumPacket {
+        if self.settings.observer_master_port.is_some() && peer.contact().is_some() {
             let now_ms = self.pipeline.now_ms();
             let age = |(server, report): (ServerId, LastReport)| ReportAge {
                 server_id: server.0,
@@ -134,57 +163,34 @@ impl QuorumPeer {
                 arrived_ms: ms_between(report.arrived_ms, now_ms),
             };
             let update = SessionUpdate {
-                observers: self.prune_reports().into_iter().map(age).collect(),
+                observers: prune_reports(&self.pipeline).into_iter().map(age).collect(),
                 ..SessionUpdate::default()
             };
             if !update.observers.is_empty() {
-                self.send(core, link, &update.to_packet());
+                self.send(outbox, link, &update.to_packet());
             }
         }
         let touches = Touch::encode_all(&self.take_touched());
-        let mut response = QuorumPacket::with_data(PacketKind::PING, zxid.0, touches);
-        self.report_observers(core, &mut response);
-        self.send(core, link, &response);
-    }
-
-    /// Called periodically. Prunes old reports, and spreads touches.
-    ///
-    /// If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
-    /// and its sessions alive. A Java leader's pings may be stuck behind other traffic.
-    pub fn send_heartbeat_if_due(self: &Arc<Self>) {
-        let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
-        let upstream = self.upstream.read().as_ref().map(|link| link.id);
-        self.prune_reports();
-        let mut core = self.core.lock();
-        // A leader without learners sends no pings.
-        self.spread_touches(&mut core);
-        let is_due = core.pinged_at.is_none_or(|at| at.elapsed() >= tick);
-        if let Some(link) = upstream.filter(|link| is_due && self.link(*link).is_some())
-            && !is_enabled(InjectedBug::LinkWaitsForDisk)
-        {
-            self.answer_ping(&mut core, link, Zxid(NO_ZXID));
-        }
-        self.finish_with(core, QuorumPeer::run_deferred_later);
+        QuorumPacket::with_data(PacketKind::PING, zxid.0, touches)
     }
 
     /// Handles a learner's PING, or SESSIONS from either end. `None` if the packet is malformed.
-    pub(super) fn read_sessions(
-        &self,
-        core: &mut Core,
+    pub(crate) fn read(
+        &mut self,
+        peer: &Peer,
+        outbox: &mut Outbox,
         link: LinkId,
         packet: &QuorumPacket,
     ) -> Option<()> {
-        let (tracker, leads) = (
-            self.pipeline.session_tracker(),
-            core.peer.status() == Status::Leading,
-        );
+        let tracker = self.pipeline.session_tracker();
+        let leads = peer.status() == Status::Leading;
         let touch =
             |one: &Touch| tracker.touch_remote(link, SessionId(one.session_id), one.timeout_ms);
         if packet.kind == PacketKind::PING {
             for one in Touch::decode_all(packet).ok()? {
                 touch(&one);
                 if leads {
-                    core.sessions.reported.push(one);
+                    self.reported.push(one);
                 } else {
                     tracker.relay_touch(SessionId(one.session_id));
                 }
@@ -192,32 +198,30 @@ impl QuorumPeer {
             return Some(());
         }
         let update = SessionUpdate::from_packet(packet)?;
-        if let Some(learner) = core.sessions.learners.get_mut(&link) {
+        if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;
             if let (server, Some(silences)) = (learner.server, update.silences) {
-                self.collect_silences(core, server, &silences);
+                self.collect_silences(peer, outbox, server, &silences);
             }
         } else if !leads {
             update.touched.iter().for_each(touch);
             if let Some(silences) = update.silences {
                 self.set_heard(&silences, |_, of_leader| of_leader);
-                core.sessions.knowledge = Knowledge::Complete;
+                self.knowledge = Knowledge::Complete;
             }
         }
         Some(())
     }
 
     /// Handles [`zab::Output::Reported`].
-    pub(super) fn record_report(&self, core: &mut Core, link: LinkId, asked_at: Timestamp) {
-        let learner = core.sessions.learners.get_mut(&link);
+    pub(crate) fn record_report(&mut self, link: LinkId, asked_at: Timestamp) {
+        let learner = self.learners.get_mut(&link);
         let Some(learner) = learner.filter(|_| !is_enabled(InjectedBug::MissingReportsIgnored))
         else {
             return;
         };
-        let (asked_ms, now_ms) = (
-            self.pipeline.ms_at(self.instant(asked_at)),
-            self.pipeline.now_ms(),
-        );
+        let asked_ms = self.pipeline.ms_at(self.clock.instant(asked_at));
+        let now_ms = self.pipeline.now_ms();
         let own = ReportAge {
             server_id: learner.server.0,
             asked_ms: 0,
@@ -235,42 +239,38 @@ impl QuorumPeer {
     }
 
     /// A new leader takes the latest time that any member of a quorum knows. The outage counts against no session.
-    fn collect_silences(&self, core: &mut Core, server: ServerId, silences: &[Silence]) {
-        let Knowledge::Collecting { from, outage_ms } = &mut core.sessions.knowledge else {
+    fn collect_silences(
+        &mut self,
+        peer: &Peer,
+        outbox: &mut Outbox,
+        server: ServerId,
+        silences: &[Silence],
+    ) {
+        let Knowledge::Collecting { from, outage_ms } = &mut self.knowledge else {
             return;
         };
         from.insert(server);
-        if !core.peer.is_quorum(|id| from.contains(&id)) {
+        if !peer.is_quorum(|id| from.contains(&id)) {
             return self.set_heard(silences, i64::max);
         }
         if is_enabled(InjectedBug::OutageCountsAsSilence) {
             *outage_ms = 0;
         }
-        let now_ms = self.pipeline.now_ms();
+        let (now_ms, outage_ms) = (self.pipeline.now_ms(), *outage_ms);
         self.set_heard(silences, |own, other| {
-            (own.max(other) + *outage_ms).min(now_ms)
+            (own.max(other) + outage_ms).min(now_ms)
         });
-        core.sessions.knowledge = Knowledge::Complete;
+        self.knowledge = Knowledge::Complete;
         if !is_enabled(InjectedBug::ElectionRestartsTimeouts) {
-            core.deferred.push_back(DeferredAction::ContinueTimeouts);
+            outbox.defer(Deferred::ContinueTimeouts);
         }
-        self.tell_followers(core, &self.silences(core));
-    }
-
-    /// `combine` gets this member's time and the other member's.
-    fn set_heard(&self, silences: &[Silence], combine: impl Fn(i64, i64) -> i64) {
-        let now_ms = self.pipeline.now_ms();
-        for session in self.pipeline.sessions().global() {
-            let at = silences.binary_search_by_key(&session.id.0, |one| one.session_id);
-            let silent_ms = at.map_or(0, |at| silences[at].silent_ms.max(0));
-            session.set_heard(|own_ms| combine(own_ms, now_ms - i64::from(silent_ms)));
-        }
+        self.tell_followers(outbox, &self.silences());
     }
 
     /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
-    fn silences(&self, core: &Core) -> SessionUpdate {
+    fn silences(&self) -> SessionUpdate {
         let (now_ms, mut silences) = (self.pipeline.now_ms(), Vec::new());
-        if let Knowledge::Complete = core.sessions.knowledge {
+        if let Knowledge::Complete = self.knowledge {
             let sessions = self.pipeline.sessions().global();
             silences.extend(
                 sessions
@@ -289,15 +289,20 @@ impl QuorumPeer {
         }
     }
 
-    fn tell_followers(&self, core: &mut Core, update: &SessionUpdate) {
-        let followers = core
-            .sessions
-            .learners
-            .iter()
-            .filter(|(_, learner)| learner.is_follower);
+    fn tell_followers(&self, outbox: &mut Outbox, update: &SessionUpdate) {
         let packet = update.to_packet();
-        for link in followers.map(|(link, _)| *link).collect::<Vec<_>>() {
-            self.send(core, link, &packet);
+        for (link, _) in self.learners.iter().filter(|(_, one)| one.is_follower) {
+            self.send(outbox, *link, &packet);
+        }
+    }
+
+    /// `combine` gets this member's time and the other member's.
+    fn set_heard(&self, silences: &[Silence], combine: impl Fn(i64, i64) -> i64) {
+        let now_ms = self.pipeline.now_ms();
+        for session in self.pipeline.sessions().global() {
+            let at = silences.binary_search_by_key(&session.id.0, |one| one.session_id);
+            let silent_ms = at.map_or(0, |at| silences[at].silent_ms.max(0));
+            session.set_heard(|own_ms| combine(own_ms, now_ms - i64::from(silent_ms)));
         }
     }
 
@@ -306,33 +311,21 @@ impl QuorumPeer {
             session_id: session.0,
             timeout_ms,
         };
-        self.pipeline
-            .forwarder
-            .take_touched()
-            .into_iter()
-            .map(touch)
-            .collect()
-    }
-
-    /// Forgets the reports whose leases have ended for every session.
-    fn prune_reports(&self) -> BTreeMap<ServerId, LastReport> {
-        let timeout_ms_max = i64::from(self.pipeline.settings().session_timeout_ms_max);
-        self.pipeline
-            .liveness
-            .prune_reports(self.pipeline.now_ms() - timeout_ms_max)
+        let touched = self.pipeline.forwarder.take_touched();
+        touched.into_iter().map(touch).collect()
     }
 
     fn entries_max(&self) -> usize {
-        self.settings
-            .link_limits
-            .packet_bytes_max
-            .min(PACKET_BYTES_MAX)
-            / size_of::<Touch>()
+        PACKET_BYTES_MAX.min(self.settings.link_limits.packet_bytes_max) / size_of::<Touch>()
     }
+}
 
-    pub(super) fn instant(&self, at: Timestamp) -> Instant {
-        self.began + Duration::from_millis(at.0)
-    }
+/// Forgets the reports whose leases have ended for every session.
+pub(crate) fn prune_reports(pipeline: &Pipeline) -> BTreeMap<ServerId, LastReport> {
+    let timeout_ms_max = i64::from(pipeline.settings().session_timeout_ms_max);
+    pipeline
+        .liveness
+        .prune_reports(pipeline.now_ms() - timeout_ms_max)
 }
 
 fn ms_between(earlier_ms: i64, later_ms: i64) -> i32 {

@@ -15,14 +15,13 @@ use zab::Txn;
 /// Sampled proposals that are retained. A member that lags further behind misses some samples.
 const SAMPLES_MAX: usize = 1024;
 
-pub(super) struct Acks {
+pub(crate) struct Acks {
     /// The sampling interval in zxids. `None`: sampling is off.
     every: Option<i64>,
     /// The zxid and creation time of each sample, by the leader's clock.
     proposed: VecDeque<(Zxid, i64)>,
     learners: HashMap<LinkId, Acknowledger>,
-    /// `None` unless this server is the leader.
-    own: Option<Acknowledger>,
+    own: Acknowledger,
 }
 
 struct Acknowledger {
@@ -33,23 +32,16 @@ struct Acknowledger {
 }
 
 impl Acks {
-    pub fn new(frequency: i32) -> Acks {
+    pub fn new(frequency: i32, leader: ServerId, metrics: &Metrics) -> Acks {
         Acks {
             every: Some(i64::from(frequency)).filter(|every| *every > 0),
             proposed: VecDeque::new(),
             learners: HashMap::new(),
-            own: None,
+            own: Acknowledger {
+                acked: Some(Zxid::ZERO),
+                ..Acknowledger::new(leader, metrics)
+            },
         }
-    }
-
-    /// Resets for a new role. `leads` is this server's id when leading.
-    pub fn began(&mut self, leads: Option<ServerId>, metrics: &Metrics) {
-        self.proposed.clear();
-        self.learners.clear();
-        self.own = leads.map(|id| Acknowledger {
-            acked: Some(Zxid::ZERO),
-            ..Acknowledger::new(id, metrics)
-        });
     }
 
     pub fn proposed(&mut self, txns: &[Txn]) {
@@ -57,16 +49,11 @@ impl Acks {
             return;
         };
         // Zxids are consecutive, so the indexes to sample follow from the first zxid.
-        let before = first.zxid.0.rem_euclid(every);
-        let mut at = match before {
-            0 => 0,
-            _ => every - before,
-        };
-        while let Some(txn) = usize::try_from(at).ok().and_then(|at| txns.get(at)) {
+        let skipped = (-first.zxid.0).rem_euclid(every);
+        for txn in txns.iter().skip(skipped as usize).step_by(every as usize) {
             if let Some(time) = TxnHeader::time_of(&txn.bytes) {
                 self.proposed.push_back((txn.zxid, time));
             }
-            at += every;
         }
         let surplus = self.proposed.len().saturating_sub(SAMPLES_MAX);
         self.proposed.drain(..surplus);
@@ -99,9 +86,7 @@ impl Acks {
 
     /// Everything up to `zxid` is durable on this server.
     pub fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> i64) {
-        if let Some(own) = &mut self.own {
-            own.acknowledges(zxid, &self.proposed, now);
-        }
+        self.own.acknowledges(zxid, &self.proposed, now);
     }
 }
 
@@ -142,7 +127,7 @@ mod tests {
     use base::ids::Epoch;
 
     use super::*;
-    use crate::links::tests::txn;
+    use crate::tests::txn;
 
     fn z(counter: u32) -> Zxid {
         Zxid::new(Epoch(1), counter)
@@ -159,8 +144,7 @@ mod tests {
 
     fn rig(frequency: i32) -> (Metrics, Acks) {
         let metrics = Metrics::default();
-        let mut acks = Acks::new(frequency);
-        acks.began(Some(ServerId(1)), &metrics);
+        let mut acks = Acks::new(frequency, ServerId(1), &metrics);
         acks.greeted(LinkId(7), ServerId(2), &metrics);
         (metrics, acks)
     }

@@ -1,84 +1,38 @@
-//! The driver's part in [`zab::identity`]: notes standalone runs, and raises the alarms about foreign data.
+//! The alarms about foreign data and lost writes. `zab` decides who is foreign, and who votes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::alarms::{Alarm, AlarmKind};
-use base::ids::{ServerId, Zxid};
-use pipeline::Role;
-use proto::additions::identity::{EnsembleId, Identity};
-use proto::election::Notification;
-use storage::StorageError;
+use base::hooks::reached;
+use base::ids::ServerId;
+use proto::additions::identity::{EnsembleId, Identity, Trailer};
+use zab::Peer;
 use zab::identity::{self, Exclusion};
-use zab::{Input, Status};
 
-use crate::jitter::random_below;
-use crate::{Core, DeferredAction, QuorumPeer, Stores};
+use super::Monitor;
 
 /// By default a LOOKING server repeats its notification at least once a minute.
 const FOREIGN_MEMBER_LIFETIME: Duration = Duration::from_secs(180);
 
-pub(super) fn fresh_identity() -> EnsembleId {
-    EnsembleId(random_below(u64::MAX))
-}
+const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
+    best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
+    member has a directory `ferrokeeper/quarantine`, the writes may be there";
 
-/// Call before a standalone server takes writes.
-pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
-    let (before, last) = (stores.epochs.record(), Zxid(stores.log.last_zxid()));
-    let was_member = before.identity.is_some();
-    let record = identity::start_standalone(before, fresh_identity(), last);
-    if record == *before {
-        return Ok(());
-    }
-    match stores.epochs.set_record(record) {
-        // A full disk must not keep a server from starting that has no ensemble to return to.
-        Err(e) if !was_member => {
-            tracing::warn!("cannot give the data an identity: {e}");
-            Ok(())
-        }
-        result => result,
-    }
-}
+/// Long enough for somebody to notice after a night.
+const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
-/// Call before a member reads its record.
-pub(super) fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
-    let before = stores.epochs.record();
-    let record = identity::start_as_member(before, Zxid(stores.log.last_zxid()));
-    if record == *before {
-        return Ok(());
-    }
-    if let (Some(old), Some(new)) = (before.identity, record.identity)
-        && old != new
-    {
-        tracing::warn!(
-            "this server has logged transactions while it ran standalone, so its data no longer belongs to ensemble \
-             {}. The new identity is {}",
-            old.id,
-            new.id
-        );
-    }
-    stores.epochs.set_record(record)
-}
-
-impl QuorumPeer {
-    /// Feeds a notification to the state machine, and brings the alarms up to date with the sender's identity.
-    pub(super) fn notified(self: &Arc<Self>, from: ServerId, notification: Notification) {
-        self.address_book.learn(from, &notification);
-        let trailer = notification.trailer.clone();
-        self.input(Input::Notification(from, notification));
-        let mut core = self.core.lock();
-        if identity::foreign(core.peer.record(), trailer.as_deref()).is_none() {
+impl Monitor {
+    /// Clears the alarm about the sender of a notification, unless the sender is still foreign.
+    pub fn notified(&self, peer: &Peer, from: ServerId, trailer: Option<&Trailer>) {
+        if identity::foreign(peer.record(), trailer).is_none() {
             let alarms = &self.pipeline.alarms;
             alarms.clear_about(AlarmKind::ForeignMember, from);
         }
-        self.report_lost_data(&core.peer);
-        self.report_exclusion(&mut core);
-        self.finish(core);
     }
 
     /// The text takes no side: either server may be the one with the wrong data.
-    pub(super) fn report_foreign(&self, core: &Core, server: ServerId, other: Identity) {
-        let (Some(own), None) = (core.peer.record().identity, core.peer.exclusion()) else {
+    pub(crate) fn report_foreign(&self, peer: &Peer, server: ServerId, other: Identity) {
+        let (Some(own), None) = (peer.record().identity, peer.exclusion()) else {
             return;
         };
         let text = format!(
@@ -91,22 +45,27 @@ impl QuorumPeer {
         alarms.raise(alarm.lasting(FOREIGN_MEMBER_LIFETIME));
     }
 
-    /// Raises or clears the alarm about this server's own data. Foreign data is not served read-only either.
-    pub(super) fn report_exclusion(self: &Arc<Self>, core: &mut Core) {
+    /// Raises or clears the alarm about this server's own data. Returns whether that data is foreign.
+    pub fn report_exclusion(&self, peer: &Peer) -> bool {
         let alarms = &self.pipeline.alarms;
-        let (Some(own), Some(exclusion)) = (core.peer.record().identity, core.peer.exclusion())
-        else {
-            return alarms.clear(AlarmKind::ForeignData);
+        let (Some(own), Some(exclusion)) = (peer.record().identity, peer.exclusion()) else {
+            alarms.clear(AlarmKind::ForeignData);
+            return false;
         };
         alarms.clear(AlarmKind::ForeignMember);
-        alarms.raise(Alarm::new(
-            AlarmKind::ForeignData,
-            advice(own.id, &exclusion),
-        ));
-        if self.pipeline.role() == Role::ReadOnly && core.peer.status() == Status::Looking {
-            core.deferred
-                .push_back(DeferredAction::Became(Status::Looking));
-            self.reset_read_only_timer(core, Status::Looking);
+        let text = advice(own.id, &exclusion);
+        alarms.raise(Alarm::new(AlarmKind::ForeignData, text));
+        true
+    }
+
+    /// Called when this member starts to serve.
+    pub(crate) fn report_lost_writes(&self, peer: &Peer) {
+        if peer.may_have_lost_writes() {
+            reached("all voters present");
+            let alarm = Alarm::new(AlarmKind::DataMayBeLost, DATA_MAY_BE_LOST);
+            self.pipeline
+                .alarms
+                .raise(alarm.lasting(DATA_MAY_BE_LOST_SHOWN));
         }
     }
 }

@@ -4,17 +4,15 @@
 //! A leader sees its learners come and go. A learner sees only its leader, and the election connections of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::events::{EventKind, Events};
-use base::ids::{Epoch, LinkId, ServerId};
+use base::ids::{Epoch, ServerId};
 use proto::membership::Membership;
 use proto::membership::change::describe;
 use zab::{RoleEnd, Status};
 
-use crate::{Core, QuorumPeer};
-
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     /// The role in which this server serves.
     serving: Option<Status>,
     /// When this server last stopped serving.
@@ -23,7 +21,7 @@ pub(super) struct Recorder {
     /// The members that had an election connection at the last poll.
     connected: BTreeSet<ServerId>,
     /// When contact with a member ended. Any later sign of life removes the entry.
-    absent: BTreeMap<ServerId, Instant>,
+    pub(super) absent: BTreeMap<ServerId, Instant>,
 }
 
 impl Recorder {
@@ -87,13 +85,13 @@ impl Recorder {
     }
 
     /// Only members are remembered, because an observer may choose any id.
-    fn note_absence(&mut self, server: ServerId) {
+    pub(super) fn note_absence(&mut self, server: ServerId) {
         if self.committed.servers.contains_key(&server) {
             self.absent.entry(server).or_insert_with(Instant::now);
         }
     }
 
-    fn connections_are(&mut self, connected: BTreeSet<ServerId>, events: &Events) {
+    pub(super) fn connections_are(&mut self, connected: BTreeSet<ServerId>, events: &Events) {
         let before = std::mem::replace(&mut self.connected, connected.clone());
         // A leader knows better from its links: a learner may follow without an election connection.
         if self.serving == Some(Status::Leading) {
@@ -111,43 +109,6 @@ impl Recorder {
             self.heard_from(*id);
             events.record(EventKind::Join, format!("Connected to server {id}"));
         }
-    }
-}
-
-impl QuorumPeer {
-    pub(super) fn events(&self) -> &Events {
-        &self.pipeline.alarms.events
-    }
-
-    pub(super) fn record_join(&self, core: &mut Core, server: ServerId) {
-        core.recorder.heard_from(server);
-        let text = format!("Server {server} joined, and has caught up");
-        self.events().record(EventKind::Join, text);
-    }
-
-    pub(super) fn record_departure(&self, core: &mut Core, link: LinkId) {
-        let learner = core.last_links.iter().find(|(_, last)| **last == link);
-        // Learners close their links when they move to the successor.
-        if let Some((&server, _)) = learner.filter(|_| !core.peer.is_handing_over()) {
-            core.recorder.note_absence(server);
-            let text = format!("Server {server} left");
-            self.events().record(EventKind::Departure, text);
-        }
-    }
-
-    /// Notes which election connections have begun or ended. Call about once a second.
-    pub fn poll_connections(&self) {
-        let members = self.members().into_iter().map(|member| member.id);
-        let connected = members.filter(|id| self.is_connected(*id)).collect();
-        let mut core = self.core.lock();
-        core.recorder.connections_are(connected, self.events());
-    }
-
-    /// How long ago this server lost contact with each absent member.
-    pub fn absences(&self) -> Vec<(ServerId, Duration)> {
-        let core = self.core.lock();
-        let absent = core.recorder.absent.iter();
-        absent.map(|(id, since)| (*id, since.elapsed())).collect()
     }
 }
 

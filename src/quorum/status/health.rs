@@ -3,16 +3,18 @@
 //!
 //! The texts avoid the names of roles, because scripts search the output of `zkServer.sh status` for those.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::alarms::AlarmKind;
 use base::ids::{Epoch, ServerId};
-use proto::additions::identity::EnsembleId;
+use proto::additions::identity::{ClientAddresses, EnsembleId};
 use proto::membership::Membership;
 use zab::Status;
 use zab::quorum::Quorum;
 
 use crate::QuorumPeer;
+use crate::recovery::HistoryReport;
 use crate::view::ServerState;
 
 /// A member's place in the ensemble, at one instant.
@@ -57,17 +59,17 @@ impl QuorumPeer {
             Status::Observing(leader) => Some((ServerState::Observer, leader)),
         }
         .unzip();
-        let age_ms = peer.contact().map(|at| self.now().0.saturating_sub(at.0));
+        let age_ms = peer.contact().map(|at| self.clock.now().ms_since(at));
         let identity = peer.record().identity.filter(|own| own.is_confirmed);
         Position {
             role,
             leader,
             epoch: peer.serving(),
             contact_age: age_ms.map(Duration::from_millis),
-            snapshot_nodes: (!peer.has_tree()).then(|| self.snapshot.received_nodes()),
+            snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
             ensemble: identity.map(|identity| identity.id),
             membership: peer.committed_config().clone(),
-            is_reconfig_enabled: self.config_files.is_some(),
+            is_reconfig_enabled: self.records.is_reconfig_enabled(),
         }
     }
 
@@ -103,13 +105,13 @@ impl QuorumPeer {
                 is_sending.then(|| format!("with {}, as the source", names(&behind)))
             }
             // The leader has not accepted a connection.
-            _ if self.links.lock().is_empty() => None,
+            _ if self.links.all().is_empty() => None,
             Status::Following(leader) | Status::Observing(leader) => {
-                let source = core.masters.serving().unwrap_or(leader);
+                let source = self.links.master().unwrap_or(leader);
                 let progress = if peer.has_tree() {
                     format!("the log has reached zxid {}", peer.log().last())
                 } else {
-                    let kib = self.snapshot.received_bytes() >> 10;
+                    let kib = self.sync.received_bytes() >> 10;
                     format!("{kib} KiB of a snapshot have arrived")
                 };
                 Some(format!("with server {source}: {progress}"))
@@ -123,9 +125,7 @@ impl QuorumPeer {
         if core.peer.status() != Status::Leading || core.peer.serving().is_none() {
             return None;
         }
-        let learners = core.peer.learners().into_iter();
-        let followers = learners.filter(|learner| learner.is_synced && !learner.is_observer);
-        let mut present: Vec<_> = followers.filter_map(|learner| learner.server).collect();
+        let mut present = core.peer.synced_followers();
         present.push(self.settings.id);
         let missing = missing_without_spare(&Quorum::new(core.peer.committed_config()), &present)?;
         Some(format!(
@@ -133,6 +133,46 @@ impl QuorumPeer {
              voters back before any other maintenance",
             names(&missing)
         ))
+    }
+
+    pub fn history_report(&self) -> HistoryReport {
+        let unused_at = self.records.unused_at();
+        let peer = &self.core.lock().peer;
+        let voters = peer.committed_config().voters();
+        HistoryReport {
+            is_serving: peer.serving().is_some(),
+            is_unused: unused_at >= Some(peer.log().last()),
+            is_damaged: self.records.places.damage().is_some(),
+            accepted_epoch: peer.accepted_epoch(),
+            current_epoch: peer.current_epoch(),
+            last: peer.log().last(),
+            voters: voters.map(|voter| voter.id).collect(),
+            record: peer.record().clone(),
+        }
+    }
+
+    /// The addresses that the members were started with, as far as known. A `server.N` line with a port takes
+    /// precedence, because a reconfiguration may have moved the port.
+    pub fn client_addresses(&self) -> BTreeMap<ServerId, ClientAddresses> {
+        let mut all = self.election.client_addresses(self.settings.id);
+        let core = self.core.lock();
+        all.retain(|id, _| core.peer.committed_config().servers.contains_key(id));
+        all
+    }
+
+    /// Notes which election connections have begun or ended. Call about once a second.
+    pub fn poll_connections(&self) {
+        let members = self.members().into_iter().map(|member| member.id);
+        let connected = members.filter(|id| self.is_connected(*id)).collect();
+        let recorder = &mut self.core.lock().monitor.recorder;
+        recorder.connections_are(connected, &self.pipeline.alarms.events);
+    }
+
+    /// How long ago this server lost contact with each absent member.
+    pub fn absences(&self) -> Vec<(ServerId, Duration)> {
+        let core = self.core.lock();
+        let absent = core.monitor.recorder.absent.iter();
+        absent.map(|(id, since)| (*id, since.elapsed())).collect()
     }
 }
 

@@ -47,7 +47,7 @@ impl Skew {
 
 /// Measures the latency of the leader's packets, by comparing the two servers' wall clocks.
 #[derive(Default)]
-pub(super) struct Heard {
+pub(crate) struct Heard {
     skew: Skew,
     /// The zxid and creation time of each proposal.
     uncommitted: VecDeque<(i64, i64)>,
@@ -152,7 +152,7 @@ impl Drop for Ages<'_> {
 }
 
 /// Metrics for a learner's send queue.
-pub(super) struct LearnerQueueMetrics {
+pub(crate) struct LearnerQueueMetrics {
     size: Arc<Summary>,
     time_ms: Arc<DetailedSummary>,
 }
@@ -178,7 +178,7 @@ impl QueueMetrics for LearnerQueueMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::links::tests::txn;
+    use crate::tests::txn;
 
     /// The transaction was created at time 3.
     fn with_txn(kind: PacketKind, zxid: i64) -> QuorumPacket {

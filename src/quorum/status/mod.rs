@@ -1,10 +1,22 @@
-//! The ensemble status for `mntr`, `srvr` and `conf`.
+//! What a member tells about itself: status, metrics, events and alarms. Only observes.
+
+mod acks;
+mod alarms;
+mod events;
+pub mod health;
+mod metrics;
+mod monitor;
+pub(crate) mod tree_check;
+pub mod view;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use acks::Acks;
 use base::ids::{ServerId, Zxid};
 use base::metrics::{Sink, Value};
+pub(crate) use metrics::{Heard, LearnerQueueMetrics};
+pub(crate) use monitor::Monitor;
 use net::election::About;
 use proto::membership::{HostText, PeerAddress, Role, ServerLine};
 use zab::quorum::is_quorum;
@@ -54,9 +66,12 @@ impl QuorumPeer {
             voters: core.peer.committed_config().voters().count(),
             learners,
             non_voting_followers,
-            leading_since: core.leading_since,
+            leading_since: match core.role {
+                crate::role::Role::Leading { since, .. } => Some(since),
+                _ => None,
+            },
             pending_syncs: core.peer.pending_sync_count(),
-            master: core.masters.serving(),
+            master: self.links.master(),
         }
     }
 
@@ -114,12 +129,11 @@ impl QuorumPeer {
 
     pub fn observer_views(&self) -> Vec<LearnerView> {
         let core = self.core.lock();
-        let links = self.links.lock();
         let learners = core.peer.learners().into_iter();
         let observers = learners.filter(|learner| learner.is_observer && learner.is_synced);
         observers
             .map(|learner| LearnerView {
-                address: links.get(&learner.link).map(|link| link.remote),
+                address: self.links.get(learner.link).map(|link| link.remote),
                 id: learner.server.map_or(-1, |id| id.0),
             })
             .collect()
@@ -194,16 +208,16 @@ impl QuorumPeer {
 
     /// Queries another member's status. See [`ElectionNet::ask`](net::election::ElectionNet::ask).
     pub async fn ask(&self, other: ServerId) -> std::io::Result<String> {
-        self.election.ask(other).await
+        self.election.net.ask(other).await
     }
 
     pub fn is_connected(&self, other: ServerId) -> bool {
-        self.election.is_connected(other)
+        self.election.net.is_connected(other)
     }
 
     /// Sets the callback that responds to other members' status queries.
     pub fn respond_with(&self, about: Arc<About>) {
-        self.election.respond_with(about);
+        self.election.net.respond_with(about);
     }
 
     /// The ensemble as `conf` shows it.

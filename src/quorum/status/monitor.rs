@@ -1,12 +1,23 @@
-//! Measures election, sync and unavailability times. Corresponds to the metrics of Java's `QuorumPeer` and
+//! Turns the course of the roles into metrics and events. Corresponds to the metrics of Java's `QuorumPeer` and
 //! `FastLeaderElection`.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use base::metrics::Metrics;
-use zab::Status;
+use base::events::EventKind;
+use base::ids::{Epoch, ServerId};
+use pipeline::Pipeline;
+use zab::{Peer, Status};
 
-pub(super) struct ElectionTimes {
+use super::events::Recorder;
+use super::tree_check::Mismatches;
+
+pub(crate) struct Monitor {
+    pub(super) pipeline: Arc<Pipeline>,
+    pub recorder: Recorder,
+    pub mismatches: Mismatches,
+    /// The last value of [`Peer::deserted`].
+    deserted: u64,
     /// When this server started looking for a leader. `None` in any other role.
     looking: Option<Instant>,
     /// When this server stopped serving clients. `None` while serving.
@@ -15,19 +26,24 @@ pub(super) struct ElectionTimes {
     syncing: Option<Instant>,
 }
 
-impl ElectionTimes {
+impl Monitor {
     /// A member starts out looking for a leader.
-    pub fn begin(metrics: &Metrics) -> ElectionTimes {
-        metrics.looking_count.increment();
+    pub fn new(pipeline: &Arc<Pipeline>, peer: &Peer) -> Monitor {
+        pipeline.stats.metrics.looking_count.increment();
         let now = Some(Instant::now());
-        ElectionTimes {
+        Monitor {
+            pipeline: pipeline.clone(),
+            recorder: Recorder::new(peer.committed_config().clone()),
+            mismatches: Mismatches::default(),
+            deserted: 0,
             looking: now,
             unavailable: now,
             syncing: None,
         }
     }
 
-    pub fn became(&mut self, status: Status, metrics: &Metrics) {
+    pub fn became(&mut self, peer: &Peer, status: Status) {
+        let metrics = &self.pipeline.stats.metrics;
         self.syncing = None;
         if status == Status::Looking {
             metrics.looking_count.increment();
@@ -36,6 +52,11 @@ impl ElectionTimes {
         } else if let Some(since) = self.looking.take() {
             metrics.election_time.record(milliseconds(since));
         }
+        if let Some(end) = peer.last_end() {
+            self.recorder.role_ended(end, &self.pipeline.alarms.events);
+        }
+        let newly = peer.deserted() - std::mem::replace(&mut self.deserted, peer.deserted());
+        metrics.quit_leading_due_to_disloyal_voter.add(newly);
     }
 
     /// The leader has accepted this server, and the sync starts.
@@ -43,7 +64,11 @@ impl ElectionTimes {
         self.syncing = Some(Instant::now());
     }
 
-    pub fn serves(&mut self, status: Status, metrics: &Metrics) {
+    pub fn serves(&mut self, peer: &Peer, epoch: Epoch) {
+        let (status, metrics) = (peer.status(), &self.pipeline.stats.metrics);
+        self.recorder
+            .serves(status, epoch, &self.pipeline.alarms.events);
+        self.report_lost_writes(peer);
         if let Some(since) = self.unavailable.take() {
             let ms = milliseconds(since);
             metrics.unavailable_time.record(ms);
@@ -58,6 +83,36 @@ impl ElectionTimes {
         };
         if let Some(since) = self.syncing.take() {
             of_learner.record(milliseconds(since));
+        }
+    }
+
+    pub fn sends_diff(&self, peer: &Peer) {
+        let metrics = &self.pipeline.stats.metrics;
+        metrics.diff_count.increment();
+        let under_way = peer.syncs_under_way(false);
+        metrics.inflight_diff_count.record(under_way as i64);
+    }
+
+    pub fn sends_snapshot(&self, peer: &Peer) {
+        let metrics = &self.pipeline.stats.metrics;
+        metrics.snap_count.increment();
+        let under_way = peer.syncs_under_way(true);
+        metrics.inflight_snap_count.record(under_way as i64);
+    }
+
+    pub fn learner_joined(&mut self, server: ServerId) {
+        self.recorder.heard_from(server);
+        let events = &self.pipeline.alarms.events;
+        let text = format!("Server {server} joined, and has caught up");
+        events.record(EventKind::Join, text);
+    }
+
+    pub fn learner_left(&mut self, peer: &Peer, server: ServerId) {
+        // Learners close their links when they move to the successor.
+        if !peer.is_handing_over() {
+            self.recorder.note_absence(server);
+            let events = &self.pipeline.alarms.events;
+            events.record(EventKind::Departure, format!("Server {server} left"));
         }
     }
 }

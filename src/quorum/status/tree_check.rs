@@ -1,27 +1,19 @@
-//! The driver's part in comparing the members' trees: reads the digest, and raises the alarm. `zab` decides which
-//! member has to replace its tree.
+//! The alarm about differing trees. `zab` decides which member has to replace its tree.
 
-use std::sync::Arc;
-
-use base::alarms::AlarmKind;
-use base::hooks;
 use base::ids::Zxid;
-use storage::StorageError;
-use zab::{Input, Status, TreeVerdict};
-
-use crate::QuorumPeer;
+use zab::{Status, TreeVerdict};
 
 /// Follows the tree's count of transactions with another digest. Under a Java leader there is no other evidence.
 #[derive(Default)]
-pub(super) struct Mismatches {
+pub(crate) struct Mismatches {
     count: u64,
     applied: Zxid,
     /// Whether the latest transactions had a mismatch.
-    are_recent: bool,
+    pub are_recent: bool,
 }
 
 impl Mismatches {
-    fn update(&mut self, count: u64, applied: Zxid) {
+    pub fn update(&mut self, count: u64, applied: Zxid) {
         // The count restarts at zero when the tree is replaced.
         if (count, applied) != (self.count, self.applied) {
             self.are_recent = count != self.count && count > 0;
@@ -30,49 +22,7 @@ impl Mismatches {
     }
 }
 
-impl QuorumPeer {
-    /// Called periodically.
-    pub fn compare_trees(self: &Arc<Self>) {
-        let may_repair = self.may_repair();
-        self.input(Input::CompareTrees { may_repair });
-        let (count, applied) = {
-            let tree = self.pipeline.tree();
-            let count = tree.digest().map_or(0, |digest| digest.mismatches());
-            (count, tree.applied_zxid())
-        };
-        let mut core = self.core.lock();
-        core.mismatches.update(count, applied);
-        let has_mismatches = core.mismatches.are_recent;
-        let (verdict, status) = (core.peer.tree_verdict(), core.peer.status());
-        drop(core);
-        let text = alarm_text(verdict, status, may_repair, has_mismatches);
-        self.pipeline.alarms.set(AlarmKind::TreesDiffer, text);
-    }
-
-    pub(super) fn measure_tree(self: &Arc<Self>, zxid: Zxid) {
-        let digest = {
-            let tree = self.pipeline.tree();
-            // The role may have ended since, and a snapshot may be arriving.
-            tree.digest_sum().filter(|_| !tree.is_placeholder())
-        };
-        if let Some(digest) = digest {
-            self.input(Input::TreeMeasured(zxid, digest));
-        }
-    }
-
-    /// Call before a snapshot is installed. Replacing a wrong tree is a repair, which keeps the old data as evidence.
-    pub(super) fn record_repair_of_wrong_tree(&self) -> Result<(), StorageError> {
-        let TreeVerdict::Wrong(zxid) = self.core.lock().peer.tree_verdict() else {
-            return Ok(());
-        };
-        hooks::reached("tree differs");
-        self.record_repair(&format!(
-            "the tree differed from that of most members at zxid {zxid}"
-        ))
-    }
-}
-
-fn alarm_text(
+pub(crate) fn alarm_text(
     verdict: TreeVerdict,
     status: Status,
     may_repair: bool,

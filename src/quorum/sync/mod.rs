@@ -1,10 +1,13 @@
-//! Receives a leader's snapshot in place of the tree.
+//! A learner's synchronisation. `streams` is the sender's side; this file receives a snapshot in place of the tree.
 //!
 //! Memory may not suffice for two trees, so the old tree is freed before the new one is built. The stores on disk are
 //! untouched until the snapshot is complete, and then replaced in one durable step. If the transfer fails, or the state
 //! machine finds that the log suffices, the old tree is loaded from the stores again, as after a restart.
 //!
 //! All three steps are jobs of the log writer, which orders them with each other and with the state machine's writes.
+
+mod repair;
+pub(crate) mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,16 +16,25 @@ use base::hooks;
 use base::ids::{LinkId, Zxid};
 use base::locks::Mutex;
 use bytes::{Buf, BytesMut};
+use config::Config;
 use datatree::tree::Tree;
-use pipeline::checkpoint::write_aside;
+use pipeline::Pipeline;
+use pipeline::checkpoint::{Checkpointer, write_aside};
 use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::{Limits, SnapshotReader};
 use storage::{Log, StorageError};
+use zab::TreeVerdict;
 
-use crate::{Core, QuorumPeer};
+use crate::driver::Outbox;
+use crate::records::Records;
 
-pub(super) struct IncomingSnapshot {
+/// A learner gets a snapshot when missing more log bytes than both this limit and the size of the tree.
+pub(crate) const HISTORY_BYTES_MAX: u64 = 64 << 20;
+
+pub(crate) struct Synchroniser {
+    pipeline: Arc<Pipeline>,
+    records: Arc<Records>,
     limits: Limits,
     extended_types: bool,
     /// Present only while the state machine expects a snapshot.
@@ -31,23 +43,29 @@ pub(super) struct IncomingSnapshot {
     received_bytes: AtomicUsize,
     received_nodes: AtomicUsize,
     /// What the last SNAP packet said about its sender's history.
-    pub leader_history: Mutex<EpochEnds>,
-    /// Why the stores that the next snapshot replaces are evidence of a diverged tree.
-    pub diverged: Mutex<Option<String>>,
+    leader_history: Mutex<EpochEnds>,
 }
 
-impl IncomingSnapshot {
-    pub fn new(limits: Limits, extended_types: bool) -> Self {
-        IncomingSnapshot {
-            limits,
-            extended_types,
+impl Synchroniser {
+    pub fn new(config: &Config, pipeline: &Arc<Pipeline>, records: &Arc<Records>) -> Arc<Self> {
+        let field_bytes_max = config.field_bytes_max();
+        Arc::new(Synchroniser {
+            pipeline: pipeline.clone(),
+            records: records.clone(),
+            limits: Limits { field_bytes_max },
+            extended_types: config.extended_types_enabled,
             reader: Mutex::default(),
             awaits_release: AtomicBool::new(false),
             received_bytes: AtomicUsize::new(0),
             received_nodes: AtomicUsize::new(0),
             leader_history: Mutex::default(),
-            diverged: Mutex::default(),
-        }
+        })
+    }
+
+    /// Whether the DIFF for a learner at `zxid` would be too large. A Java learner holds the whole DIFF in memory.
+    #[cold]
+    pub fn is_far_behind(&self, zxid: Zxid) -> bool {
+        self.records.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.records.state.tree_bytes())
     }
 
     /// Reads the SNAP packet, if the leader's `packets` end with one.
@@ -57,13 +75,22 @@ impl IncomingSnapshot {
         }
     }
 
-    fn begin(&self, link: LinkId) {
+    /// Frees the tree, and expects a snapshot on `link`.
+    pub fn receive(self: &Arc<Self>, outbox: &mut Outbox, link: LinkId, delivered: Zxid) {
         let reader = SnapshotReader::packet(Tree::bare(self.extended_types), self.limits);
         let previous = self.reader.lock().replace((link, reader));
         assert!(previous.is_none(), "two snapshots at once");
         self.awaits_release.store(true, Ordering::Relaxed);
         self.received_bytes.store(0, Ordering::Relaxed);
         self.received_nodes.store(0, Ordering::Relaxed);
+        let sync = self.clone();
+        outbox.log_job(move |_| {
+            sync.checkpointer().release_tree(delivered);
+            // A connection attempt of an earlier role may have brought this link up before that role's last action.
+            sync.pipeline.stop_serving();
+            sync.awaits_release.store(false, Ordering::Relaxed);
+            Ok(())
+        });
     }
 
     /// How much of the latest snapshot has arrived.
@@ -95,63 +122,55 @@ impl IncomingSnapshot {
     }
 
     /// Removes and returns the snapshot, complete or not.
-    pub fn take(&self) -> Option<SnapshotReader> {
+    fn take(&self) -> Option<SnapshotReader> {
         self.reader.lock().take().map(|(_, reader)| reader)
     }
-}
 
-impl QuorumPeer {
-    /// Frees the tree, and expects a snapshot on `link`.
-    pub(super) fn receive_snapshot(self: &Arc<Self>, core: &mut Core, link: LinkId) {
-        self.snapshot.begin(link);
-        let (member, delivered) = (self.clone(), core.peer.delivered());
-        self.log_job(core, move |_| {
-            let checkpointer = member.pipeline.checkpointer(&member.state, &member.log);
-            checkpointer.release_tree(delivered);
-            // A connection attempt of an earlier role may have brought this link up before that role's last action.
-            member.pipeline.stop_serving();
-            let awaits_release = &member.snapshot.awaits_release;
-            awaits_release.store(false, Ordering::Relaxed);
-            Ok(())
-        });
-    }
-
-    /// Replaces tree, state and log with a leader's snapshot.
-    pub(super) fn install_snapshot(&self, log: &mut Log, zxid: Zxid) -> Result<(), StorageError> {
-        let snapshot = self.snapshot.take();
+    /// Replaces tree, state and log with a leader's snapshot. `verdict` judges the tree that is replaced.
+    pub(crate) fn install(
+        &self,
+        log: &mut Log,
+        zxid: Zxid,
+        verdict: impl FnOnce() -> TreeVerdict,
+    ) -> Result<(), StorageError> {
+        let Records { epochs, places, .. } = &*self.records;
+        let snapshot = self.take();
         let snapshot = snapshot.expect("a snapshot is installed only after it was received");
-        self.epochs.write(|epochs| epochs.set_fuzzy(true))?;
+        epochs.write(|epochs| epochs.set_fuzzy(true))?;
         let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
         })?;
-        let install = write_aside(&snapshot.tree, zxid, &self.places)?;
-        self.record_repair_of_wrong_tree()?;
-        self.keep_replaced_data(&install)?;
-        let damage = self.places.damage();
+        let install = write_aside(&snapshot.tree, zxid, places)?;
+        let diverged = self.record_divergence(verdict())?;
+        self.keep_replaced_data(&install, diverged)?;
+        let damage = places.damage();
         let is_newer = zxid.0 > log.last_zxid();
-        let checkpointer = self.pipeline.checkpointer(&self.state, &self.log);
-        checkpointer.install(snapshot.tree, install, log)?;
+        self.checkpointer().install(snapshot.tree, install, log)?;
         if let Some(damage) = damage {
-            self.places.repairs().record(&damage)?;
-            self.publish_repairs();
+            self.record_repair(&damage)?;
         }
         if is_newer {
             // The sessions now come from the leader, not from a backup. They must survive even if this server leads
             // next.
-            self.forget_restore();
+            self.records.forget_restore();
         }
         Ok(())
     }
 
     /// Frees what has arrived of the snapshot, and then loads the old tree.
-    pub(super) fn drop_snapshot(&self) -> Result<(), StorageError> {
+    pub(crate) fn drop_snapshot(&self) -> Result<(), StorageError> {
         hooks::reached("dropped snapshot");
-        drop(self.snapshot.take());
+        drop(self.take());
         tracing::info!("the snapshot is not installed: loading the tree from disk again");
-        let marker = self.state.durable_zxid();
-        let is_fuzzy = self.epochs.read(|epochs| epochs.is_fuzzy_at(marker));
-        let checkpointer = self.pipeline.checkpointer(&self.state, &self.log);
-        checkpointer.reload_tree(is_fuzzy)
+        let Records { epochs, state, .. } = &*self.records;
+        let marker = state.durable_zxid();
+        let is_fuzzy = epochs.read(|epochs| epochs.is_fuzzy_at(marker));
+        self.checkpointer().reload_tree(is_fuzzy)
+    }
+
+    fn checkpointer(&self) -> Checkpointer<'_> {
+        let Records { state, log, .. } = &*self.records;
+        self.pipeline.checkpointer(state, log)
     }
 }

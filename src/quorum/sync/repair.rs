@@ -12,41 +12,42 @@ use proto::additions::piggyback::EpochEnds;
 use storage::quarantine::Reason;
 use storage::repair::LastRepair;
 use storage::{Install, StorageError};
-use zab::LogShape;
+use zab::{LogShape, TreeVerdict};
 
-use crate::QuorumPeer;
+use super::Synchroniser;
+use crate::records::Records;
 
 const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
 
-impl QuorumPeer {
-    /// Whether the last repair is at least an hour old.
-    pub fn may_repair(&self) -> bool {
-        self.places.repairs().wait().is_zero()
+impl Synchroniser {
+    /// Replacing a wrong tree is a repair, which keeps the old data as evidence. Returns the reason.
+    pub(super) fn record_divergence(
+        &self,
+        verdict: TreeVerdict,
+    ) -> Result<Option<String>, StorageError> {
+        let TreeVerdict::Wrong(zxid) = verdict else {
+            return Ok(None);
+        };
+        base::hooks::reached("tree differs");
+        let why = format!("the tree differed from that of most members at zxid {zxid}");
+        self.record_repair(&why)?;
+        Ok(Some(why))
     }
 
-    /// Counts the repair of a diverged tree, and makes the next snapshot keep the old stores. Call on the log writer.
-    pub fn record_repair(&self, why: &str) -> Result<(), StorageError> {
-        self.places.repairs().record(why)?;
-        *self.snapshot.diverged.lock() = Some(why.to_owned());
+    pub(super) fn record_repair(&self, why: &str) -> Result<(), StorageError> {
+        self.records.places.repairs().record(why)?;
         self.publish_repairs();
         Ok(())
     }
 
-    /// The text of the alarm `lost_data`, if the cause is damage.
-    pub(super) fn damage_advice(&self) -> Option<String> {
-        let damage = self.places.damage()?;
-        Some(format!(
-            "{damage}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
-             If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \
-             voter has intact data, stop all members, run `ferrokeeper salvage zoo.cfg` on each, and start them. If \
-             the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \
-             data instead. See `ferrokeeper help recovery corrupted-data`"
-        ))
+    /// Whether the last repair is at least an hour old.
+    pub fn may_repair(&self) -> bool {
+        self.records.places.repairs().wait().is_zero()
     }
 
     /// Sets the counter and the alarm from the durable record.
-    pub(super) fn publish_repairs(&self) {
-        let Some(last) = self.places.repairs().last() else {
+    pub(crate) fn publish_repairs(&self) {
+        let Some(last) = self.records.places.repairs().last() else {
             return;
         };
         let repairs = &self.pipeline.stats.repairs;
@@ -57,21 +58,23 @@ impl QuorumPeer {
                 "this member has replaced its data, because {why}. Check the disk and the memory. If they are sound, \
                  report a bug. The old data stays in ferrokeeper/quarantine until you delete it."
             );
-            let alarm = Alarm::new(AlarmKind::Repaired, text);
-            self.pipeline
-                .alarms
-                .raise(alarm.since(unix_ms).lasting(rest));
+            let alarm = Alarm::new(AlarmKind::Repaired, text).since(unix_ms);
+            self.pipeline.alarms.raise(alarm.lasting(rest));
         }
     }
 
     /// Decides whether the stores that the leader's snapshot replaces go into the quarantine.
-    pub(super) fn keep_replaced_data(&self, install: &Install) -> Result<(), StorageError> {
-        if self.places.damage().is_some() {
-            return self.epochs.write(|epochs| install.replace_damaged(epochs));
+    pub(super) fn keep_replaced_data(
+        &self,
+        install: &Install,
+        diverged: Option<String>,
+    ) -> Result<(), StorageError> {
+        let Records { epochs, places, .. } = &*self.records;
+        if places.damage().is_some() {
+            return epochs.write(|epochs| install.replace_damaged(epochs));
         }
         let committed = self.pipeline.tree().applied_zxid();
-        let has = self.snapshot.leader_history.lock().has(committed);
-        let diverged = self.snapshot.diverged.lock().take();
+        let has = self.leader_history.lock().has(committed);
         if let Some(why) = diverged.filter(|_| has != Some(false)) {
             return install.keep_old(Reason::Diverged, &why);
         }
@@ -79,7 +82,7 @@ impl QuorumPeer {
             Some(true) => return Ok(()),
             Some(false) => "lacks",
             // A mere possibility arises on ordinary days, and must not fill the disk with copies.
-            None if self.places.has_copy(Reason::Replaced) => return Ok(()),
+            None if places.has_copy(Reason::Replaced) => return Ok(()),
             None => "may lack",
         };
         let why = format!(
@@ -87,7 +90,7 @@ impl QuorumPeer {
         );
         install.keep_old(Reason::Replaced, &why)?;
         // Beside Java and after an import, this member's idea of what was committed may be wrong.
-        let identity = self.epochs.read(|epochs| epochs.record().identity);
+        let identity = epochs.read(|epochs| epochs.record().identity);
         if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
             let text = format!(
                 "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper log` \
@@ -100,7 +103,7 @@ impl QuorumPeer {
     }
 }
 
-pub(super) fn epoch_ends(log: &LogShape) -> EpochEnds {
+pub(crate) fn epoch_ends(log: &LogShape) -> EpochEnds {
     let previous = |end: &Zxid| log.floor(Zxid(Zxid::new(end.epoch(), 0).0 - 1));
     let ends = std::iter::successors(Some(log.last()), previous);
     EpochEnds(ends.take(EpochEnds::COUNT_MAX).collect())

@@ -14,28 +14,31 @@ use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::SnapshotWriter;
 use storage::{LogHandle, LogReader, StorageError};
-use zab::{HistoryForm, LogShape};
+use zab::{HistoryForm, Input, LogShape};
 
-use crate::repair::epoch_ends;
+use super::repair::epoch_ends;
+use crate::driver::Feed;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays later reads.
 const SNAPSHOT_PIECE_BYTES: usize = 8 << 10;
 
 /// The transactions (after, up_to] of the log, as packets for a learner.
-pub(super) struct History {
+pub(crate) struct History {
     log: LogHandle,
     after: Zxid,
     up_to: Zxid,
     form: HistoryForm,
 }
 
-pub(super) fn history(log: LogHandle, after: Zxid, up_to: Zxid, form: HistoryForm) -> History {
-    History {
-        log,
-        after,
-        up_to,
-        form,
+impl History {
+    pub fn new(log: LogHandle, after: Zxid, up_to: Zxid, form: HistoryForm) -> History {
+        History {
+            log,
+            after,
+            up_to,
+            form,
+        }
     }
 }
 
@@ -149,15 +152,20 @@ fn read_failed(error: StorageError) -> io::Error {
 }
 
 /// Wraps a stream, and calls `done` after the last chunk is generated.
-pub(super) struct OnComplete<P, F> {
+struct OnComplete<P, F> {
     chunks: P,
     done: F,
 }
 
-impl<P, F> OnComplete<P, F> {
-    pub(super) fn new(chunks: P, done: F) -> OnComplete<P, F> {
-        OnComplete { chunks, done }
-    }
+/// After the last chunk, feeds the input that `sent` returns to the state machine.
+pub(crate) fn reporting<P: Chunks + 'static>(
+    chunks: P,
+    feed: &Feed,
+    sent: impl Fn(&P) -> Input + Send + 'static,
+) -> Box<dyn Chunks> {
+    let feed = feed.clone();
+    let done = move |chunks: &P| feed.input(sent(chunks));
+    Box::new(OnComplete { chunks, done })
 }
 
 impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
@@ -171,7 +179,7 @@ impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
 }
 
 /// A snapshot of the tree, which starts when the first chunk is requested.
-pub(super) struct SnapshotChunks {
+pub(crate) struct Snapshot {
     pipeline: Arc<Pipeline>,
     /// How often the tree had been replaced when the snapshot was requested.
     installs: u64,
@@ -180,19 +188,19 @@ pub(super) struct SnapshotChunks {
     piece: Vec<u8>,
 }
 
-pub(super) fn snapshot(pipeline: Arc<Pipeline>, log: &LogShape) -> SnapshotChunks {
-    SnapshotChunks {
-        installs: pipeline.checkpoints.installs(),
-        pipeline,
-        history: epoch_ends(log),
-        writer: None,
-        piece: Vec::new(),
+impl Snapshot {
+    pub fn new(pipeline: Arc<Pipeline>, log: &LogShape) -> Snapshot {
+        Snapshot {
+            installs: pipeline.checkpoints.installs(),
+            pipeline,
+            history: epoch_ends(log),
+            writer: None,
+            piece: Vec::new(),
+        }
     }
-}
 
-impl SnapshotChunks {
     /// The zxid of the tree when the snapshot began.
-    pub(super) fn zxid(&self) -> Zxid {
+    pub(crate) fn zxid(&self) -> Zxid {
         let writer = self.writer.as_ref();
         writer.map_or(Zxid::ZERO, SnapshotWriter::zxid)
     }
@@ -206,12 +214,8 @@ impl SnapshotChunks {
         }
         let writer = self.writer.get_or_insert_with(|| {
             let writer = SnapshotWriter::packet(&tree);
-            QuorumPacket::put(
-                out,
-                PacketKind::SNAP,
-                writer.zxid().0,
-                &self.history.encode(),
-            );
+            let history = self.history.encode();
+            QuorumPacket::put(out, PacketKind::SNAP, writer.zxid().0, &history);
             writer
         });
         self.piece.clear();
@@ -219,7 +223,7 @@ impl SnapshotChunks {
     }
 }
 
-impl Chunks for SnapshotChunks {
+impl Chunks for Snapshot {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         while out.len() < hooks::scaled(CHUNK_BYTES) {
             let more = self.fill_piece(out)?;
@@ -240,7 +244,7 @@ mod tests {
     use storage::{Storage, StorageConfig, group};
 
     use super::*;
-    use crate::links::tests::txn;
+    use crate::tests::txn;
 
     #[test]
     fn stubs_wait_for_the_log_and_fail_without_their_transaction() {
@@ -306,7 +310,7 @@ mod tests {
 
         let send = |after| {
             let mut out = BytesMut::new();
-            history(log.handle(), after, next, HistoryForm::Committed)
+            History::new(log.handle(), after, next, HistoryForm::Committed)
                 .next(&mut out)
                 .map(|more| (more, !out.is_empty()))
         };

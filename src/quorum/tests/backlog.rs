@@ -2,9 +2,11 @@
 
 use datatree::auth::perm;
 use datatree::ops;
+use pipeline::commit::Quorum;
 use proto::client::{CreateRequest, MultiHeader, RemoveRecursiveRequest, SetDataRequest};
 use proto::quorum::{ForwardedRequest, Revalidated};
 use proto::{Acl, Id};
+use storage::Purge;
 
 use super::*;
 
@@ -138,7 +140,7 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     observer.flood(&member, 60, is_heard).await;
-    let leader = member.upstream.read().clone().unwrap();
+    let leader = member.forwarding.upstream().unwrap();
     assert!(leader.unsent_bytes() < 40 << 20);
     for cxid in 0..60 {
         let request = ForwardedRequest::decode(&follower.hears().await);
@@ -293,7 +295,7 @@ async fn leader_handles_pings_while_requests_are_backlogged() {
             .say(QuorumPacket::new(PacketKind::ACK, proposal.zxid))
             .await;
     }
-    until(|| member.backlogs.lock().is_empty()).await;
+    until(|| member.forwarding.has_no_backlog()).await;
     member.leave();
     member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
@@ -354,7 +356,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
         let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
         assert_eq!((header.cxid, header.op), (cxid, OpCode::ERROR));
     }
-    until(|| member.backlogs.lock().is_empty()).await;
+    until(|| member.forwarding.has_no_backlog()).await;
     member.leave();
     member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
@@ -374,7 +376,7 @@ async fn lagging_learner_gets_everything_from_the_log() {
         up_to: Zxid(proposals[59].zxid),
         is_pressing: false,
     };
-    let may_purge = || QuorumAdapter(member.clone()).may_purge(purge);
+    let may_purge = || member.may_purge(purge);
     assert!(!may_purge());
 
     for proposal in &proposals {
@@ -426,7 +428,7 @@ async fn follower_admits_no_more_than_the_window_of_its_current_leader() {
     assert_eq!(announce(&mut follower, Some(5000)).await, 5000);
     assert_eq!(announce(&mut follower, Some(u64::MAX)).await, own);
     assert_eq!(announce(&mut follower, Some(6000)).await, 6000);
-    let link = *member.links.lock().keys().next().unwrap();
+    let link = member.links.all()[0].id;
     member.input(Input::Down(link));
     assert_eq!(member.pipeline.outstanding_bytes_max(), own);
     stop(&member, follower.disk);

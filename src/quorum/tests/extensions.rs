@@ -36,7 +36,7 @@ async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
     let member = follower.member;
     let pipeline = &member.pipeline;
     let serves = || (pipeline.role(), pipeline.rules().extensions.reach());
-    let link = *member.links.lock().keys().next().unwrap();
+    let link = member.links.all()[0].id;
     let mut core = member.core.lock();
     member.step(&mut core, Input::Down(link));
     assert_eq!(serves(), (Role::Learner, Reach::Everywhere));
@@ -101,10 +101,11 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
             tokio::task::yield_now().await;
         }
         {
-            let mut core = member.core.lock();
-            member.forget_extensions(&mut core);
-            member.update_extensions(&mut core);
-            member.finish(core);
+            let mut guard = member.core.lock();
+            let core = &mut *guard;
+            core.extensions.role_ended();
+            core.extensions.update(&core.peer, &mut core.outbox);
+            member.finish(guard);
         }
         while !extensions.may_have_java_members() {
             tokio::task::yield_now().await;

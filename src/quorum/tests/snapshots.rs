@@ -95,6 +95,7 @@ async fn read_only_mode_waits_for_the_old_tree() {
     until(|| member.core.lock().peer.status() == Status::Looking).await;
 
     member
+        .records
         .epochs
         .write(|epochs| epochs.note_committed(Zxid::new(EPOCH, 2).0));
     member.begin_read_only();

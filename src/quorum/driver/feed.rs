@@ -1,0 +1,55 @@
+//! The way from a part back to the driver, for work that completes later.
+
+use std::sync::{Arc, Weak};
+
+use base::ids::LinkId;
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+use zab::Input;
+
+use crate::QuorumPeer;
+
+#[derive(Clone)]
+pub(crate) struct Feed(Weak<QuorumPeer>, Handle);
+
+impl Feed {
+    pub fn new(member: Weak<QuorumPeer>) -> Feed {
+        Feed(member, Handle::current())
+    }
+
+    /// Takes the core lock.
+    pub fn input(&self, input: Input) {
+        self.member().input(input);
+    }
+
+    /// Takes no lock, and does not wait.
+    pub fn input_later(&self, input: Input) {
+        let member = self.member();
+        self.spawn(async move { member.input(input) });
+    }
+
+    /// Has a link's backlog worked off, in order with the other deferred work.
+    pub fn poll_backlog(&self, link: LinkId) {
+        let member = self.member();
+        let mut core = member.core.lock();
+        core.outbox.poll_backlog(link);
+        member.finish(core);
+    }
+
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        self.1.spawn(work).abort_handle()
+    }
+
+    pub(super) fn member(&self) -> Arc<QuorumPeer> {
+        self.0.upgrade().expect("the pipeline keeps its member")
+    }
+}
+
+/// A task that is aborted when dropped.
+pub(crate) struct Task(pub AbortHandle);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

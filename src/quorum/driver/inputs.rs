@@ -1,0 +1,335 @@
+//! Where inputs come from: the election port, the log writer, the links from learners, and the link to the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::ids::{ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
+use base::timestamp::wall_ms;
+use bytes::BytesMut;
+use datatree::ops;
+use net::election::ElectionInbox;
+use net::quorum::{Events, Link};
+use pipeline::commit::Quorum;
+use pipeline::prep::{LogJob, Wake};
+use proto::quorum::{PacketKind, QuorumPacket};
+use storage::Purge;
+use zab::{Input, Mark, Output, Txn, Write};
+
+use super::Core;
+use crate::election::Duplicates;
+use crate::role::Role;
+use crate::status::Heard;
+use crate::{QuorumPeer, recovery};
+
+/// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the disk.
+pub(crate) const JOINING_BYTES_MAX: usize = 16 << 20;
+
+impl QuorumPeer {
+    pub(super) async fn read_notifications(self: Arc<Self>, mut inbox: ElectionInbox) {
+        let mut duplicates = Duplicates::new(self.settings.sync_limit);
+        let alarms = &self.pipeline.alarms;
+        loop {
+            let (from, notification) = inbox.recv().await;
+            let trailer = notification.trailer.clone();
+            let successor = recovery::successor(&self.core.lock().peer, from, &notification);
+            // The state machine does not know the tree.
+            if let Some(recovered) = successor
+                && let Some(unused_at) = self.records.unused_at()
+            {
+                self.input(Input::Recovered(recovered, unused_at));
+            }
+            duplicates.check(&self.core.lock().peer, alarms, from, &notification);
+            self.election.learn_addresses(from, &notification);
+            self.input(Input::Notification(from, notification));
+
+            let mut core = self.core.lock();
+            core.monitor.notified(&core.peer, from, trailer.as_deref());
+            self.records.report_lost_data(&core.peer);
+            self.check_exclusion(&mut core);
+            self.finish(core);
+        }
+    }
+
+    /// Asks the leader to hand over, without waiting and without taking a lock.
+    pub fn request_hand_over(&self, to: Option<ServerId>, ticket: i64) {
+        self.feed.input_later(Input::HandOver { to, ticket });
+    }
+
+    /// Feeds the sync requests of the leader's own clients to the state machine.
+    fn ask_for_syncs(&self, core: &mut Core) {
+        for last in self.pipeline.forwarder.take_syncs() {
+            self.step(core, Input::SyncHere(last));
+        }
+    }
+
+    fn up(&self, link: &Arc<Link>, input: Input) {
+        self.links.insert(link);
+        self.close_if_leaving(link);
+        self.input(input);
+    }
+
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) {
+        let packets = packets.drain(..);
+        self.inputs(packets.map(|packet| Input::Packet(link.id, packet)));
+    }
+
+    fn down(&self, link: &Arc<Link>, closing: Duration) {
+        let metric = &self.pipeline.stats.metrics.socket_closing_time;
+        metric.record(closing.as_millis() as i64);
+        self.links.remove(link.id);
+        self.input(Input::Down(link.id));
+    }
+}
+
+/// The member's interface to the pipeline.
+impl Quorum for QuorumPeer {
+    fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>> {
+        let mut core = self.core.lock();
+        self.ask_for_syncs(&mut core);
+        if let Role::Leading { acks, .. } = &mut core.role {
+            acks.proposed(&txns);
+        }
+        let mut is_accepted = false;
+        let execute = |core: &mut Core, output| match output {
+            // The caller is the log writer, and has these transactions already.
+            Output::Persist(Write::Append(_)) => is_accepted = true,
+            output => self.execute(core, output),
+        };
+        self.step_with(self.clock.now(), &mut core, Input::Propose(txns), execute);
+        // The state machine's writes must stay in order. These jobs were queued before the group that is about to be
+        // written, so they must run first.
+        let before = is_accepted.then(|| core.outbox.take_log_jobs());
+        self.finish(core);
+        before
+    }
+
+    fn durable(&self, zxid: Zxid) {
+        self.input(Input::Persisted(Mark::Log(zxid)));
+    }
+
+    fn acknowledges(&self) -> bool {
+        !self.forwarding.is_observer()
+    }
+
+    fn may_purge(&self, purge: Purge) -> bool {
+        let mut core = self.core.lock();
+        let is_needed = core.peer.needs_log() || self.links.need_log_up_to(purge.up_to);
+        let may = purge.is_pressing || !is_needed || is_enabled(InjectedBug::PurgedLogSkipped);
+        if may {
+            self.step(&mut core, Input::Purged(purge.up_to));
+        }
+        self.finish(core);
+        may
+    }
+
+    fn sync(&self) {
+        let mut core = self.core.lock();
+        self.ask_for_syncs(&mut core);
+        self.finish(core);
+    }
+}
+
+/// Event handler for a connection from a learner.
+pub(super) struct Inbound(pub Arc<QuorumPeer>);
+
+impl Events for Inbound {
+    fn up(&self, link: &Arc<Link>) {
+        self.0.up(link, Input::Accepted(link.id));
+    }
+
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+        let has_many = |packet: &QuorumPacket| packet.ids().len() > 1024;
+        if is_enabled(InjectedBug::ManyIdentities) && packets.iter().any(has_many) {
+            return Err("too many identities".to_owned());
+        }
+        // A learner waits for the response to ACKEPOCH, so that packet is always the last.
+        if let Some(last) = packets.last()
+            && last.kind == PacketKind::ACKEPOCH
+            && self.0.sync.is_far_behind(Zxid(last.zxid))
+        {
+            self.0.input(Input::FarBehind(Zxid(last.zxid)));
+        }
+        keep_last_acks(packets);
+        self.0.packets(link, packets);
+        Ok(())
+    }
+
+    fn part(&self, link: &Arc<Link>) {
+        self.0.input(Input::Heard(link.id));
+    }
+
+    fn snapshot(&self, _: &Arc<Link>, _: &mut BytesMut) -> Result<bool, String> {
+        Err("a learner sent a snapshot".to_owned())
+    }
+
+    fn down(&self, link: &Arc<Link>, closing: Duration) {
+        self.0.down(link, closing);
+    }
+}
+
+/// Event handler for the connection to the leader.
+pub(super) struct Outbound {
+    pub member: Arc<QuorumPeer>,
+    pub leader: ServerId,
+    /// The id of the server at the other end. `None` if that is a follower that serves observers.
+    pub server: Option<ServerId>,
+    /// For latency metrics and the clock skew warning.
+    pub heard: Mutex<Heard>,
+}
+
+impl Outbound {
+    #[cold]
+    fn warn_of_clock_skew(&self, ms: i64) {
+        let leader = self.leader;
+        let seconds = ms.unsigned_abs() / 1000;
+        let how = if ms < 0 { "behind" } else { "ahead of" };
+        tracing::warn!(
+            "this server's clock is {seconds} s {how} that of server {leader}, the leader: synchronise them, as by NTP"
+        );
+    }
+}
+
+impl Events for Outbound {
+    fn up(&self, link: &Arc<Link>) {
+        if let Some(server) = self.server {
+            link.belongs_to(server);
+        }
+        self.member.up(link, Input::Connected(self.leader, link.id));
+    }
+
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+        for packet in &*packets {
+            check(packet).map_err(|wrong| {
+                let (kind, zxid) = (packet.kind, Zxid(packet.zxid));
+                format!("server {} sent {kind} {zxid}: {wrong}", self.leader)
+            })?;
+        }
+        if self.member.forwarding.upstream_id() == Some(link.id) {
+            let metrics = &self.member.pipeline.stats.metrics;
+            let skew = self.heard.lock().packets(packets, wall_ms(), metrics);
+            if let Some(ms) = skew {
+                self.warn_of_clock_skew(ms);
+            }
+        }
+        let has_features = |kind| matches!(kind, PacketKind::UPTODATE | PacketKind::PING);
+        if let Some(last) = packets.iter().rfind(|packet| has_features(packet.kind)) {
+            let mut guard = self.member.core.lock();
+            let core = &mut *guard;
+            core.extensions.learn(&core.peer, &mut core.outbox, last);
+            self.member.finish(guard);
+        }
+        self.member.sync.read_announcement(packets);
+        self.member.packets(link, packets);
+        if is_enabled(InjectedBug::LinkWaitsForDisk) {
+            self.member.pipeline.sync.schedule_flush(Wake::WriteHere);
+        }
+        Ok(())
+    }
+
+    fn part(&self, link: &Arc<Link>) {
+        self.member.input(Input::Heard(link.id));
+    }
+
+    fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String> {
+        self.member.sync.push(link.id, bytes)
+    }
+
+    fn has_space(&self) -> bool {
+        let pipeline = &self.member.pipeline;
+        // The other half is for the groups that are logged but not yet applied.
+        let budget = pipeline.settings().memory.outstanding.limit() / 2;
+        let bytes_max = match pipeline.role() {
+            // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
+            pipeline::Role::Learner => budget,
+            _ => budget.min(JOINING_BYTES_MAX),
+        };
+        pipeline.sync.received_bytes() <= bytes_max && !self.member.sync.awaits_release()
+    }
+
+    fn down(&self, link: &Arc<Link>, closing: Duration) {
+        self.member.down(link, closing);
+    }
+}
+
+/// Keeps only the last of consecutive ACKs. Zxids increase, so the last one covers the others.
+fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
+    let is_ack =
+        |packet: &QuorumPacket| packet.kind == PacketKind::ACK && Zxid(packet.zxid).counter() > 0;
+    packets.dedup_by(|next, kept| {
+        let are_both = is_ack(next) && is_ack(kept);
+        if are_both {
+            std::mem::swap(next, kept);
+        }
+        are_both
+    });
+}
+
+/// Validates the transaction in a leader's packet, because the transaction is later logged and applied unchecked.
+fn check(packet: &QuorumPacket) -> Result<(), String> {
+    let activated;
+    let txn = match packet.kind {
+        PacketKind::PROPOSAL | PacketKind::INFORM => packet.data_or_empty(),
+        PacketKind::INFORMANDACTIVATE => {
+            let parts = packet.designated_leader();
+            activated = parts.map_err(|e| e.to_string())?.1;
+            &activated[..]
+        }
+        _ => return Ok(()),
+    };
+    ops::validate(Zxid(packet.zxid), txn).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::txn;
+
+    const ZXID: i64 = 0x2_0000_0001;
+
+    #[test]
+    fn consecutive_acks_are_coalesced() {
+        let new_leader = Zxid::new(base::ids::Epoch(2), 0).0;
+        let packet = |(kind, zxid)| QuorumPacket::new(kind, zxid);
+        let came = [
+            (PacketKind::ACK, new_leader),
+            (PacketKind::ACK, ZXID),
+            (PacketKind::ACK, ZXID + 1),
+            (PacketKind::PING, ZXID),
+            (PacketKind::ACK, ZXID + 2),
+        ];
+        let mut packets: Vec<QuorumPacket> = came.into_iter().map(packet).collect();
+        keep_last_acks(&mut packets);
+        let kept = [came[0], came[2], came[3], came[4]];
+        assert_eq!(packets, kept.map(packet));
+    }
+
+    #[test]
+    fn proposal_must_hold_a_valid_transaction_with_its_zxid() {
+        let good = txn(ZXID);
+        let cases = [
+            (&good[..], ""),
+            (&[], "header cannot be read"),
+            (&good[..31], "header cannot be read"),
+            (&good[..33], "cannot be read: the input ends"),
+            (&txn(ZXID + 1), "header has zxid 0x200000002"),
+        ];
+        for (bytes, wrong) in cases {
+            for kind in [PacketKind::PROPOSAL, PacketKind::INFORM] {
+                let packet = QuorumPacket::with_data(kind, ZXID, bytes.to_vec());
+                let said = check(&packet).err().unwrap_or_default();
+                assert!(
+                    said.contains(wrong) && said.is_empty() == wrong.is_empty(),
+                    "{said}"
+                );
+            }
+            let kind = PacketKind::INFORMANDACTIVATE;
+            let packet = QuorumPacket::with_designated_leader(kind, ZXID, 1, bytes);
+            assert_eq!(check(&packet).is_ok(), wrong.is_empty());
+        }
+        let without_leader = QuorumPacket::with_data(PacketKind::INFORMANDACTIVATE, ZXID, vec![1]);
+        assert!(check(&without_leader).is_err());
+        assert_eq!(check(&QuorumPacket::new(PacketKind::COMMIT, ZXID)), Ok(()));
+    }
+}

@@ -1,0 +1,418 @@
+//! Steps the state machine, and passes each output to the part that executes the output.
+//!
+//! ```text
+//! inputs, timer -> step -> execute -> outbox -> finish -> flush the links -> run_deferred
+//!                  \______ under the core lock ______/
+//! ```
+//!
+//! One lock, the core, guards the state machine and orders the outputs: packets are buffered on their links and writes
+//! are queued for the log under the lock. Work that is slow or takes pipeline locks (applying, responding, changing
+//! roles) is deferred, and runs in the same order on the first available thread.
+
+mod combining_lock;
+mod feed;
+pub(crate) mod inputs;
+mod order;
+mod outbox;
+mod roles;
+mod shutdown;
+mod timer;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use base::ids::{LinkId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::MutexGuard;
+use base::memory::Reservation;
+use base::metrics::DetailedSummary;
+use base::timestamp::wall_ms;
+pub(crate) use combining_lock::CombiningLock;
+pub(crate) use feed::{Feed, Task};
+use order::ZxidOrder;
+pub(crate) use outbox::{Deferred, Outbox};
+use pipeline::Pipeline;
+use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+use zab::{Input, Mark, Output, Peer, Status, Timestamp, Write};
+
+use crate::QuorumPeer;
+use crate::links::Links;
+use crate::role::{Extensions, Role, Sessions};
+use crate::settings::Settings;
+use crate::status::Monitor;
+use crate::sync::streams::{self, History, Snapshot};
+
+/// The state machine, and the state that changes in step with it.
+pub(crate) struct Core {
+    pub peer: Peer,
+    pub role: Role,
+    pub outbox: Outbox,
+    sessions: Sessions,
+    pub extensions: Extensions,
+    pub monitor: Monitor,
+    order: ZxidOrder,
+    /// Empty between steps, and kept for its allocation.
+    outputs: Vec<Output>,
+    /// Pays for [`Peer::proposal_bytes`] from the account of the links.
+    proposals_charge: Reservation,
+    /// The value of [`Peer::contact`] that the pipeline has.
+    contact: Option<Timestamp>,
+    /// When the timer thread wakes next.
+    wake_at: Option<Timestamp>,
+}
+
+impl Core {
+    pub fn new(
+        peer: Peer,
+        settings: &Arc<Settings>,
+        pipeline: &Arc<Pipeline>,
+        links: &Arc<Links>,
+        clock: Clock,
+    ) -> Core {
+        Core {
+            role: Role::new(Status::Looking, settings, pipeline),
+            outbox: Outbox::new(pipeline, links),
+            sessions: Sessions::new(settings, pipeline, clock),
+            extensions: Extensions::new(settings, pipeline),
+            monitor: Monitor::new(pipeline, &peer),
+            order: ZxidOrder::new(peer.delivered(), peer.log().last()),
+            outputs: Vec::new(),
+            proposals_charge: pipeline.settings().memory.links.reserve(0),
+            contact: None,
+            wake_at: None,
+            peer,
+        }
+    }
+
+    fn answer_ping(&mut self, link: LinkId, zxid: Zxid) {
+        let (peer, outbox) = (&self.peer, &mut self.outbox);
+        let mut response = self.sessions.ping_response(peer, outbox, link, zxid);
+        self.extensions.report_observers(peer, &mut response);
+        self.sessions.send(outbox, link, &response);
+    }
+}
+
+/// The time of the state machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock(Instant);
+
+impl Clock {
+    pub fn start() -> Clock {
+        Clock(Instant::now())
+    }
+
+    pub fn now(self) -> Timestamp {
+        Timestamp(self.0.elapsed().as_millis() as u64)
+    }
+
+    pub fn instant(self, at: Timestamp) -> Instant {
+        self.0 + Duration::from_millis(at.0)
+    }
+}
+
+impl QuorumPeer {
+    pub(crate) fn input(&self, input: Input) {
+        self.inputs([input]);
+    }
+
+    /// Feeds inputs that arrived together, under one hold of the core lock.
+    pub(crate) fn inputs(&self, inputs: impl IntoIterator<Item = Input>) {
+        let leaving = self.leaving.load(Ordering::Relaxed);
+        let counts = |input: &Input| !leaving || shutdown::still_counts(input);
+        let mut core = self.core.lock();
+        let now = self.clock.now();
+        for input in inputs.into_iter().filter(counts) {
+            self.step_at(now, &mut core, input);
+        }
+        self.finish(core);
+    }
+
+    pub(crate) fn step(&self, core: &mut Core, input: Input) {
+        self.step_at(self.clock.now(), core, input);
+    }
+
+    fn step_at(&self, now: Timestamp, core: &mut Core, input: Input) {
+        self.step_with(now, core, input, |core, output| self.execute(core, output));
+    }
+
+    /// Every input goes through here.
+    fn step_with(
+        &self,
+        now: Timestamp,
+        core: &mut Core,
+        input: Input,
+        mut execute: impl FnMut(&mut Core, Output),
+    ) {
+        let input = self.forwarding.addressed(input);
+        let mut outputs = std::mem::take(&mut core.outputs);
+        let greeted = self.observe(core, &input);
+        let has_left = matches!(input, Input::Down(_));
+        let passed_on = self.passed_on(core, &input);
+        core.peer.step(now, input, &mut outputs);
+        if let Some((metric, began)) = passed_on {
+            metric.record(began.elapsed().as_millis() as i64);
+        }
+        if let Some(link) = greeted {
+            self.learner_greeted(core, link);
+        }
+        if greeted.is_some() || has_left {
+            core.extensions.update(&core.peer, &mut core.outbox);
+        }
+        for output in outputs.drain(..) {
+            core.order.check(&output);
+            execute(core, output);
+        }
+        core.outputs = outputs;
+    }
+
+    /// Shows an input to the parts before the state machine gets it. Returns the link of a learner's greeting.
+    fn observe(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
+        let (peer, outbox) = (&core.peer, &mut core.outbox);
+        match input {
+            Input::Persisted(Mark::Log(zxid)) => {
+                core.order.durable(*zxid);
+                if let Role::Leading { acks, .. } = &mut core.role {
+                    acks.durable(*zxid, wall_ms);
+                }
+            }
+            Input::Down(link) => {
+                core.sessions.left(*link);
+                core.extensions.left(*link);
+                if let Some(server) = core.role.left(*link) {
+                    core.monitor.learner_left(peer, server);
+                }
+            }
+            Input::Notification(server, _) => core.monitor.recorder.heard_from(*server),
+            Input::Packet(link, packet) => match packet.kind {
+                PacketKind::ACK => {
+                    if let Role::Leading { acks, .. } = &mut core.role {
+                        acks.acked(*link, Zxid(packet.zxid), wall_ms);
+                    }
+                }
+                PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
+                    core.extensions.greeted(*link, packet);
+                    return Some(*link);
+                }
+                PacketKind::PING => core.extensions.read_observers(peer, outbox, *link, packet),
+                PacketKind::LEADERINFO => core.monitor.registered(),
+                PacketKind::NEWLEADER => self.links.leader_waits_for_quorum(),
+                _ => {}
+            },
+            _ => {}
+        }
+        None
+    }
+
+    /// On a follower that serves observers: the metric for the processing time of this leader packet, and the start
+    /// time.
+    fn passed_on(&self, core: &Core, input: &Input) -> Option<(&DetailedSummary, Instant)> {
+        self.settings.observer_master_port?;
+        let metrics = &self.pipeline.stats.metrics;
+        let metric = match input {
+            Input::Packet(_, packet) => match packet.kind {
+                PacketKind::PROPOSAL => &metrics.om_proposal_process_time_ms,
+                PacketKind::COMMIT => &metrics.om_commit_process_time_ms,
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let serves = core.peer.serving().is_some();
+        let follows = serves && matches!(core.peer.status(), Status::Following(_));
+        follows.then(|| (metric, Instant::now()))
+    }
+
+    pub(crate) fn execute(&self, core: &mut Core, output: Output) {
+        let (peer, outbox, prep) = (&core.peer, &mut core.outbox, &self.pipeline.prep);
+        match output {
+            // Broadcast.
+            Output::Send(link, packet) if is_broadcast(packet.kind) => outbox.send(link, &packet),
+            Output::Send(link, packet) => self.send_control(core, link, packet),
+            Output::Persist(Write::Append(txns)) => outbox.append(txns),
+            Output::Persist(write) => self.persist(core, write),
+            Output::Deliver(zxid) => outbox.deliver(zxid),
+            Output::Forwarded(link, packet) => match packet.kind {
+                PacketKind::PING | PacketKind::SESSIONS => self.read_sessions(core, link, &packet),
+                _ => outbox.forwarded(link, packet),
+            },
+            Output::SyncedHere => outbox.defer(Deferred::SyncedHere),
+            Output::MeasureTree(zxid) => outbox.defer(Deferred::MeasureTree(zxid)),
+            Output::ProposeEmpty => outbox.defer(Deferred::ProposeEmpty),
+            Output::Reported(link, asked_at) => core.sessions.record_report(link, asked_at),
+            Output::AnswerPing(_, Zxid(NO_ZXID)) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
+            Output::AnswerPing(link, zxid) => {
+                core.sessions.pinged_at = Some(Instant::now());
+                core.answer_ping(link, zxid);
+            }
+
+            // Elections and roles.
+            Output::Notify(server, notification) => self.election.send(server, notification),
+            Output::CloseElection(server) => self.election.net.disconnect(server),
+            Output::Foreign(server, other) => core.monitor.report_foreign(peer, server, other),
+            Output::Became(status) => self.became(core, status),
+            Output::Dial(leader) => self.dial(core, leader),
+            Output::Serve { epoch, upstream } => self.serve(core, epoch, upstream),
+            Output::Configure {
+                committed,
+                last_seen,
+            } => self.configure(core, &committed, last_seen.as_ref()),
+            Output::Synced(servers) => prep.change_members(|members| members.set_synced(servers)),
+            Output::PausePrep => outbox.defer(Deferred::PausePrep),
+            Output::ResumePrep => outbox.defer(Deferred::ResumePrep),
+            Output::HandOverRefused { why, ticket } => self.hand_overs.refused(ticket, why),
+            Output::Close(link) => self.links.close(link),
+            Output::Stop(why) => base::process::exit(1, &why),
+
+            // Synchronisation.
+            Output::SendHistory {
+                link,
+                after,
+                up_to,
+                form,
+            } => {
+                let history = History::new(self.records.log.clone(), after, up_to, form);
+                let sent = move |_: &History| Input::Sent(link);
+                outbox.send_stream(link, streams::reporting(history, &self.feed, sent));
+            }
+            Output::SendSnapshot(link) => {
+                core.monitor.sends_snapshot(peer);
+                let snapshot = Snapshot::new(self.pipeline.clone(), peer.log());
+                let sent = move |snapshot: &Snapshot| Input::SentSnapshot(link, snapshot.zxid());
+                outbox.send_stream(link, streams::reporting(snapshot, &self.feed, sent));
+            }
+            Output::ReceiveSnapshot(link) => self.sync.receive(outbox, link, peer.delivered()),
+        }
+    }
+
+    /// Sends a packet of the handshake or a heartbeat, which the parts add to or take note of.
+    fn send_control(&self, core: &mut Core, link: LinkId, mut packet: QuorumPacket) {
+        core.extensions.announce(link, &mut packet);
+        match packet.kind {
+            PacketKind::DIFF | PacketKind::TRUNC => core.monitor.sends_diff(&core.peer),
+            PacketKind::PING => core.sessions.spread_touches(&core.peer, &mut core.outbox),
+            PacketKind::UPTODATE => {
+                if let Some(learner) = self.links.get(link) {
+                    learner.mark_served();
+                    core.outbox.send(link, &packet);
+                    learner.pin_queued();
+                    return self.learner_joined(core, link);
+                }
+            }
+            _ => {}
+        }
+        core.sessions.send(&mut core.outbox, link, &packet);
+    }
+
+    fn read_sessions(&self, core: &mut Core, link: LinkId, packet: &QuorumPacket) {
+        let (peer, outbox, kind) = (&core.peer, &mut core.outbox, packet.kind);
+        if core.sessions.read(peer, outbox, link, packet).is_none() {
+            tracing::warn!("closing the connection to a member: malformed {kind}");
+            self.links.close(link);
+        }
+    }
+
+    /// Has the log writer execute any write other than an append.
+    fn persist(&self, core: &mut Core, write: Write) {
+        if let Write::Record(_) = write {
+            self.records.report_lost_data(&core.peer);
+        }
+        let member = self.feed.member();
+        core.outbox.log_job(move |log| {
+            let mark = write.mark();
+            let verdict = || member.core.lock().peer.tree_verdict();
+            match write {
+                Write::Snapshot { zxid, .. } => member.sync.install(log, zxid, verdict)?,
+                Write::DropSnapshot(_) => member.sync.drop_snapshot()?,
+                write => member.records.write(log, write)?,
+            }
+            member.input(Input::Persisted(mark));
+            Ok(())
+        });
+    }
+
+    /// Releases the core lock, flushes the links, and runs the deferred actions.
+    pub(crate) fn finish(&self, core: MutexGuard<'_, Core>) {
+        self.finish_with(core, QuorumPeer::run_deferred);
+    }
+
+    fn finish_with(&self, mut core: MutexGuard<'_, Core>, run_deferred: fn(&Self)) {
+        let contact = core.peer.contact();
+        if std::mem::replace(&mut core.contact, contact) != contact {
+            let contact = contact.map(|at| self.clock.instant(at));
+            self.pipeline.gate.set_quorum_contact(contact);
+        }
+        core.outbox.submit_appends();
+        let proposal_bytes = core.peer.proposal_bytes();
+        core.proposals_charge.resize_in_steps(proposal_bytes);
+        let unflushed = std::mem::take(&mut core.outbox.unflushed);
+        let deadline = core.peer.deadline();
+        let sooner = match (deadline, core.wake_at) {
+            (Some(deadline), Some(wake_at)) => deadline < wake_at,
+            (deadline, _) => deadline.is_some(),
+        };
+        let has_deferred = !core.outbox.deferred.is_empty();
+        drop(core);
+        for link in &unflushed {
+            link.flush();
+        }
+        self.links.enforce_budget();
+        if sooner {
+            self.timer.notify_one();
+        }
+        if has_deferred {
+            run_deferred(self);
+        }
+    }
+
+    pub(crate) fn run_deferred(&self) {
+        let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().outbox.deferred, doing);
+        let is_more_left = || !self.core.lock().outbox.deferred.is_empty();
+        let do_one = |action| self.do_one(action);
+        if self.deferred.run(swap, is_more_left, do_one) {
+            self.run_deferred_later();
+        }
+    }
+
+    fn run_deferred_later(&self) {
+        let member = self.feed.member();
+        self.feed.spawn(async move { member.run_deferred() });
+    }
+
+    fn do_one(&self, action: Deferred) {
+        match action {
+            Deferred::Deliver(zxid) => {
+                if let Err(e) = self.pipeline.commit.deliver(zxid) {
+                    storage::fatal(&e);
+                }
+            }
+            Deferred::Forwarded(link, packets) => self.forwarding.receive(link, packets),
+            Deferred::DropBacklog(link) => self.forwarding.drop_backlog(link),
+            Deferred::ContinueTimeouts => self.pipeline.session_tracker().continue_timeouts(),
+            Deferred::SyncedHere => self.pipeline.synced_here(),
+            Deferred::ServingPeriod(period) => self.pipeline.forwarder.set_period(period),
+            Deferred::MeasureTree(zxid) => self.measure_tree(zxid),
+            Deferred::ProposeEmpty => self.pipeline.submit_empty(),
+            // Learners' requests are deferred work too, so none of those is being prepared.
+            Deferred::PausePrep => {
+                if let Some(last) = self.pipeline.pause_prep() {
+                    self.input(Input::PrepPaused(last));
+                }
+            }
+            Deferred::ResumePrep => self.pipeline.resume_prep(),
+            Deferred::Became(status) => self.stop_serving(status),
+            Deferred::Extensions(served) => served.publish(&self.pipeline),
+            Deferred::Lead(epoch) => self.lead(epoch),
+            Deferred::Learn(epoch, status, upstream) => self.learn(epoch, status, upstream),
+            Deferred::ServeReadOnly => self.serve_read_only(),
+            Deferred::MoveClientPorts => self.move_client_ports(),
+            Deferred::Barrier(done) => drop(done),
+        }
+    }
+}
+
+fn is_broadcast(kind: PacketKind) -> bool {
+    matches!(
+        kind,
+        PacketKind::PROPOSAL | PacketKind::ACK | PacketKind::COMMIT | PacketKind::INFORM
+    )
+}

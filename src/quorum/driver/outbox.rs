@@ -1,0 +1,142 @@
+//! Collects what the steps under one hold of the core lock produce: packets, writes, and deferred work. Each of the
+//! three keeps its order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use base::ids::{Epoch, LinkId, Zxid};
+use net::quorum::{Chunks, Link};
+use pipeline::Pipeline;
+use pipeline::forward::ServingPeriod;
+use pipeline::prep::LogJob;
+use proto::quorum::QuorumPacket;
+use storage::{Log, StorageError};
+use tokio::sync::oneshot;
+use zab::{Status, Txn};
+
+use crate::links::Links;
+use crate::role::Served;
+
+pub(crate) struct Outbox {
+    pipeline: Arc<Pipeline>,
+    links: Arc<Links>,
+    /// The links with buffered packets.
+    pub(super) unflushed: Vec<Arc<Link>>,
+    /// Transactions for a learner's log.
+    appends: Vec<Txn>,
+    /// Whether jobs submitted to the log writer may still be pending.
+    has_log_jobs: bool,
+    pub(super) deferred: VecDeque<Deferred>,
+}
+
+/// Work that runs after the core lock is released.
+pub(crate) enum Deferred {
+    Deliver(Zxid),
+    /// Consecutive packets of one link.
+    Forwarded(LinkId, Vec<QuorumPacket>),
+    ContinueTimeouts,
+    SyncedHere,
+    ServingPeriod(ServingPeriod),
+    DropBacklog(LinkId),
+    MeasureTree(Zxid),
+    ProposeEmpty,
+    PausePrep,
+    ResumePrep,
+    Became(Status),
+    Lead(Epoch),
+    Learn(Epoch, Status, LinkId),
+    ServeReadOnly,
+    MoveClientPorts,
+    Extensions(Served),
+    /// Dropping the sender signals that all earlier actions have completed.
+    Barrier(oneshot::Sender<()>),
+}
+
+impl Outbox {
+    pub fn new(pipeline: &Arc<Pipeline>, links: &Arc<Links>) -> Outbox {
+        Outbox {
+            pipeline: pipeline.clone(),
+            links: links.clone(),
+            unflushed: Vec::new(),
+            appends: Vec::new(),
+            has_log_jobs: false,
+            deferred: VecDeque::new(),
+        }
+    }
+
+    pub fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
+        if let Some(link) = self.link(link) {
+            link.send(packet);
+        }
+    }
+
+    pub fn send_stream(&mut self, link: LinkId, chunks: Box<dyn Chunks>) {
+        if let Some(link) = self.link(link) {
+            link.send_chunks(chunks);
+        }
+    }
+
+    /// Returns the link, marked to be flushed when the core lock is released.
+    pub fn link(&mut self, link: LinkId) -> Option<&Arc<Link>> {
+        if let Some(at) = self.unflushed.iter().position(|other| other.id == link) {
+            return self.unflushed.get(at);
+        }
+        self.unflushed.push(self.links.get(link)?);
+        self.unflushed.last()
+    }
+
+    pub fn append(&mut self, txns: Vec<Txn>) {
+        self.appends.extend(txns);
+    }
+
+    /// Submits the appends as one batch, so that the log writer is woken only once.
+    pub fn submit_appends(&mut self) {
+        if !self.appends.is_empty() {
+            self.pipeline.sync.append(&self.appends);
+            self.appends.clear();
+        }
+    }
+
+    /// Queues a job for the log writer, after the earlier appends.
+    pub fn log_job(
+        &mut self,
+        job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
+    ) {
+        self.submit_appends();
+        self.has_log_jobs = true;
+        self.pipeline.sync.log_job(Box::new(job));
+    }
+
+    pub fn take_log_jobs(&mut self) -> Vec<LogJob> {
+        if std::mem::take(&mut self.has_log_jobs) {
+            self.pipeline.sync.take_log_jobs()
+        } else {
+            Vec::new()
+        }
+    }
+
+    pub fn defer(&mut self, action: Deferred) {
+        self.deferred.push_back(action);
+    }
+
+    pub fn deliver(&mut self, zxid: Zxid) {
+        match self.deferred.back_mut() {
+            Some(Deferred::Deliver(last)) => *last = zxid,
+            _ => self.defer(Deferred::Deliver(zxid)),
+        }
+    }
+
+    pub fn forwarded(&mut self, link: LinkId, packet: QuorumPacket) {
+        match self.deferred.back_mut() {
+            Some(Deferred::Forwarded(of, packets)) if *of == link => packets.push(packet),
+            _ => self.defer(Deferred::Forwarded(link, vec![packet])),
+        }
+    }
+
+    pub fn poll_backlog(&mut self, link: LinkId) {
+        let polls = |action: &Deferred| matches!(action, Deferred::Forwarded(of, _) if *of == link);
+        if !self.deferred.iter().any(polls) {
+            self.defer(Deferred::Forwarded(link, Vec::new()));
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! The course of a role, in order: the role begins, the member dials or listens, learners join, and clients are served.
+//!
+//! A function that takes the core runs within a step. The others are the deferred halves, which change the pipeline's
+//! role once all earlier transactions are applied.
+
+use std::sync::Arc;
+
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use datatree::ops::members::Members;
+use net::election::ElectionInbox;
+use pipeline::forward::ServingPeriod;
+use proto::membership::Membership;
+use storage::Epochs;
+use tokio::sync::oneshot;
+use zab::quorum::is_quorum;
+use zab::{Input, LearnerStatus, Peer, Status};
+
+use super::inputs::{Inbound, Outbound};
+use super::{Core, Deferred, Task};
+use crate::links::Destination;
+use crate::role::{Role, Served};
+use crate::status::LearnerQueueMetrics;
+use crate::{Listeners, QuorumPeer};
+
+impl QuorumPeer {
+    /// Starts the first election.
+    pub fn begin(self: &Arc<Self>, inbox: ElectionInbox, listeners: impl Listeners + 'static) {
+        let first = self.listeners.set(Box::new(listeners)).is_ok();
+        assert!(first, "a quorum peer is started only once");
+        self.records.report_lost_data(&self.core.lock().peer);
+        self.apply_committed();
+        self.feed.spawn(self.clone().read_notifications(inbox));
+        self.restart_read_only_timer(&mut self.core.lock());
+        self.input(Input::Tick);
+        self.start_timer();
+    }
+
+    /// Applies what was known to be committed before the restart. A leader needs a quorum to commit the rest, and a
+    /// follower with a full disk can only join through a snapshot that is newer than its own log.
+    fn apply_committed(&self) {
+        // A checkpoint could use up the disk space needed for the leader's snapshot.
+        if self.core.lock().peer.is_outgrown() {
+            return;
+        }
+        let committed = self.records.epochs.read(Epochs::committed);
+        self.inputs(committed.map(|zxid| Input::WasCommitted(Zxid(zxid))));
+    }
+
+    pub(super) fn became(&self, core: &mut Core, status: Status) {
+        core.monitor.became(&core.peer, status);
+        // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration makes this server a
+        // voter.
+        self.wait_for_the_disk(core, true);
+        core.extensions.role_ended();
+        // This ends the tasks of the previous role, and so closes its port.
+        core.role = Role::new(status, &self.settings, &self.pipeline);
+        self.listen(core);
+        self.restart_read_only_timer(core);
+        core.outbox.defer(Deferred::Became(status));
+    }
+
+    pub(super) fn stop_serving(&self, status: Status) {
+        match status {
+            Status::Looking => tracing::info!("LOOKING"),
+            Status::Leading => tracing::info!("LEADING"),
+            Status::Following(leader) => tracing::info!("FOLLOWING server {leader}"),
+            Status::Observing(leader) => tracing::info!("OBSERVING server {leader}"),
+        }
+        self.forwarding.stop();
+        self.hold_clients();
+        Served::default().publish(&self.pipeline);
+    }
+
+    /// Holds the connections, unless this member is not going to serve them from its current tree.
+    fn hold_clients(&self) {
+        let core = self.core.lock();
+        let (peer, pinged_at) = (&core.peer, core.sessions.pinged_at);
+        let is_listed = peer.own_line().is_some();
+        let holds = is_listed && peer.exclusion().is_none() && !peer.withholds_tree();
+        if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
+            self.pipeline.gate.extend_hold(self.settings.sync_limit);
+        }
+        drop(core);
+        if holds {
+            let was_learner = self.pipeline.role() == pipeline::Role::Learner;
+            self.pipeline
+                .hold_clients(pinged_at.filter(|_| was_learner));
+        } else {
+            self.pipeline.stop_serving();
+        }
+    }
+
+    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
+    /// [`QuorumPeer::disk_is_ready`].
+    pub(crate) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
+        if self.settings.observes_lazily {
+            core.outbox
+                .log_job(move |log| log.set_sync_on_append(sync_on_append));
+        }
+    }
+
+    /// Waits until the log is as durable as the current role requires. Await this before reporting the log's contents
+    /// to other servers: an observer that becomes a voter acknowledges earlier log entries.
+    pub(crate) async fn disk_is_ready(&self) {
+        if self.settings.observes_lazily {
+            let (done, ready) = oneshot::channel();
+            self.pipeline.sync.log_job(Box::new(move |_| {
+                let _ = done.send(());
+                Ok(())
+            }));
+            // An error means that the disk thread has exited, and the process is about to.
+            let _ = ready.await;
+        }
+    }
+
+    /// Call when the role or the configuration changes.
+    fn listen(&self, core: &mut Core) {
+        if let Some(learners) = core.role.learners() {
+            let events = Arc::new(Inbound(self.feed.member()));
+            let port = &mut learners.port;
+            port.follow(&core.peer, &self.links, &self.feed, events);
+        }
+    }
+
+    pub(super) fn dial(&self, core: &mut Core, leader: ServerId) {
+        let (Role::Following { dialing, .. } | Role::Observing { dialing }) = &mut core.role else {
+            unreachable!("only a learner dials");
+        };
+        *dialing = None;
+        let Some(destination) = self.links.destination(&core.peer, leader) else {
+            tracing::warn!("server {leader} leads, but is not in the configuration");
+            return self.feed.input_later(Input::Unreachable(leader));
+        };
+        // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
+        // see the new tree, and their watches would miss the changes in between.
+        let (done, last_role_ends) = oneshot::channel();
+        core.outbox.defer(Deferred::Barrier(done));
+        let (member, delay) = (self.feed.member(), self.links.dial_delay(&core.peer));
+        let events = Arc::new(Outbound {
+            member: member.clone(),
+            leader,
+            server: matches!(destination, Destination::Leader(_)).then_some(leader),
+            heard: Default::default(),
+        });
+        *dialing = Some(Task(self.feed.spawn(async move {
+            tokio::time::sleep(delay).await;
+            let _ = last_role_ends.await;
+            member.disk_is_ready().await;
+            if let Err(e) = member.links.clone().dial(destination, events).await {
+                tracing::warn!("cannot reach the leader, server {leader}: {e}");
+                member.input(Input::Unreachable(leader));
+            }
+        })));
+    }
+
+    /// Sets up the metrics for a learner that has just sent the greeting.
+    pub(super) fn learner_greeted(&self, core: &mut Core, link: LinkId) {
+        let Some((server, learner)) = learner_on(&core.peer, link) else {
+            return;
+        };
+        let metrics = &self.pipeline.stats.metrics;
+        if let Role::Leading { acks, .. } = &mut core.role
+            && !learner.is_observer
+        {
+            acks.greeted(link, server, metrics);
+        }
+        if let Some(link) = self.links.get(link) {
+            link.belongs_to(server);
+            link.measure(Box::new(LearnerQueueMetrics::new(server, metrics)));
+        }
+    }
+
+    /// Call when a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
+    pub(super) fn learner_joined(&self, core: &mut Core, link: LinkId) {
+        let Some((server, learner)) = learner_on(&core.peer, link) else {
+            return;
+        };
+        core.sessions.joined(&mut core.outbox, server, &learner);
+        core.monitor.learner_joined(server);
+        if let Some(old) = core.role.joined(server, link) {
+            core.outbox.defer(Deferred::DropBacklog(old));
+        }
+    }
+
+    pub(super) fn serve(&self, core: &mut Core, epoch: Epoch, upstream: Option<LinkId>) {
+        if let Some(link) = upstream
+            && core.peer.is_observer()
+            && self.links.end_visit()
+        {
+            tracing::info!("leaving the leader, to look for a follower that serves observers");
+            return self.links.close(link);
+        }
+        if core.peer.withholds_tree() {
+            let (peer, outbox) = (&core.peer, &mut core.outbox);
+            core.sessions.begin(peer, outbox, core.contact, upstream);
+            return tracing::warn!("not serving clients: most members have another tree");
+        }
+        let status = core.peer.status();
+        let leader = core.peer.leader().unwrap_or(self.settings.id);
+        self.hand_overs.serves(leader, epoch);
+        self.check_exclusion(core);
+        core.monitor.serves(&core.peer, epoch);
+        if matches!(status, Status::Observing(_)) {
+            self.wait_for_the_disk(core, false);
+        }
+        core.extensions.update(&core.peer, &mut core.outbox);
+        self.listen(core);
+        let (peer, outbox) = (&core.peer, &mut core.outbox);
+        outbox.defer(Deferred::ServingPeriod(ServingPeriod {
+            epoch,
+            fenced_since: peer.fenced_since(),
+            is_relayed: peer.is_observer() && self.settings.observer_master_port.is_some(),
+        }));
+        core.sessions.begin(peer, outbox, core.contact, upstream);
+        outbox.defer(match upstream {
+            None => Deferred::Lead(epoch),
+            Some(link) => Deferred::Learn(epoch, status, link),
+        });
+    }
+
+    pub(super) fn lead(&self, epoch: Epoch) {
+        self.records.tree_is_exact();
+        self.show_configuration();
+        self.publish_members();
+        self.pipeline.lead(epoch);
+        if let Some(ending) = self.records.end_restored_sessions()
+            && let Role::Leading { restored, .. } = &mut self.core.lock().role
+        {
+            *restored = Some(ending);
+        }
+        self.log_serving("the leader");
+    }
+
+    pub(super) fn learn(&self, epoch: Epoch, status: Status, upstream: LinkId) {
+        self.records.tree_is_exact();
+        self.forwarding.start(status, upstream);
+        self.show_configuration();
+        self.pipeline.learn(epoch);
+        // The leader's sessions now apply, not those from the backup.
+        self.records.forget_restore();
+        let role = match self.core.lock().peer.status() {
+            Status::Following(leader) => format!("a follower of server {leader}"),
+            Status::Observing(leader) => format!("an observer of server {leader}"),
+            // The leader was lost in the meantime. The next `Became` handles that.
+            Status::Looking | Status::Leading => return,
+        };
+        self.log_serving(&role);
+    }
+
+    /// Overwrites the config znode with the committed configuration. The tree's own copy is not trusted, because a
+    /// snapshot may come from a server with different formatting.
+    fn show_configuration(&self) {
+        let committed = self.core.lock().peer.committed_config().clone();
+        self.pipeline.set_configuration(&committed);
+    }
+
+    /// Passes the membership to the leader's prep stage. Later changes are passed under the same lock.
+    fn publish_members(&self) {
+        let core = self.core.lock();
+        let (id, limits) = (self.settings.id, self.settings.change_limits);
+        let mut members = Members::new(id, limits, is_quorum, core.peer.committed_config());
+        members.set_synced(core.peer.synced_followers());
+        self.pipeline.prep.set_members(members);
+    }
+
+    /// Logs one line with the new role and the addresses.
+    fn log_serving(&self, role: &str) {
+        if let Some(listeners) = self.listeners.get() {
+            tracing::info!("serving as {role}: {listeners}");
+        }
+    }
+
+    pub(super) fn configure(&self, core: &mut Core, new: &Membership, seen: Option<&Membership>) {
+        self.election.net.reconfigure(new, seen);
+        core.monitor
+            .recorder
+            .configured(new, &self.pipeline.alarms.events);
+        self.pipeline
+            .prep
+            .change_members(|members| members.commit(new));
+        if !is_enabled(InjectedBug::LeaderKeepsOldPort) {
+            self.listen(core);
+        }
+        core.extensions.update(&core.peer, &mut core.outbox);
+        core.outbox.defer(Deferred::MoveClientPorts);
+    }
+
+    /// Moves the client ports to the addresses in the committed configuration.
+    pub(super) fn move_client_ports(&self) {
+        let own = self.core.lock().peer.own_line().cloned();
+        if let (Some(listeners), Some(own)) = (self.listeners.get(), own) {
+            listeners.follow(&own);
+        }
+    }
+
+    /// Read-only mode begins after a period without a leader. Corresponds to the part of Java's `QuorumPeer.run` that
+    /// starts a `ReadOnlyZooKeeperServer`.
+    fn restart_read_only_timer(&self, core: &mut Core) {
+        if let Role::Looking { read_only_timer } = &mut core.role
+            && let Some(grace) = self.settings.read_only_after
+        {
+            let member = self.feed.member();
+            *read_only_timer = Some(Task(self.feed.spawn(async move {
+                tokio::time::sleep(grace).await;
+                member.begin_read_only();
+            })));
+        }
+    }
+
+    /// Without a leader the commit point is unknown, so this applies only what was recorded as committed, possibly
+    /// before a restart.
+    pub(crate) fn begin_read_only(&self) {
+        let committed = self.records.epochs.read(Epochs::committed);
+        let mut core = self.core.lock();
+        if !core.peer.has_tree() || core.peer.exclusion().is_some() {
+            // The tree is still being loaded after an interrupted snapshot, or is foreign, so try again later.
+            self.restart_read_only_timer(&mut core);
+        } else if core.peer.status() == Status::Looking && !core.peer.withholds_tree() {
+            if let Some(committed) = committed {
+                self.step(&mut core, Input::WasCommitted(Zxid(committed)));
+            }
+            core.outbox.defer(Deferred::ServeReadOnly);
+        }
+        self.finish(core);
+    }
+
+    pub(crate) fn serve_read_only(&self) {
+        if self.core.lock().peer.record().has_lost_data {
+            tracing::warn!("not serving read-only: this member has lost its data");
+            return;
+        }
+        if self.records.epochs.read(Epochs::is_fuzzy) {
+            tracing::warn!(
+                "not serving read-only: the synchronisation with the last leader is incomplete"
+            );
+            return;
+        }
+        self.pipeline.serve_read_only();
+        if self.pipeline.role() != pipeline::Role::ReadOnly {
+            return;
+        }
+        tracing::info!("Read-only server started");
+        self.log_serving("a read-only server, as there is no leader");
+    }
+
+    /// Foreign data is not served read-only either.
+    pub(super) fn check_exclusion(&self, core: &mut Core) {
+        if core.monitor.report_exclusion(&core.peer)
+            && self.pipeline.role() == pipeline::Role::ReadOnly
+            && core.peer.status() == Status::Looking
+        {
+            core.outbox.defer(Deferred::Became(Status::Looking));
+            self.restart_read_only_timer(core);
+        }
+    }
+}
+
+fn learner_on(peer: &Peer, link: LinkId) -> Option<(ServerId, LearnerStatus)> {
+    let learner = peer.learners().into_iter().find(|one| one.link == link)?;
+    Some((learner.server?, learner))
+}

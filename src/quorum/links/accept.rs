@@ -1,0 +1,136 @@
+//! Accepts learners. A leader listens for all learners. A serving follower listens for observers, on a port that is the
+//! same across the ensemble.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use net::peer_stream::{PeerStream, is_probe};
+use net::quorum::{self, Events};
+use net::slots::ConnectionSlot;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use zab::{Peer, Status};
+
+use super::{Addresses, Links, addresses};
+use crate::driver::{Feed, Task};
+
+/// Retry delay for binding the port.
+const LISTEN_PAUSE: Duration = Duration::from_millis(100);
+
+/// The addresses at which learners are accepted, with a task for each. Closed at first, and when dropped.
+#[derive(Default)]
+pub(crate) struct LearnerPort {
+    addresses: Addresses,
+    tasks: Vec<Task>,
+}
+
+impl LearnerPort {
+    /// Opens or moves the port, as the committed configuration says.
+    pub fn follow(
+        &mut self,
+        peer: &Peer,
+        links: &Arc<Links>,
+        feed: &Feed,
+        events: Arc<dyn Events>,
+    ) {
+        let port = match (peer.status(), links.settings.observer_master_port) {
+            (Status::Leading, _) => None,
+            (Status::Following(_), Some(port)) if peer.serving().is_some() => Some(port),
+            _ => return,
+        };
+        let Some(own) = peer.own_line() else { return };
+        let mut addresses = addresses(own, port);
+        addresses.dedup();
+        if self.addresses != addresses {
+            self.tasks.clear();
+            for (host, port) in &addresses {
+                let accept = links.clone().accept(host.clone(), *port, events.clone());
+                self.tasks.push(Task(feed.spawn(accept)));
+            }
+            self.addresses = addresses;
+        }
+    }
+}
+
+impl Links {
+    async fn accept(self: Arc<Self>, host: String, port: u16, events: Arc<dyn Events>) {
+        let listener = self.listener(&host, port).await;
+        quorum::accept(listener, &self.inbound, |stream, remote, slot| {
+            let (links, events) = (self.clone(), events.clone());
+            tokio::spawn(async move {
+                if let Err(e) = links.serve(stream, remote, slot, events).await {
+                    tracing::warn!("closing the connection of a learner at {remote}: {e}");
+                }
+            });
+        })
+        .await;
+    }
+
+    /// Retries until successful or aborted, because an unreachable leader is useless.
+    async fn listener(&self, host: &str, port: u16) -> TcpListener {
+        let on_all = self.settings.listen_on_all_addresses;
+        for attempt in 1_u64.. {
+            match quorum::listen(host, port, on_all).await {
+                Ok(listener) => return listener,
+                // Ignore the first failure: the previous role's listener may still be closing.
+                Err(e) if attempt == 2 => {
+                    tracing::error!("cannot listen for learners on {host}:{port}, retrying: {e}");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(LISTEN_PAUSE).await;
+        }
+        unreachable!("the loop retries forever")
+    }
+
+    /// Runs a learner's link, once the TLS handshake and authentication are done and the first bytes have arrived.
+    async fn serve(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+        slot: ConnectionSlot,
+        events: Arc<dyn Events>,
+    ) -> io::Result<()> {
+        let settings = &self.settings;
+        let hear = async {
+            if is_probe(&stream).await {
+                Ok(None)
+            } else {
+                self.hear(stream, remote).await.map(Some)
+            }
+        };
+        let Some((stream, received)) = slot.wait(settings.handshake_limit, hear).await? else {
+            tracing::debug!(
+                "{remote} connected to the quorum port and disconnected without sending data"
+            );
+            return Ok(());
+        };
+        let learner = self.inbound.enter(remote)?;
+        drop(slot);
+        let limits = settings.link_limits;
+        self.transport
+            .run(stream, received, remote, events, limits, Some(learner))
+            .await;
+        Ok(())
+    }
+
+    /// Performs the TLS handshake and authentication, then waits for the start of the learner's first packet.
+    async fn hear(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+    ) -> io::Result<(PeerStream, BytesMut)> {
+        let mut stream = self.settings.security.accepted(stream).await?;
+        let mut received = BytesMut::new();
+        if let Some(auth) = &self.settings.auth {
+            received = auth.ask(&mut stream, received, remote).await?;
+        }
+        if received.is_empty() && stream.read_buf(&mut received).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok((stream, received))
+    }
+}

@@ -1,0 +1,191 @@
+//! Derives the settings of the driver, the state machine and the election port from the configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::ids::ServerId;
+use config::Config;
+use net::election::ElectionNetConfig;
+use net::peer_auth::PeerAuth;
+use net::peer_stream::PeerSecurity;
+use net::quorum::{Dialling, LinkLimits};
+use proto::membership::change::Limits;
+use zab::{Heartbeat, PeerConfig};
+
+use crate::jitter::{fresh_identity, random_below};
+
+/// How long an election waits for better votes after it has a quorum.
+const FINALIZE_WAIT_MS: u64 = 200;
+
+/// A learner that is missing more transactions than this gets a snapshot, which is faster.
+const HISTORY_SENT_MAX: u64 = 100_000;
+
+/// A successful election takes less time than this.
+const READ_ONLY_GRACE_MIN: Duration = Duration::from_secs(2);
+
+/// The driver's settings. The state machine has its own.
+pub(crate) struct Settings {
+    pub id: ServerId,
+    pub listen_on_all_addresses: bool,
+    /// How a learner connects to its leader.
+    pub dialling: Dialling,
+    /// Maximum random delay before an observer connects to a leader.
+    pub observer_reconnect_ms_max: u64,
+    /// How long either side of a connection may take to authenticate.
+    pub handshake_limit: Duration,
+    /// `syncLimit`
+    pub sync_limit: Duration,
+    /// How long a stopping leader waits for lagging followers.
+    pub leaving_limit: Duration,
+    /// `None`: members do not authenticate.
+    pub auth: Option<Arc<PeerAuth>>,
+    /// The port at which followers serve observers. `None`: observers connect to the leader.
+    pub observer_master_port: Option<u16>,
+    pub link_limits: LinkLimits,
+    /// Restrictions on the reconfigurations that clients may request.
+    pub change_limits: Limits,
+    /// After this long without a leader, serve clients that allow read-only mode. `None`: never.
+    pub read_only_after: Option<Duration>,
+    /// `syncEnabled=false`: a serving observer does not wait for the disk, because nothing relies on an observer's log.
+    pub observes_lazily: bool,
+    pub ack_logging_frequency: i32,
+    /// TLS at the quorum port.
+    pub security: PeerSecurity,
+}
+
+impl Settings {
+    pub fn new(
+        config: &Config,
+        id: ServerId,
+        security: PeerSecurity,
+        auth: Option<Arc<PeerAuth>>,
+    ) -> Settings {
+        let (ensemble, tick) = (&config.ensemble, millis(config.tick_ms));
+        let connect_ticks = ensemble.connect_to_leader_limit_ticks;
+        Settings {
+            id,
+            listen_on_all_addresses: ensemble.listen_on_all_addresses,
+            dialling: Dialling {
+                limit: tick * connect_ticks.unwrap_or(ensemble.init_limit_ticks),
+                pause: millis(ensemble.leader_connect_retry_ms),
+                check: ensemble.reachability_check_ms.map(millis),
+            },
+            observer_reconnect_ms_max: ensemble.observer_reconnect_ms_max.into(),
+            link_limits: LinkLimits {
+                packet_bytes_max: config.field_bytes_max(),
+                snapshot_silence: tick * ensemble.init_limit_ticks,
+            },
+            handshake_limit: tick * ensemble.init_limit_ticks,
+            sync_limit: tick * ensemble.sync_limit_ticks,
+            leaving_limit: tick / 2,
+            auth,
+            observer_master_port: ensemble.observer_master_port,
+            change_limits: Limits {
+                standalone_enabled: config.standalone_enabled,
+                multiple_addresses: ensemble.multiple_addresses,
+            },
+            observes_lazily: !ensemble.observer_sync_enabled,
+            ack_logging_frequency: ensemble.ack_logging_frequency,
+            read_only_after: config.read_only_mode.then(|| READ_ONLY_GRACE_MIN.max(tick)),
+            security,
+        }
+    }
+}
+
+/// The settings of the ZAB state machine.
+pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
+    let ensemble = &config.ensemble;
+    let heartbeat = Heartbeat::with_timeout(ensemble.failure_timeout_ms.into());
+    PeerConfig {
+        id,
+        tick_ms: u64::from(config.tick_ms),
+        init_limit: u64::from(ensemble.init_limit_ticks),
+        sync_limit: u64::from(ensemble.sync_limit_ticks),
+        connect_limit: u64::from(ensemble.connect_to_leader_limit_ticks.unwrap_or(0)),
+        heartbeat: ensemble.seamless_elections.then_some(heartbeat),
+        min_notification_ms: u64::from(ensemble.election.notification_ms_min),
+        max_notification_ms: u64::from(ensemble.election.notification_ms_max),
+        finalize_wait_ms: FINALIZE_WAIT_MS,
+        observer_election_delay_ms: random_below(u64::from(ensemble.observer_election_ms_max)),
+        observer_dial_delay_ms_max: u64::from(ensemble.observer_reconnect_ms_max),
+        counter_end: u32::MAX,
+        reconfig_enabled: config.reconfig_enabled,
+        serves_observers: ensemble.observer_master_port.is_some(),
+        fences_sessions: ensemble.seamless_elections,
+        committed: config.membership.clone(),
+        last_seen: config.last_seen.clone(),
+        history_sent_max: HISTORY_SENT_MAX,
+        always_snapshot: ensemble.always_snapshot,
+        snapshot_syncs_max: u64::from(ensemble.snapshot_syncs_max),
+        diff_syncs_max: u64::from(ensemble.diff_syncs_max),
+        epoch_wait_ms_max: ensemble.epoch_wait_ms_max.map(u64::from),
+        fresh_identity: fresh_identity(),
+    }
+}
+
+/// The settings of the election port.
+pub fn election_config(
+    config: &Config,
+    id: ServerId,
+    security: PeerSecurity,
+    auth: Option<Arc<PeerAuth>>,
+) -> ElectionNetConfig {
+    let port = &config.ensemble.election;
+    ElectionNetConfig {
+        id,
+        committed: config.membership.clone(),
+        last_seen: config.last_seen.clone(),
+        unlisted: config.unlisted.clone(),
+        listen_on_all_addresses: config.ensemble.listen_on_all_addresses,
+        connect_timeout: Duration::from_millis(port.connect_timeout_ms.into()),
+        handshake_timeout: Duration::from_millis(port.handshake_timeout_ms),
+        tcp_keepalive: port.tcp_keepalive,
+        bind_attempts_max: port.bind_attempts_max,
+        multiple_addresses: config.ensemble.multiple_addresses,
+        reachability_check: config.ensemble.reachability_check_ms.map(millis),
+        security,
+        auth,
+    }
+}
+
+fn millis(ms: u32) -> Duration {
+    Duration::from_millis(ms.into())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use config::SystemProperties;
+
+    use super::*;
+
+    fn peer_config_of(lines: &str) -> PeerConfig {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("myid"), "1").unwrap();
+        let members = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
+        let text = format!(
+            "dataDir={}\nclientPort=2181\ninitLimit=10\nsyncLimit=5\n{members}{lines}",
+            dir.path().display()
+        );
+        let file = dir.path().join("zoo.cfg");
+        std::fs::write(&file, text).unwrap();
+        let (config, _) = Config::load(&file, &SystemProperties::default()).unwrap();
+        peer_config(&config, ServerId(1))
+    }
+
+    #[test]
+    fn leader_settings_reach_the_peer_config() {
+        let limits = |config: &PeerConfig| {
+            let syncs = (config.snapshot_syncs_max, config.diff_syncs_max);
+            (config.always_snapshot, syncs, config.epoch_wait_ms_max)
+        };
+        assert_eq!(limits(&peer_config_of("")), (false, (10, 100), None));
+        let set = peer_config_of(
+            "forceSnapshotSync=true\nleader.maxConcurrentSnapSyncs=3\nleader.maxConcurrentDiffSyncs=4\n\
+             leader.maxTimeToWaitForEpoch=5000\n",
+        );
+        assert_eq!(limits(&set), (true, (3, 4), Some(5000)));
+        let never = peer_config_of("leader.maxTimeToWaitForEpoch=-1\n");
+        assert_eq!(limits(&never).2, None);
+    }
+}
