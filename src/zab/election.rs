@@ -710,8 +710,7 @@ impl Election {
 }
 
 fn config_of(notification: &Notification) -> Option<Membership> {
-    let text = notification.config.as_ref()?;
-    std::str::from_utf8(text).ok()?.parse().ok()
+    crate::role::membership(notification.config.as_ref()?)
 }
 
 fn supporters(votes: &BTreeMap<ServerId, Received>, heard: &Received) -> impl Fn(ServerId) -> bool {

@@ -9,7 +9,7 @@ use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::pop_if;
-use crate::learning::{activate, next_committed, take, txn_of};
+use crate::learning::{activate, commit, take, txn_of};
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, handle_control_packet, simple};
 
@@ -84,12 +84,4 @@ impl Follower {
         }
         Ok(())
     }
-}
-
-fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
-    let horizon = next_committed(ctx.disk.committed(), zxid, ctx).map_err(End::Look)?;
-    if let Some(committed) = horizon {
-        ctx.disk.commit(committed, ctx.out);
-    }
-    Ok(())
 }

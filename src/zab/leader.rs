@@ -34,10 +34,10 @@ use reconfig::Overlap;
 use syncs::Syncs;
 
 use crate::election::Counting;
-use crate::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
+use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, syncs_under_way};
 use crate::proposals::Proposals;
 use crate::role::{Ctx, End};
-use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write, identity};
+use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Write, identity};
 
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -156,17 +156,9 @@ impl Leader {
     }
 
     pub(super) fn learners(&self) -> Vec<LearnerStatus> {
-        let links = self.links.iter();
-        links
-            .map(|(link, learner)| LearnerStatus {
-                link: *link,
-                server: learner.is_greeted().then_some(learner.server),
-                is_observer: learner.is_observer,
-                is_ferrokeeper: learner.trailer.is_some(),
-                is_synced: learner.is_synced(),
-                is_behind: learner.is_behind(self.proposals.committed()),
-            })
-            .collect()
+        let (links, committed) = (self.links.iter(), self.proposals.committed());
+        let all = links.map(|(link, learner)| learner.status(*link, committed));
+        all.collect()
     }
 
     pub(super) fn needs_log(&self) -> bool {
@@ -178,7 +170,7 @@ impl Leader {
     }
 
     pub(super) fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
-        syncs_under_way(self.links.values(), with_snapshot)
+        syncs_under_way(&self.links, with_snapshot)
     }
 
     pub(super) fn deadline(&self, config: &PeerConfig) -> Timestamp {
@@ -313,7 +305,8 @@ impl Leader {
             (Phase::AcceptingEpoch, Mark::AcceptedEpoch(epoch)) if epoch == self.epoch => {
                 self.enter(Phase::CollectingPromises, ctx);
                 self.number_first_config(ctx);
-                let waiting = self.links_where(|learner| learner.phase == LinkPhase::Greeted);
+                let waiting =
+                    links_where(&self.links, |learner| learner.phase == LinkPhase::Greeted);
                 for link in waiting {
                     self.leader_info(link, ctx);
                 }
@@ -348,11 +341,6 @@ impl Leader {
     fn enter(&mut self, phase: Phase, ctx: &Ctx<'_>) {
         self.phase = phase;
         self.since = ctx.now;
-    }
-
-    fn links_where(&self, holds: impl Fn(&LearnerLink) -> bool) -> Vec<LinkId> {
-        let links = self.links.iter().filter(|(_, learner)| holds(learner));
-        links.map(|(link, _)| *link).collect()
     }
 
     /// Enters the next phase if a quorum has agreed. A sole voter does so immediately.
@@ -412,7 +400,7 @@ impl Leader {
             epoch,
             upstream: None,
         });
-        for link in self.links_where(LearnerLink::is_synced) {
+        for link in links_where(&self.links, LearnerLink::is_synced) {
             self.go_live(link, ctx);
         }
     }
@@ -452,8 +440,4 @@ impl Leader {
             _ => Ok(()),
         }
     }
-}
-
-fn with_txn(kind: PacketKind, txn: &Txn) -> QuorumPacket {
-    QuorumPacket::with_data(kind, txn.zxid.0, txn.bytes.clone())
 }

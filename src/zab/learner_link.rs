@@ -14,15 +14,18 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use base::ids::{LinkId, ServerId, Zxid};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::identity::Trailer;
-use proto::quorum::{PacketKind, QuorumPacket};
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
 use crate::heartbeat::Grantor;
 use crate::role::{Ctx, simple};
 use crate::sync_plan::SyncPlan;
-use crate::{PeerConfig, Timestamp};
+use crate::{LearnerStatus, Output, PeerConfig, Timestamp};
+
+/// The learners of a leader, or the observers of a follower.
+pub(super) type Links = BTreeMap<LinkId, LearnerLink>;
 
 #[derive(Debug)]
 pub(super) struct LearnerLink {
@@ -95,6 +98,32 @@ impl LearnerLink {
             record_sent: 0,
             grantor: None,
         }
+    }
+
+    pub(super) fn status(&self, link: LinkId, committed: Zxid) -> LearnerStatus {
+        LearnerStatus {
+            link,
+            server: self.is_greeted().then_some(self.server),
+            is_observer: self.is_observer,
+            is_ferrokeeper: self.trailer.is_some(),
+            is_synced: self.is_synced(),
+            is_behind: self.is_behind(committed),
+        }
+    }
+
+    pub(super) fn greeted(&mut self, server: ServerId, greeting: &QuorumPacket) {
+        self.server = server;
+        self.is_observer = greeting.kind == PacketKind::OBSERVERINFO;
+        self.phase = Phase::Greeted;
+        self.conflict_since = None;
+        self.trailer = greeting.trailer();
+    }
+
+    pub(super) fn send_leader_info(&mut self, link: LinkId, epoch: Epoch, ctx: &mut Ctx<'_>) {
+        self.phase = Phase::Promising;
+        let zxid = Zxid::new(epoch, 0);
+        let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
+        ctx.send(link, self.stamped(packet, ctx.disk));
     }
 
     /// Call just before UPTODATE.
@@ -219,18 +248,17 @@ impl LearnerLink {
         now <= lately || (!self.is_live() && now <= at_first)
     }
 
-    /// When a silent learner times out. `None` while the learner waits for this server, or for a transfer to
-    /// finish.
-    pub(super) fn silent_at(&self, config: &PeerConfig) -> Option<Timestamp> {
+    /// Whether the learner has timed out. Never while the learner waits for this server, or for a transfer to finish.
+    pub(super) fn is_silent(&self, now: Timestamp, config: &PeerConfig) -> bool {
         let ticks = match self.phase {
-            _ if self.receiving > 0 => return None,
-            Phase::Greeted | Phase::Promised(_) | Phase::Receiving => return None,
+            _ if self.receiving > 0 => return false,
+            Phase::Greeted | Phase::Promised(_) | Phase::Receiving => return false,
             Phase::Connected | Phase::Promising | Phase::Syncing { .. } => config.init_limit,
             // Learners do not answer pings before UPTODATE.
-            Phase::Synced { .. } => return None,
+            Phase::Synced { .. } => return false,
             Phase::Live { .. } => config.sync_limit,
         };
-        Some(self.heard.after(config.tick_ms * ticks))
+        self.heard.after(config.tick_ms * ticks) <= now
     }
 }
 
@@ -250,7 +278,7 @@ impl IdConflict {
 /// A server that reconnects has usually lost its older connection. But if the older connection shows activity, two
 /// servers have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
 pub(super) fn decided_id_conflicts(
-    links: &BTreeMap<LinkId, LearnerLink>,
+    links: &Links,
     now: Timestamp,
     config: &PeerConfig,
 ) -> Vec<IdConflict> {
@@ -269,10 +297,7 @@ pub(super) fn decided_id_conflicts(
 }
 
 /// The connection of the server with this id.
-pub(super) fn of_server(
-    links: &BTreeMap<LinkId, LearnerLink>,
-    server: ServerId,
-) -> Option<(LinkId, &LearnerLink)> {
+pub(super) fn of_server(links: &Links, server: ServerId) -> Option<(LinkId, &LearnerLink)> {
     let mut links = links.iter();
     let found = links.find(|(_, learner)| learner.is_greeted() && learner.server == server);
     found.map(|(link, learner)| (*link, learner))
@@ -290,35 +315,60 @@ impl fmt::Display for LearnerLink {
 }
 
 /// How many of these learners are being synchronised, with or without a snapshot as given.
-pub(super) fn syncs_under_way<'a>(
-    links: impl Iterator<Item = &'a LearnerLink>,
-    with_snapshot: bool,
-) -> u64 {
-    links
-        .filter(|learner| learner.is_syncing(with_snapshot))
-        .count() as u64
+pub(super) fn syncs_under_way(links: &Links, with_snapshot: bool) -> u64 {
+    links_where(links, |learner| learner.is_syncing(with_snapshot)).len() as u64
 }
 
-/// Whether `learner`, one of `links`, may be synchronised now. Only observers are throttled, because all other learners
-/// are needed. Corresponds to Java's `LearnerSyncThrottler`.
-pub(super) fn may_sync<'a>(
-    learner: &LearnerLink,
+pub(super) fn links_where(links: &Links, holds: impl Fn(&LearnerLink) -> bool) -> Vec<LinkId> {
+    let links = links.iter().filter(|(_, learner)| holds(learner));
+    links.map(|(link, _)| *link).collect()
+}
+
+pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), String> {
+    if info.protocol_version < PROTOCOL_VERSION {
+        return Err(format!("protocol {:#x} is too old", info.protocol_version));
+    }
+    if info.config_version > ctx.configs.committed().version {
+        return Err("its configuration is newer than this server's".to_owned());
+    }
+    Ok(())
+}
+
+/// Sends DIFF, TRUNC or the snapshot. Returns the zxid after which the learner needs transactions, or `None` for a
+/// snapshot, whose zxid is only known once it has been sent.
+///
+/// Only observers are throttled, because all other learners are needed. Corresponds to Java's `LearnerSyncThrottler`.
+pub(super) fn open_sync(
+    links: &mut Links,
+    link: LinkId,
     plan: SyncPlan,
-    links: impl Iterator<Item = &'a LearnerLink>,
-    config: &PeerConfig,
-) -> Result<(), String> {
+    end: Zxid,
+    ctx: &mut Ctx<'_>,
+) -> Result<Option<Zxid>, String> {
     let with_snapshot = plan == SyncPlan::Snap;
     let (name, max) = if with_snapshot {
-        ("snapshots", config.snapshot_syncs_max)
+        ("snapshots", ctx.config.snapshot_syncs_max)
     } else {
-        ("transactions", config.diff_syncs_max)
+        ("transactions", ctx.config.diff_syncs_max)
     };
     let under_way = syncs_under_way(links, with_snapshot);
+    let learner = links.get_mut(&link).expect("the plan is for this learner");
     if learner.is_observer && under_way >= max {
-        Err(format!(
+        return Err(format!(
             "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
-        ))
-    } else {
-        Ok(())
+        ));
     }
+    tracing::info!("{learner} joins, and {}", plan.told(end));
+    let (packet, after) = match plan {
+        SyncPlan::Diff { after } => (simple(PacketKind::DIFF, end), after),
+        SyncPlan::Trunc { to } => (simple(PacketKind::TRUNC, to), to),
+        SyncPlan::Snap => {
+            learner.phase = Phase::Receiving;
+            learner.receiving = 1;
+            ctx.out.push(Output::SendSnapshot(link));
+            return Ok(None);
+        }
+    };
+    ctx.send(link, packet);
+    Ok(Some(after))
 }

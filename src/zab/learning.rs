@@ -56,6 +56,14 @@ pub(super) fn next_committed(
     }
 }
 
+pub(super) fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    let horizon = next_committed(ctx.disk.committed(), zxid, ctx).map_err(End::Look)?;
+    if let Some(committed) = horizon {
+        ctx.disk.commit(committed, ctx.out);
+    }
+    Ok(())
+}
+
 /// Activates a configuration. Ends the role if the leader changes, or if this server becomes an observer or stops being
 /// one.
 pub(super) fn activate(

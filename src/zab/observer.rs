@@ -5,7 +5,7 @@
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::quorum::{PacketKind, QuorumPacket};
 
-use crate::learning::{activate, next_committed, take, txn_of};
+use crate::learning::{activate, commit, take, txn_of};
 use crate::role::{Ctx, End, handle_control_packet};
 use crate::{Timestamp, Txn};
 
@@ -72,9 +72,5 @@ impl Observer {
 fn inform(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), End> {
     let zxid = txn.zxid;
     take(txn, epoch, ctx).map_err(End::Look)?;
-    let horizon = next_committed(ctx.disk.committed(), zxid, ctx).map_err(End::Look)?;
-    if let Some(committed) = horizon {
-        ctx.disk.commit(committed, ctx.out);
-    }
-    Ok(())
+    commit(zxid, ctx)
 }

@@ -14,15 +14,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, QuorumPacket};
+use proto::quorum::{LearnerInfo, NO_ZXID, PacketKind, QuorumPacket};
 
 use super::pop_if;
 use crate::learner_link::{
-    IdConflict, LearnerLink, Phase, decided_id_conflicts, may_sync, of_server, syncs_under_way,
+    IdConflict, LearnerLink, Phase, check_versions, decided_id_conflicts, links_where, of_server,
+    open_sync, syncs_under_way,
 };
 use crate::proposals::Proposals;
 use crate::role::{Ctx, simple};
-use crate::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn, identity};
+use crate::{HistoryForm, LearnerStatus, Output, Timestamp, Txn, identity};
 
 #[derive(Debug)]
 pub(super) struct ObserverMaster {
@@ -73,17 +74,13 @@ impl ObserverMaster {
 
     pub(super) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
         self.links.iter().map(|(link, observer)| LearnerStatus {
-            link: *link,
-            server: observer.is_greeted().then_some(observer.server),
             is_observer: true,
-            is_ferrokeeper: observer.trailer.is_some(),
-            is_synced: observer.is_synced(),
-            is_behind: false,
+            ..observer.status(*link, self.told)
         })
     }
 
     pub(super) fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
-        syncs_under_way(self.links.values(), with_snapshot)
+        syncs_under_way(&self.links, with_snapshot)
     }
 
     pub(super) fn accepted(&mut self, link: LinkId, ctx: &Ctx<'_>) {
@@ -147,7 +144,7 @@ impl ObserverMaster {
         let misses = |observer: &LearnerLink| {
             observer.is_pinged() && (is_in_log_alone || !observer.is_live())
         };
-        for link in self.links_where(misses) {
+        for link in links_where(&self.links, misses) {
             self.disconnect(link, "the configuration changed while it joined", ctx);
         }
     }
@@ -158,7 +155,7 @@ impl ObserverMaster {
             "observers get only committed transactions"
         );
         if up_to > self.told {
-            for link in self.links_where(LearnerLink::is_live) {
+            for link in links_where(&self.links, LearnerLink::is_live) {
                 self.inform(link, self.told, up_to, ctx);
             }
             self.told = up_to;
@@ -274,13 +271,10 @@ impl ObserverMaster {
         }
         let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
         let server = match info {
-            Some(info) if info.protocol_version < PROTOCOL_VERSION => {
-                return Err(format!("protocol {:#x} is too old", info.protocol_version));
+            Some(info) => {
+                check_versions(&info, ctx)?;
+                ServerId(info.serverid)
             }
-            Some(info) if info.config_version > ctx.configs.committed().version => {
-                return Err("its configuration is newer than this server's".to_owned());
-            }
-            Some(info) => ServerId(info.serverid),
             None => {
                 self.anonymous -= 1;
                 ServerId(self.anonymous)
@@ -298,22 +292,10 @@ impl ObserverMaster {
             self.disconnect(older, "replaced by a new connection", ctx);
         }
         if let Some(observer) = self.links.get_mut(&link) {
-            observer.server = server;
-            observer.is_observer = true;
-            observer.phase = Phase::Promising;
-            observer.conflict_since = None;
-            observer.trailer = packet.trailer();
+            observer.greeted(server, packet);
+            observer.send_leader_info(link, self.epoch, ctx);
         }
-        let zxid = Zxid::new(self.epoch, 0);
-        let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
-        self.send_stamped(link, packet, ctx);
         Ok(())
-    }
-
-    fn send_stamped(&mut self, link: LinkId, packet: QuorumPacket, ctx: &mut Ctx<'_>) {
-        if let Some(observer) = self.links.get_mut(&link) {
-            ctx.send(link, observer.stamped(packet, ctx.disk));
-        }
     }
 
     /// Resolves conflicts where a new observer has the same server id as an older connection.
@@ -347,16 +329,8 @@ impl ObserverMaster {
             return Ok(());
         };
         let plan = ctx.plan_sync(observer, zxid, end);
-        may_sync(observer, plan, self.links.values(), ctx.config)?;
-        tracing::info!("{observer} joins, and {}", plan.told(end));
-        match ctx.open_sync(link, plan, end) {
-            Some(after) => self.complete_sync(link, after, false, ctx),
-            None => {
-                if let Some(observer) = self.links.get_mut(&link) {
-                    observer.phase = Phase::Receiving;
-                    observer.receiving = 1;
-                }
-            }
+        if let Some(after) = open_sync(&mut self.links, link, plan, end, ctx)? {
+            self.complete_sync(link, after, false, ctx);
         }
         Ok(())
     }
@@ -375,12 +349,7 @@ impl ObserverMaster {
         let (end, form) = (self.told, HistoryForm::Committed);
         let from_memory = self.send_from_log(link, after, end, form, ctx);
         for txn in self.recent.between(from_memory, end) {
-            let bytes = txn.bytes.clone();
-            ctx.send(
-                link,
-                QuorumPacket::with_data(PacketKind::PROPOSAL, txn.zxid.0, bytes),
-            );
-            ctx.send(link, simple(PacketKind::COMMIT, txn.zxid));
+            ctx.send_committed(link, txn, form);
         }
         // Java observers activate this configuration. One that is only proposed follows when it is committed.
         let config = ctx.configs.committed().to_string().into_bytes();
@@ -420,20 +389,19 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACK || Zxid(packet.zxid) != Zxid::new(self.epoch, 0) {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
-        if ctx.detector.contact().is_some()
-            && let Some(observer) = self.links.get_mut(&link)
-        {
-            observer.start_heartbeats(link, ctx);
-            self.next_heartbeat = Some(ctx.now);
-        }
-        self.send_stamped(link, QuorumPacket::new(PacketKind::UPTODATE, -1), ctx);
-        self.inform(link, position, self.told, ctx);
         if let Some(observer) = self.links.get_mut(&link) {
+            if ctx.detector.contact().is_some() {
+                observer.start_heartbeats(link, ctx);
+                self.next_heartbeat = Some(ctx.now);
+            }
+            let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
+            ctx.send(link, observer.stamped(packet, ctx.disk));
             observer.phase = Phase::Live {
                 acked: position,
                 ack_due: None,
             };
         }
+        self.inform(link, position, self.told, ctx);
         Ok(())
     }
 
@@ -443,12 +411,7 @@ impl ObserverMaster {
             return;
         }
         self.next_pass = ctx.now.after(ctx.config.tick_ms / 2);
-        let (config, now): (&PeerConfig, _) = (ctx.config, ctx.now);
-        let is_silent = |observer: &LearnerLink| {
-            let silent_at = observer.silent_at(config);
-            silent_at.is_some_and(|at| at <= now)
-        };
-        for link in self.links_where(is_silent) {
+        for link in links_where(&self.links, |one| one.is_silent(ctx.now, ctx.config)) {
             self.disconnect(link, "read timed out", ctx);
         }
         self.resolve_id_conflicts(ctx);
@@ -472,10 +435,5 @@ impl ObserverMaster {
         for (link, observer) in self.links.iter_mut().filter(|(_, observer)| whom(observer)) {
             observer.ping(*link, self.told, ctx);
         }
-    }
-
-    fn links_where(&self, holds: impl Fn(&LearnerLink) -> bool) -> Vec<LinkId> {
-        let links = self.links.iter().filter(|(_, observer)| holds(observer));
-        links.map(|(link, _)| *link).collect()
     }
 }

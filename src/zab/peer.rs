@@ -186,12 +186,7 @@ impl Peer {
         if let Role::Leading(leader) = &mut self.role {
             leader.report_synced(out);
         }
-        let serving = match &self.role {
-            Role::Leading(leader) => leader.serving(),
-            Role::Learning(learner) => learner.serving(),
-            _ => None,
-        };
-        if let Some(epoch) = serving {
+        if let Some(epoch) = self.serving() {
             self.election.joined(epoch);
             (self.attempts, self.superseded_by) = (0, None);
             if self.disk.record().is_recovering {

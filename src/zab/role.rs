@@ -13,7 +13,7 @@ use crate::disk::Disk;
 use crate::heartbeat::FailureDetector;
 use crate::learner_link::LearnerLink;
 use crate::sync_plan::{SyncPlan, fork_point, plan_sync};
-use crate::{Output, PeerConfig, Timestamp, Txn};
+use crate::{HistoryForm, Output, PeerConfig, Timestamp, Txn};
 
 /// The peer's state that outlives roles, lent to the current role for one step.
 pub(super) struct Ctx<'a> {
@@ -28,6 +28,16 @@ pub(super) struct Ctx<'a> {
 impl Ctx<'_> {
     pub(super) fn send(&mut self, link: LinkId, packet: QuorumPacket) {
         self.out.push(Output::Send(link, packet));
+    }
+
+    pub(super) fn send_committed(&mut self, link: LinkId, txn: &Txn, form: HistoryForm) {
+        match form {
+            HistoryForm::Inform => self.send(link, with_txn(PacketKind::INFORM, txn)),
+            HistoryForm::Committed => {
+                self.send(link, with_txn(PacketKind::PROPOSAL, txn));
+                self.send(link, simple(PacketKind::COMMIT, txn.zxid));
+            }
+        }
     }
 
     /// How to synchronise a learner whose log ends at `learner` up to `end`.
@@ -63,25 +73,6 @@ impl Ctx<'_> {
             SyncPlan::Trunc { to: end }
         } else {
             self.plan_sync(link, learner, end)
-        }
-    }
-
-    /// Sends DIFF, TRUNC or the snapshot. Returns the zxid after which the learner needs transactions, or `None` for a
-    /// snapshot, whose zxid is only known once it has been sent.
-    pub(super) fn open_sync(&mut self, link: LinkId, plan: SyncPlan, end: Zxid) -> Option<Zxid> {
-        match plan {
-            SyncPlan::Diff { after } => {
-                self.send(link, simple(PacketKind::DIFF, end));
-                Some(after)
-            }
-            SyncPlan::Trunc { to } => {
-                self.send(link, simple(PacketKind::TRUNC, to));
-                Some(to)
-            }
-            SyncPlan::Snap => {
-                self.out.push(Output::SendSnapshot(link));
-                None
-            }
         }
     }
 
@@ -149,6 +140,10 @@ pub(super) fn packet_out_of_place<T>(packet: &QuorumPacket, doing: &str) -> Resu
 
 pub(super) fn simple(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
     QuorumPacket::new(kind, zxid.0)
+}
+
+pub(super) fn with_txn(kind: PacketKind, txn: &Txn) -> QuorumPacket {
+    QuorumPacket::with_data(kind, txn.zxid.0, txn.bytes.clone())
 }
 
 /// The configuration that a transaction proposes. `None` if it is not a reconfiguration.

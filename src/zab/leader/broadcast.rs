@@ -4,9 +4,9 @@
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
 
-use super::{CloseReason, Leader, Phase, with_txn};
-use crate::learner_link::Phase as LinkPhase;
-use crate::role::{Ctx, End, simple};
+use super::{CloseReason, Leader, Phase};
+use crate::learner_link::{Phase as LinkPhase, links_where};
+use crate::role::{Ctx, End, simple, with_txn};
 use crate::{Output, Txn};
 
 impl Leader {
@@ -25,8 +25,7 @@ impl Leader {
                 "the leader logs exactly what it proposes"
             );
             self.proposals.propose(ctx.now, &txns);
-            let live = self.links_where(|learner| learner.is_live() && !learner.is_observer);
-            for link in live {
+            for link in links_where(&self.links, |one| one.is_live() && !one.is_observer) {
                 let packets = txns.iter().map(|txn| with_txn(PacketKind::PROPOSAL, txn));
                 ctx.out
                     .extend(packets.map(|packet| Output::Send(link, packet)));

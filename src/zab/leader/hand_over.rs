@@ -20,7 +20,7 @@ use proto::additions::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
 use crate::configs::Configs;
-use crate::learner_link::{LearnerLink, of_server};
+use crate::learner_link::{LearnerLink, links_where, of_server};
 use crate::role::{Ctx, End};
 use crate::{Output, PeerConfig, Timestamp};
 
@@ -351,7 +351,7 @@ impl Leader {
     /// The learners close their links when they have read the packet. Closing the links here could discard the packet.
     fn announce(&mut self, successor: ServerId, ctx: &mut Ctx<'_>) -> Phase {
         tracing::info!("server {successor} is the next leader");
-        for link in self.links_where(|learner| !learner.is_live() || learner.trailer.is_none()) {
+        for link in links_where(&self.links, |one| !one.is_live() || one.trailer.is_none()) {
             self.forget(link);
             ctx.out.push(Output::Close(link));
         }

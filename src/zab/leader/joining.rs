@@ -2,14 +2,15 @@
 //! missing transactions. Corresponds to Java's `LearnerHandler.run` up to UPTODATE, and `syncFollower`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
+use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
-use super::{CloseReason, Leader, Phase, with_txn};
+use super::{CloseReason, Leader, Phase};
 use crate::election::Counting;
 use crate::learner_link::{
-    IdConflict, LearnerLink, Phase as LinkPhase, decided_id_conflicts, may_sync, of_server,
+    IdConflict, LearnerLink, Phase as LinkPhase, check_versions, decided_id_conflicts, of_server,
+    open_sync,
 };
-use crate::role::{Ctx, End, simple};
+use crate::role::{Ctx, End, with_txn};
 use crate::{HistoryForm, Output, Timestamp, identity, vote};
 
 impl Leader {
@@ -39,12 +40,7 @@ impl Leader {
             return Err("its acceptedEpoch is already at the maximum".to_owned());
         }
         if let Some(info) = &info {
-            if info.protocol_version < PROTOCOL_VERSION {
-                return Err(format!("protocol {:#x} is too old", info.protocol_version));
-            }
-            if info.config_version > ctx.configs.committed().version {
-                return Err("its configuration is newer than this server's".to_owned());
-            }
+            check_versions(info, ctx)?;
         }
         if let Some((older, old)) = of_server(&self.links, server) {
             if old.is_live()
@@ -57,11 +53,7 @@ impl Leader {
             self.disconnect(older, "replaced by a new connection", ctx);
         }
         if let Some(learner) = self.links.get_mut(&link) {
-            learner.server = server;
-            learner.is_observer = is_observer;
-            learner.phase = LinkPhase::Greeted;
-            learner.conflict_since = None;
-            learner.trailer = packet.trailer();
+            learner.greeted(server, packet);
         }
         if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
@@ -115,14 +107,10 @@ impl Leader {
     }
 
     pub(super) fn leader_info(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        let Some(learner) = self.links.get_mut(&link) else {
-            return;
-        };
-        learner.phase = LinkPhase::Promising;
-        learner.heard = ctx.now;
-        let zxid = Zxid::new(self.epoch, 0);
-        let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
-        ctx.send(link, learner.stamped(packet, ctx.disk));
+        if let Some(learner) = self.links.get_mut(&link) {
+            learner.heard = ctx.now;
+            learner.send_leader_info(link, self.epoch, ctx);
+        }
     }
 
     pub(super) fn promised(
@@ -219,16 +207,8 @@ impl Leader {
         };
         let (trailer, is_serving) = (learner.trailer.as_ref(), self.phase == Phase::Serving);
         identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
-        may_sync(learner, plan, self.links.values(), ctx.config)?;
-        tracing::info!("{learner} joins, and {}", plan.told(end));
-        match ctx.open_sync(link, plan, end) {
-            Some(after) => self.complete_sync(link, after, false, ctx),
-            None => {
-                if let Some(learner) = self.links.get_mut(&link) {
-                    learner.phase = LinkPhase::Receiving;
-                    learner.receiving = 1;
-                }
-            }
+        if let Some(after) = open_sync(&mut self.links, link, plan, end, ctx)? {
+            self.complete_sync(link, after, false, ctx);
         }
         Ok(())
     }
@@ -257,7 +237,9 @@ impl Leader {
             });
         }
         // These are committed, but not yet durable on the leader's disk. A learner that has them must not drop them.
-        self.send_committed(link, after.max(readable), ctx);
+        for txn in self.proposals.between(after.max(readable), end) {
+            ctx.send_committed(link, txn, HistoryForm::Committed);
+        }
         // The learner activates this configuration at UPTODATE. Once the leader is serving, an uncommitted
         // configuration is left out here and follows as a proposal.
         let config = match self.phase {
@@ -346,46 +328,30 @@ impl Leader {
         let is_observer = learner.is_observer;
         let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
         ctx.send(link, learner.stamped(packet, ctx.disk));
+        let form = if is_observer {
+            HistoryForm::Inform
+        } else {
+            HistoryForm::Committed
+        };
         if position < readable {
             learner.receiving += 1;
             ctx.out.push(Output::SendHistory {
                 link,
                 after: position,
                 up_to: readable,
-                form: if is_observer {
-                    HistoryForm::Inform
-                } else {
-                    HistoryForm::Committed
-                },
+                form,
             });
         }
         let committed = self.proposals.committed();
         for txn in self.proposals.between(position.max(readable), committed) {
-            if is_observer {
-                ctx.out
-                    .push(Output::Send(link, with_txn(PacketKind::INFORM, txn)));
-                continue;
-            }
-            ctx.out
-                .push(Output::Send(link, with_txn(PacketKind::PROPOSAL, txn)));
-            ctx.out
-                .push(Output::Send(link, simple(PacketKind::COMMIT, txn.zxid)));
+            ctx.send_committed(link, txn, form);
         }
         if !is_observer {
             let last = self.proposals.last();
             for txn in self.proposals.between(position.max(committed), last) {
-                ctx.out
-                    .push(Output::Send(link, with_txn(PacketKind::PROPOSAL, txn)));
+                ctx.send(link, with_txn(PacketKind::PROPOSAL, txn));
             }
             self.require_new_ping();
-        }
-    }
-
-    /// Sends what is committed and cannot be read from the log yet.
-    pub(super) fn send_committed(&self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>) {
-        for txn in self.proposals.between(after, self.proposals.committed()) {
-            ctx.send(link, with_txn(PacketKind::PROPOSAL, txn));
-            ctx.send(link, simple(PacketKind::COMMIT, txn.zxid));
         }
     }
 }

@@ -5,7 +5,7 @@ use base::ids::{LinkId, ServerId, Zxid};
 
 use super::{Leader, Phase};
 use crate::Timestamp;
-use crate::learner_link::{LearnerLink, Phase as LinkPhase};
+use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where};
 use crate::role::{Ctx, End};
 
 impl Leader {
@@ -28,11 +28,7 @@ impl Leader {
     }
 
     pub(super) fn disconnect_silent(&mut self, ctx: &mut Ctx<'_>) {
-        let config = ctx.config;
-        let now = ctx.now;
-        let is_silent =
-            |learner: &LearnerLink| learner.silent_at(config).is_some_and(|at| at <= now);
-        for link in self.links_where(is_silent) {
+        for link in links_where(&self.links, |one| one.is_silent(ctx.now, ctx.config)) {
             self.disconnect(link, "read timed out", ctx);
         }
     }

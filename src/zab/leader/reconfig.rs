@@ -8,7 +8,7 @@ use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::Leader;
 use crate::configs::stays;
-use crate::learner_link::LearnerLink;
+use crate::learner_link::{LearnerLink, links_where};
 use crate::quorum::Quorum;
 use crate::role::{Ctx, End, reconfig_of};
 use crate::{Output, Timestamp, Txn};
@@ -82,7 +82,7 @@ impl Leader {
         let txn = self.proposals.between(Zxid(at.0 - 1), at).next().cloned();
         let bytes = txn.map(|txn| txn.bytes).unwrap_or_default();
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
-        for link in self.links_where(half_way) {
+        for link in links_where(&self.links, half_way) {
             // This learner got the old configuration in NEWLEADER.
             self.disconnect(link, "the configuration changed while it joined", ctx);
         }
