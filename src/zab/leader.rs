@@ -15,7 +15,6 @@
 
 mod broadcast;
 mod hand_over;
-mod heartbeats;
 mod injected_bugs;
 mod joining;
 mod liveness;
