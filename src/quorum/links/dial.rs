@@ -136,7 +136,7 @@ impl Links {
         masters.visits_next = masters.visits_leader;
     }
 
-    /// Call when an observer is in sync. Returns true if the observer was visiting the leader, and so has to disconnect:
+    /// Call when an observer is in sync. Returns true if the observer was visiting the leader, and must disconnect:
     /// the operator wants observers attached to followers.
     pub fn end_visit(&self) -> bool {
         let mut masters = self.masters.lock();
