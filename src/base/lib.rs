@@ -21,8 +21,6 @@ pub mod timestamp;
 pub mod version;
 
 #[cfg(any(test, feature = "testing"))]
-pub mod child_process;
+mod testing;
 #[cfg(any(test, feature = "testing"))]
-pub mod interleave;
-#[cfg(any(test, feature = "testing"))]
-pub mod rng;
+pub use testing::{child_process, interleave, rng};

@@ -183,12 +183,6 @@ pub struct Opened {
     pub ran_out_of_space: bool,
 }
 
-impl Storage {
-    pub fn split(self) -> (Log, State) {
-        (self.log, self.state)
-    }
-}
-
 /// Opens or creates the stores and passes their contents to `into`.
 pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, StorageError> {
     let layout = layout::prepare(config)?;

@@ -45,6 +45,8 @@ mod options;
 mod purge;
 mod reader;
 mod space;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
 
 pub use purge::Purge;
 pub use reader::{LogReader, Runs};
@@ -202,11 +204,6 @@ impl Log {
         };
         let thread = std::thread::Builder::new().name("log-warm".to_owned());
         self.warming = thread.spawn(work).ok();
-    }
-
-    #[cfg(test)]
-    pub(super) fn is_warmed(&self) -> bool {
-        self.warming.is_some()
     }
 
     pub fn handle(&self) -> LogHandle {
@@ -504,43 +501,6 @@ impl LogHandle {
         let store = shared.store();
         let synced = store.db.flush_wal(true);
         shared.guard(synced.map_err(|e| failed("syncing the log", &store.dir, &e)))
-    }
-
-    /// Waits until RocksDB has moved files down to the levels that a purge can delete from.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn settle(&self) {
-        let wait = rocksdb::WaitForCompactOptions::default();
-        self.shared
-            .store()
-            .db
-            .wait_for_compact(&wait)
-            .expect("a healthy store");
-    }
-
-    /// Creates a gap by removing the group that ends with `zxid`.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn lose(&self, zxid: i64) {
-        self.shared
-            .store()
-            .db
-            .delete(key(zxid))
-            .expect("a healthy store");
-    }
-
-    /// Flushes all memtables.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn flush(&self) {
-        self.shared.store().db.flush().expect("a healthy store");
-    }
-
-    #[cfg(test)]
-    pub(super) fn marked_zxid(&self) -> i64 {
-        self.shared.marked.load(Ordering::Acquire)
-    }
-
-    #[cfg(test)]
-    pub(super) fn fail_next_write(&self) {
-        self.shared.fail_next.store(true, Ordering::Relaxed);
     }
 }
 

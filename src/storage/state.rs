@@ -10,6 +10,8 @@
 //! the modules that use RocksDB directly. Corresponds to Java's `FileSnap`.
 
 mod load;
+#[cfg(test)]
+mod testing;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -324,28 +326,6 @@ impl State {
             progress.holds_checkpoints = merges == CompactionPolicy::AtOnce;
         }
         set_aside(merges == CompactionPolicy::AtOnce);
-    }
-
-    /// Waits until no compaction is running or pending.
-    #[cfg(test)]
-    pub(super) fn settle(&self) {
-        let wait = rocksdb::WaitForCompactOptions::default();
-        let store = self.store.read();
-        store.db.wait_for_compact(&wait).expect("a healthy store");
-    }
-
-    /// Waits until a compaction has failed.
-    #[cfg(test)]
-    pub(super) fn await_failed_compaction(&self) {
-        while self.failed_compactions() == 0 {
-            std::thread::yield_now();
-        }
-    }
-
-    #[cfg(test)]
-    pub(super) fn failed_compactions(&self) -> u64 {
-        let store = self.store.read();
-        store.int_property(properties::BACKGROUND_ERRORS)
     }
 
     /// The number of level-0 tables, which overlap others and await compaction.

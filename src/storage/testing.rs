@@ -8,8 +8,8 @@ use std::process::Command;
 
 use base::child_process;
 
-use crate::disk_budget;
 use crate::java::{JavaError, LogFiles, VERSION_DIR};
+use crate::{Log, State, Storage, disk_budget};
 
 const GOLDEN: &str = include_str!("../../compat-tests/protocol/golden/files.txt");
 
@@ -89,4 +89,10 @@ pub(crate) fn log_after(dir: &Path, zxid: i64) -> Result<Vec<(i64, Vec<u8>)>, Ja
 pub fn golden_txns() -> Vec<(i64, Vec<u8>)> {
     let dir = directory(&[("log.500000001", &golden("log "))]);
     log_after(dir.path(), 0x5_0000_0000).unwrap()
+}
+
+impl Storage {
+    pub fn split(self) -> (Log, State) {
+        (self.log, self.state)
+    }
 }

@@ -116,13 +116,6 @@ pub struct QuotaLimits {
 }
 
 impl QuotaLimits {
-    pub const UNLIMITED: QuotaLimits = QuotaLimits {
-        count: -1,
-        bytes: -1,
-        count_hard: -1,
-        bytes_hard: -1,
-    };
-
     /// Reads a limits znode. A missing or malformed number means no limit.
     pub fn parse(data: Option<&[u8]>) -> Self {
         let text = String::from_utf8_lossy(data.unwrap_or_default());
@@ -334,6 +327,13 @@ mod tests {
 
     use super::*;
 
+    const UNLIMITED: QuotaLimits = QuotaLimits {
+        count: -1,
+        bytes: -1,
+        count_hard: -1,
+        bytes_hard: -1,
+    };
+
     fn limits(text: &str) -> QuotaLimits {
         QuotaLimits::parse(Some(text.as_bytes()))
     }
@@ -353,15 +353,15 @@ mod tests {
         let text = "count=3,bytes=10=;byteHardLimit=9;countHardLimit=5";
         assert_eq!(all.to_string(), text);
         assert_eq!(limits(text), all);
-        assert_eq!(QuotaLimits::UNLIMITED.to_string(), "count=-1,bytes=-1");
+        assert_eq!(UNLIMITED.to_string(), "count=-1,bytes=-1");
         let soft = QuotaLimits {
             count: 3,
-            ..QuotaLimits::UNLIMITED
+            ..UNLIMITED
         };
         assert_eq!(soft.to_string(), "count=3,bytes=-1");
         let hard = QuotaLimits {
             count_hard: 7,
-            ..QuotaLimits::UNLIMITED
+            ..UNLIMITED
         };
         assert_eq!(hard.to_string(), "count=-1,bytes=-1=;countHardLimit=7");
     }
@@ -404,7 +404,7 @@ mod tests {
                 assert!(!may_hold(&path, Some(text.as_bytes())), "{text}");
             }
         }
-        assert_eq!(QuotaLimits::parse(None), QuotaLimits::UNLIMITED);
+        assert_eq!(QuotaLimits::parse(None), UNLIMITED);
         assert_eq!(usage("\u{fffd}"), QuotaUsage::parse(None));
     }
 

@@ -1,0 +1,5 @@
+//! Helpers for tests and the simulators. Never part of a deployed server.
+
+pub mod child_process;
+pub mod interleave;
+pub mod rng;
