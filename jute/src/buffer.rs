@@ -15,11 +15,6 @@ impl<'a> Buffer<'a> {
     pub const NULL: Buffer<'static> = Buffer(None);
 
     #[inline]
-    pub const fn borrowed(bytes: &'a [u8]) -> Self {
-        Buffer(Some(Cow::Borrowed(bytes)))
-    }
-
-    #[inline]
     pub fn is_null(&self) -> bool {
         self.0.is_none()
     }
@@ -42,12 +37,6 @@ impl<'a> Buffer<'a> {
     #[inline]
     pub fn into_inner(self) -> Option<Cow<'a, [u8]>> {
         self.0
-    }
-
-    /// A copy that borrows from `self`.
-    #[inline]
-    pub fn reborrow(&self) -> Buffer<'_> {
-        Buffer(self.0.as_deref().map(Cow::Borrowed))
     }
 }
 

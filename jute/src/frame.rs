@@ -54,38 +54,6 @@ pub fn split(buf: &[u8], max: usize) -> Result<Option<Split<'_>>, FrameError> {
     Ok(buf[HEADER_LEN..].split_at_checked(length))
 }
 
-/// Appends a frame whose body `fill` writes, then backpatches the length. If `fill` fails or the body is too large,
-/// `out` is unchanged.
-#[inline]
-pub fn write<E: From<FrameError>>(
-    out: &mut Vec<u8>,
-    fill: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
-) -> Result<(), E> {
-    let start = out.len();
-    out.extend_from_slice(&[0; HEADER_LEN]);
-    let body = start + HEADER_LEN;
-    let filled = fill(out).and_then(|()| header(out.len() - body).map_err(E::from));
-    match filled {
-        Ok(header) => {
-            out[start..body].copy_from_slice(&header);
-            Ok(())
-        }
-        Err(error) => {
-            out.truncate(start);
-            Err(error)
-        }
-    }
-}
-
-#[inline]
-fn header(length: usize) -> Result<[u8; HEADER_LEN], FrameError> {
-    let length = i32::try_from(length).map_err(|_| FrameError::TooLong {
-        length,
-        max: i32::MAX as usize,
-    })?;
-    Ok(length.to_be_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -110,23 +78,5 @@ mod tests {
             split(&(-1_i32).to_be_bytes(), 3),
             Err(FrameError::Negative(-1))
         );
-    }
-
-    #[test]
-    fn write_prefixes_length_and_rolls_back_on_error() {
-        let mut out = vec![7];
-        write::<FrameError>(&mut out, |out| {
-            out.extend_from_slice(b"abc");
-            Ok(())
-        })
-        .unwrap();
-        assert_eq!(out, [7, 0, 0, 0, 3, b'a', b'b', b'c']);
-
-        let failed = write(&mut out, |out| {
-            out.push(1);
-            Err(FrameError::Negative(-7))
-        });
-        assert_eq!(failed, Err(FrameError::Negative(-7)));
-        assert_eq!(out.len(), 8);
     }
 }

@@ -16,11 +16,6 @@ impl<'a> Text<'a> {
     pub const NULL: Text<'static> = Text(None);
 
     #[inline]
-    pub const fn borrowed(text: &'a str) -> Self {
-        Text(Some(Cow::Borrowed(text)))
-    }
-
-    #[inline]
     pub fn is_null(&self) -> bool {
         self.0.is_none()
     }
@@ -44,12 +39,6 @@ impl<'a> Text<'a> {
     pub fn into_inner(self) -> Option<Cow<'a, str>> {
         self.0
     }
-
-    /// A copy that borrows from `self`.
-    #[inline]
-    pub fn reborrow(&self) -> Text<'_> {
-        Text(self.0.as_deref().map(Cow::Borrowed))
-    }
 }
 
 impl<'a> From<&'a str> for Text<'a> {
@@ -63,13 +52,6 @@ impl From<String> for Text<'_> {
     #[inline]
     fn from(text: String) -> Self {
         Text(Some(Cow::Owned(text)))
-    }
-}
-
-impl<'a> From<Cow<'a, str>> for Text<'a> {
-    #[inline]
-    fn from(text: Cow<'a, str>) -> Self {
-        Text(Some(text))
     }
 }
 

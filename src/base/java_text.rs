@@ -101,14 +101,7 @@ impl fmt::Display for Address {
 pub fn ip(address: std::net::IpAddr) -> String {
     match address.to_canonical() {
         std::net::IpAddr::V4(v4) => v4.to_string(),
-        std::net::IpAddr::V6(v6) => {
-            let mut text = String::with_capacity(40);
-            for (at, group) in v6.segments().into_iter().enumerate() {
-                let separator = if at == 0 { "" } else { ":" };
-                text += &format!("{separator}{group:x}");
-            }
-            text
-        }
+        std::net::IpAddr::V6(v6) => v6.segments().map(|group| format!("{group:x}")).join(":"),
     }
 }
 

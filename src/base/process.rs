@@ -18,15 +18,7 @@ pub fn open_file_descriptors() -> i64 {
 
 /// The file descriptor limit, or -1 if unknown.
 pub fn max_file_descriptors() -> i64 {
-    fs::read_to_string("/proc/self/limits")
-        .ok()
-        .and_then(|limits| {
-            let line = limits
-                .lines()
-                .find(|line| line.starts_with("Max open files"))?;
-            line.split_whitespace().nth(3)?.parse().ok()
-        })
-        .unwrap_or(-1)
+    number_after("/proc/self/limits", "Max open files").map_or(-1, |max| max as i64)
 }
 
 /// The lines of `envi`, in Java's order. Not cached, because they are seldom needed.
@@ -42,7 +34,10 @@ pub fn environment() -> Vec<(&'static str, String)> {
         "x86_64" => "amd64",
         other => other,
     };
-    let memory = Memory::read();
+    let megabytes = |file, key| format!("{}MB", kilobytes(file, key) / 1024);
+    let free = megabytes("/proc/meminfo", "MemAvailable:");
+    let max = megabytes("/proc/meminfo", "MemTotal:");
+    let used = megabytes("/proc/self/status", "VmRSS:");
     vec![
         ("zookeeper.version", version::FULL.to_owned()),
         ("host.name", host_name()),
@@ -63,13 +58,13 @@ pub fn environment() -> Vec<(&'static str, String)> {
             std::env::current_dir()
                 .map_or_else(|_| NOT_JAVA.to_owned(), |dir| dir.display().to_string()),
         ),
-        ("os.memory.free", memory.free()),
-        ("os.memory.max", memory.max()),
-        ("os.memory.total", memory.used()),
+        ("os.memory.free", free.clone()),
+        ("os.memory.max", max.clone()),
+        ("os.memory.total", used.clone()),
         // The same values under their ZooKeeper 3.10 names.
-        ("jvm.memory.free", memory.free()),
-        ("jvm.memory.max", memory.max()),
-        ("jvm.memory.total", memory.used()),
+        ("jvm.memory.free", free),
+        ("jvm.memory.max", max),
+        ("jvm.memory.total", used),
         ("server.implementation", "ferrokeeper".to_owned()),
     ]
 }
@@ -83,48 +78,15 @@ pub fn host_name() -> String {
         .unwrap_or_else(|| "localhost".to_owned())
 }
 
-/// In kilobytes.
-struct Memory {
-    available: u64,
-    total: u64,
-    resident: u64,
-}
-
-impl Memory {
-    fn read() -> Self {
-        Memory {
-            available: kilobytes("/proc/meminfo", "MemAvailable:"),
-            total: kilobytes("/proc/meminfo", "MemTotal:"),
-            resident: kilobytes("/proc/self/status", "VmRSS:"),
-        }
-    }
-
-    fn free(&self) -> String {
-        megabytes(self.available)
-    }
-
-    fn max(&self) -> String {
-        megabytes(self.total)
-    }
-
-    /// Corresponds to Java's "total" memory: what the process has allocated so far.
-    fn used(&self) -> String {
-        megabytes(self.resident)
-    }
-}
-
-fn megabytes(kilobytes: u64) -> String {
-    format!("{}MB", kilobytes / 1024)
-}
-
 fn kilobytes(file: &str, key: &str) -> u64 {
-    fs::read_to_string(file)
-        .ok()
-        .and_then(|text| {
-            let line = text.lines().find_map(|line| line.strip_prefix(key))?;
-            line.split_whitespace().next()?.parse().ok()
-        })
-        .unwrap_or(0)
+    number_after(file, key).unwrap_or(0)
+}
+
+/// The first number in the line of `file` that begins with `key`.
+fn number_after(file: &str, key: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
+    line.split_whitespace().next()?.parse().ok()
 }
 
 /// Resource usage of this process, as reported by the kernel.
@@ -151,9 +113,7 @@ impl Usage {
             .collect();
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
         let ticks = ticks_per_second();
-        let booted = fs::read_to_string("/proc/stat").unwrap_or_default();
-        let booted = booted.lines().find_map(|line| line.strip_prefix("btime "));
-        let booted: f64 = booted.and_then(|at| at.parse().ok()).unwrap_or(0.0);
+        let booted = number_after("/proc/stat", "btime ").unwrap_or(0) as f64;
         Usage {
             cpu_seconds: (field(14) + field(15)) as f64 / ticks,
             start_unix_s: booted + field(22) as f64 / ticks,

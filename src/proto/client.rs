@@ -105,6 +105,44 @@ pub struct WatcherEvent<'a> {
     pub path: Text<'a>,
 }
 
+// Records that the schema repeats under several names.
+
+/// A record with nothing but a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PathRecord<'a> {
+    #[serde(borrow)]
+    pub path: Text<'a>,
+}
+
+/// A znode and its version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionedPath<'a> {
+    #[serde(borrow)]
+    pub path: Text<'a>,
+    pub version: i32,
+}
+
+/// A read that may set a watch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchedPath<'a> {
+    #[serde(borrow)]
+    pub path: Text<'a>,
+    pub watch: bool,
+}
+
+/// A response with nothing but a stat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatResponse {
+    pub stat: Stat,
+}
+
+/// One step of a SASL exchange, in either direction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SaslToken<'a> {
+    #[serde(borrow)]
+    pub token: Buffer<'a>,
+}
+
 // Authentication.
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,24 +155,11 @@ pub struct AuthPacket<'a> {
     pub auth: Buffer<'a>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetSaslRequest<'a> {
-    #[serde(borrow)]
-    pub token: Buffer<'a>,
-}
+pub type GetSaslRequest<'a> = SaslToken<'a>;
 
 /// Part of the schema, but no operation uses it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetSaslRequest<'a> {
-    #[serde(borrow)]
-    pub token: Buffer<'a>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetSaslResponse<'a> {
-    #[serde(borrow)]
-    pub token: Buffer<'a>,
-}
+pub type SetSaslRequest<'a> = SaslToken<'a>;
+pub type SetSaslResponse<'a> = SaslToken<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoAmIResponse<'a> {
@@ -167,11 +192,7 @@ pub struct CreateTtlRequest<'a> {
     pub ttl: i64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateResponse<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
+pub type CreateResponse<'a> = PathRecord<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Create2Response<'a> {
@@ -180,19 +201,10 @@ pub struct Create2Response<'a> {
     pub stat: Stat,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub version: i32,
-}
+pub type DeleteRequest<'a> = VersionedPath<'a>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteContainerRequest<'a> {
-    /// A buffer in the schema, but its bytes are a string.
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
+/// The path is a buffer in the schema, but its bytes are a string.
+pub type DeleteContainerRequest<'a> = PathRecord<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDataRequest<'a> {
@@ -203,10 +215,7 @@ pub struct SetDataRequest<'a> {
     pub version: i32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetDataResponse {
-    pub stat: Stat,
-}
+pub type SetDataResponse = StatResponse;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAclRequest<'a> {
@@ -217,29 +226,10 @@ pub struct SetAclRequest<'a> {
     pub version: i32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetAclResponse {
-    pub stat: Stat,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckVersionRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub version: i32,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncResponse<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
+pub type SetAclResponse = StatResponse;
+pub type CheckVersionRequest<'a> = VersionedPath<'a>;
+pub type SyncRequest<'a> = PathRecord<'a>;
+pub type SyncResponse<'a> = PathRecord<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReconfigRequest<'a> {
@@ -254,24 +244,9 @@ pub struct ReconfigRequest<'a> {
 
 // Reads.
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExistsRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub watch: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExistsResponse {
-    pub stat: Stat,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetDataRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub watch: bool,
-}
+pub type ExistsRequest<'a> = WatchedPath<'a>;
+pub type ExistsResponse = StatResponse;
+pub type GetDataRequest<'a> = WatchedPath<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetDataResponse<'a> {
@@ -280,12 +255,7 @@ pub struct GetDataResponse<'a> {
     pub stat: Stat,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetChildrenRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub watch: bool,
-}
+pub type GetChildrenRequest<'a> = WatchedPath<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetChildrenResponse<'a> {
@@ -293,12 +263,7 @@ pub struct GetChildrenResponse<'a> {
     pub children: Vec<Text<'a>>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetChildren2Request<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub watch: bool,
-}
+pub type GetChildren2Request<'a> = WatchedPath<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetChildren2Response<'a> {
@@ -307,11 +272,7 @@ pub struct GetChildren2Response<'a> {
     pub stat: Stat,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetAclRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
+pub type GetAclRequest<'a> = PathRecord<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetAclResponse<'a> {
@@ -332,11 +293,7 @@ pub struct GetEphemeralsResponse<'a> {
     pub ephemerals: Vec<Text<'a>>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetAllChildrenNumberRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
+pub type GetAllChildrenNumberRequest<'a> = PathRecord<'a>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetAllChildrenNumberResponse {
@@ -399,12 +356,7 @@ pub struct CheckWatchesRequest<'a> {
     pub kind: i32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemoveWatchesRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub kind: i32,
-}
+pub type RemoveWatchesRequest<'a> = CheckWatchesRequest<'a>;
 
 // ClickHouse Keeper's extensions. createIfNotExists, checkNotExists and tryRemove have the records of create, check and
 // delete.
@@ -436,13 +388,7 @@ pub struct ListRecursiveRequest<'a> {
     pub limit: i32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemoveRecursiveRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    /// An unsigned number.
-    pub limit: i32,
-}
+pub type RemoveRecursiveRequest<'a> = ListRecursiveRequest<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckStatRequest<'a> {

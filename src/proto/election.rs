@@ -203,13 +203,11 @@ impl Notification {
         if length == 28 {
             return Ok(notification);
         }
-        notification.peer_epoch = rest
-            .try_get_i64()
-            .map_err(|_| NotificationError::TooShort(length))?;
+        let too_short = |_| NotificationError::TooShort(length);
+        notification.peer_epoch = rest.try_get_i64().map_err(too_short)?;
         if length <= 40 {
             return Ok(notification);
         }
-        let too_short = |_| NotificationError::TooShort(length);
         notification.version = rest.try_get_i32().map_err(too_short)?;
         // Only version 2 carries a configuration.
         if notification.version <= 1 {

@@ -5,7 +5,8 @@
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
 
-use crate::codes::{ErrorCode, OpCode};
+use crate::client::{ErrorResponse, PathRecord, SetAclRequest, SetDataRequest, VersionedPath};
+use crate::codes::OpCode;
 use crate::data::Acl;
 
 /// Precedes the record of every transaction.
@@ -104,36 +105,14 @@ pub struct CreateContainerTxn<'a> {
     pub parent_c_version: i32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteTxn<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-}
+pub type DeleteTxn<'a> = PathRecord<'a>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetDataTxn<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    #[serde(borrow)]
-    pub data: Buffer<'a>,
-    pub version: i32,
-}
+/// `version` is the new version, not the expected one.
+pub type SetDataTxn<'a> = SetDataRequest<'a>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetAclTxn<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    #[serde(borrow)]
-    pub acl: Option<Vec<Acl<'a>>>,
-    pub version: i32,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckVersionTxn<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub version: i32,
-}
+/// `version` is the new version, not the expected one.
+pub type SetAclTxn<'a> = SetAclRequest<'a>;
+pub type CheckVersionTxn<'a> = VersionedPath<'a>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateSessionTxn {
@@ -148,10 +127,7 @@ pub struct CloseSessionTxn<'a> {
 }
 
 /// A request that failed but consumed a zxid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErrorTxn {
-    pub err: ErrorCode,
-}
+pub type ErrorTxn = ErrorResponse;
 
 /// One entry of a multi.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

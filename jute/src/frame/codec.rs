@@ -5,7 +5,7 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::{FrameError, HEADER_LEN, header, length};
+use super::{FrameError, HEADER_LEN, length};
 
 /// Frames of at most `frame_len_max` bytes in both directions.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +54,15 @@ impl<T: AsRef<[u8]>> Encoder<T> for FrameCodec {
         dst.put_slice(frame);
         Ok(())
     }
+}
+
+#[inline]
+fn header(length: usize) -> Result<[u8; HEADER_LEN], FrameError> {
+    let length = i32::try_from(length).map_err(|_| FrameError::TooLong {
+        length,
+        max: i32::MAX as usize,
+    })?;
+    Ok(length.to_be_bytes())
 }
 
 #[cfg(test)]

@@ -55,16 +55,10 @@ pub(super) fn canonical_host(host: &str) -> String {
     let Some((address, zone)) = with_zone(host) else {
         return host.to_owned();
     };
-    let groups = || {
-        address
-            .segments()
-            .map(|group| format!("{group:x}"))
-            .join(":")
-    };
-    match (address.to_ipv4_mapped(), zone) {
-        (Some(v4), _) => v4.to_string(),
-        (None, Some(zone)) => format!("{}%{zone}", groups()),
-        (None, None) => groups(),
+    let text = base::java_text::ip(address.into());
+    match zone {
+        Some(zone) if address.to_ipv4_mapped().is_none() => format!("{text}%{zone}"),
+        _ => text,
     }
 }
 

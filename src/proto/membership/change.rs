@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use base::ids::ServerId;
 
 use super::server_line::{self, ServerLineError};
-use super::{HostText, Membership, MembershipError, PeerAddress, ServerLine, entries};
+use super::{HostText, Membership, MembershipError, ServerLine, entries};
 
 /// The settings that decide which memberships are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,18 +210,9 @@ fn take_addresses(line: &ServerLine, taken: &mut Taken) -> Result<(), ChangeErro
 
 fn addresses(line: &ServerLine) -> Vec<(String, ServerId)> {
     let of_peers = line.addresses.iter();
-    let of_peers = of_peers.flat_map(
-        |PeerAddress {
-             host,
-             quorum_port,
-             election_port,
-         }| {
-            [
-                (host.as_str(), *quorum_port),
-                (host.as_str(), *election_port),
-            ]
-        },
-    );
+    let of_peers = of_peers.flat_map(|peer| {
+        [peer.quorum_port, peer.election_port].map(|port| (peer.host.as_str(), port))
+    });
     let of_client = line.client.iter().chain(&line.secure_client);
     let of_client = of_client.filter_map(|client| Some((client.host.as_deref()?, client.port)));
     let all = of_peers.chain(of_client);

@@ -224,13 +224,11 @@ impl Membership {
         value: &str,
         multiple_addresses: bool,
     ) -> Result<(), MembershipError> {
-        let number = |text: &str| {
-            let number = text.parse::<i64>();
-            number.map_err(|_| MembershipError::Number {
-                key: key.to_owned(),
-                text: text.to_owned(),
-            })
+        let no_number = |text: &str| MembershipError::Number {
+            key: key.to_owned(),
+            text: text.to_owned(),
         };
+        let number = |text: &str| text.parse::<i64>().map_err(|_| no_number(text));
         match key.split_once('.') {
             Some(("server", id)) => {
                 let id = ServerId(number(id)?);
@@ -251,11 +249,7 @@ impl Membership {
                 self.weights.insert(ServerId(number(id)?), weight);
             }
             None if key == "version" => {
-                let version = i64::from_str_radix(value, 16);
-                self.version = version.map_err(|_| MembershipError::Number {
-                    key: key.to_owned(),
-                    text: value.to_owned(),
-                })?;
+                self.version = i64::from_str_radix(value, 16).map_err(|_| no_number(value))?;
             }
             _ => return Err(MembershipError::Key(key.to_owned())),
         }

@@ -54,16 +54,8 @@ impl fmt::Display for ServerLine {
         write!(f, "server.{}=", self.id)?;
         for (at, address) in self.addresses.iter().enumerate() {
             let separator = if at == 0 { "" } else { "|" };
-            let PeerAddress {
-                host,
-                quorum_port,
-                election_port,
-            } = address;
-            write!(
-                f,
-                "{separator}{}:{quorum_port}:{election_port}",
-                HostText(host)
-            )?;
+            let (quorum, election_port) = (address.quorum(), address.election_port);
+            write!(f, "{separator}{quorum}:{election_port}")?;
         }
         write!(f, ":{}", self.role)?;
         match (&self.client, &self.secure_client) {
