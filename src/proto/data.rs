@@ -84,6 +84,7 @@ pub struct StatPersisted {
     pub ctime: i64,
     pub mtime: i64,
     pub version: i32,
+    /// The number of children ever created, not the cversion that clients see.
     pub cversion: i32,
     pub aversion: i32,
     pub ephemeral_owner: i64,

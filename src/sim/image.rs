@@ -37,7 +37,11 @@ impl Image {
         let mut acls = BTreeMap::new();
         let mut nodes = Vec::with_capacity(tree.node_count());
         tree.walk(NodeId::ROOT, &mut |id, node| {
-            let stored = StoredNode::without_data(node);
+            let stored = StoredNode {
+                stat: node.stat_fields(),
+                acl: node.acl,
+                data: None,
+            };
             acls.entry(stored.acl)
                 .or_insert_with(|| tree.acl(node).clone());
             nodes.push(StoredOwned {
@@ -110,15 +114,15 @@ fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
     }
     let mut hasher = Fnv::default();
     hasher.write(path.as_bytes());
-    let stored = StoredNode::of(node);
-    stored.data.unwrap_or_default().hash(&mut hasher);
+    let stored = node.stat_fields();
+    node.data().unwrap_or_default().hash(&mut hasher);
     let numbers = [
         stored.czxid,
         stored.mzxid,
         stored.pzxid,
         stored.ctime,
         stored.mtime,
-        stored.owner,
+        stored.ephemeral_owner,
     ];
     numbers.hash(&mut hasher);
     for entry in tree.acl(node).iter() {

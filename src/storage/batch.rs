@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 
-use crate::record::NodeRecord;
+use datatree::tree::stored::StoredNode;
+
+use crate::record;
 
 /// Key prefixes. Order matters: startup reads ACLs, then sessions, then nodes.
 pub(super) const MARKER: &[u8] = &[0];
@@ -105,8 +107,8 @@ impl CheckpointBatch {
         self.bytes.capacity() + self.changes.capacity() * size_of::<Change>()
     }
 
-    pub fn put_node(&mut self, path: &str, node: &NodeRecord<'_>) {
-        self.put(NODE, path.as_bytes(), |value| node.encode(value));
+    pub fn put_node(&mut self, path: &str, node: &StoredNode<'_>) {
+        self.put(NODE, path.as_bytes(), |value| record::encode(node, value));
     }
 
     pub fn delete_node(&mut self, path: &str) {

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
+use datatree::tree::stored::StoredNode;
 
 mod background;
 mod batch;
@@ -84,7 +85,6 @@ pub use layout::{Importing, Locks, check_no_newer_java_data};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
 pub use memory::release_memory;
 pub use metrics::DbMetrics;
-pub use record::NodeRecord;
 use state::Pace;
 pub use state::{Checkpoint, State};
 
@@ -156,7 +156,7 @@ impl StorageConfig {
 pub trait Restore {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String>;
     fn session(&mut self, id: i64, timeout_ms: i32);
-    fn node(&mut self, path: &str, node: NodeRecord<'_>) -> Result<(), String>;
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String>;
     fn marker(&mut self, zxid: i64);
     fn txn(&mut self, zxid: i64, bytes: &[u8]) -> Result<(), String>;
 }

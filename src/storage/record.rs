@@ -5,23 +5,8 @@
 //! with 100 B of data takes about 112 B. This file must not know where records are stored. Corresponds to Java's
 //! `DataNode` and `StatPersisted`.
 
-/// One node, borrowed from the tree or from the store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NodeRecord<'a> {
-    pub czxid: i64,
-    pub mzxid: i64,
-    pub pzxid: i64,
-    pub ctime: i64,
-    pub mtime: i64,
-    pub ephemeral_owner: i64,
-    pub version: i32,
-    pub cversion: i32,
-    pub aversion: i32,
-    /// The id of the node's ACL in the tree's ACL table. See `put_acl`.
-    pub acl: u32,
-    /// `None` is Java's null data, which is not the same as empty data.
-    pub data: Option<&'a [u8]>,
-}
+use datatree::tree::stored::StoredNode;
+use proto::StatPersisted;
 
 const HAS_DATA: u8 = 1;
 const HAS_OWNER: u8 = 2;
@@ -32,96 +17,66 @@ const HAS_VERSION: u8 = 32;
 const HAS_CVERSION: u8 = 64;
 const HAS_AVERSION: u8 = 128;
 
-impl<'a> NodeRecord<'a> {
-    /// Appends the record to `out`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let flag = |on: bool, bit: u8| if on { bit } else { 0 };
-        let flags = flag(self.data.is_some(), HAS_DATA)
-            | flag(self.ephemeral_owner != 0, HAS_OWNER)
-            | flag(self.mzxid != self.czxid, HAS_MZXID)
-            | flag(self.pzxid != self.czxid, HAS_PZXID)
-            | flag(self.mtime != self.ctime, HAS_MTIME)
-            | flag(self.version != 0, HAS_VERSION)
-            | flag(self.cversion != 0, HAS_CVERSION)
-            | flag(self.aversion != 0, HAS_AVERSION);
-        out.push(flags);
-        put_signed(out, self.czxid);
-        put_signed(out, self.ctime);
-        put_varint(out, u64::from(self.acl));
-        if flags & HAS_OWNER != 0 {
-            // A session id uses its upper bits, so a varint would be longer.
-            out.extend_from_slice(&self.ephemeral_owner.to_be_bytes());
-        }
-        if flags & HAS_MZXID != 0 {
-            put_signed(out, self.mzxid.wrapping_sub(self.czxid));
-        }
-        if flags & HAS_PZXID != 0 {
-            put_signed(out, self.pzxid.wrapping_sub(self.czxid));
-        }
-        if flags & HAS_MTIME != 0 {
-            put_signed(out, self.mtime.wrapping_sub(self.ctime));
-        }
-        for (bit, value) in [
-            (HAS_VERSION, self.version),
-            (HAS_CVERSION, self.cversion),
-            (HAS_AVERSION, self.aversion),
-        ] {
-            if flags & bit != 0 {
-                put_signed(out, i64::from(value));
-            }
-        }
-        if let Some(data) = self.data {
-            out.extend_from_slice(data);
+/// Appends the node to `out`.
+pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
+    let stat = &node.stat;
+    let flags_at = out.len();
+    out.push(0);
+    put_signed(out, stat.czxid);
+    put_signed(out, stat.ctime);
+    put_varint(out, u64::from(node.acl));
+    if stat.ephemeral_owner != 0 {
+        out[flags_at] |= HAS_OWNER;
+        // A session id uses its upper bits, so a varint would be longer.
+        out.extend_from_slice(&stat.ephemeral_owner.to_be_bytes());
+    }
+    for (flag, value) in [
+        (HAS_MZXID, stat.mzxid.wrapping_sub(stat.czxid)),
+        (HAS_PZXID, stat.pzxid.wrapping_sub(stat.czxid)),
+        (HAS_MTIME, stat.mtime.wrapping_sub(stat.ctime)),
+        (HAS_VERSION, stat.version.into()),
+        (HAS_CVERSION, stat.cversion.into()),
+        (HAS_AVERSION, stat.aversion.into()),
+    ] {
+        if value != 0 {
+            out[flags_at] |= flag;
+            put_signed(out, value);
         }
     }
+    if let Some(data) = node.data {
+        out[flags_at] |= HAS_DATA;
+        out.extend_from_slice(data);
+    }
+}
 
-    /// Decodes the output of `encode`. Returns `None` for malformed input.
-    pub fn decode(mut bytes: &'a [u8]) -> Option<Self> {
-        let input = &mut bytes;
-        let (&flags, rest) = input.split_first()?;
-        *input = rest;
-        let czxid = take_signed(input)?;
-        let ctime = take_signed(input)?;
-        let acl = u32::try_from(take_varint(input)?).ok()?;
-        let mut node = NodeRecord {
-            czxid,
-            mzxid: czxid,
-            pzxid: czxid,
-            ctime,
-            mtime: ctime,
-            acl,
-            ..NodeRecord::default()
-        };
-        if flags & HAS_OWNER != 0 {
-            let (owner, rest) = input.split_first_chunk::<8>()?;
-            node.ephemeral_owner = i64::from_be_bytes(*owner);
-            *input = rest;
-        }
-        if flags & HAS_MZXID != 0 {
-            node.mzxid = czxid.wrapping_add(take_signed(input)?);
-        }
-        if flags & HAS_PZXID != 0 {
-            node.pzxid = czxid.wrapping_add(take_signed(input)?);
-        }
-        if flags & HAS_MTIME != 0 {
-            node.mtime = ctime.wrapping_add(take_signed(input)?);
-        }
-        for (bit, field) in [
-            (HAS_VERSION, &mut node.version),
-            (HAS_CVERSION, &mut node.cversion),
-            (HAS_AVERSION, &mut node.aversion),
-        ] {
-            if flags & bit != 0 {
-                *field = i32::try_from(take_signed(input)?).ok()?;
-            }
-        }
-        if flags & HAS_DATA != 0 {
-            node.data = Some(input);
-        } else if !input.is_empty() {
-            return None;
-        }
-        Some(node)
-    }
+/// Returns `None` if the bytes are malformed.
+pub(super) fn decode(bytes: &[u8]) -> Option<StoredNode<'_>> {
+    let (&flags, mut input) = bytes.split_first()?;
+    let czxid = take_signed(&mut input)?;
+    let ctime = take_signed(&mut input)?;
+    let acl = u32::try_from(take_varint(&mut input)?).ok()?;
+    let ephemeral_owner = match flags & HAS_OWNER {
+        0 => 0,
+        _ => jute::read(&mut input).ok()?,
+    };
+    let mut next = |flag: u8| match flags & flag {
+        0 => Some(0),
+        _ => take_signed(&mut input),
+    };
+    // The fields are read in this order.
+    let stat = StatPersisted {
+        czxid,
+        ctime,
+        ephemeral_owner,
+        mzxid: czxid.wrapping_add(next(HAS_MZXID)?),
+        pzxid: czxid.wrapping_add(next(HAS_PZXID)?),
+        mtime: ctime.wrapping_add(next(HAS_MTIME)?),
+        version: next(HAS_VERSION)?.try_into().ok()?,
+        cversion: next(HAS_CVERSION)?.try_into().ok()?,
+        aversion: next(HAS_AVERSION)?.try_into().ok()?,
+    };
+    let data = (flags & HAS_DATA != 0).then_some(input);
+    (data.is_some() || input.is_empty()).then_some(StoredNode { stat, acl, data })
 }
 
 fn put_varint(out: &mut Vec<u8>, mut value: u64) {
@@ -172,42 +127,44 @@ mod tests {
             z in any::<[i64; 6]>(), v in any::<[i32; 3]>(), acl in any::<u32>(),
             same in any::<u8>(), data in any::<Option<Vec<u8>>>(),
         ) {
-            let node = NodeRecord {
+            let stat = StatPersisted {
                 czxid: z[0],
                 mzxid: if same & 1 == 0 { z[0] } else { z[1] },
                 pzxid: if same & 2 == 0 { z[0] } else { z[2] },
                 ctime: z[3],
                 mtime: if same & 4 == 0 { z[3] } else { z[4] },
                 ephemeral_owner: if same & 8 == 0 { 0 } else { z[5] },
-                version: v[0], cversion: v[1], aversion: v[2], acl,
-                data: data.as_deref(),
+                version: v[0], cversion: v[1], aversion: v[2],
             };
+            let node = StoredNode { stat, acl, data: data.as_deref() };
             let mut bytes = Vec::new();
-            node.encode(&mut bytes);
-            prop_assert_eq!(NodeRecord::decode(&bytes), Some(node));
+            encode(&node, &mut bytes);
+            prop_assert_eq!(decode(&bytes), Some(node));
         }
 
         #[test]
         fn garbage_is_refused_or_read_but_never_panics(bytes in any::<Vec<u8>>()) {
-            let _ = NodeRecord::decode(&bytes);
+            let _ = decode(&bytes);
         }
     }
 
     #[test]
     fn a_fresh_leaf_of_100_bytes_costs_at_most_20_more() {
         let data = [7; 100];
-        let node = NodeRecord {
-            czxid: 1 << 32 | 1_000_000,
-            mzxid: 1 << 32 | 1_000_000,
-            pzxid: 1 << 32 | 1_000_000,
-            ctime: 1_700_000_000_000,
-            mtime: 1_700_000_000_000,
+        let node = StoredNode {
+            stat: StatPersisted {
+                czxid: 1 << 32 | 1_000_000,
+                mzxid: 1 << 32 | 1_000_000,
+                pzxid: 1 << 32 | 1_000_000,
+                ctime: 1_700_000_000_000,
+                mtime: 1_700_000_000_000,
+                ..Default::default()
+            },
             acl: 1,
             data: Some(&data),
-            ..NodeRecord::default()
         };
         let mut bytes = Vec::new();
-        node.encode(&mut bytes);
+        encode(&node, &mut bytes);
         assert!(bytes.len() <= 120, "{} bytes", bytes.len());
     }
 
@@ -215,12 +172,34 @@ mod tests {
     fn null_data_and_empty_data_differ() {
         for data in [None, Some(&[][..])] {
             let mut bytes = Vec::new();
-            NodeRecord {
+            let node = StoredNode {
                 data,
-                ..NodeRecord::default()
-            }
-            .encode(&mut bytes);
-            assert_eq!(NodeRecord::decode(&bytes).unwrap().data, data);
+                ..StoredNode::default()
+            };
+            encode(&node, &mut bytes);
+            assert_eq!(decode(&bytes).unwrap().data, data);
         }
+    }
+
+    #[test]
+    fn the_format_on_disk_is_fixed() {
+        let stat = StatPersisted {
+            czxid: 1,
+            ctime: 2,
+            ephemeral_owner: 4,
+            mzxid: 6,
+            pzxid: 7,
+            mtime: 9,
+            version: 8,
+            cversion: 9,
+            aversion: -1,
+        };
+        let (acl, data) = (3, Some(&b"x"[..]));
+        let mut bytes = Vec::new();
+        encode(&StoredNode { stat, acl, data }, &mut bytes);
+        assert_eq!(
+            bytes,
+            b"\xff\x02\x04\x03\0\0\0\0\0\0\0\x04\x0a\x0c\x0e\x10\x12\x01x"
+        );
     }
 }

@@ -9,12 +9,13 @@ use std::{fmt, fs, io};
 
 use base::ids::Zxid;
 use base::timestamp::iso_date;
+use datatree::tree::stored::StoredNode;
 use proto::txn::TxnHeader;
 
 use crate::error::unless_damaged;
 use crate::state::StateView;
 use crate::view::{self, View};
-use crate::{Epochs, LogHandle, NodeRecord, Restore, StorageConfig, StorageError};
+use crate::{Epochs, LogHandle, Restore, StorageConfig, StorageError};
 use crate::{install, layout, manifest, mark, quarantine};
 
 /// How many flushes, checkpoints and compactions a reader goes back.
@@ -187,8 +188,8 @@ impl Restore for Scan {
 
     fn session(&mut self, _: i64, _: i32) {}
 
-    fn node(&mut self, _: &str, node: NodeRecord<'_>) -> Result<(), String> {
-        self.newest_ms = self.newest_ms.max(node.mtime);
+    fn node(&mut self, _: &str, node: StoredNode<'_>) -> Result<(), String> {
+        self.newest_ms = self.newest_ms.max(node.stat.mtime);
         Ok(())
     }
 

@@ -16,7 +16,7 @@ pub(super) fn check(
     let path = valid_path(&request.path)?;
     let node = ctx.node(path)?;
     ctx.allow(&node, perm::READ)?;
-    let next = next_version(node.version, request.version)?;
+    let next = next_version(node.stat.version, request.version)?;
     put(out, &request.path);
     put(out, &next);
     Ok(OpCode::CHECK)

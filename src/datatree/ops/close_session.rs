@@ -25,7 +25,7 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
     ctx.pending.reserve(paths.len());
     for siblings in paths.chunk_by(|a, b| parent_of(a) == parent_of(b)) {
         if let Ok(mut parent) = ctx.node(parent_of(&siblings[0])) {
-            parent.pzxid = ctx.zxid;
+            parent.stat.pzxid = ctx.zxid;
             parent.children -= siblings.len() as u32;
             ctx.record_change(parent_of(&siblings[0]), parent, Effect::StatFields);
         }

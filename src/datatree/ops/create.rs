@@ -120,7 +120,7 @@ pub(super) fn check(
     ctx.allow(&parent, perm::CREATE)?;
     let with_suffix;
     let path = if is_sequential(flags) {
-        with_suffix = format!("{path}{:010}", parent.cversion);
+        with_suffix = format!("{path}{:010}", parent.stat.cversion);
         &with_suffix
     } else {
         path
@@ -153,7 +153,7 @@ pub(super) fn check(
         _ if is_ephemeral(flags) => Kind::Ephemeral(ctx.session.0),
         _ => Kind::Persistent,
     };
-    let parent_cversion = parent.cversion.wrapping_add(1);
+    let parent_cversion = parent.stat.cversion.wrapping_add(1);
     put(out, &Text::from(path));
     put(out, request.data);
     put_acl(out, &acl);
@@ -169,11 +169,11 @@ pub(super) fn check(
         }
     }
     let mut bytes = ctx.tree.new_acl_bytes(&acl);
-    if parent.cversion == 0 {
+    if parent.stat.cversion == 0 {
         bytes += usage::dir_bytes(parent_path.len());
     }
-    parent.cversion = parent_cversion;
-    parent.pzxid = ctx.zxid;
+    parent.stat.cversion = parent_cversion;
+    parent.stat.pzxid = ctx.zxid;
     parent.children += 1;
     ctx.record_change(parent_path, parent, Effect::StatFields);
     let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);

@@ -23,7 +23,7 @@ pub(super) fn check(
     let parent = ctx.node(parent_path)?;
     ctx.allow(&parent, perm::DELETE)?;
     let node = ctx.node(path)?;
-    next_version(node.version, request.version)?;
+    next_version(node.stat.version, request.version)?;
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
@@ -47,8 +47,8 @@ pub(super) fn check_container(
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
-    let age_ms = ctx.time - node.mtime;
-    if !ctx.rules.is_outdated(node.kind, node.cversion, age_ms) {
+    let age_ms = ctx.time - node.stat.mtime;
+    if !ctx.rules.is_outdated(node.kind, node.stat.cversion, age_ms) {
         return Err(ErrorCode::BAD_VERSION);
     }
     record_change(ctx, path, parent_path, node)?;
@@ -74,7 +74,7 @@ pub(super) fn record_change(
     node: ChangeRecord,
 ) -> Result<(), ErrorCode> {
     let mut parent = ctx.node(parent_path)?;
-    parent.pzxid = ctx.zxid;
+    parent.stat.pzxid = ctx.zxid;
     parent.children -= 1;
     ctx.record_change(parent_path, parent, Effect::StatFields);
     let bytes = node.memory_bytes(path);

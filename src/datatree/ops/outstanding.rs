@@ -8,29 +8,21 @@ use base::hashing::RandomState;
 use base::ids::SessionId;
 use hashbrown::hash_table::Entry;
 use hashbrown::{HashMap, HashTable};
-use proto::Stat;
+use proto::{Stat, StatPersisted};
 
 use crate::tree::acl::AclList;
-use crate::tree::digest::{self, NodeDigest, StatFields};
-use crate::tree::{Kind, Tree, path, usage};
+use crate::tree::digest::{self, NodeDigest};
+use crate::tree::{Kind, Tree, client_stat, path, usage};
 
 /// The state of a znode once all earlier transactions are applied.
 #[derive(Clone)]
 pub struct ChangeRecord {
     pub exists: bool,
     pub kind: Kind,
-    pub version: i32,
-    /// The number of children ever created, not the cversion that clients see.
-    pub cversion: i32,
-    pub aversion: i32,
+    pub stat: StatPersisted,
     pub children: u32,
     pub data_len: usize,
     pub acl: AclList,
-    czxid: i64,
-    pub mzxid: i64,
-    pub pzxid: i64,
-    ctime: i64,
-    pub mtime: i64,
     digest: NodeDigest,
 }
 
@@ -45,17 +37,18 @@ impl ChangeRecord {
         ChangeRecord {
             exists: true,
             kind,
-            version: 0,
-            cversion: 0,
-            aversion: 0,
+            stat: StatPersisted {
+                czxid: zxid,
+                mzxid: zxid,
+                pzxid: zxid,
+                ctime: time,
+                mtime: time,
+                ephemeral_owner: kind.owner(),
+                ..StatPersisted::default()
+            },
             children: 0,
             data_len,
             acl,
-            czxid: zxid,
-            mzxid: zxid,
-            pzxid: zxid,
-            ctime: time,
-            mtime: time,
             digest: NodeDigest::default(),
         }
     }
@@ -74,35 +67,8 @@ impl ChangeRecord {
         usage::node_bytes(name_len, self.data_len, self.kind)
     }
 
-    pub fn stat(&self) -> Stat {
-        let children = self.children as i32;
-        Stat {
-            czxid: self.czxid,
-            mzxid: self.mzxid,
-            ctime: self.ctime,
-            mtime: self.mtime,
-            version: self.version,
-            cversion: self.cversion.wrapping_mul(2).wrapping_sub(children),
-            aversion: self.aversion,
-            ephemeral_owner: self.ephemeral_session().unwrap_or(0),
-            data_length: self.data_len as i32,
-            num_children: children,
-            pzxid: self.pzxid,
-        }
-    }
-
-    fn stat_fields(&self) -> StatFields {
-        StatFields {
-            czxid: self.czxid,
-            mzxid: self.mzxid,
-            pzxid: self.pzxid,
-            ctime: self.ctime,
-            mtime: self.mtime,
-            version: self.version,
-            cversion: self.cversion,
-            aversion: self.aversion,
-            owner: self.kind.owner(),
-        }
+    pub fn client_stat(&self) -> Stat {
+        client_stat(&self.stat, self.kind, self.data_len, self.children)
     }
 }
 
@@ -200,17 +166,10 @@ impl Pending {
         Some(ChangeRecord {
             exists: true,
             kind: tree.kind(node),
-            version: node.version,
-            cversion: node.cversion(),
-            aversion: node.aversion,
+            stat: node.stat_fields(),
             children: node.child_count(),
             data_len: node.data_len(),
             acl: tree.acl(node).clone(),
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            pzxid: node.pzxid(),
-            ctime: node.ctime,
-            mtime: node.mtime,
             digest: node.digest(),
         })
     }
@@ -240,8 +199,8 @@ impl Pending {
         {
             let old = change.digest.value();
             change.digest = match effect {
-                Effect::Data(data) => NodeDigest::of_body(path, data).with(&change.stat_fields()),
-                Effect::StatFields => change.digest.with(&change.stat_fields()),
+                Effect::Data(data) => NodeDigest::of_body(path, data).with(&change.stat),
+                Effect::StatFields => change.digest.with(&change.stat),
                 Effect::Gone => NodeDigest::default(),
             };
             self.digest = before.wrapping_sub(old).wrapping_add(change.digest.value());
@@ -340,14 +299,9 @@ impl Pending {
 
     /// Drops the changes up to `zxid`. Call once the tree has applied them.
     pub fn applied(&mut self, zxid: i64) {
-        while self
-            .changes
-            .front()
-            .is_some_and(|outstanding| outstanding.zxid <= zxid)
+        while self.changes.front().is_some_and(|first| first.zxid <= zxid)
+            && let Some(outstanding) = self.changes.pop_front()
         {
-            let Some(outstanding) = self.changes.pop_front() else {
-                break;
-            };
             let number = self.first;
             self.first += 1;
             if let Ok(entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
@@ -371,7 +325,7 @@ impl Pending {
             return;
         };
         let more = match node.exists {
-            true if node.czxid == zxid && node.version == 0 => sign,
+            true if node.stat.czxid == zxid && node.stat.version == 0 => sign,
             true => return,
             false => -sign,
         };
@@ -525,12 +479,22 @@ mod tests {
 
     fn outstanding(pending: &mut Pending, tree: &Tree, zxid: i64, version: i32) {
         let node = pending.get(tree, PATH).expect("it is always there");
-        let node = ChangeRecord { version, ..node };
+        let node = ChangeRecord {
+            stat: StatPersisted {
+                version,
+                ..node.stat
+            },
+            ..node
+        };
         pending.put(tree, zxid, PATH, node, Effect::StatFields);
     }
 
     fn version(pending: &Pending, tree: &Tree) -> i32 {
-        pending.get(tree, PATH).expect("it is always there").version
+        pending
+            .get(tree, PATH)
+            .expect("it is always there")
+            .stat
+            .version
     }
 
     #[test]

@@ -79,10 +79,10 @@ fn propose(
     if TxnHeader::LEN + out.len() - began + DIGEST_BYTES > ctx.rules.txn_bytes_max {
         return Err(LIMIT_EXCEEDED.into());
     }
-    node.version = VERSION;
+    node.stat.version = VERSION;
     node.data_len = text.len();
-    node.mzxid = ctx.zxid;
-    node.mtime = ctx.time;
+    node.stat.mzxid = ctx.zxid;
+    node.stat.mtime = ctx.time;
     ctx.record_change(path::CONFIG, node, Effect::Data(Some(text.as_bytes())));
     let requester = requester(ctx);
     if let Some(members) = &mut ctx.members {

@@ -21,10 +21,10 @@ pub(super) fn check(
     let acl = ctx.fix_up(request.acl.as_ref())?;
     let mut node = ctx.node(path)?;
     ctx.allow(&node, perm::ADMIN)?;
-    node.aversion = next_version(node.aversion, request.version)?;
+    node.stat.aversion = next_version(node.stat.aversion, request.version)?;
     put(out, &request.path);
     put_acl(out, &acl);
-    put(out, &node.aversion);
+    put(out, &node.stat.aversion);
     let bytes = ctx.tree.new_acl_bytes(&acl);
     node.acl = acl;
     ctx.record_change(path, node, Effect::StatFields);

@@ -20,15 +20,15 @@ pub(super) fn check(
     let mut node = ctx.node(path)?;
     ctx.allow(&node, perm::WRITE)?;
     quota::check_set(ctx, path, node.data_len, request.data.as_bytes())?;
-    node.version = next_version(node.version, request.version)?;
+    node.stat.version = next_version(node.stat.version, request.version)?;
     let old_bytes = node.memory_bytes(path);
     node.data_len = request.data.or_empty().len();
     let new_bytes = node.memory_bytes(path);
-    node.mzxid = ctx.zxid;
-    node.mtime = ctx.time;
+    node.stat.mzxid = ctx.zxid;
+    node.stat.mtime = ctx.time;
     put(out, &request.path);
     put(out, &request.data);
-    put(out, &node.version);
+    put(out, &node.stat.version);
     ctx.record_change(path, node, Effect::Data(request.data.as_bytes()));
     ctx.pending.resizes_tree(old_bytes, new_bytes);
     Ok(OpCode::SET_DATA)

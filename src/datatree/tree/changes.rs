@@ -328,7 +328,10 @@ mod tests {
             let nodes = &mut self.nodes;
             tree.take_nodes(&mut self.image, count, |path, node| {
                 let data = node.data.unwrap_or_default().to_vec();
-                nodes.push((path.to_owned(), (data, node.version, node.cversion)));
+                nodes.push((
+                    path.to_owned(),
+                    (data, node.stat.version, node.stat.cversion),
+                ));
             })
         }
 

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use crc32fast::Hasher;
+use proto::StatPersisted;
 use proto::txn::TxnDigest;
 
 /// The only digest version in use.
@@ -15,21 +16,6 @@ const UNCOUNTED: &str = "/zookeeper/";
 
 pub fn counts(path: &str) -> bool {
     !path.starts_with(UNCOUNTED)
-}
-
-/// The fields that a node's digest covers besides path and data.
-#[derive(Clone, Copy, Debug)]
-pub struct StatFields {
-    pub czxid: i64,
-    pub mzxid: i64,
-    pub pzxid: i64,
-    pub ctime: i64,
-    pub mtime: i64,
-    pub version: i32,
-    /// The number of children ever created.
-    pub cversion: i32,
-    pub aversion: i32,
-    pub owner: i64,
 }
 
 /// A node's two CRCs: `body` covers path and data, and `whole` extends that with the stat fields. `body` is cached
@@ -60,22 +46,16 @@ impl NodeDigest {
     }
 
     /// Returns the digest for the same path and data with these stat fields.
-    pub fn with(self, stat_fields: &StatFields) -> NodeDigest {
+    pub fn with(self, stat: &StatPersisted) -> NodeDigest {
         let mut bytes = [0; 60];
-        let longs = [
-            stat_fields.czxid,
-            stat_fields.mzxid,
-            stat_fields.pzxid,
-            stat_fields.ctime,
-            stat_fields.mtime,
-        ];
+        let longs = [stat.czxid, stat.mzxid, stat.pzxid, stat.ctime, stat.mtime];
         for (at, long) in longs.iter().enumerate() {
             bytes[at * 8..at * 8 + 8].copy_from_slice(&long.to_be_bytes());
         }
-        bytes[40..44].copy_from_slice(&stat_fields.version.to_be_bytes());
-        bytes[44..48].copy_from_slice(&stat_fields.cversion.to_be_bytes());
-        bytes[48..52].copy_from_slice(&stat_fields.aversion.to_be_bytes());
-        bytes[52..].copy_from_slice(&stat_fields.owner.to_be_bytes());
+        bytes[40..44].copy_from_slice(&stat.version.to_be_bytes());
+        bytes[44..48].copy_from_slice(&stat.cversion.to_be_bytes());
+        bytes[48..52].copy_from_slice(&stat.aversion.to_be_bytes());
+        bytes[52..].copy_from_slice(&stat.ephemeral_owner.to_be_bytes());
         let mut hasher = Hasher::new_with_initial(self.body);
         hasher.update(&bytes);
         NodeDigest {
@@ -151,7 +131,7 @@ mod tests {
 
     #[test]
     fn crc_covers_path_and_data_then_stat_fields() {
-        let stat_fields = StatFields {
+        let stat = StatPersisted {
             czxid: 1,
             mzxid: 2,
             pzxid: 3,
@@ -160,7 +140,7 @@ mod tests {
             version: 6,
             cversion: 7,
             aversion: 8,
-            owner: 9,
+            ephemeral_owner: 9,
         };
         let mut bytes = b"/ax".to_vec();
         for long in [1i64, 2, 3, 4, 5] {
@@ -170,7 +150,7 @@ mod tests {
             bytes.extend_from_slice(&int.to_be_bytes());
         }
         bytes.extend_from_slice(&9i64.to_be_bytes());
-        let digest = NodeDigest::of_body("/a", Some(b"x")).with(&stat_fields);
+        let digest = NodeDigest::of_body("/a", Some(b"x")).with(&stat);
         assert_eq!(digest.value(), u64::from(crc32fast::hash(&bytes)));
         assert_eq!(
             NodeDigest::of_body("/", None),

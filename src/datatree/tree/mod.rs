@@ -36,8 +36,8 @@ use hashbrown::{HashMap, HashSet};
 use index::PathIndex;
 pub use node::{Descendants, Kind, Node, NodeId, TTL_MS_MAX};
 use node::{Dir, Slab};
-use proto::Stat;
 use proto::txn::TxnDigest;
+use proto::{Stat, StatPersisted};
 use quota::QuotaIndex;
 
 type Set<T> = HashSet<T, RandomState>;
@@ -289,23 +289,8 @@ impl Tree {
     }
 
     pub fn stat(&self, node: &Node) -> Stat {
-        let children = node.child_count() as i32;
-        Stat {
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            ctime: node.ctime,
-            mtime: node.mtime,
-            version: node.version,
-            cversion: node.cversion().wrapping_mul(2).wrapping_sub(children),
-            aversion: node.aversion,
-            ephemeral_owner: match self.kind(node) {
-                Kind::Ephemeral(session) => session,
-                _ => 0,
-            },
-            data_length: node.data_len() as i32,
-            num_children: children,
-            pzxid: node.pzxid(),
-        }
+        let (stat, kind) = (node.stat_fields(), self.kind(node));
+        client_stat(&stat, kind, node.data_len(), node.child_count())
     }
 
     pub fn acl(&self, node: &Node) -> &AclList {
@@ -836,6 +821,33 @@ impl Tree {
             Some(dir) => dir,
             None => panic!("a node with children has no directory part"),
         }
+    }
+}
+
+/// The stat as clients see it.
+#[inline]
+pub(crate) fn client_stat(
+    stat: &StatPersisted,
+    kind: Kind,
+    data_len: usize,
+    children: u32,
+) -> Stat {
+    let children = children as i32;
+    Stat {
+        czxid: stat.czxid,
+        mzxid: stat.mzxid,
+        ctime: stat.ctime,
+        mtime: stat.mtime,
+        version: stat.version,
+        cversion: stat.cversion.wrapping_mul(2).wrapping_sub(children),
+        aversion: stat.aversion,
+        ephemeral_owner: match kind {
+            Kind::Ephemeral(session) => session,
+            _ => 0,
+        },
+        data_length: data_len as i32,
+        num_children: children,
+        pzxid: stat.pzxid,
     }
 }
 

@@ -10,7 +10,9 @@ use std::collections::BinaryHeap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use super::digest::{NodeDigest, StatFields};
+use proto::StatPersisted;
+
+use super::digest::NodeDigest;
 use super::value::Value;
 
 /// Index into the slab. Ids are reused after deletion, so an id is only valid while the lock used for the lookup is
@@ -239,8 +241,9 @@ impl Node {
     }
 
     /// The fields that the digest covers besides path and data.
-    pub fn stat_fields(&self) -> StatFields {
-        StatFields {
+    #[inline]
+    pub fn stat_fields(&self) -> StatPersisted {
+        StatPersisted {
             czxid: self.czxid,
             mzxid: self.mzxid,
             pzxid: self.pzxid(),
@@ -249,7 +252,7 @@ impl Node {
             version: self.version,
             cversion: self.cversion(),
             aversion: self.aversion,
-            owner: self.owner,
+            ephemeral_owner: self.owner,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The on-disk representation of nodes, and loading a tree from it.
 
 use base::ids::{SessionId, Zxid};
+use proto::StatPersisted;
 
 use super::acl::AclList;
 use super::quota::QUOTA_ROOT;
@@ -12,45 +13,21 @@ use crate::auth::{AclEntry, perm};
 const DIGEST_GRACE_TXNS: i64 = 1 << 16;
 
 /// A node's persistent fields, including the child counters.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoredNode<'a> {
-    pub czxid: i64,
-    pub mzxid: i64,
-    pub pzxid: i64,
-    pub ctime: i64,
-    pub mtime: i64,
-    pub owner: i64,
-    pub version: i32,
-    pub cversion: i32,
-    pub aversion: i32,
+    pub stat: StatPersisted,
+    /// The id of the node's ACL in the tree's ACL table.
     pub acl: u32,
+    /// `None` is Java's null data, which is not the same as empty data.
     pub data: Option<&'a [u8]>,
 }
 
 impl<'a> StoredNode<'a> {
     pub fn of(node: &'a Node) -> StoredNode<'a> {
         StoredNode {
-            data: node.data(),
-            ..StoredNode::without_data(node)
-        }
-    }
-}
-
-impl StoredNode<'static> {
-    /// Every field except the data, which would have to be borrowed.
-    pub fn without_data(node: &Node) -> StoredNode<'static> {
-        StoredNode {
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            pzxid: node.pzxid(),
-            ctime: node.ctime,
-            mtime: node.mtime,
-            owner: node.owner,
-            version: node.version,
-            cversion: node.cversion(),
-            aversion: node.aversion,
+            stat: node.stat_fields(),
             acl: node.acl,
-            data: None,
+            data: node.data(),
         }
     }
 }
@@ -141,6 +118,7 @@ impl Tree {
         self.acls
             .take_id(stored.acl)
             .map_err(|e| format!("{path}: {e}"))?;
+        let stat = stored.stat;
         let id = if path == "/" {
             self.node_bytes -= self.bytes_of(self.node(NodeId::ROOT));
             self.slab.get_mut(NodeId::ROOT).set_data(stored.data);
@@ -157,27 +135,27 @@ impl Tree {
             };
             let parent = parent.ok_or_else(|| format!("{path} has no parent"))?;
             let mut node = Node::new(name, stored.data);
-            node.owner = stored.owner;
+            node.owner = stat.ephemeral_owner;
             self.link(parent, path, node)
         };
         let node = self.slab.get_mut(id);
-        node.czxid = stored.czxid;
-        node.mzxid = stored.mzxid;
-        node.ctime = stored.ctime;
-        node.mtime = stored.mtime;
-        node.version = stored.version;
-        node.aversion = stored.aversion;
+        node.czxid = stat.czxid;
+        node.mzxid = stat.mzxid;
+        node.ctime = stat.ctime;
+        node.mtime = stat.mtime;
+        node.version = stat.version;
+        node.aversion = stat.aversion;
         node.acl = stored.acl;
-        if id == NodeId::ROOT || stored.cversion != 0 || stored.pzxid != stored.czxid {
+        if id == NodeId::ROOT || stat.cversion != 0 || stat.pzxid != stat.czxid {
             self.ensure_dir(id);
             let dir = self.dir_mut(id);
-            dir.cversion = stored.cversion;
-            dir.pzxid = stored.pzxid;
+            dir.cversion = stat.cversion;
+            dir.pzxid = stat.pzxid;
         }
         self.rehash(id);
         // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid, or for deletes in
         // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
-        self.extend_fuzzy_range(stored.mzxid.max(stored.pzxid));
+        self.extend_fuzzy_range(stat.mzxid.max(stat.pzxid));
         self.slab.get(id).set_clean();
         Ok(id)
     }
@@ -217,7 +195,7 @@ impl Tree {
         self.set_last_zxid(zxid);
     }
 
-    /// Adds any missing reserved nodes: servers before 3.5 had no config node.
+    /// Adds any missing reserved nodes: servers before 3.5 had no config node. Like Java, bumps no cversion.
     pub fn add_reserved(&mut self) {
         let config_acl = AclList::from([AclEntry::world(perm::READ)]);
         for (path, acl) in [

@@ -8,7 +8,7 @@ use datatree::tree::stored::StoredNode;
 use datatree::tree::{Node, NodeId, Tree};
 use storage::{CheckpointBatch, Install, StorageError, StoreDirs};
 
-use super::{acl_bytes, record, table_bytes};
+use super::{acl_bytes, table_bytes};
 
 /// Znodes sampled per range to find the range boundaries.
 const SAMPLES: usize = 64;
@@ -36,7 +36,7 @@ fn write_whole(tree: &Tree, install: &Install) -> Result<(), StorageError> {
     }
     for part in divided(tree, table_bytes) {
         for id in part {
-            let node = record(&StoredNode::of(tree.node(id)));
+            let node = StoredNode::of(tree.node(id));
             batch.put_node(&tree.path_of(id), &node);
             // A range that is far larger than estimated is written as several overlapping tables.
             if batch.size_bytes() >= 2 * table_bytes {
@@ -103,7 +103,10 @@ mod tests {
             for path in [parent.clone(), format!("{parent}-{n}"), path] {
                 let data = vec![7; bytes_of(n)];
                 let node = StoredNode {
-                    mzxid: n as i64,
+                    stat: proto::StatPersisted {
+                        mzxid: n as i64,
+                        ..Default::default()
+                    },
                     data: Some(&data),
                     ..StoredNode::default()
                 };

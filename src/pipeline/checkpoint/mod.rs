@@ -29,7 +29,7 @@ use log_age::Ages;
 use proto::Acl;
 use recovery::Restoring;
 use storage::{
-    Checkpoint, CheckpointBatch, Install, Log, LogHandle, NodeRecord, Purge, State, StorageError,
+    Checkpoint, CheckpointBatch, Install, Log, LogHandle, Purge, State, StorageError,
     lower_background_priority, release_memory,
 };
 
@@ -393,7 +393,7 @@ impl Checkpointer<'_> {
                     return Err(Unwritten::Replaced);
                 }
                 let more = tree.take_nodes(image, hooks::scaled(NODES_AT_ONCE), |path, node| {
-                    writer.batch.put_node(path, &record(node));
+                    writer.batch.put_node(path, node);
                 });
                 (more, tree.has_saved_nodes())
             };
@@ -598,22 +598,6 @@ pub(super) fn acl_bytes(list: &AclList) -> Vec<u8> {
         &list.iter().map(acl::to_wire).collect::<Vec<Acl<'_>>>(),
     );
     bytes
-}
-
-pub(super) fn record<'a>(node: &StoredNode<'a>) -> NodeRecord<'a> {
-    NodeRecord {
-        czxid: node.czxid,
-        mzxid: node.mzxid,
-        ctime: node.ctime,
-        mtime: node.mtime,
-        pzxid: node.pzxid,
-        ephemeral_owner: node.owner,
-        version: node.version,
-        cversion: node.cversion,
-        aversion: node.aversion,
-        acl: node.acl,
-        data: node.data,
-    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use datatree::tree::acl::{AclList, from_wire};
 use datatree::tree::stored::{SortedRestore, StoredNode};
 use datatree::tree::{Kind, Tree};
 use proto::Acl;
-use storage::{LogHandle, NodeRecord, Restore, StorageError};
+use storage::{LogHandle, Restore, StorageError};
 
 /// Builds a tree from the records that the storage reads on opening.
 pub struct Restoring {
@@ -43,24 +43,9 @@ impl Restore for Restoring {
         self.tree.restore_session(SessionId(id), timeout_ms);
     }
 
-    fn node(&mut self, path: &str, node: NodeRecord<'_>) -> Result<(), String> {
-        self.nodes.get_or_insert_default().node(
-            &mut self.tree,
-            path,
-            StoredNode {
-                czxid: node.czxid,
-                mzxid: node.mzxid,
-                pzxid: node.pzxid,
-                ctime: node.ctime,
-                mtime: node.mtime,
-                owner: node.ephemeral_owner,
-                version: node.version,
-                cversion: node.cversion,
-                aversion: node.aversion,
-                acl: node.acl,
-                data: node.data,
-            },
-        )
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
+        let nodes = self.nodes.get_or_insert_default();
+        nodes.node(&mut self.tree, path, node)
     }
 
     fn marker(&mut self, zxid: i64) {

@@ -22,8 +22,9 @@ mod state;
 mod tests;
 mod writer;
 
+use datatree::ops::put;
 use jute::{Buffer, Text};
-use proto::Acl;
+use proto::{Acl, StatPersisted};
 pub use reader::{Limits, Snapshot, SnapshotError, SnapshotReader};
 use serde::{Deserialize, Serialize};
 pub use state::StateWriter;
@@ -46,6 +47,12 @@ struct FileHeader {
     db_id: i64,
 }
 
+const FILE_HEADER: FileHeader = FileHeader {
+    magic: MAGIC,
+    version: VERSION,
+    db_id: DB_ID,
+};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SessionRecord {
     id: i64,
@@ -65,15 +72,12 @@ struct NodeRecord<'a> {
     #[serde(borrow)]
     data: Buffer<'a>,
     acl: i64,
-    czxid: i64,
-    mzxid: i64,
-    ctime: i64,
-    mtime: i64,
-    version: i32,
-    cversion: i32,
-    aversion: i32,
-    owner: i64,
-    pzxid: i64,
+    stat: StatPersisted,
+}
+
+fn put_node(out: &mut Vec<u8>, path: &str, data: Option<&[u8]>, acl: i64, stat: StatPersisted) {
+    let data = data.into();
+    put(out, &(path, NodeRecord { data, acl, stat }));
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,4 +92,9 @@ struct Seal<'a> {
     sum: i64,
     #[serde(borrow)]
     end: Text<'a>,
+}
+
+fn put_seal(out: &mut Vec<u8>, sum: &adler2::Adler32) {
+    let (sum, end) = (sum.checksum().into(), END.into());
+    put(out, &Seal { sum, end });
 }

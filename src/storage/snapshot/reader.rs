@@ -299,15 +299,7 @@ impl SnapshotReader {
             None => self.number_of(AclList::from([AclEntry::world(0)])),
         };
         let stored = StoredNode {
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            pzxid: node.pzxid,
-            ctime: node.ctime,
-            mtime: node.mtime,
-            owner: node.owner,
-            version: node.version,
-            cversion: node.cversion,
-            aversion: node.aversion,
+            stat: node.stat,
             acl,
             data: node.data.as_bytes(),
         };

@@ -6,12 +6,11 @@ use std::io::{self, Write};
 use base::ids::Zxid;
 use datatree::ops::put;
 use datatree::tree::acl;
-use datatree::tree::digest::{self, NodeDigest, StatFields};
-use jute::{Buffer, Text};
+use datatree::tree::digest::{self, NodeDigest};
+use datatree::tree::stored::StoredNode;
+use jute::Text;
 
-use super::{
-    DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, Seal, SessionRecord, VERSION,
-};
+use super::{DigestRecord, END, FILE_HEADER, OPEN_KEY, SessionRecord, put_node, put_seal};
 use crate::Restore;
 
 pub struct StateWriter<W> {
@@ -46,16 +45,8 @@ impl<W: Write> StateWriter<W> {
     }
 
     fn begin(&mut self) {
-        let header = FileHeader {
-            magic: MAGIC,
-            version: VERSION,
-            db_id: DB_ID,
-        };
-        put(&mut self.piece, &header);
-        put(&mut self.piece, &(self.sessions.len() as i32));
-        for session in std::mem::take(&mut self.sessions) {
-            put(&mut self.piece, &session);
-        }
+        put(&mut self.piece, &FILE_HEADER);
+        put(&mut self.piece, &std::mem::take(&mut self.sessions));
         put(&mut self.piece, &(self.acls.len() as i32));
         for (id, list) in std::mem::take(&mut self.acls) {
             put(&mut self.piece, &i64::from(id));
@@ -72,11 +63,7 @@ impl<W: Write> StateWriter<W> {
 
     fn seal(&mut self) -> io::Result<()> {
         self.flush()?;
-        let seal = Seal {
-            sum: i64::from(self.sum.checksum()),
-            end: Text::from(END),
-        };
-        put(&mut self.piece, &seal);
+        put_seal(&mut self.piece, &self.sum);
         self.flush()
     }
 
@@ -109,45 +96,21 @@ impl<W: Write> Restore for StateWriter<W> {
         self.sessions.push(SessionRecord { id, timeout_ms });
     }
 
-    fn node(&mut self, path: &str, node: crate::NodeRecord<'_>) -> Result<(), String> {
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
         if self.nodes == 0 {
             self.begin();
         }
         self.nodes += 1;
         let path = if path == "/" { "" } else { path };
-        let numbers = StatFields {
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            pzxid: node.pzxid,
-            ctime: node.ctime,
-            mtime: node.mtime,
-            version: node.version,
-            cversion: node.cversion,
-            aversion: node.aversion,
-            owner: node.ephemeral_owner,
-        };
         if digest::counts(path) {
-            let digest = NodeDigest::of_body(path, node.data).with(&numbers);
+            let digest = NodeDigest::of_body(path, node.data).with(&node.stat);
             self.digest = self.digest.wrapping_add(digest.value());
         }
-        let record = NodeRecord {
-            data: node.data.map_or(Buffer::NULL, Buffer::from),
-            acl: match node.acl {
-                acl::OPEN => OPEN_KEY,
-                id => i64::from(id),
-            },
-            czxid: numbers.czxid,
-            mzxid: numbers.mzxid,
-            ctime: numbers.ctime,
-            mtime: numbers.mtime,
-            version: numbers.version,
-            cversion: numbers.cversion,
-            aversion: numbers.aversion,
-            owner: numbers.owner,
-            pzxid: numbers.pzxid,
+        let acl = match node.acl {
+            acl::OPEN => OPEN_KEY,
+            id => i64::from(id),
         };
-        put(&mut self.piece, &Text::from(path));
-        put(&mut self.piece, &record);
+        put_node(&mut self.piece, path, node.data, acl, node.stat);
         self.flush().map_err(|e| e.to_string())
     }
 

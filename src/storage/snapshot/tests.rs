@@ -178,19 +178,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
         .map(|(id, node)| (tree.path_of(id), node))
         .collect();
     for (path, node) in nodes {
-        let record = crate::NodeRecord {
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            pzxid: node.pzxid(),
-            ctime: node.ctime,
-            mtime: node.mtime,
-            ephemeral_owner: node.owner,
-            version: node.version,
-            cversion: node.cversion(),
-            aversion: node.aversion,
-            acl: node.acl,
-            data: node.data(),
-        };
+        let record = crate::StoredNode::of(node);
         writer.node(&path, record).unwrap();
     }
     writer.marker(GOLDEN_ZXID.0);
@@ -709,15 +697,7 @@ fn java_writer(tree: &Tree) -> impl FnMut(&Tree, &mut Vec<u8>) -> bool + use<> {
         let record = NodeRecord {
             data: node.data().map_or(Buffer::NULL, Buffer::from),
             acl,
-            czxid: node.czxid,
-            mzxid: node.mzxid,
-            ctime: node.ctime,
-            mtime: node.mtime,
-            version: node.version,
-            cversion: node.cversion(),
-            aversion: node.aversion,
-            owner: node.owner,
-            pzxid: node.pzxid(),
+            stat: node.stat_fields(),
         };
         ops::put(out, &record);
         let children = tree

@@ -9,13 +9,13 @@ use datatree::auth::AclEntry;
 use datatree::ops::put;
 use datatree::tree::acl::{self, AclList};
 use datatree::tree::cursor::Cursor;
-use datatree::tree::{Node, Tree, digest};
+use datatree::tree::{Tree, digest};
 use hashbrown::HashMap;
-use jute::{Buffer, Text};
+use jute::Text;
 
 use super::{
-    AclRecord, DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, SIGNATURE, Seal,
-    SessionRecord, VERSION,
+    AclRecord, DigestRecord, END, FILE_HEADER, OPEN_KEY, SIGNATURE, SessionRecord, put_node,
+    put_seal,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,12 +116,7 @@ impl SnapshotWriter {
         match &mut self.stage {
             Stage::Header => {
                 if self.form == Form::File {
-                    let header = FileHeader {
-                        magic: MAGIC,
-                        version: VERSION,
-                        db_id: DB_ID,
-                    };
-                    put(out, &header);
+                    put(out, &FILE_HEADER);
                 }
                 put(out, &(self.sessions.len() as i32));
                 self.stage = Stage::Sessions(std::mem::take(&mut self.sessions).into_iter());
@@ -154,7 +149,7 @@ impl SnapshotWriter {
                     } else {
                         *keys.get(tree.acl(node)).unwrap_or(&closed)
                     };
-                    put_node(out, path, node, key);
+                    put_node(out, path, node.data(), key, node.stat_fields());
                     out.len() < end
                 });
                 if !more {
@@ -193,28 +188,6 @@ impl SnapshotWriter {
     fn seal(&mut self, summed: &mut usize, out: &mut Vec<u8>) {
         self.add_to_sum(&out[*summed..]);
         *summed = out.len();
-        let seal = Seal {
-            sum: i64::from(self.sum.checksum()),
-            end: Text::from(END),
-        };
-        put(out, &seal);
+        put_seal(out, &self.sum);
     }
-}
-
-fn put_node(out: &mut Vec<u8>, path: &str, node: &Node, acl: i64) {
-    put(out, &Text::from(path));
-    let record = NodeRecord {
-        data: node.data().map_or(Buffer::NULL, Buffer::from),
-        acl,
-        czxid: node.czxid,
-        mzxid: node.mzxid,
-        ctime: node.ctime,
-        mtime: node.mtime,
-        version: node.version,
-        cversion: node.cversion(),
-        aversion: node.aversion,
-        owner: node.owner,
-        pzxid: node.pzxid(),
-    };
-    put(out, &record);
 }

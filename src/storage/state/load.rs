@@ -14,8 +14,7 @@ use rocksdb::{DB, Range, ReadOptions};
 use super::{damaged, failed};
 use crate::batch::{ACL, NODE, SESSION};
 use crate::error::StorageError;
-use crate::record::NodeRecord;
-use crate::{PROGRESS_INTERVAL, Restore};
+use crate::{PROGRESS_INTERVAL, Restore, record};
 
 /// A batch ends with the entry that reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -131,7 +130,7 @@ fn restore_entry(
     match key.split_first() {
         Some((&NODE, path)) => {
             let path = std::str::from_utf8(path).ok();
-            let (Some(path), Some(node)) = (path, NodeRecord::decode(value)) else {
+            let (Some(path), Some(node)) = (path, record::decode(value)) else {
                 return Err(damaged(dir, "a node is malformed".to_owned()));
             };
             into.node(path, node).map_err(refused)
@@ -163,6 +162,8 @@ fn percent_before(db: &DB, key: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use datatree::tree::stored::StoredNode;
+
     use super::*;
     use crate::{CheckpointBatch, Storage, StorageConfig};
 
@@ -178,7 +179,7 @@ mod tests {
 
         fn session(&mut self, _: i64, _: i32) {}
 
-        fn node(&mut self, path: &str, _: NodeRecord<'_>) -> Result<(), String> {
+        fn node(&mut self, path: &str, _: StoredNode<'_>) -> Result<(), String> {
             self.0 = self.0.checked_sub(1).ok_or(format!("{path} is refused"))?;
             Ok(())
         }
@@ -197,9 +198,9 @@ mod tests {
             ..StorageConfig::new(dir)
         };
         let storage = crate::open(&config, &mut Accept(0)).unwrap();
-        let node = NodeRecord {
+        let node = StoredNode {
             data: Some(&[7; 1000]),
-            ..NodeRecord::default()
+            ..StoredNode::default()
         };
         for _ in 0..2 {
             let mut batch = CheckpointBatch::new(0);

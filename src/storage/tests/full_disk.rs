@@ -162,10 +162,13 @@ fn checkpoint_without_space_is_retried_and_loses_nothing() {
                 x = x.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
                 (x >> 24) as u8
             });
-            let node = NodeRecord {
-                mzxid: zxid,
+            let node = StoredNode {
+                stat: proto::StatPersisted {
+                    mzxid: zxid,
+                    ..Default::default()
+                },
                 data: Some(&data),
-                ..NodeRecord::default()
+                ..StoredNode::default()
             };
             batch.put_node(&format!("/n{zxid}"), &node);
             batch
@@ -223,9 +226,9 @@ fn checkpoint_of(storage: &mut Storage, nodes: std::ops::Range<u64>, is_deleted:
 fn batch_of(zxid: i64, nodes: std::ops::Range<u64>, is_deleted: bool) -> CheckpointBatch {
     let (mut batch, mut data) = (CheckpointBatch::new(zxid), vec![0; NODE_BYTES as usize]);
     getrandom::fill(&mut data).unwrap();
-    let node = NodeRecord {
+    let node = StoredNode {
         data: Some(&data),
-        ..NodeRecord::default()
+        ..StoredNode::default()
     };
     for path in nodes.map(|n| format!("/n{n}")) {
         if is_deleted {

@@ -13,11 +13,14 @@ const EPOCH: i64 = 3 << 32;
 fn batch(zxid: i64, nodes: i64) -> CheckpointBatch {
     let mut batch = CheckpointBatch::new(zxid);
     for n in 1..=nodes {
-        let node = NodeRecord {
-            czxid: n,
-            mzxid: n,
+        let node = StoredNode {
+            stat: proto::StatPersisted {
+                czxid: n,
+                mzxid: n,
+                ..Default::default()
+            },
             data: Some(b"from elsewhere"),
-            ..NodeRecord::default()
+            ..StoredNode::default()
         };
         batch.put_node(&format!("/s{n}"), &node);
     }
@@ -37,7 +40,7 @@ fn installed(dir: &Path) -> (Storage, i64) {
     let (mut storage, _) = open_at(dir).unwrap();
     append(&mut storage.log, 1..=20, 10);
     let mut old = CheckpointBatch::new(10);
-    old.put_node("/old", &NodeRecord::default());
+    old.put_node("/old", &StoredNode::default());
     storage.state.write(old).unwrap();
     let zxid = EPOCH + 5;
     let install = storage.places.begin_install(zxid).unwrap();
@@ -143,10 +146,10 @@ fn checkpoints_of_a_tree_that_was_replaced_are_dropped() {
     let (mut storage, zxid) = installed(dir.path());
     append(&mut storage.log, zxid + 1..=zxid + 3, 10);
     let mut stale = CheckpointBatch::new(zxid + 1);
-    stale.put_node("/stale", &NodeRecord::default());
+    stale.put_node("/stale", &StoredNode::default());
     storage.state.write(stale).unwrap();
     let mut good = CheckpointBatch::new(zxid + 2).behind(1);
-    good.put_node("/good", &NodeRecord::default());
+    good.put_node("/good", &StoredNode::default());
     storage.state.write(good).unwrap();
     drop(storage);
     let (_, restored) = open_at(dir.path()).unwrap();

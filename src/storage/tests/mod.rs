@@ -49,14 +49,14 @@ impl Restore for Restored {
         self.twin.sessions.insert(id, timeout_ms);
     }
 
-    fn node(&mut self, path: &str, node: NodeRecord<'_>) -> Result<(), String> {
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
         if let Some((parent, _)) = path.rsplit_once('/')
             && !parent.is_empty()
             && !self.twin.nodes.contains_key(parent)
         {
             return Err(format!("{path} came before its parent"));
         }
-        let value = (node.mzxid, node.data.map(<[u8]>::to_vec));
+        let value = (node.stat.mzxid, node.data.map(<[u8]>::to_vec));
         self.twin.nodes.insert(path.to_owned(), value);
         Ok(())
     }
@@ -96,10 +96,13 @@ impl Model {
         match self.nodes.get(path) {
             Some((mzxid, data)) => {
                 let (mzxid, data) = (*mzxid, data.as_deref());
-                let node = NodeRecord {
-                    mzxid,
+                let node = StoredNode {
+                    stat: proto::StatPersisted {
+                        mzxid,
+                        ..Default::default()
+                    },
                     data,
-                    ..NodeRecord::default()
+                    ..StoredNode::default()
                 };
                 batch.put_node(path, &node);
             }

@@ -14,7 +14,7 @@ fn checkpoint(storage: &Storage, zxid: i64) {
     let mut checkpoint = storage.state.begin(zxid, 0).unwrap();
     for node in storage.state.durable_zxid() + 1..=zxid {
         let mut batch = CheckpointBatch::new(zxid);
-        batch.put_node(&format!("/n{node}"), &NodeRecord::default());
+        batch.put_node(&format!("/n{node}"), &StoredNode::default());
         checkpoint.put(&mut batch).unwrap();
     }
     checkpoint.finish().unwrap();

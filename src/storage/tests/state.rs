@@ -7,9 +7,9 @@ use super::*;
 #[test]
 fn reserved_batch_does_not_reallocate() {
     let data = [7; 1000];
-    let node = NodeRecord {
+    let node = StoredNode {
         data: Some(&data),
-        ..NodeRecord::default()
+        ..StoredNode::default()
     };
     let mut batch = CheckpointBatch::new(1);
     for round in 0..100 {
@@ -29,10 +29,13 @@ fn acls_sessions_and_nodes_come_back_parents_first() {
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=7, 1);
     let mut batch = CheckpointBatch::new(7);
-    let node = NodeRecord {
-        mzxid: 3,
+    let node = StoredNode {
+        stat: proto::StatPersisted {
+            mzxid: 3,
+            ..Default::default()
+        },
         data: Some(b"x"),
-        ..NodeRecord::default()
+        ..StoredNode::default()
     };
     for path in ["/a/b/c", "/a-b", "/a", "/", "/a/b"] {
         batch.put_node(path, &node);
@@ -68,7 +71,7 @@ fn unfinished_checkpoint_is_invisible_and_covered_by_log() {
     let parts = |checkpoint: &mut Checkpoint<'_>| {
         for part in ["/a", "/b"] {
             let mut batch = CheckpointBatch::new(5);
-            batch.put_node(part, &NodeRecord::default());
+            batch.put_node(part, &StoredNode::default());
             checkpoint.put(&mut batch).unwrap();
             assert!(batch.is_empty());
         }
@@ -114,9 +117,12 @@ fn last_change_to_a_key_wins() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=1, 1);
-    let node = |mzxid| NodeRecord {
-        mzxid,
-        ..NodeRecord::default()
+    let node = |mzxid| StoredNode {
+        stat: proto::StatPersisted {
+            mzxid,
+            ..Default::default()
+        },
+        ..StoredNode::default()
     };
     let mut checkpoint = storage.state.begin(1, 0).unwrap();
     let mut batch = CheckpointBatch::new(1);
@@ -193,7 +199,7 @@ fn restore_error_aborts_startup() {
             Ok(())
         }
         fn session(&mut self, _: i64, _: i32) {}
-        fn node(&mut self, _: &str, _: NodeRecord<'_>) -> Result<(), String> {
+        fn node(&mut self, _: &str, _: StoredNode<'_>) -> Result<(), String> {
             Ok(())
         }
         fn marker(&mut self, _: i64) {}

@@ -38,10 +38,13 @@ fn live(dir: &Path) -> Result<(), StorageError> {
         let zxid = storage.log.last_zxid();
         let mut batch = CheckpointBatch::new(zxid);
         for n in 1..=zxid {
-            let node = NodeRecord {
-                mzxid: n,
+            let node = StoredNode {
+                stat: proto::StatPersisted {
+                    mzxid: n,
+                    ..Default::default()
+                },
                 data: Some(b"data"),
-                ..NodeRecord::default()
+                ..StoredNode::default()
             };
             batch.put_node(&format!("/n{n}"), &node);
         }

@@ -448,13 +448,14 @@ mod tests {
     use base::child_process::in_mount_namespace;
     use base::timestamp::wall_ms;
     use config::SystemProperties;
+    use datatree::tree::stored::StoredNode;
     use pipeline::checkpoint::recovery::Restoring;
     use pipeline::checkpoint::write_aside;
     use proto::additions::identity::{MemberRecord, StandaloneRun};
     use storage::testing::SmallDisk;
     use storage::testing::golden_txns;
     use storage::view::View;
-    use storage::{CheckpointBatch, NodeRecord, group};
+    use storage::{CheckpointBatch, group};
 
     use super::restore::{Target, restore};
     use super::source::{EachTxn, Snapshot};
@@ -478,7 +479,7 @@ mod tests {
             last = *zxid;
         }
         let mut state = CheckpointBatch::new(last);
-        state.put_node("/", &NodeRecord::default());
+        state.put_node("/", &StoredNode::default());
         state.put_session(7, 4000);
         store.state.write(state).unwrap();
         config
@@ -605,7 +606,7 @@ mod tests {
             let store = storage::open(&storage_config(&config), &mut nothing).unwrap();
             let mut state = CheckpointBatch::new(store.log.last_zxid());
             for n in 0..60_000 {
-                state.put_node(&format!("/{n}"), &NodeRecord::default());
+                state.put_node(&format!("/{n}"), &StoredNode::default());
             }
             store.state.write(state).unwrap();
             drop(store);

@@ -74,7 +74,7 @@ pub fn check(
         Request::CheckNotExists(r) => {
             if let Ok(node) = ctx.node(path) {
                 ctx.allow(&node, perm::READ)?;
-                if next_version(node.version, r.version).is_ok() {
+                if next_version(node.stat.version, r.version).is_ok() {
                     return Err(ErrorCode::NODE_EXISTS);
                 }
             }
@@ -83,8 +83,8 @@ pub fn check(
         Request::CheckStat(r) => {
             let node = ctx.node(path)?;
             ctx.allow(&node, perm::READ)?;
-            next_version(node.version, r.version)?;
-            if !matches(&node.stat(), &r.stat) {
+            next_version(node.stat.version, r.version)?;
+            if !matches(&node.client_stat(), &r.stat) {
                 return Err(ErrorCode::BAD_VERSION);
             }
             0
