@@ -90,8 +90,7 @@ impl Providers {
                 self.expand_auth(entry.perms, ids, &mut fixed, &mut expanded_bytes)?;
                 continue;
             }
-            self.check_id(scheme, entry.id)?;
-            let id = entry.id.ok_or(AclError::NullId)?;
+            let id = self.check_id(scheme, entry.id)?;
             fixed.push(AclEntry::new(entry.perms, scheme, id));
         }
         if fixed.len() > ENTRIES_MAX {
@@ -127,27 +126,17 @@ impl Providers {
     }
 
     /// Checks that `id` is valid in an ACL entry of this scheme.
-    fn check_id(&self, scheme: &str, id: Option<&str>) -> Result<(), AclError> {
-        let provider = self.provider(scheme);
-        let valid = match provider {
-            None if scheme == scheme::WORLD => id.ok_or(AclError::NullId)? == super::ANYONE,
-            None | Some(Provider::Ensemble) => false,
-            Some(provider) => {
-                let id = id.ok_or(AclError::NullId)?;
-                match provider {
-                    Provider::Digest => digest::is_valid_id(id),
-                    Provider::Ip => ip::Pattern::parse(id).is_some(),
-                    Provider::X509 => x509::is_valid_name(id),
-                    Provider::Sasl => sasl::is_valid_name(id),
-                    Provider::Ensemble => false,
-                }
-            }
+    fn check_id<'a>(&self, scheme: &str, id: Option<&'a str>) -> Result<&'a str, AclError> {
+        let is_valid: fn(&str) -> bool = match self.provider(scheme) {
+            None if scheme == scheme::WORLD => |id| id == super::ANYONE,
+            None | Some(Provider::Ensemble) => return Err(AclError::Invalid),
+            Some(Provider::Digest) => digest::is_valid_id,
+            Some(Provider::Ip) => |id| ip::Pattern::parse(id).is_some(),
+            Some(Provider::X509) => x509::is_valid_name,
+            Some(Provider::Sasl) => sasl::is_valid_name,
         };
-        if valid {
-            Ok(())
-        } else {
-            Err(AclError::Invalid)
-        }
+        let id = id.ok_or(AclError::NullId)?;
+        is_valid(id).then_some(id).ok_or(AclError::Invalid)
     }
 
     /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
@@ -303,10 +292,7 @@ fn check_nulls_like_java(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
         for earlier in kept.iter().filter(|e| e.perms == entry.perms) {
             let scheme = entry.scheme.ok_or(AclError::NullId)?;
             if earlier.scheme == Some(scheme) {
-                known = entry
-                    .id
-                    .ok_or(AclError::NullId)
-                    .map(|id| earlier.id == Some(id))?;
+                known = earlier.id == Some(entry.id.ok_or(AclError::NullId)?);
                 if known {
                     break;
                 }

@@ -63,10 +63,7 @@ impl Id {
 
     /// Converts an identity sent by a learner. Null is treated as empty.
     pub fn from_wire(id: &proto::Id<'_>) -> Self {
-        Id::new(
-            id.scheme.as_str().unwrap_or_default(),
-            id.id.as_str().unwrap_or_default(),
-        )
+        Id::new(id.scheme.or_empty(), id.id.or_empty())
     }
 
     pub fn to_wire(&self) -> proto::Id<'_> {
@@ -363,15 +360,11 @@ impl Providers {
         if schemes.is_empty() {
             return Err(AuthConfigError::NoEnforcedScheme);
         }
-        for scheme in schemes {
-            let scheme = scheme.as_ref();
-            if !self.has_scheme(scheme) {
-                return Err(AuthConfigError::EnforcedSchemeUnavailable(
-                    scheme.to_owned(),
-                ));
-            }
+        let mut schemes = schemes.iter().map(S::as_ref);
+        match schemes.find(|scheme| !self.has_scheme(scheme)) {
+            Some(scheme) => Err(AuthConfigError::EnforcedSchemeUnavailable(scheme.into())),
+            None => Ok(()),
         }
-        Ok(())
     }
 }
 

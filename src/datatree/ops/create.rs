@@ -1,8 +1,8 @@
 //! create, create2, createContainer and createTTL, as single requests and in a multi.
 
 use jute::{Buffer, Text};
-use proto::client::{CreateRequest, CreateTtlRequest};
-use proto::txn::{CreateContainerTxn, CreateTtlTxn, CreateTxn, CreateTxnV0};
+use proto::client::CreateRequest;
+use proto::txn::CreateTxnV0;
 use proto::{Acl, ErrorCode, OpCode};
 
 use super::apply_context::{Applied, Apply};
@@ -13,41 +13,10 @@ use crate::auth::{self, perm};
 use crate::tree::acl::{self, AclList};
 use crate::tree::{CreateError, Kind, NewNode, TTL_MS_MAX, path, usage};
 
-/// The four create requests as one type.
-pub(super) struct Request<'a> {
-    pub path: &'a Text<'a>,
-    pub data: &'a Buffer<'a>,
-    pub acl: Option<&'a Vec<Acl<'a>>>,
-    pub flags: i32,
-    /// -1 if the request has none.
-    pub ttl: i64,
-}
-
-impl<'a> From<&'a CreateRequest<'_>> for Request<'a> {
-    fn from(r: &'a CreateRequest<'_>) -> Self {
-        Request {
-            path: &r.path,
-            data: &r.data,
-            acl: r.acl.as_ref(),
-            flags: r.flags,
-            ttl: -1,
-        }
-    }
-}
-
-impl<'a> From<&'a CreateTtlRequest<'_>> for Request<'a> {
-    fn from(r: &'a CreateTtlRequest<'_>) -> Self {
-        Request {
-            path: &r.path,
-            data: &r.data,
-            acl: r.acl.as_ref(),
-            flags: r.flags,
-            ttl: r.ttl,
-        }
-    }
-}
-
 pub(super) const FLAG_CONTAINER: i32 = 4;
+
+/// The TTL of a request that has none.
+pub(super) const NO_TTL: i64 = -1;
 
 /// Per-session limits on ephemerals. One transaction deletes all of them, and blocks other requests meanwhile. A Java
 /// ensemble fails earlier: the transaction lists every path, and exceeds the size that the members accept.
@@ -86,35 +55,17 @@ fn is_sequential(flags: i32) -> bool {
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     op: OpCode,
-    request: &Request<'_>,
+    request: &CreateRequest<'_>,
+    ttl: i64,
     out: &mut Vec<u8>,
 ) -> Result<OpCode, ErrorCode> {
     let flags = request.flags;
-    if !is_known_flag(flags) {
-        return Err(ErrorCode::BAD_ARGUMENTS);
-    }
-    if is_ttl_flag(flags) && !ctx.rules.extended_types {
-        return Err(ErrorCode::UNIMPLEMENTED);
-    }
-    let ttl_is_valid = if is_ttl_flag(flags) {
-        (1..=TTL_MS_MAX).contains(&request.ttl)
-    } else {
-        request.ttl < 0
-    };
-    // Java accepts a negative TTL with a non-TTL flag, and then fails when applying the transaction.
-    if !ttl_is_valid || (op == OpCode::CREATE_TTL && !is_ttl_flag(flags)) {
-        return Err(ErrorCode::BAD_ARGUMENTS);
-    }
-    if is_ephemeral(flags) {
-        ctx.check_owner()?;
-    } else {
-        ctx.check_session()?;
-    }
-    let path = required(request.path)?;
+    check_mode(ctx, op, flags, ttl)?;
+    let path = required(&request.path)?;
     if !path::has_parent(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
-    let acl = ctx.fix_up(request.acl)?;
+    let acl = ctx.fix_up(request.acl.as_ref())?;
     let (parent_path, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
     let mut parent = ctx.node(parent_path)?;
     ctx.allow(&parent, perm::CREATE)?;
@@ -149,32 +100,20 @@ pub(super) fn check(
 
     let kind = match op {
         OpCode::CREATE_CONTAINER => Kind::Container,
-        OpCode::CREATE_TTL => Kind::Ttl(request.ttl),
+        OpCode::CREATE_TTL => Kind::Ttl(ttl),
         _ if is_ephemeral(flags) => Kind::Ephemeral(ctx.session.0),
         _ => Kind::Persistent,
     };
-    let parent_cversion = parent.stat.cversion.wrapping_add(1);
-    put(out, &Text::from(path));
-    put(out, request.data);
-    put_acl(out, &acl);
-    match op {
-        OpCode::CREATE_CONTAINER => put(out, &parent_cversion),
-        OpCode::CREATE_TTL => {
-            put(out, &parent_cversion);
-            put(out, &request.ttl);
-        }
-        _ => {
-            put(out, &is_ephemeral(flags));
-            put(out, &parent_cversion);
-        }
-    }
     let mut bytes = ctx.tree.new_acl_bytes(&acl);
     if parent.stat.cversion == 0 {
         bytes += usage::dir_bytes(parent_path.len());
     }
-    parent.stat.cversion = parent_cversion;
+    parent.stat.cversion = parent.stat.cversion.wrapping_add(1);
     parent.stat.pzxid = ctx.zxid;
     parent.children += 1;
+    put(out, &(path, &request.data));
+    put_acl(out, &acl);
+    put_kind(out, kind, parent.stat.cversion);
     ctx.record_change(parent_path, parent, Effect::StatFields);
     let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);
     bytes += node.memory_bytes(path);
@@ -183,23 +122,42 @@ pub(super) fn check(
     Ok(op)
 }
 
-/// Logs from before 3.4 lack the trailing parent cversion.
-pub(super) fn read_create<'a>(
-    op: OpCode,
-    body: &mut &'a [u8],
-) -> Result<CreateTxn<'a>, jute::Error> {
-    let before = *body;
-    match jute::read(body) {
-        Err(jute::Error::UnexpectedEnd) if op == OpCode::CREATE => {
-            *body = before;
-            jute::read::<CreateTxnV0<'a>>(body).map(CreateTxn::from)
-        }
-        txn => txn,
+/// Checks that the flags and the TTL fit together, and that the session may create such a znode.
+fn check_mode(ctx: &WriteContext<'_>, op: OpCode, flags: i32, ttl: i64) -> Result<(), ErrorCode> {
+    if !is_known_flag(flags) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    if is_ttl_flag(flags) && !ctx.rules.extended_types {
+        return Err(ErrorCode::UNIMPLEMENTED);
+    }
+    let ttl_is_valid = if is_ttl_flag(flags) {
+        (1..=TTL_MS_MAX).contains(&ttl)
+    } else {
+        ttl < 0
+    };
+    // Java accepts a negative TTL with a non-TTL flag, and then fails when applying the transaction.
+    if !ttl_is_valid || (op == OpCode::CREATE_TTL && !is_ttl_flag(flags)) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    if is_ephemeral(flags) {
+        ctx.check_owner()
+    } else {
+        ctx.check_session()
+    }
+}
+
+/// Writes the fields that follow the ACL, in which the create transactions differ.
+fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
+    match kind {
+        Kind::Container => put(out, &parent_cversion),
+        Kind::Ttl(ttl) => put(out, &(parent_cversion, ttl)),
+        Kind::Ephemeral(_) => put(out, &(true, parent_cversion)),
+        Kind::Persistent => put(out, &(false, parent_cversion)),
     }
 }
 
 /// All create transactions as one type.
-struct New<'a> {
+pub(super) struct New<'a> {
     path: Text<'a>,
     data: Buffer<'a>,
     acl: Option<Vec<Acl<'a>>>,
@@ -207,47 +165,41 @@ struct New<'a> {
     parent_cversion: i32,
 }
 
+/// Reads any create transaction of this session.
+pub(super) fn read<'a>(
+    op: OpCode,
+    session: i64,
+    body: &mut &'a [u8],
+) -> Result<New<'a>, jute::Error> {
+    let (path, data, acl) = jute::read(body)?;
+    let has_flag = matches!(op, OpCode::CREATE | OpCode::CREATE2);
+    let is_ephemeral = has_flag && jute::read::<bool>(body)?;
+    let parent_cversion = match jute::read(body) {
+        // Logs from before 3.4 lack the trailing parent cversion.
+        Err(_) if op == OpCode::CREATE => CreateTxnV0::PARENT_C_VERSION,
+        cversion => cversion?,
+    };
+    let kind = match op {
+        OpCode::CREATE_CONTAINER => Kind::Container,
+        OpCode::CREATE_TTL => Kind::Ttl(jute::read::<i64>(body)? & TTL_MS_MAX),
+        _ if is_ephemeral => Kind::Ephemeral(session),
+        _ => Kind::Persistent,
+    };
+    Ok(New {
+        path,
+        data,
+        acl,
+        kind,
+        parent_cversion,
+    })
+}
+
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl ChangeListener>,
     op: OpCode,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
-    let new = match op {
-        OpCode::CREATE_CONTAINER => {
-            let txn: CreateContainerTxn<'a> = jute::read(body)?;
-            New {
-                path: txn.path,
-                data: txn.data,
-                acl: txn.acl,
-                kind: Kind::Container,
-                parent_cversion: txn.parent_c_version,
-            }
-        }
-        OpCode::CREATE_TTL => {
-            let txn: CreateTtlTxn<'a> = jute::read(body)?;
-            New {
-                path: txn.path,
-                data: txn.data,
-                acl: txn.acl,
-                kind: Kind::Ttl(txn.ttl & TTL_MS_MAX),
-                parent_cversion: txn.parent_c_version,
-            }
-        }
-        _ => {
-            let txn = read_create(op, body)?;
-            New {
-                path: txn.path,
-                data: txn.data,
-                acl: txn.acl,
-                kind: if txn.ephemeral {
-                    Kind::Ephemeral(cx.session.0)
-                } else {
-                    Kind::Persistent
-                },
-                parent_cversion: txn.parent_c_version,
-            }
-        }
-    };
+    let new = read(op, cx.session.0, body)?;
     let acl = match new.acl.as_deref() {
         Some([only]) if super::write_context::is_open(only) => cx.tree.open_acl(),
         list => AclList::from_iter(list.unwrap_or_default().iter().map(acl::from_wire)),
@@ -269,11 +221,11 @@ pub(super) fn apply<'a>(
             // The tree comes from a fuzzy snapshot, and holds a later version of this znode or a later znode with the
             // same path. Recreate the znode: the later transactions will be replayed, and expect its original state.
             let again = node(acl);
-            let made = match cx.delete(path) {
-                Ok(()) => cx.tree.create(again).ok(),
-                Err(_) => None,
-            };
-            match made {
+            match cx
+                .delete(path)
+                .ok()
+                .and_then(|()| cx.tree.create(again).ok())
+            {
                 Some(id) => id,
                 None => return Ok(Applied::Error(ErrorCode::NODE_EXISTS)),
             }

@@ -20,27 +20,33 @@ pub fn refusal(
     mut body: &[u8],
 ) -> Option<ErrorCode> {
     let body = &mut body;
+    let of_list = |requested: Option<&Vec<Acl<'_>>>| {
+        let error = fix_up(tree, rules, ids, requested).err();
+        error.filter(|code| *code == ErrorCode::INVALID_ACL)
+    };
+    let of_node = |path: &str, perm| {
+        let may = rules.providers.check(tree.acl(tree.get(path)?), perm, ids);
+        (!may).then_some(ErrorCode::NO_AUTH)
+    };
     match op {
         Write::Create | Write::Create2 => {
             let request: CreateRequest<'_> = jute::read(body).ok()?;
             let (parent, _) = path::split(request.path.or_empty())?;
-            of_list(tree, rules, ids, request.acl.as_ref())
-                .or_else(|| of_node(tree, rules, ids, parent, perm::CREATE))
+            of_list(request.acl.as_ref()).or_else(|| of_node(parent, perm::CREATE))
         }
         Write::Delete => {
             let request: DeleteRequest<'_> = jute::read(body).ok()?;
             let (parent, _) = path::split(request.path.or_empty())?;
-            of_node(tree, rules, ids, parent, perm::DELETE)
+            of_node(parent, perm::DELETE)
         }
         Write::SetData => {
             let request: SetDataRequest<'_> = jute::read(body).ok()?;
-            of_node(tree, rules, ids, request.path.or_empty(), perm::WRITE)
+            of_node(request.path.or_empty(), perm::WRITE)
         }
         Write::SetAcl => {
             let request: SetAclRequest<'_> = jute::read(body).ok()?;
             let path = request.path.or_empty();
-            of_list(tree, rules, ids, request.acl.as_ref())
-                .or_else(|| of_node(tree, rules, ids, path, perm::ADMIN))
+            of_list(request.acl.as_ref()).or_else(|| of_node(path, perm::ADMIN))
         }
         Write::CreateContainer
         | Write::CreateTtl
@@ -56,22 +62,4 @@ pub fn refusal(
         | Write::CloseSession
         | Write::Unknown => None,
     }
-}
-
-fn of_list(
-    tree: &Tree,
-    rules: &Rules,
-    ids: &[Id],
-    requested: Option<&Vec<Acl<'_>>>,
-) -> Option<ErrorCode> {
-    // Only an invalid ACL is rejected here. The leader reports all other errors.
-    fix_up(tree, rules, ids, requested)
-        .err()
-        .filter(|code| *code == ErrorCode::INVALID_ACL)
-}
-
-fn of_node(tree: &Tree, rules: &Rules, ids: &[Id], path: &str, perm: i32) -> Option<ErrorCode> {
-    let node = tree.get(path)?;
-    let may = rules.providers.check(tree.acl(node), perm, ids);
-    (!may).then_some(ErrorCode::NO_AUTH)
 }

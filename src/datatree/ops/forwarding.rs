@@ -58,10 +58,9 @@ impl Forwarding {
 
 fn of_part(part: &Request<'_>, ids: &[Id]) -> usize {
     match part {
-        Request::Create(_, r) | Request::Extended(keeper::Request::CreateIfNotExists(r)) => {
+        Request::Create(_, r, _) | Request::Extended(keeper::Request::CreateIfNotExists(r)) => {
             expanded(r.acl.as_deref(), ids)
         }
-        Request::CreateTtl(_, r) => expanded(r.acl.as_deref(), ids),
         Request::Extended(keeper::Request::RemoveRecursive(_)) => REMOVAL_WEIGHT,
         Request::Delete(_) | Request::SetData(_) | Request::Check(_) | Request::Extended(_) => 0,
     }

@@ -37,15 +37,11 @@ pub fn needs_global_session(op: Write, body: &[u8]) -> bool {
 }
 
 fn makes_ephemeral(request: &Request<'_>) -> bool {
-    let (op, flags) = match request {
-        Request::Create(op, create) => (*op, create.flags),
-        Request::CreateTtl(op, create) => (*op, create.flags),
-        Request::Extended(keeper::Request::CreateIfNotExists(create)) => {
-            (OpCode::CREATE, create.flags)
+    match request {
+        Request::Create(OpCode::CREATE | OpCode::CREATE2, create, _)
+        | Request::Extended(keeper::Request::CreateIfNotExists(create)) => {
+            is_ephemeral(create.flags)
         }
-        Request::Delete(_) | Request::SetData(_) | Request::Check(_) | Request::Extended(_) => {
-            return false;
-        }
-    };
-    matches!(op, OpCode::CREATE | OpCode::CREATE2) && is_ephemeral(flags)
+        _ => false,
+    }
 }

@@ -206,6 +206,21 @@ pub fn put<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, record: &T) {
     }
 }
 
+/// Serializes a server-generated record.
+pub fn encoded(record: &impl serde::Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    put(&mut bytes, record);
+    bytes
+}
+
+/// Appends a server-generated record, preceded by its length.
+pub fn put_frame(out: &mut Vec<u8>, record: &impl serde::Serialize) {
+    let start = out.len();
+    put(out, &(0i32, record));
+    let len = (out.len() - start - 4) as u32;
+    out[start..start + 4].copy_from_slice(&len.to_be_bytes());
+}
+
 /// Unwraps a path or other string that must not be null.
 pub(crate) fn required<'a>(text: &'a jute::Text<'_>) -> Result<&'a str, ErrorCode> {
     text.as_str().ok_or(ErrorCode::MARSHALLING_ERROR)

@@ -2,14 +2,15 @@
 
 use jute::Text;
 use proto::client::{
-    CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, GetChildrenRequest,
-    GetDataRequest, MultiHeader, RemoveRecursiveRequest, SetDataRequest,
+    CheckVersionRequest, CreateRequest, DeleteRequest, GetChildrenRequest, GetDataRequest,
+    MultiHeader, SetDataRequest,
 };
 use proto::txn::{ErrorTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
 
 use super::apply::apply_one;
 use super::apply_context::{Applied, Apply};
+use super::create::NO_TTL;
 use super::write_context::{Refusal, WriteContext};
 use super::{
     ChangeListener, LIMIT_EXCEEDED, check_version, create, delete, keeper, leading_path, put,
@@ -17,8 +18,8 @@ use super::{
 };
 
 pub(super) enum Request<'a> {
-    Create(OpCode, CreateRequest<'a>),
-    CreateTtl(OpCode, CreateTtlRequest<'a>),
+    /// The number is the TTL.
+    Create(OpCode, CreateRequest<'a>, i64),
     Delete(DeleteRequest<'a>),
     SetData(SetDataRequest<'a>),
     Check(CheckVersionRequest<'a>),
@@ -28,8 +29,7 @@ pub(super) enum Request<'a> {
 impl Request<'_> {
     fn path(&self) -> &Text<'_> {
         match self {
-            Request::Create(_, r) => &r.path,
-            Request::CreateTtl(_, r) => &r.path,
+            Request::Create(_, r, _) => &r.path,
             Request::Delete(r) => &r.path,
             Request::SetData(r) => &r.path,
             Request::Check(r) => &r.path,
@@ -79,24 +79,20 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Re
                 if create::is_ttl_flag(request.flags) {
                     return Err(Refusal::Undecodable);
                 }
-                let container = request.flags == create::FLAG_CONTAINER;
-                Request::Create(
-                    if container {
-                        OpCode::CREATE_CONTAINER
-                    } else {
-                        header.op
-                    },
-                    request,
-                )
-            }
-            OpCode::CREATE_TTL => {
-                let request: CreateTtlRequest<'_> = jute::read(&mut rest)?;
                 let op = match request.flags {
                     create::FLAG_CONTAINER => OpCode::CREATE_CONTAINER,
-                    flags if create::is_ttl_flag(flags) => OpCode::CREATE_TTL,
-                    _ => OpCode::CREATE,
+                    _ => header.op,
                 };
-                Request::CreateTtl(op, request)
+                Request::Create(op, request, NO_TTL)
+            }
+            OpCode::CREATE_TTL => {
+                let (request, ttl): (CreateRequest<'_>, i64) = jute::read(&mut rest)?;
+                let (op, ttl) = match request.flags {
+                    create::FLAG_CONTAINER => (OpCode::CREATE_CONTAINER, NO_TTL),
+                    flags if create::is_ttl_flag(flags) => (OpCode::CREATE_TTL, ttl),
+                    _ => (OpCode::CREATE, NO_TTL),
+                };
+                Request::Create(op, request, ttl)
             }
             OpCode::DELETE => Request::Delete(jute::read(&mut rest)?),
             OpCode::SET_DATA => Request::SetData(jute::read(&mut rest)?),
@@ -120,26 +116,21 @@ pub(super) fn is_extended(requests: &[Request<'_>]) -> bool {
 }
 
 /// Whether a multi can only free space: all its operations are deletes or checks.
-pub fn only_deletes(body: &[u8]) -> bool {
-    let mut rest = body;
-    loop {
-        let part = match jute::read::<MultiHeader>(&mut rest) {
-            Ok(header) if header.done => return true,
-            Ok(header) if matches!(header.op, OpCode::DELETE | OpCode::TRY_REMOVE) => {
-                jute::read::<DeleteRequest<'_>>(&mut rest).map(drop)
-            }
-            Ok(header) if header.op == OpCode::REMOVE_RECURSIVE => {
-                jute::read::<RemoveRecursiveRequest<'_>>(&mut rest).map(drop)
-            }
-            Ok(header) if header.op == OpCode::CHECK => {
-                jute::read::<CheckVersionRequest<'_>>(&mut rest).map(drop)
-            }
-            _ => return false,
-        };
-        if part.is_err() {
-            return false;
+pub fn only_deletes(mut body: &[u8]) -> bool {
+    while let Ok(MultiHeader { op, done, .. }) = jute::read(&mut body) {
+        let frees = matches!(
+            op,
+            OpCode::DELETE | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE
+        );
+        // Each of these records is a path and a number.
+        if done
+            || !(frees || op == OpCode::CHECK)
+            || jute::read::<DeleteRequest<'_>>(&mut body).is_err()
+        {
+            return done;
         }
     }
+    false
 }
 
 /// `None` if the operation is not a read.
@@ -259,14 +250,7 @@ fn check_one(
         return keeper::check(ctx, request, bytes_before, out);
     }
     put_part(out, |out| match request {
-        Request::Create(op, r) => create::check(ctx, *op, &create::Request::from(r), out),
-        Request::CreateTtl(op, r) => {
-            let mut parts = create::Request::from(r);
-            if *op != OpCode::CREATE_TTL {
-                parts.ttl = -1;
-            }
-            create::check(ctx, *op, &parts, out)
-        }
+        Request::Create(op, r, ttl) => create::check(ctx, *op, r, *ttl, out),
         Request::Delete(r) => delete::check(ctx, r, out),
         Request::SetData(r) => set_data::check(ctx, r, out),
         Request::Check(r) => check_version::check(ctx, r, out),

@@ -146,14 +146,9 @@ pub(super) fn restore_marks(tree: &mut Tree) {
     let Some(root) = tree.find(crate::tree::quota::QUOTA_ROOT) else {
         return;
     };
-    let mut marks: Vec<NodeId> = Vec::new();
-    tree.walk(root, &mut |id, node| {
-        if node.name() == crate::tree::quota::LIMITS_NODE {
-            marks.push(id);
-        }
-    });
-    for id in marks {
-        let path = tree.path_of(id);
+    let is_limits = |id: &NodeId| tree.node(*id).name() == crate::tree::quota::LIMITS_NODE;
+    let paths = Vec::from_iter(tree.from(root).filter(is_limits).map(|id| tree.path_of(id)));
+    for path in paths {
         if let Some(limited) = limited_path(&path) {
             tree.quotas.mark(limited);
         }

@@ -40,13 +40,8 @@ pub(super) fn apply<'a>(
     let Some(id) = cx.tree.find(txn.path.or_empty()) else {
         return Ok(Applied::Error(ErrorCode::NO_NODE));
     };
-    let acl = AclList::from_iter(
-        txn.acl
-            .as_deref()
-            .unwrap_or_default()
-            .iter()
-            .map(acl::from_wire),
-    );
+    let entries = txn.acl.unwrap_or_default();
+    let acl = AclList::from_iter(entries.iter().map(acl::from_wire));
     cx.tree.set_acl(id, acl, txn.version);
     Ok(Applied::Stat(cx.tree.stat(cx.tree.node(id))))
 }

@@ -7,10 +7,7 @@
 use base::ids::Zxid;
 use jute::Error;
 use proto::OpCode;
-use proto::txn::{
-    CreateContainerTxn, CreateSessionTxn, CreateTtlTxn, DeleteTxn, ErrorTxn, SetAclTxn, SetDataTxn,
-    TxnHeader,
-};
+use proto::txn::{CreateSessionTxn, DeleteTxn, ErrorTxn, SetAclTxn, SetDataTxn, TxnHeader};
 use serde::Deserialize;
 use serde::de::Error as _;
 
@@ -40,9 +37,9 @@ pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
 
 pub(super) fn record(op: OpCode, body: &mut &[u8]) -> Result<(), Error> {
     match op {
-        OpCode::CREATE | OpCode::CREATE2 => create::read_create(op, body).map(|_| ()),
-        OpCode::CREATE_CONTAINER => read::<CreateContainerTxn<'_>>(body),
-        OpCode::CREATE_TTL => read::<CreateTtlTxn<'_>>(body),
+        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
+            create::read(op, 0, body).map(drop)
+        }
         OpCode::DELETE | OpCode::DELETE_CONTAINER => read::<DeleteTxn<'_>>(body),
         OpCode::SET_DATA | OpCode::RECONFIG => read::<SetDataTxn<'_>>(body),
         OpCode::SET_ACL => read::<SetAclTxn<'_>>(body),

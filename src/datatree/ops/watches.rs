@@ -4,7 +4,7 @@ use jute::Text;
 use proto::client::{ReplyHeader, SetWatches2, WatcherEvent};
 use proto::{ErrorCode, EventType, KeeperState};
 
-use super::put;
+use super::put_frame;
 use super::read_context::ReadContext;
 use crate::tree::Node;
 use crate::tree::watch::Modes;
@@ -22,14 +22,7 @@ pub(super) fn add(ctx: &mut ReadContext<'_>, path: &str, mode: i32) -> Result<()
 }
 
 pub(super) fn remove(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result<(), ErrorCode> {
-    let modes = match kind {
-        1 => Modes::CHILD,
-        2 => Modes::DATA,
-        3 => Modes::ANY,
-        4 => Modes::PERSISTENT,
-        5 => Modes::RECURSIVE,
-        _ => return Err(ErrorCode::MARSHALLING_ERROR),
-    };
+    let modes = modes_of(kind, Modes::PERSISTENT)?;
     let mut removed = false;
     let conn = ctx.conn;
     ctx.watches
@@ -42,14 +35,7 @@ pub(super) fn remove(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result
 }
 
 pub(super) fn check(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result<(), ErrorCode> {
-    let modes = match kind {
-        1 => Modes::CHILD,
-        2 => Modes::DATA,
-        3 => Modes::ANY,
-        4 => Modes::DATA_PERSISTENT,
-        5 => Modes::RECURSIVE,
-        _ => return Err(ErrorCode::MARSHALLING_ERROR),
-    };
+    let modes = modes_of(kind, Modes::DATA_PERSISTENT)?;
     let mut found = false;
     let conn = ctx.conn;
     ctx.watches.with(&mut |w| found = w.has(conn, path, modes));
@@ -57,6 +43,18 @@ pub(super) fn check(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result<
         Ok(())
     } else {
         Err(ErrorCode::NO_WATCHER)
+    }
+}
+
+/// The modes that Java's `WatcherType` stands for.
+fn modes_of(kind: i32, persistent: Modes) -> Result<Modes, ErrorCode> {
+    match kind {
+        1 => Ok(Modes::CHILD),
+        2 => Ok(Modes::DATA),
+        3 => Ok(Modes::ANY),
+        4 => Ok(persistent),
+        5 => Ok(Modes::RECURSIVE),
+        _ => Err(ErrorCode::MARSHALLING_ERROR),
     }
 }
 
@@ -127,24 +125,8 @@ fn catch_up(events: &mut Vec<u8>, kind: EventType, path: &str) {
 
 /// Appends a framed watch notification.
 pub fn put_event(out: &mut Vec<u8>, zxid: i64, kind: EventType, path: &str) {
-    let start = out.len();
-    put(out, &0i32);
-    put(
-        out,
-        &ReplyHeader {
-            xid: base::ids::Xid::NOTIFICATION.0,
-            zxid,
-            err: ErrorCode::OK,
-        },
-    );
-    put(
-        out,
-        &WatcherEvent {
-            kind,
-            state: KeeperState::SYNC_CONNECTED,
-            path: Text::from(path),
-        },
-    );
-    let len = (out.len() - start - 4) as u32;
-    out[start..start + 4].copy_from_slice(&len.to_be_bytes());
+    let (xid, err) = (base::ids::Xid::NOTIFICATION.0, ErrorCode::OK);
+    let (state, path) = (KeeperState::SYNC_CONNECTED, Text::from(path));
+    let event = WatcherEvent { kind, state, path };
+    put_frame(out, &(ReplyHeader { xid, zxid, err }, event));
 }

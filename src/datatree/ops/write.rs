@@ -1,11 +1,9 @@
 //! Turns writes into transactions: the bytes that are logged, proposed and applied.
 
-use proto::client::{
-    CreateRequest, CreateTtlRequest, DeleteRequest, ReconfigRequest, SetAclRequest, SetDataRequest,
-};
 use proto::txn::{ErrorTxn, TxnDigest, TxnHeader};
 use proto::{ErrorCode, OpCode};
 
+use super::create::NO_TTL;
 use super::write_context::{DIGEST_BYTES, Refusal, WriteContext};
 use super::{
     LIMIT_EXCEEDED, Write, close_session, create, create_session, delete, keeper, multi, put,
@@ -99,49 +97,26 @@ fn check(
     out: &mut Vec<u8>,
     is_extended: &mut bool,
 ) -> Result<OpCode, Refusal> {
-    match op {
+    let checked = match op {
         Write::Create | Write::Create2 | Write::CreateContainer => {
-            let request: CreateRequest<'_> = jute::from_slice(body)?;
-            Ok(create::check(
-                ctx,
-                op.code(),
-                &create::Request::from(&request),
-                out,
-            )?)
+            create::check(ctx, op.code(), &jute::from_slice(body)?, NO_TTL, out)
         }
         Write::CreateTtl => {
-            let request: CreateTtlRequest<'_> = jute::from_slice(body)?;
-            Ok(create::check(
-                ctx,
-                op.code(),
-                &create::Request::from(&request),
-                out,
-            )?)
+            let (request, ttl) = jute::from_slice(body)?;
+            create::check(ctx, op.code(), &request, ttl, out)
         }
-        Write::Delete => {
-            let request: DeleteRequest<'_> = jute::from_slice(body)?;
-            Ok(delete::check(ctx, &request, out)?)
-        }
-        Write::DeleteContainer => Ok(delete::check_container(ctx, body, out)?),
-        Write::SetData => {
-            let request: SetDataRequest<'_> = jute::from_slice(body)?;
-            Ok(set_data::check(ctx, &request, out)?)
-        }
-        Write::SetAcl => {
-            let request: SetAclRequest<'_> = jute::from_slice(body)?;
-            Ok(set_acl::check(ctx, &request, out)?)
-        }
+        Write::Delete => delete::check(ctx, &jute::from_slice(body)?, out),
+        Write::DeleteContainer => delete::check_container(ctx, body, out),
+        Write::SetData => set_data::check(ctx, &jute::from_slice(body)?, out),
+        Write::SetAcl => set_acl::check(ctx, &jute::from_slice(body)?, out),
         Write::Multi => {
             let request = multi::decode(body, ctx.rules.extensions.are_served())?;
             *is_extended = multi::is_extended(&request);
-            Ok(multi::check(ctx, &request, out)?)
+            multi::check(ctx, &request, out)
         }
-        Write::Reconfig => {
-            let request: ReconfigRequest<'_> = jute::from_slice(body)?;
-            Ok(reconfig::check(ctx, &request, out)?)
-        }
-        Write::CreateSession => Ok(create_session::check(body, out)?),
-        Write::CloseSession => Ok(close_session::check(ctx, out)?),
+        Write::Reconfig => reconfig::check(ctx, &jute::from_slice(body)?, out),
+        Write::CreateSession => create_session::check(body, out),
+        Write::CloseSession => close_session::check(ctx, out),
         Write::CheckNotExists
         | Write::CreateIfNotExists
         | Write::RemoveRecursive
@@ -150,8 +125,9 @@ fn check(
             let request = keeper::Request::read(op.code(), &mut { body })?;
             *is_extended = true;
             let request = request.ok_or(Refusal::Undecodable)?;
-            Ok(multi::check_as_multi(ctx, &request, out)?)
+            multi::check_as_multi(ctx, &request, out)
         }
-        Write::Unknown => Err(Refusal::Code(ErrorCode::UNIMPLEMENTED)),
-    }
+        Write::Unknown => Err(ErrorCode::UNIMPLEMENTED),
+    };
+    Ok(checked?)
 }

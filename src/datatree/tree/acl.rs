@@ -93,10 +93,7 @@ impl AclTable {
     }
 
     pub fn find(&self, id: u32) -> Option<&AclList> {
-        self.slots
-            .get(id as usize)
-            .and_then(|s| s.as_ref())
-            .map(|s| &s.list)
+        Some(&self.slots.get(id as usize)?.as_ref()?.list)
     }
 
     pub(super) fn has_one_node(&self, id: u32) -> bool {
@@ -217,14 +214,6 @@ impl AclTable {
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
-
-    pub fn len(&self) -> usize {
-        self.by_list.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        false
-    }
 }
 
 /// An ACL's slot, index entry and reference counts.
@@ -247,12 +236,12 @@ mod tests {
     fn acl_id_is_stable_while_referenced() {
         let mut table = AclTable::default();
         let (a, b) = (table.take(list("a")), table.take(list("b")));
-        assert_eq!((table.take(list("a")), table.len()), (a, 3));
+        assert_eq!((table.take(list("a")), table.by_list.len()), (a, 3));
         table.release(a);
         assert_eq!(table.take(list("a")), a);
         table.release(a);
         table.release(a);
-        assert_eq!((table.find(a), table.len()), (None, 2));
+        assert_eq!((table.find(a), table.by_list.len()), (None, 2));
         assert_eq!(table.take(list("c")), a);
         assert_eq!(table.take(list("b")), b);
     }
@@ -279,6 +268,6 @@ mod tests {
         assert_eq!(table.take(list("a")), 2);
         table.release(2);
         table.release(2);
-        assert_eq!(table.len(), 1);
+        assert_eq!(table.by_list.len(), 1);
     }
 }

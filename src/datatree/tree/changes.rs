@@ -106,13 +106,6 @@ pub struct Image {
     generation: usize,
 }
 
-impl Image {
-    /// The number of nodes processed so far, and the total.
-    pub fn progress(&self) -> (usize, usize) {
-        (self.taken, self.nodes.len())
-    }
-}
-
 impl Tree {
     /// The number of changes that a checkpoint starting now would write.
     pub fn change_count(&self) -> usize {

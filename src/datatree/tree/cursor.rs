@@ -55,9 +55,7 @@ impl Cursor {
                 let node = tree.slab.get(id);
                 path.clear();
                 if id != NodeId::ROOT {
-                    path.push_str(tree.dir(node.parent).map_or("", |dir| &*dir.path));
-                    path.push('/');
-                    path.push_str(node.name());
+                    tree.path_into(id, &mut path);
                 }
                 more = visit(&path, node);
             }

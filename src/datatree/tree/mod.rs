@@ -23,8 +23,6 @@ pub mod usage;
 pub mod value;
 pub mod watch;
 
-use std::sync::OnceLock;
-
 use acl::{AclList, AclTable};
 use base::hashing::RandomState;
 use base::ids::{SessionId, Zxid};
@@ -42,10 +40,6 @@ use quota::QuotaIndex;
 
 type Set<T> = HashSet<T, RandomState>;
 type Map<K, V> = HashMap<K, V, RandomState>;
-
-/// The node does not exist.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Missing;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum CreateError {
@@ -110,35 +104,7 @@ impl Tree {
     /// The initial tree: the root and the reserved nodes.
     pub fn new(extended_types: bool) -> Tree {
         let mut tree = Tree::bare(extended_types);
-        let config_acl: AclList =
-            std::sync::Arc::from([crate::auth::AclEntry::world(crate::auth::perm::READ)]);
-        for (path, acl) in [
-            ("/zookeeper", tree.open_acl()),
-            (quota::QUOTA_ROOT, tree.open_acl()),
-            (path::CONFIG, config_acl),
-        ] {
-            let node = NewNode {
-                path,
-                data: Some(b""),
-                acl,
-                kind: Kind::Persistent,
-                parent_cversion: -1,
-                zxid: 0,
-                time: 0,
-            };
-            match tree.create(node) {
-                Ok(id) if path == path::CONFIG => tree.slab.get_mut(id).aversion = -1,
-                Ok(_) => {}
-                Err(e) => panic!("a new tree has no room for {path}: {e:?}"),
-            }
-        }
-        // Java's constructor bumps no cversion for the reserved nodes.
-        tree.dir_mut(NodeId::ROOT).cversion = 0;
-        tree.rehash(NodeId::ROOT);
-        if let Some(id) = tree.find("/zookeeper") {
-            tree.dir_mut(id).cversion = 0;
-            tree.rehash(id);
-        }
+        tree.add_reserved();
         tree
     }
 
@@ -170,16 +136,7 @@ impl Tree {
     /// A tree with only the root, for loading a stored tree into.
     pub fn bare(extended_types: bool) -> Tree {
         let mut root = Node::new("", Some(b""));
-        root.dir = Some(Box::new(Dir {
-            path: "".into(),
-            first: NodeId::NONE,
-            count: 0,
-            name_bytes: 0,
-            cversion: 0,
-            pzxid: 0,
-            below: Descendants::default(),
-            listing: OnceLock::new(),
-        }));
+        root.dir = Some(Dir::empty(String::new(), 0));
         let mut tree = Tree {
             slab: Slab::default(),
             index: PathIndex::default(),
@@ -517,12 +474,7 @@ impl Tree {
 
     pub fn create(&mut self, new: NewNode<'_>) -> Result<NodeId, CreateError> {
         let (parent_path, name) = path::split(new.path).ok_or(CreateError::NoParent)?;
-        let parent = if parent_path.is_empty() {
-            Some(NodeId::ROOT)
-        } else {
-            self.find(parent_path)
-        };
-        let parent = parent.ok_or(CreateError::NoParent)?;
+        let parent = self.find(parent_path).ok_or(CreateError::NoParent)?;
         if self.find(new.path).is_some() {
             return Err(CreateError::Exists(new.acl));
         }
@@ -711,14 +663,12 @@ impl Tree {
         if self.digest.is_none() || !node.counts() {
             return;
         }
-        let body = match (id != NodeId::ROOT)
-            .then(|| self.dir(node.parent))
-            .flatten()
+        let body = if id != NodeId::ROOT
+            && let Some(parent) = self.dir(node.parent)
         {
-            Some(parent) => {
-                NodeDigest::of_pieces([parent.path.as_bytes(), b"/", node.name_and_data()])
-            }
-            None => NodeDigest::of_body("", node.data()),
+            NodeDigest::of_pieces([parent.path.as_bytes(), b"/", node.name_and_data()])
+        } else {
+            NodeDigest::of_body("", node.data())
         };
         let value = node.digest.value();
         if let Some(digest) = &mut self.digest {
@@ -804,16 +754,7 @@ impl Tree {
         let path = self.path_of(id);
         self.node_bytes += usage::dir_bytes(path.len());
         let node = self.slab.get_mut(id);
-        node.dir = Some(Box::new(Dir {
-            path: path.into_boxed_str(),
-            first: NodeId::NONE,
-            count: 0,
-            name_bytes: 0,
-            cversion: 0,
-            pzxid: node.czxid,
-            below: Descendants::default(),
-            listing: OnceLock::new(),
-        }));
+        node.dir = Some(Dir::empty(path, node.czxid));
     }
 
     fn dir_mut(&mut self, id: NodeId) -> &mut Dir {

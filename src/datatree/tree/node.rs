@@ -111,6 +111,21 @@ pub struct Dir {
     pub(super) listing: OnceLock<Value>,
 }
 
+impl Dir {
+    pub(super) fn empty(path: String, pzxid: i64) -> Box<Dir> {
+        Box::new(Dir {
+            path: path.into_boxed_str(),
+            first: NodeId::NONE,
+            count: 0,
+            name_bytes: 0,
+            cversion: 0,
+            pzxid,
+            below: Descendants::default(),
+            listing: OnceLock::new(),
+        })
+    }
+}
+
 /// Count and size of a node's descendants. Maintained incrementally, because a traversal would be slow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Descendants {

@@ -52,10 +52,6 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
         Some(entry.ok()?.remove().0.value)
     }
 
-    pub fn clear(&mut self) {
-        self.entries.clear();
-    }
-
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

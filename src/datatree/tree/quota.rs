@@ -158,12 +158,8 @@ pub struct QuotaUsage {
 impl QuotaUsage {
     /// Reads a stats znode. A missing or malformed number is -1.
     pub fn parse(data: Option<&[u8]>) -> Self {
-        let text = String::from_utf8_lossy(data.unwrap_or_default());
-        let entries = Entries::parse(&text);
-        QuotaUsage {
-            count: entries.get(COUNT),
-            bytes: entries.get(BYTES),
-        }
+        let QuotaLimits { count, bytes, .. } = QuotaLimits::parse(data);
+        QuotaUsage { count, bytes }
     }
 
     /// Returns the updated data of a stats znode. Extra entries written by clients are preserved, sorted by name.
@@ -241,43 +237,23 @@ pub fn exceeds(
     count_change: i64,
     bytes_change: i64,
 ) -> impl Iterator<Item = Exceeded> {
-    let dimensions = [
-        (
-            Dimension::Count,
-            usage.count,
-            count_change,
-            limits.count,
-            limits.count_hard,
-        ),
-        (
-            Dimension::Bytes,
-            usage.bytes,
-            bytes_change,
-            limits.bytes,
-            limits.bytes_hard,
-        ),
-    ];
-    let mut refused = false;
-    dimensions
-        .into_iter()
-        .filter_map(move |(dimension, used, change, soft, hard)| {
-            let (limit, is_hard) = if hard > -1 {
-                (hard, true)
-            } else {
-                (soft, false)
-            };
-            let usage = used.saturating_add(change);
-            if refused || change == 0 || limit < 0 || usage <= limit {
-                return None;
-            }
-            refused = is_hard;
-            Some(Exceeded {
-                dimension,
-                hard: is_hard,
-                usage,
-                limit,
-            })
+    let check = |dimension, used: i64, change, soft_limit, hard_limit| {
+        let hard = hard_limit > -1;
+        let limit = if hard { hard_limit } else { soft_limit };
+        let usage = used.saturating_add(change);
+        (change != 0 && limit >= 0 && usage > limit).then_some(Exceeded {
+            dimension,
+            hard,
+            usage,
+            limit,
         })
+    };
+    let (soft, hard) = (limits.count, limits.count_hard);
+    let count = check(Dimension::Count, usage.count, count_change, soft, hard);
+    let (soft, hard) = (limits.bytes, limits.bytes_hard);
+    let bytes = check(Dimension::Bytes, usage.bytes, bytes_change, soft, hard);
+    let is_refused = count.is_some_and(|count| count.hard);
+    count.into_iter().chain(bytes.filter(|_| !is_refused))
 }
 
 /// The paths that have a quota.
@@ -297,10 +273,6 @@ impl QuotaIndex {
     /// Removes the quota of `path`.
     pub fn unmark(&mut self, path: &str) {
         self.marked.remove(path);
-    }
-
-    pub fn clear(&mut self) {
-        self.marked.clear();
     }
 
     pub fn is_empty(&self) -> bool {

@@ -210,6 +210,7 @@ impl Tree {
                 node.aversion = if path == path::CONFIG { -1 } else { 0 };
                 let id = self.insert(parent, path, node);
                 self.rehash(id);
+                self.mark(id);
             }
         }
     }

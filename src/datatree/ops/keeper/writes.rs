@@ -11,6 +11,7 @@ use super::super::write_context::{WriteContext, next_version};
 use super::super::{create, delete, multi, put, valid_path};
 use super::nodes;
 use crate::auth::perm;
+use crate::ops::create::NO_TTL;
 use crate::tree::path;
 
 pub enum Request<'a> {
@@ -94,8 +95,9 @@ pub fn check(
             if r.flags != PERSISTENT && !(create::is_ephemeral(r.flags) && r.flags == 1) {
                 return Err(ErrorCode::BAD_ARGUMENTS);
             }
-            let request = create::Request::from(r);
-            match multi::put_part(out, |out| create::check(ctx, OpCode::CREATE, &request, out)) {
+            match multi::put_part(out, |out| {
+                create::check(ctx, OpCode::CREATE, r, NO_TTL, out)
+            }) {
                 Err(ErrorCode::NODE_EXISTS) => 0,
                 made => made.map(|()| 1)?,
             }
