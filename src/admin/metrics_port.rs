@@ -158,7 +158,7 @@ impl Exporter {
         let repairs = pipeline.stats.repairs.load(Ordering::Relaxed);
         out.counter("ferrokeeper_repairs_total", repairs);
         let (log, state) = (self.log.metrics(), self.state.metrics());
-        for ((name, of_log), (_, of_state)) in log.named().into_iter().zip(state.named()) {
+        for ((name, of_log), (_, of_state)) in log.into_iter().zip(state) {
             let name = format!("ferrokeeper_rocksdb_{name}");
             out.family(&name, Kind::Gauge);
             out.sample(&name, &[("db", "log")], of_log as f64);

@@ -17,6 +17,7 @@ const NODE_BYTES: usize = 2 << 10;
 const PAGE_BYTES: usize = 4 << 10;
 
 /// A subset of the changes up to one zxid.
+#[derive(Default)]
 pub struct CheckpointBatch {
     zxid: i64,
     installs: u64,
@@ -41,10 +42,7 @@ impl CheckpointBatch {
     pub fn new(zxid: i64) -> Self {
         Self {
             zxid,
-            installs: 0,
-            bytes: Vec::new(),
-            resident: 0,
-            changes: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -78,7 +78,7 @@ impl Headroom {
 impl DiskBudget {
     pub(super) fn of(dir: &Path) -> DiskBudget {
         // Treat a disk of unknown size as large.
-        let total = space(dir).map_or(u64::MAX, |space| space.total);
+        let total = disk_space(dir).map_or(u64::MAX, |(_, total)| total);
         DiskBudget {
             dir: dir.to_path_buf(),
             file_bytes: file_bytes(total),
@@ -218,38 +218,20 @@ pub(super) fn is_scarce(dir: &Path, bytes: u64) -> bool {
     free_bytes(dir).is_some_and(|free| free < bytes)
 }
 
-struct Space {
-    total: u64,
-    /// Bytes available to this process's user.
-    free: u64,
-}
-
 /// The free and total bytes of a directory's disk, or `None` if the file system does not report them.
 pub fn disk_space(dir: &Path) -> Option<(u64, u64)> {
-    let space = space(dir).ok()?;
-    Some((space.free, space.total))
-}
-
-pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
-    space(dir).ok().map(|space| space.free)
-}
-
-fn space(dir: &Path) -> io::Result<Space> {
-    let stat = statvfs(dir)?;
-    if stat.blocks() == 0 {
-        // Some network and FUSE file systems do not report a size.
-        return Err(io::ErrorKind::Unsupported.into());
-    }
-    // Others report an unlimited size.
+    // Some network and FUSE file systems do not report a size. Others report an unlimited size.
+    let stat = statvfs(dir).ok().filter(|stat| stat.blocks() > 0)?;
     let bytes = |blocks: u64| {
         blocks
             .saturating_mul(stat.fragment_size())
             .min(i64::MAX as u64)
     };
-    Ok(Space {
-        total: bytes(stat.blocks()),
-        free: bytes(stat.blocks_available()),
-    })
+    Some((bytes(stat.blocks_available()), bytes(stat.blocks())))
+}
+
+pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
+    disk_space(dir).map(|(free, _)| free)
 }
 
 /// Allocates the blocks, because a sparse file would not reserve any space.

@@ -233,11 +233,11 @@ fn read(path: &Path) -> Result<Option<i64>, StorageError> {
     let tabs = text.matches('\t').count();
     match text.trim().parse() {
         Ok(epoch) if epoch >= 0 && (tabs == 0 || tabs == check_tabs(epoch)) => Ok(Some(epoch)),
-        _ => Err(StorageError::Damaged {
-            what: "an epoch file",
-            place: path.to_path_buf(),
-            why: "it does not hold a decimal number, or a digit has changed".to_owned(),
-        }),
+        _ => Err(StorageError::damaged(
+            "an epoch file",
+            path,
+            "it does not hold a decimal number, or a digit has changed",
+        )),
     }
 }
 

@@ -11,19 +11,18 @@ use std::path::{Path, PathBuf};
 pub enum StorageError {
     #[error(
         "Missing {kind} directory {dir}, automatic data directory creation is disabled \
-         (zookeeper.datadir.autocreate is false). Please create this directory manually.",
-        dir = dir.display()
+         (zookeeper.datadir.autocreate is false). Please create this directory manually."
     )]
     MissingDirectory { kind: DirectoryKind, dir: PathBuf },
 
-    #[error("Unable to create {kind} directory {dir}: {source}", dir = dir.display())]
+    #[error("Unable to create {kind} directory {dir}: {source}")]
     CannotCreateDirectory {
         kind: DirectoryKind,
         dir: PathBuf,
         source: std::io::Error,
     },
 
-    #[error("Cannot write to {kind} directory {dir}: {source}", dir = dir.display())]
+    #[error("Cannot write to {kind} directory {dir}: {source}")]
     CannotWriteDirectory {
         kind: DirectoryKind,
         dir: PathBuf,
@@ -34,31 +33,27 @@ pub enum StorageError {
         "{text} directory has {other} files. Check if dataLogDir and dataDir configuration is \
          correct. ({found} exists)",
         text = match kind { DirectoryKind::Log => "Log", DirectoryKind::State => "Snapshot" },
-        other = match kind { DirectoryKind::Log => "snapshot", DirectoryKind::State => "log" },
-        found = found.display()
+        other = match kind { DirectoryKind::Log => "snapshot", DirectoryKind::State => "log" }
     )]
     Swapped { kind: DirectoryKind, found: PathBuf },
 
     #[error(
         "{dir} is in use by another process ({holder}). Two servers on one directory would corrupt the data: stop the \
-         other one, or give this one a directory of its own.",
-        dir = dir.display()
+         other one, or give this one a directory of its own."
     )]
     InUse { dir: PathBuf, holder: String },
 
     #[error(
         "{dir} is the data directory of a Java ZooKeeper (it holds {example}). Nothing in it was changed. Stop that \
          server and run `ferrokeeper import` with the same configuration file to import its data, or give this server \
-         an empty dataDir and dataLogDir.",
-        dir = dir.display()
+         an empty dataDir and dataLogDir."
     )]
     JavaData { dir: PathBuf, example: String },
 
     #[error(
         "{dir} holds Java ZooKeeper files that are newer than this server's data ({example}), and may lack this \
          server's writes. Nothing in it was changed. To continue from Java's data, move {own} (and the directory \
-         of this name in dataLogDir) away; to continue from this server's, move {dir}/version-2 away.",
-        dir = dir.display(), own = own.display()
+         of this name in dataLogDir) away; to continue from this server's, move {dir}/version-2 away."
     )]
     JavaWentOn {
         dir: PathBuf,
@@ -68,8 +63,7 @@ pub enum StorageError {
 
     #[error(
         "{dir} was written by a newer Ferrokeeper (format {found}; this program knows up to \
-         {known}). Nothing in it was changed. Start the newer version again.",
-        dir = dir.display()
+         {known}). Nothing in it was changed. Start the newer version again."
     )]
     NewerFormat {
         dir: PathBuf,
@@ -79,12 +73,11 @@ pub enum StorageError {
 
     #[error(
         "{dir} is not a directory of Ferrokeeper: {why}. Nothing in it was changed. Set dataDir \
-         and dataLogDir to empty directories or to those of this server.",
-        dir = dir.display()
+         and dataLogDir to empty directories or to those of this server."
     )]
     Foreign { dir: PathBuf, why: String },
 
-    #[error("{what} in {place} is damaged: {why}. {ADVICE}", place = place.display())]
+    #[error("{what} in {place} is damaged: {why}. {ADVICE}")]
     Damaged {
         what: &'static str,
         place: PathBuf,
@@ -94,8 +87,7 @@ pub enum StorageError {
     #[error(
         "{damage}. This member has repaired itself less than an hour ago, so the disk may be failing. Nothing was \
          moved. Check the disk and start the server again in {minutes} minutes, or delete {record} to allow a repair \
-         now.",
-        record = record.display()
+         now."
     )]
     RepairedRecently {
         damage: String,
@@ -106,12 +98,11 @@ pub enum StorageError {
     #[error(
         "no space left on the disk of {place}: {why}. The server stops here so that nothing is \
          acknowledged that is not on disk. Free some space and start it again; everything that \
-         was acknowledged is kept.",
-        place = place.display()
+         was acknowledged is kept."
     )]
     NoSpace { place: PathBuf, why: String },
 
-    #[error("{doing} in {place}: {why}", place = place.display())]
+    #[error("{doing} in {place}: {why}")]
     Io {
         doing: &'static str,
         place: PathBuf,
@@ -120,17 +111,15 @@ pub enum StorageError {
 
     #[error(
         "{place} accepts no more writes because an earlier write failed. Restart the server; everything that was \
-         acknowledged is kept.",
-        place = place.display()
+         acknowledged is kept."
     )]
     Poisoned { place: PathBuf },
 
-    #[error("the content of {place} cannot be loaded: {why}", place = place.display())]
+    #[error("the content of {place} cannot be loaded: {why}")]
     Restore { place: PathBuf, why: String },
 
     #[error(
-        "The accepted epoch, {accepted:x} is less than the current epoch, {current:x} in {dir}",
-        dir = dir.display()
+        "The accepted epoch, {accepted:x} is less than the current epoch, {current:x} in {dir}"
     )]
     EpochsCrossed {
         dir: PathBuf,
@@ -195,12 +184,17 @@ impl StorageError {
     /// If files are corrupt or missing: the finding, without the advice.
     pub fn damage(&self) -> Option<String> {
         match self {
-            Self::Damaged {
-                what, place, why, ..
-            } => Some(format!("{what} in {} is damaged: {why}", place.display())),
+            Self::Damaged { what, place, why } => {
+                Some(format!("{what} in {} is damaged: {why}", place.display()))
+            }
             Self::EpochsCrossed { .. } => Some(self.to_string()),
             _ => None,
         }
+    }
+
+    pub(super) fn damaged(what: &'static str, place: &Path, why: impl Into<String>) -> Self {
+        let (place, why) = (place.to_path_buf(), why.into());
+        Self::Damaged { what, place, why }
     }
 
     /// Wraps an OS error. A full disk becomes `NoSpace`.

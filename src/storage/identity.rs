@@ -20,10 +20,12 @@ pub(super) fn read(dir: &Path) -> Result<MemberRecord, StorageError> {
     let path = dir.join(NAME);
     let mut content = Vec::new();
     match File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut content)) {
-        Ok(_) => decode(&content).ok_or_else(|| StorageError::Damaged {
-            what: "the identity file",
-            place: path,
-            why: "the checksum of the file is wrong".to_owned(),
+        Ok(_) => decode(&content).ok_or_else(|| {
+            StorageError::damaged(
+                "the identity file",
+                &path,
+                "the checksum of the file is wrong",
+            )
         }),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(MemberRecord::default()),
         Err(e) => Err(StorageError::io("reading", &path, e)),

@@ -91,10 +91,12 @@ fn read(state: &Path) -> Result<u64, StorageError> {
         return Ok(0);
     };
     let text = String::from_utf8_lossy(&content);
-    text.trim().parse().map_err(|_| StorageError::Damaged {
-        what: "the state",
-        place: path,
-        why: "the generation file does not contain a number".to_owned(),
+    text.trim().parse().map_err(|_| {
+        StorageError::damaged(
+            "the state",
+            &path,
+            "the generation file does not contain a number",
+        )
     })
 }
 
@@ -116,7 +118,12 @@ fn retire_others(log: &Path, state: &Path, generation: u64) -> io::Result<()> {
             // The process ended before the switch.
             copy.discard()?;
         } else {
-            move_others(&copy, [log, state], generation)?;
+            for root in [log, state] {
+                for entry in others(root, generation)? {
+                    copy.take(root, &entry)?;
+                }
+            }
+            copy.finish()?;
         }
     }
     for dir in repair::interim_dirs(log, state) {
@@ -128,15 +135,6 @@ fn retire_others(log: &Path, state: &Path, generation: u64) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-fn move_others(copy: &Quarantined, roots: [&Path; 2], generation: u64) -> io::Result<()> {
-    for root in roots {
-        for entry in others(root, generation)? {
-            copy.take(root, &entry)?;
-        }
-    }
-    copy.finish()
 }
 
 /// The files and directories in `root` that belong to another generation.

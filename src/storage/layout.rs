@@ -101,11 +101,7 @@ fn is_pair(log: &Path, state: &Path) -> Result<bool, StorageError> {
         (_, Some(_)) => format!("this log belongs to a different state store than {shown}"),
         (_, None) => format!("the log that belongs to {shown} is missing"),
     };
-    Err(StorageError::Damaged {
-        what: "the log",
-        place: log.to_path_buf(),
-        why,
-    })
+    Err(StorageError::damaged("the log", log, why))
 }
 
 /// Writes both `FORMAT` files, with the existing store id if there is one.

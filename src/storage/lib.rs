@@ -27,6 +27,7 @@ use datatree::tree::stored::StoredNode;
 
 mod background;
 mod batch;
+mod db;
 mod disk_budget;
 mod epochs;
 mod error;
@@ -36,32 +37,14 @@ mod install;
 pub mod java;
 mod layout;
 mod lock;
+mod log;
 mod manifest;
 mod mark;
 mod memory;
-mod metrics;
 pub mod quarantine;
 mod record;
 pub mod repair;
 pub mod salvage;
-
-/// Options shared by both stores, which minimise RocksDB's threads, files and log output.
-macro_rules! quiet {
-    ($options:ident) => {
-        $options.set_log_level(LogLevel::Warn);
-        $options.set_max_log_file_size(1 << 20);
-        $options.set_keep_log_file_num(2);
-        $options.set_stats_dump_period_sec(0);
-        $options.set_stats_persist_period_sec(0);
-        $options.set_manifest_preallocation_size(64 << 10);
-        $options.set_max_manifest_file_size(4 << 20);
-        $options.set_skip_stats_update_on_db_open(true);
-        $options.set_table_cache_num_shard_bits(0);
-    };
-}
-use quiet;
-
-mod log;
 pub mod snapshot;
 mod state;
 #[cfg(any(test, feature = "testing"))]
@@ -74,17 +57,15 @@ pub use background::{lower_background_priority, set_background_threads};
 use base::hooks;
 use base::injected_bug::{InjectedBug, is_enabled};
 pub use batch::CheckpointBatch;
+pub use db::DbMetrics;
 use disk_budget::DiskBudget;
 pub use disk_budget::{Headroom, disk_space};
 pub use epochs::Epochs;
-pub use error::fatal;
-pub use error::{DirectoryKind, StorageError};
+pub use error::{DirectoryKind, StorageError, fatal};
 pub use install::{Install, StoreDirs};
-pub use layout::is_any_there;
-pub use layout::{Importing, Locks, check_no_newer_java_data};
+pub use layout::{Importing, Locks, check_no_newer_java_data, is_any_there};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
 pub use memory::release_memory;
-pub use metrics::DbMetrics;
 use state::Pace;
 pub use state::{Checkpoint, State};
 
@@ -275,11 +256,7 @@ fn check_pair(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageErr
     } else {
         return Ok(());
     };
-    Err(StorageError::Damaged {
-        what: "the pair of log and state",
-        place: dir.to_path_buf(),
-        why,
-    })
+    Err(StorageError::damaged("the pair of log and state", dir, why))
 }
 
 /// Fails if the log has a gap after the state's marker.
@@ -291,11 +268,11 @@ fn check_whole(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageEr
 }
 
 fn hole(dir: &Path, last: i64, next: i64) -> StorageError {
-    StorageError::Damaged {
-        what: "the log",
-        place: dir.to_path_buf(),
-        why: format!("transactions are missing between 0x{last:x} and 0x{next:x}"),
-    }
+    StorageError::damaged(
+        "the log",
+        dir,
+        format!("transactions are missing between 0x{last:x} and 0x{next:x}"),
+    )
 }
 
 fn replay(

@@ -22,12 +22,12 @@ use base::logging::RepeatFilter;
 use rocksdb::{DB, DBRawIterator, Env, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
 use crate::StorageConfig;
+use crate::db::{self, DbMetrics};
 use crate::disk_budget::{self, DiskBudget, Headroom};
 use crate::error::{DirectoryKind, StorageError};
 use crate::group::{self, Txns};
 use crate::layout::Locks;
 use crate::mark::{self, AckMark};
-use crate::metrics::DbMetrics;
 
 /// How long a stalled write waits for flushes. The timeout guards against a hung disk.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -145,12 +145,7 @@ impl Log {
         write.set_sync(config.force_sync);
         // A write that would stall returns an error instead. See `stalled`.
         write.set_no_slowdown(true);
-        let store = Store {
-            db,
-            dir: dir.to_path_buf(),
-            mark,
-            purged: AtomicI64::new(purged),
-        };
+        let store = Store::new(db, dir, mark, purged);
         let shared = Shared::new(store, last, config, room, Some(locks));
         Ok(Self {
             shared,
@@ -374,22 +369,12 @@ impl LogHandle {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Read)?;
         let purged = mark::read_purged(dir)?;
         let db_dir = dir.join("db");
-        crate::manifest::check(&db_dir)?;
-        let mut options = options::options(&db_dir, config.log_file_bytes);
-        options.create_if_missing(false);
-        // Keep all tables open, so that they stay readable if the writer deletes them.
-        options.set_max_open_files(-1);
-        let db = DB::open_for_read_only(&options, &db_dir, false)
-            .map_err(|e| open_failed(&db_dir, &e))?;
+        let options = options::options(&db_dir, config.log_file_bytes);
+        let db = db::view(DirectoryKind::Log, &db_dir, options)?;
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
         // The writer may have purged more while the database was being opened.
         let purged = mark::read_purged(dir)?.max(purged);
-        let store = Store {
-            db,
-            dir: dir.to_path_buf(),
-            mark,
-            purged: AtomicI64::new(purged),
-        };
+        let store = Store::new(db, dir, mark, purged);
         let room = DiskBudget::of(dir);
         let shared = Shared::new(store, last, config, room, None);
         Ok(LogHandle::new(shared))
@@ -398,14 +383,10 @@ impl LogHandle {
     /// Opens what is readable of a log that is not in use and may be damaged. The marks are not checked.
     pub(super) fn salvage(dir: &Path, needs_all_tables: bool) -> Result<LogHandle, StorageError> {
         let db_dir = dir.join("db");
-        crate::manifest::check(&db_dir)?;
         let mut options = options::options(&db_dir, StorageConfig::new(dir).log_file_bytes);
-        options.create_if_missing(false);
         // WAL tracking must stay on: otherwise a read-only RocksDB crashes on a manifest that tracks a WAL.
         options.set_paranoid_checks(needs_all_tables);
-        options.set_max_open_files(-1);
-        let db = DB::open_for_read_only(&options, &db_dir, false)
-            .map_err(|e| open_failed(&db_dir, &e))?;
+        let db = db::view(DirectoryKind::Log, &db_dir, options)?;
         LogHandle::unmarked(db, dir, mark::read_purged(dir).unwrap_or(0))
     }
 
@@ -419,12 +400,7 @@ impl LogHandle {
     }
 
     fn unmarked(db: DB, dir: &Path, purged: i64) -> Result<LogHandle, StorageError> {
-        let store = Store {
-            db,
-            dir: dir.to_path_buf(),
-            mark: AckMark::unused()?,
-            purged: AtomicI64::new(purged),
-        };
+        let store = Store::new(db, dir, AckMark::unused()?, purged);
         let (config, room) = (StorageConfig::new(dir), DiskBudget::of(dir));
         Ok(LogHandle::new(Shared::new(
             store, purged, &config, room, None,
@@ -447,11 +423,11 @@ impl LogHandle {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        crate::metrics::memory_bytes(&self.shared.store().db)
+        db::memory_bytes(&self.shared.store().db)
     }
 
     pub fn metrics(&self) -> DbMetrics {
-        DbMetrics::of(&self.shared.store().db)
+        db::metrics(&self.shared.store().db)
     }
 
     /// The number of syncs that took longer than `fsync.warningthresholdms`.
@@ -468,10 +444,8 @@ impl LogHandle {
     pub(super) fn flush_idle(&self) -> Result<bool, StorageError> {
         let shared = &*self.shared;
         shared.check_poison()?;
-        let size = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
         let store = shared.store();
-        let size = store.db.property_int_value(size).ok().flatten();
-        let size = size.unwrap_or(0);
+        let size = db::property(&store.db, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE);
         // The memtable's size counts a whole block even for a few bytes. Avoid tiny tables: they are never compacted
         // and would pile up.
         let appended = self.appended_bytes();
@@ -627,6 +601,15 @@ impl Shared {
 }
 
 impl Store {
+    fn new(db: DB, dir: &Path, mark: AckMark, purged: i64) -> Store {
+        Store {
+            db,
+            dir: dir.to_path_buf(),
+            mark,
+            purged: AtomicI64::new(purged),
+        }
+    }
+
     /// Returns a batch that repeats the last groups, to be written with the first group of a new epoch.
     ///
     /// Zxids jump between epochs, so they would not reveal a WAL gap that ends at an epoch boundary. The repeated
@@ -719,11 +702,7 @@ fn checked(iter: &DBRawIterator<'_>, dir: &Path) -> Result<(), StorageError> {
 }
 
 fn damaged(place: &Path, why: String) -> StorageError {
-    StorageError::Damaged {
-        what: "the log",
-        place: place.to_path_buf(),
-        why,
-    }
+    StorageError::damaged("the log", place, why)
 }
 
 fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageError {
@@ -734,6 +713,5 @@ fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageErr
 }
 
 fn open_failed(dir: &Path, error: &rocksdb::Error) -> StorageError {
-    let is_io = error.kind() == ErrorKind::IOError;
-    StorageError::opening(DirectoryKind::Log, dir, is_io, error.to_string())
+    db::open_failed(DirectoryKind::Log, dir, error)
 }

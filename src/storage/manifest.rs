@@ -20,11 +20,7 @@ pub(super) fn check(db: &Path) -> Result<(), StorageError> {
         .any(|(kind, _)| RECYCLED_WAL_TYPES.contains(kind))
     {
         let why = "a record has an invalid type".to_owned();
-        return Err(StorageError::Damaged {
-            what: "the manifest",
-            place,
-            why,
-        });
+        return Err(StorageError::damaged("the manifest", &place, why));
     }
     Ok(())
 }

@@ -41,11 +41,8 @@ impl AckMark {
     pub(super) fn open(dir: &Path, to: Use) -> Result<(Self, i64), StorageError> {
         let path = dir.join("ack-mark");
         let Some(zxid) = read(&path)? else {
-            return Err(StorageError::Damaged {
-                what: "the log",
-                place: path,
-                why: "the file that holds the last acknowledged zxid is missing".to_owned(),
-            });
+            let why = "the file that holds the last acknowledged zxid is missing";
+            return Err(StorageError::damaged("the log", &path, why));
         };
         let file = OpenOptions::new()
             .read(true)
@@ -114,17 +111,9 @@ pub(super) fn write_durably(path: &Path, zxid: i64) -> Result<(), StorageError> 
 /// Reads a mark that was written durably. Returns `None` if the mark is missing.
 pub(super) fn read(path: &Path) -> Result<Option<i64>, StorageError> {
     let content = atomic_file::read(path).map_err(|e| StorageError::io("reading", path, e))?;
-    let Some(content) = content else {
-        return Ok(None);
-    };
-    match decode(&content) {
-        Some(zxid) => Ok(Some(zxid)),
-        None => Err(StorageError::Damaged {
-            what: "the log",
-            place: path.to_path_buf(),
-            why: "the checksum of the file is wrong".to_owned(),
-        }),
-    }
+    let damaged = || StorageError::damaged("the log", path, "the checksum of the file is wrong");
+    let zxid = content.map(|content| decode(&content).ok_or_else(damaged));
+    zxid.transpose()
 }
 
 fn encode(zxid: i64) -> [u8; LEN] {

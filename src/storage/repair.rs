@@ -116,14 +116,9 @@ pub(super) fn take_report(log: &Path, state: &Path) -> Option<StorageError> {
         let text = fs::read(&path).ok()?;
         // If the removal fails, so does a repair.
         let _ = atomic_file::remove(&path);
-        Some(StorageError::Damaged {
-            what: "the data",
-            place: root.parent()?.to_path_buf(),
-            why: format!(
-                "the previous run found that {}",
-                String::from_utf8_lossy(&text)
-            ),
-        })
+        let text = String::from_utf8_lossy(&text);
+        let why = format!("the previous run found that {text}");
+        Some(StorageError::damaged("the data", root.parent()?, why))
     })
 }
 

@@ -19,17 +19,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::locks::{Mutex, RwLock};
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompactionStyle, DBCompressionType, ErrorKind,
-    IngestExternalFileOptions, LogLevel, Options, SstFileWriter, UniversalCompactOptions,
-    properties,
+    DB, DBCompactionStyle, DBCompressionType, ErrorKind, IngestExternalFileOptions, Options,
+    SstFileWriter, UniversalCompactOptions, properties,
 };
 
 use crate::batch::{CheckpointBatch, MARKER};
+use crate::db::{self, DbMetrics};
 use crate::disk_budget::DiskBudget;
 use crate::error::{DirectoryKind, StorageError};
 use crate::layout::Locks;
 use crate::log::{CompactionSpace, LogHandle};
-use crate::metrics::DbMetrics;
 use crate::{Restore, disk_budget, memory};
 
 /// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
@@ -193,11 +192,11 @@ impl State {
     }
 
     pub fn metrics(&self) -> DbMetrics {
-        DbMetrics::of(&self.store.read().db)
+        db::metrics(&self.store.read().db)
     }
 
     pub fn memory_bytes(&self) -> usize {
-        crate::metrics::memory_bytes(&self.store.read().db)
+        db::memory_bytes(&self.store.read().db)
     }
 
     /// Bytes of the log that a restart would replay.
@@ -450,12 +449,7 @@ impl StateView {
     /// Keeps all tables open, so that they stay readable if the writer deletes them.
     pub(super) fn open(dir: &Path) -> Result<StateView, StorageError> {
         let dir = dir.join("db");
-        crate::manifest::check(&dir)?;
-        let mut options = options(&dir, Pace::Fast);
-        options.create_if_missing(false);
-        options.set_max_open_files(-1);
-        let db =
-            DB::open_for_read_only(&options, &dir, false).map_err(|e| open_failed(&dir, &e))?;
+        let db = db::view(DirectoryKind::State, &dir, options(&dir, Pace::Fast))?;
         let marker = read_marker(&db, &dir)?;
         Ok(StateView { db, dir, marker })
     }
@@ -482,8 +476,7 @@ fn read_marker(db: &DB, dir: &Path) -> Result<i64, StorageError> {
 
 impl Store {
     fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
-        let value = self.db.property_int_value(name);
-        value.ok().flatten().unwrap_or(0)
+        db::property(&self.db, name)
     }
 }
 
@@ -610,11 +603,7 @@ fn write_table(
 }
 
 fn damaged(place: &Path, why: String) -> StorageError {
-    StorageError::Damaged {
-        what: "the state",
-        place: place.to_path_buf(),
-        why,
-    }
+    StorageError::damaged("the state", place, why)
 }
 
 fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageError {
@@ -640,16 +629,10 @@ fn open_without_last(options: &mut Options, dir: &Path) -> Result<DB, rocksdb::E
 }
 
 fn open_failed(dir: &Path, error: &rocksdb::Error) -> StorageError {
-    let is_io = error.kind() == ErrorKind::IOError;
-    StorageError::opening(DirectoryKind::State, dir, is_io, error.to_string())
+    db::open_failed(DirectoryKind::State, dir, error)
 }
 
 fn options(dir: &Path, pace: Pace) -> Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_size(16 << 10);
-    table.set_block_cache(&Cache::new_lru_cache(1 << 20));
-    table.set_format_version(6);
-
     // Compactions are rare and wide. A full compaction runs once the added data is as large as the original.
     let mut merge = UniversalCompactOptions::default();
     merge.set_max_size_amplification_percent(ADDED_PERCENT_MAX);
@@ -657,25 +640,18 @@ fn options(dir: &Path, pace: Pace) -> Options {
     // compaction would then rewrite nodes that those tables delete.
     merge.set_max_merge_width(1 << 10);
 
-    let mut options = Options::default();
-    options.create_if_missing(crate::is_new_store(dir));
-    options.set_paranoid_checks(true);
+    let mut options = db::options(dir);
     // Checkpoints ingest tables directly, so only small writes go through a memtable.
     options.set_write_buffer_size(64 << 10);
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_block_based_table_factory(&table);
     options.set_compaction_style(DBCompactionStyle::Universal);
     options.set_universal_compaction_options(&merge);
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_TABLES);
     options.set_level_zero_stop_writes_trigger(1 << 20);
     options.set_target_file_size_base(16 << 20);
-    options.set_max_background_jobs(2);
-    options.set_bytes_per_sync(1 << 20);
     if pace == Pace::Background {
         options.set_ratelimiter(BYTES_PER_SECOND, 100_000, 10);
     }
-    options.set_max_open_files(64);
-    crate::quiet!(options);
     options
 }
 

@@ -67,8 +67,7 @@ impl LogHandle {
     /// Memtable bytes that still have to be flushed, either now or at the next startup.
     pub(crate) fn unwritten(&self) -> u64 {
         let memtables = rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
-        let memtables = self.shared.store().db.property_int_value(memtables);
-        memtables.ok().flatten().unwrap_or(0)
+        crate::db::property(&self.shared.store().db, memtables)
     }
 
     /// Whether appending `bytes` leaves enough space to restart.

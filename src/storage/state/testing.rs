@@ -23,4 +23,9 @@ impl State {
         let store = self.store.read();
         store.int_property(properties::BACKGROUND_ERRORS)
     }
+
+    pub(crate) fn files_bytes(&self) -> u64 {
+        let store = self.store.read();
+        store.int_property(properties::TOTAL_SST_FILES_SIZE)
+    }
 }

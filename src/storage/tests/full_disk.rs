@@ -309,7 +309,7 @@ fn fill_and_delete_half(mut storage: Storage) {
     merge(&storage, nodes / 2);
     checkpoint_of(&mut storage, 0..nodes / 2, true);
     merge(&storage, nodes / 2);
-    assert!(storage.state.metrics().files_bytes < (nodes / 2 + 1) * NODE_BYTES);
+    assert!(storage.state.files_bytes() < (nodes / 2 + 1) * NODE_BYTES);
     merge(&storage, nodes / 2);
     assert!(takes_writes(&storage));
 }
@@ -399,7 +399,7 @@ fn compaction_that_barely_fits_runs_immediately() {
         checkpoint_of(&mut storage, 0..4, true);
         disk.leave(32 * NODE_BYTES);
         merge(&storage, 28);
-        assert!(storage.state.metrics().files_bytes < 29 * NODE_BYTES);
+        assert!(storage.state.files_bytes() < 29 * NODE_BYTES);
     });
 }
 
@@ -455,7 +455,7 @@ fn compaction_precedes_checkpoint_if_only_one_fits() {
         storage.log.handle().settle();
         disk.leave(24 * NODE_BYTES);
         merge(&storage, 16);
-        assert!(storage.state.metrics().files_bytes < 17 * NODE_BYTES);
+        assert!(storage.state.files_bytes() < 17 * NODE_BYTES);
         assert!(storage.state.is_behind(), "until the next look");
         merge(&storage, 16);
         assert!(!storage.state.is_behind());
@@ -485,7 +485,7 @@ fn space_of_deleted_nodes_is_reclaimed_after_checkpoint() {
             assert_eq!(storage.state.waiting_tables(), tables, "a merge began");
             checkpoint_of(&mut storage, 0..16, true);
             merge(&storage, 0);
-            assert!(storage.state.metrics().files_bytes < NODE_BYTES);
+            assert!(storage.state.files_bytes() < NODE_BYTES);
         }
     });
 }
