@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use base::ids::SessionId;
 use base::locks::Mutex;
 use base::logging;
-use datatree::auth::Id;
+use datatree::auth::{Id, without_hash};
 
 /// Memory limit for entries waiting to be written. While the disk is stalled, further entries are dropped.
 const WAITING_BYTES_MAX: usize = 2 << 20;
@@ -34,10 +34,7 @@ impl ClientLog {
         let mut users = String::new();
         for (n, Id { scheme, id }) in ids.iter().filter(|id| is_user(id)).enumerate() {
             // Omit the password hash that follows the name.
-            let user = match id.split_once(':') {
-                Some((user, _)) if **scheme == *"digest" => user,
-                _ => id,
-            };
+            let user = without_hash(scheme, id);
             users.push_str(if n == 0 { " " } else { ", " });
             let _ = logging::one_line(&mut users, &format!("{scheme}:{user}"));
         }

@@ -2,9 +2,8 @@
 
 use base::ids::SessionId;
 use base::timestamp::wall_ms;
-use datatree::ops::{Write, put};
+use datatree::ops::{Write, encoded};
 use datatree::tree::{NodeId, Tree};
-use jute::Text;
 
 use crate::context::Context;
 use crate::stages::Stages;
@@ -43,7 +42,5 @@ fn is_outdated(context: &Context, tree: &Tree, id: NodeId, now: i64) -> bool {
 
 /// Returns false if this server is no longer responsible for removals.
 pub(crate) fn remove(stages: Stages<'_>, path: &str) -> bool {
-    let mut body = Vec::new();
-    put(&mut body, &Text::from(path));
-    stages.submit_own(SessionId::NONE, Write::DeleteContainer, &body)
+    stages.submit_own(SessionId::NONE, Write::DeleteContainer, &encoded(&path))
 }

@@ -115,11 +115,8 @@ impl Group {
     }
 
     fn zxid_of(&self, txn: &Queued) -> Zxid {
-        let at = txn.start + ZXID_AT;
-        let bytes = self.bytes[at..]
-            .first_chunk()
-            .expect("a transaction header contains a zxid");
-        Zxid(i64::from_be_bytes(*bytes))
+        let zxid = storage::group::zxid_of(&self.bytes[txn.start..]);
+        Zxid(zxid.expect("a transaction header contains a zxid"))
     }
 
     /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew
@@ -159,9 +156,6 @@ impl Group {
         })
     }
 }
-
-/// Offset of the zxid in a transaction, after the session id and the cxid.
-const ZXID_AT: usize = 12;
 
 /// The number of some transactions, and their size including length prefixes.
 #[derive(Clone, Copy, Debug, Default)]

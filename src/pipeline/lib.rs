@@ -67,7 +67,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::MemoryBudget;
 use base::timestamp::wall_ms;
 use datatree::ops::keeper::Reach;
-use datatree::ops::{Rules, Write, put};
+use datatree::ops::{Rules, Write, encoded};
 use datatree::session::Session;
 use datatree::tree::{Tree, path};
 use proto::client::MultiHeader;
@@ -357,10 +357,8 @@ impl Pipeline {
 
     /// Submits an empty multi, for a leader that needs a proposal.
     pub fn submit_empty(&self) {
-        let mut body = Vec::new();
-        put(&mut body, &MultiHeader::END);
         self.stages()
-            .submit_own(SessionId::NONE, Write::Multi, &body);
+            .submit_own(SessionId::NONE, Write::Multi, &encoded(&MultiHeader::END));
     }
 
     /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each

@@ -17,6 +17,7 @@ pub fn push(group: &mut Vec<u8>, txn: &[u8]) {
 }
 
 /// The zxid in the header of a transaction.
+#[inline]
 pub fn zxid_of(txn: &[u8]) -> Option<i64> {
     let bytes = txn.get(..HEADER_LEN)?[ZXID_AT..].first_chunk::<8>()?;
     Some(i64::from_be_bytes(*bytes))

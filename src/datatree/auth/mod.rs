@@ -74,6 +74,14 @@ impl Id {
     }
 }
 
+/// An id as logs may show it: a digest id loses the hash of its password.
+pub fn without_hash<'a>(scheme: &str, id: &'a str) -> &'a str {
+    match scheme {
+        scheme::DIGEST => digest::user_of(id),
+        _ => id,
+    }
+}
+
 /// An entry of a stored ACL. `fix_up` has validated the scheme and id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct AclEntry {

@@ -19,14 +19,12 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, RwLock};
 use base::memory::MemoryBudget;
 use base::timestamp::wall_ms;
-use datatree::ops::put;
+use datatree::ops::encoded;
 use datatree::tree::Tree;
 use datatree::tree::acl::{self, AclList};
 use datatree::tree::changes::Image;
-use datatree::tree::stored::StoredNode;
 pub use full_tree::write_aside;
 use log_age::Ages;
-use proto::Acl;
 use recovery::Restoring;
 use storage::{
     Checkpoint, CheckpointBatch, Install, Log, LogHandle, Purge, State, StorageError,
@@ -286,15 +284,10 @@ impl Checkpointer<'_> {
 
     fn is_due(&self, due: &Due) -> bool {
         let behind = self.state.log_bytes_behind();
-        let (last, changes, data_bytes, held_bytes) = {
-            let tree = self.tree.read();
-            (
-                tree.applied_zxid(),
-                tree.change_count(),
-                tree.data_bytes(),
-                tree.checkpoint_bytes(),
-            )
-        };
+        let tree = self.tree.read();
+        let (last, changes) = (tree.applied_zxid(), tree.change_count());
+        let (data_bytes, held_bytes) = (tree.data_bytes(), tree.checkpoint_bytes());
+        drop(tree);
         let is_new = last.0 > self.state.durable_zxid() || changes > 0;
         // On a small disk, checkpoint and purge before the log uses up the remaining space.
         let space = (self.disk_space.left_above_reserve().max(0) as u64).max(LOG_BYTES_NEARLY_FULL);
@@ -592,12 +585,7 @@ impl Writer<'_> {
 }
 
 pub(super) fn acl_bytes(list: &AclList) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    put(
-        &mut bytes,
-        &list.iter().map(acl::to_wire).collect::<Vec<Acl<'_>>>(),
-    );
-    bytes
+    encoded(&Vec::from_iter(list.iter().map(acl::to_wire)))
 }
 
 #[cfg(test)]
@@ -608,6 +596,9 @@ mod tests {
     use base::child_process::in_mount_namespace;
     use base::ids::SessionId;
     use datatree::ops::Write;
+    use datatree::ops::put;
+    use datatree::tree::stored::StoredNode;
+    use proto::Acl;
     use proto::client::{CreateRequest, DeleteRequest, SetDataRequest};
     use proto::{Buffer, Id, Text};
     use storage::testing::SmallDisk;

@@ -131,12 +131,8 @@ impl Client {
         gate: Arc<Gate>,
         output_charge: BufferCharge,
     ) -> Client {
-        let stats = ClientStats {
-            min_latency_ms: AtomicI64::new(i64::MAX),
-            ..ClientStats::default()
-        };
-        stats.last_zxid.store(-1, Ordering::Relaxed);
-        stats.last_xid.store(-1, Ordering::Relaxed);
+        let stats = ClientStats::default();
+        stats.reset();
         let state = State {
             phase: Phase::New,
             session: None,

@@ -33,7 +33,7 @@ const BUSY_RESEND_BUFFER_BYTES: usize = 64 << 10;
 /// A request whose response is pending.
 pub(crate) enum Waiting {
     /// The handshake, waiting for its session.
-    Connect { timeout_ms: i32, legacy: bool },
+    Connect(Terms),
     Write {
         xid: i32,
         op: Write,
@@ -90,6 +90,14 @@ pub(crate) enum Waiting {
     Close,
 }
 
+/// What a handshake has negotiated.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    pub timeout_ms: i32,
+    /// The client is too old to know the field `read_only`.
+    pub legacy: bool,
+}
+
 impl Waiting {
     /// The bytes that this entry counts towards `OUT_BYTES_HIGH`.
     fn read_bytes(&self) -> usize {
@@ -103,7 +111,7 @@ impl Waiting {
     fn is_ready(&self) -> bool {
         !matches!(
             self,
-            Waiting::Connect { .. }
+            Waiting::Connect(_)
                 | Waiting::Write { .. }
                 | Waiting::Fence { .. }
                 | Waiting::Job { .. }

@@ -1,33 +1,34 @@
 //! The response to a handshake. Corresponds to Java's `ZooKeeperServer.finishSessionInit`.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::ids::SessionId;
-use datatree::ops::put;
-use datatree::session::{Owner, password};
+use datatree::ops::put_frame;
+use datatree::session::{Owner, Session, password};
 use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
 
 use super::client::{Client, Phase, State};
+use super::request_queue::Terms;
 use crate::context::Context;
 use crate::role::Role;
 
-/// Completes the handshake once the createSession transaction is applied.
+/// Completes the handshake of a new session.
 pub(crate) fn session_opened(
     context: &Context,
     client: &Client,
     state: &mut State,
-    id: SessionId,
-    timeout_ms: i32,
-    legacy: bool,
+    session: Arc<Session>,
+    terms: Terms,
 ) {
-    let session = context.sessions.track(id, timeout_ms, context.now_ms());
+    let id = session.id;
     session.attach(client.id);
     session.set_owner(Owner::Here);
     state.session = Some(session);
     state.phase = Phase::Established;
     context.stats.count_requests(OpCode::CREATE_SESSION, 1);
-    welcome(context, client, state, id, timeout_ms, legacy);
+    welcome(context, client, state, id, terms);
 }
 
 /// Sends a successful connect response.
@@ -36,25 +37,12 @@ pub(crate) fn welcome(
     client: &Client,
     state: &mut State,
     id: SessionId,
-    timeout_ms: i32,
-    legacy: bool,
+    terms: Terms,
 ) {
-    let read_only = (!legacy).then_some(context.role() == Role::ReadOnly);
-    let password = password::password(id);
-    put_response(state.out(), id.0, timeout_ms, &password, read_only);
+    put_response(context, state, Some(id), terms);
     client.mark_heard(context.now_ms());
     context.client_log.note(id, client.remote, &state.ids);
-    count_response(context, client);
-}
-
-pub(crate) fn refuse_session(context: &Context, state: &mut State, legacy: bool) {
-    let read_only = (!legacy).then_some(context.role() == Role::ReadOnly);
-    put_response(state.out(), 0, 0, &[0; 16], read_only);
-    state.finish();
-}
-
-/// The connect response counts as a packet like any other.
-fn count_response(context: &Context, client: &Client) {
+    // The connect response counts as a packet like any other.
     context.stats.sent.increment();
     client.stats.sent.fetch_add(1, Ordering::Relaxed);
     client
@@ -63,26 +51,20 @@ fn count_response(context: &Context, client: &Client) {
         .store(OpCode::CREATE_SESSION.0, Ordering::Relaxed);
 }
 
-/// `read_only` is omitted for old clients, which do not know the field.
-fn put_response(
-    out: &mut Vec<u8>,
-    session_id: i64,
-    time_out: i32,
-    passwd: &[u8; 16],
-    read_only: Option<bool>,
-) {
-    let start = out.len();
-    put(out, &0i32);
-    put(
-        out,
-        &ConnectResponse {
-            protocol_version: 0,
-            time_out,
-            session_id,
-            passwd: passwd.into(),
-            read_only: Trailing(read_only),
-        },
-    );
-    let len = (out.len() - start - 4) as u32;
-    out[start..start + 4].copy_from_slice(&len.to_be_bytes());
+pub(crate) fn refuse_session(context: &Context, state: &mut State, terms: Terms) {
+    put_response(context, state, None, terms);
+    state.finish();
+}
+
+/// Without a session, the response tells the client that its session has expired.
+fn put_response(context: &Context, state: &mut State, session: Option<SessionId>, terms: Terms) {
+    let password = session.map_or([0; 16], password::password);
+    let response = ConnectResponse {
+        protocol_version: 0,
+        time_out: session.map_or(0, |_| terms.timeout_ms),
+        session_id: session.map_or(0, |id| id.0),
+        passwd: (&password).into(),
+        read_only: Trailing((!terms.legacy).then_some(context.role() == Role::ReadOnly)),
+    };
+    put_frame(state.out(), &response);
 }

@@ -12,12 +12,12 @@ use std::sync::{Arc, OnceLock};
 
 use base::ids::SessionId;
 use base::locks::Mutex;
-use datatree::auth::Id;
+use datatree::auth::{Id, without_hash};
 use datatree::ops::{self, Applied, Write};
 use jute::Text;
 use proto::client::{
-    CheckStatRequest, CreateRequest, CreateTtlRequest, DeleteRequest, MultiHeader,
-    RemoveRecursiveRequest, SetAclRequest, SetDataRequest,
+    CheckStatRequest, CreateRequest, DeleteRequest, MultiHeader, RemoveRecursiveRequest,
+    SetAclRequest, SetDataRequest,
 };
 use proto::{Acl, OpCode};
 
@@ -108,29 +108,18 @@ pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<Record>) {
     };
     if header.op == OpCode::CLOSE_SESSION {
         let session = SessionId(header.client_id);
-        let paths = tree.ephemerals_of(session).map(|id| tree.path_of(id));
-        session_ended(session.0, &paths.collect::<Vec<_>>(), records);
-    }
-}
-
-/// Adds a record for each ephemeral that is deleted with the session.
-fn session_ended(session: i64, paths: &[String], records: &mut Vec<Record>) {
-    if paths.is_empty() {
-        return;
-    }
-    let (user, session) = (process_user(), format!("0x{session:x}"));
-    records.extend(paths.iter().map(|path| {
-        let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
-        record(
-            &[
-                ("session", Some(&session)),
-                ("user", Some(user)),
+        for id in tree.ephemerals_of(session) {
+            let (session, path) = (session.to_string(), tree.path_of(id));
+            let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
+            let fields = [
+                ("session", Some(&*session)),
+                ("user", Some(process_user())),
                 ("operation", Some(operation)),
-                ("znode", Some(path)),
-            ],
-            Outcome::Success,
-        )
-    }));
+                ("znode", Some(&*path)),
+            ];
+            records.push(record(&fields, Outcome::Success));
+        }
+    }
 }
 
 /// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
@@ -177,15 +166,7 @@ impl PendingAudits {
             return;
         };
         drop(requests);
-        let (session, _) = key;
-        let requester = (session.0, &*asked.ids);
-        completed(
-            asked.address,
-            requester,
-            (asked.op, &asked.body),
-            done,
-            records,
-        );
+        completed(key.0, &asked, done, records);
     }
 
     /// Call when the role ends.
@@ -201,43 +182,40 @@ impl PendingAudits {
 
 /// Builds the records for a completed request.
 fn completed(
-    address: IpAddr,
-    (session, ids): (i64, &[Id]),
-    (op, body): (OpCode, &[u8]),
+    session: SessionId,
+    request: &Request,
     (txn, applied): (&[u8], &Applied<'_>),
     records: &mut Vec<Record>,
 ) {
+    let (op, mut body) = (request.op, &*request.body);
     let common = Common {
-        session: format!("0x{session:x}"),
-        users: users(ids),
+        session: session.to_string(),
+        users: users(&request.ids),
         is_repeated: Cell::new(false),
-        ip: base::java_text::ip(address),
+        ip: base::java_text::ip(request.address),
     };
-    if let Applied::Multi(results) = applied {
-        if ops::keeper::is_extended(op, body) {
-            return extended(&common, (op, body), txn, results, records);
-        }
-        return multi(&common, body, results, records);
-    }
     let outcome = match applied {
         Applied::Error(_) => Outcome::Failure,
         _ => Outcome::Success,
     };
-    let made = match applied {
-        Applied::Path(path) | Applied::PathStat(path, _) => path.as_str(),
-        _ => None,
-    };
-    if op == OpCode::MULTI {
-        records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
-        return;
-    }
-    if op == OpCode::RECONFIG {
-        records.push(common.record("reconfig", None, None, None, outcome));
-        return;
-    }
-    let mut rest = body;
-    if let Some(asked) = Asked::read(op, &mut rest) {
-        records.push(asked.record(&common, made, outcome));
+    match applied {
+        Applied::Multi(results) if !results.iter().any(has_failed) => {
+            if ops::keeper::is_extended(op, body) {
+                extended(&common, op, body, txn, records);
+            } else {
+                multi(&common, body, results, records);
+            }
+        }
+        _ if op == OpCode::MULTI || matches!(applied, Applied::Multi(_)) => {
+            records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
+        }
+        _ if op == OpCode::RECONFIG => {
+            records.push(common.record("reconfig", None, None, None, outcome));
+        }
+        _ => {
+            let asked = Asked::read(op, &mut body);
+            records.extend(asked.map(|asked| asked.record(&common, created(applied), outcome)));
+        }
     }
 }
 
@@ -248,10 +226,6 @@ fn multi(
     results: &[(OpCode, Applied<'_>)],
     records: &mut Vec<Record>,
 ) {
-    if results.iter().any(has_failed) {
-        records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
-        return;
-    }
     for (_, result) in results {
         let Ok(MultiHeader {
             op, done: false, ..
@@ -259,30 +233,16 @@ fn multi(
         else {
             return;
         };
-        let made = match result {
-            Applied::Path(path) | Applied::PathStat(path, _) => path.as_str(),
-            _ => None,
-        };
         match Asked::read(op, &mut body) {
             Some(Asked { operation: "", .. }) => {}
-            Some(asked) => records.push(asked.record(common, made, Outcome::Success)),
+            Some(asked) => records.push(asked.record(common, created(result), Outcome::Success)),
             None => return,
         }
     }
 }
 
 /// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes changed.
-fn extended(
-    common: &Common,
-    (op, mut body): (OpCode, &[u8]),
-    txn: &[u8],
-    results: &[(OpCode, Applied<'_>)],
-    records: &mut Vec<Record>,
-) {
-    if results.iter().any(has_failed) {
-        records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
-        return;
-    }
+fn extended(common: &Common, op: OpCode, mut body: &[u8], txn: &[u8], records: &mut Vec<Record>) {
     let mut parts = ops::parts(txn);
     let mut add = |op, body: &mut &[u8]| {
         let asked = Asked::read(op, body)?;
@@ -312,6 +272,14 @@ fn has_failed((_, result): &(OpCode, Applied<'_>)) -> bool {
     matches!(result, Applied::Error(_))
 }
 
+/// The path of the new znode, which includes a sequence number.
+fn created<'a>(applied: &'a Applied<'_>) -> Option<&'a str> {
+    match applied {
+        Applied::Path(path) | Applied::PathStat(path, _) => path.as_str(),
+        _ => None,
+    }
+}
+
 /// The fields of a request that appear in its record.
 struct Asked {
     /// Empty if the operation is not audited.
@@ -334,16 +302,12 @@ impl Asked {
             OpCode::CREATE
             | OpCode::CREATE2
             | OpCode::CREATE_CONTAINER
+            | OpCode::CREATE_TTL
             | OpCode::CREATE_IF_NOT_EXISTS => {
                 let request: CreateRequest<'_> = jute::read(body).ok()?;
-                let kind = create_mode(request.flags);
-                Asked {
-                    kind,
-                    ..asked("create", &request.path)
+                if op == OpCode::CREATE_TTL {
+                    let _ttl: i64 = jute::read(body).ok()?;
                 }
-            }
-            OpCode::CREATE_TTL => {
-                let request: CreateTtlRequest<'_> = jute::read(body).ok()?;
                 let kind = create_mode(request.flags);
                 Asked {
                     kind,
@@ -449,13 +413,7 @@ fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> Record {
 
 /// The names of all identities, without password hashes.
 fn users(ids: &[Id]) -> String {
-    fn name(id: &Id) -> &str {
-        match &*id.scheme {
-            "digest" => id.id.split(':').next().unwrap_or_default(),
-            _ => &id.id,
-        }
-    }
-    ids.iter().map(name).collect::<Vec<_>>().join(",")
+    Vec::from_iter(ids.iter().map(|id| without_hash(&id.scheme, &id.id))).join(",")
 }
 
 fn create_mode(flags: i32) -> Option<&'static str> {
@@ -474,10 +432,7 @@ fn create_mode(flags: i32) -> Option<&'static str> {
 fn acl_text(acl: &[Acl<'_>]) -> String {
     let entry = |entry: &Acl<'_>| {
         let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
-        let id = match scheme {
-            "digest" => id.split(':').next().unwrap_or_default(),
-            _ => id,
-        };
+        let id = without_hash(scheme, id);
         let letters = [(4, 'c'), (8, 'd'), (1, 'r'), (2, 'w'), (16, 'a')];
         let set = letters.iter().filter(|(bit, _)| entry.perms & bit != 0);
         let letters: String = set.map(|(_, letter)| *letter).collect();
@@ -565,9 +520,15 @@ mod tests {
             jute::write(&mut body, &DeleteRequest { path, version: -1 }).unwrap();
         }
         jute::write(&mut body, &MultiHeader::END).unwrap();
+        let request = Request {
+            address: [10, 0, 0, 7].into(),
+            ids: Arc::default(),
+            op: OpCode::MULTI,
+            body: body.into(),
+        };
         let logged = |results: &[(OpCode, Applied<'_>)]| {
-            let mut records = Vec::new();
-            multi(&common(), &body, results, &mut records);
+            let (applied, mut records) = (Applied::Multi(results.to_vec()), Vec::new());
+            completed(SessionId(1), &request, (&[], &applied), &mut records);
             let operations = records.iter().map(|record| {
                 let fields = record.text.split('\t').skip(3);
                 fields.collect::<Vec<_>>().join(" ")

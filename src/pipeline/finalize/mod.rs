@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use datatree::ops::{self, Applied, WatchTable};
+use datatree::ops::{self, Applied};
 use datatree::tree::Tree;
 use proto::OpCode;
 use proto::txn::TxnHeader;
 
 use crate::commit::Final;
 use crate::completion::Completion;
-use crate::connection::client::{Client, State};
+use crate::connection::client::Client;
 use crate::connection::connections::Connections;
 use crate::connection::outbox::deliver;
 use crate::context::Context;
@@ -29,7 +29,7 @@ use crate::group::{Group, Queued, Totals};
 use crate::prep::PrepProcessor;
 use crate::role::Role;
 use audit::PendingAudits;
-use responses::{Responder, ResponseMetrics};
+use responses::ResponseMetrics;
 use watches::WatchDispatcher;
 
 /// Limits on the transactions applied per acquisition of the tree's lock, which bound how long readers wait. One large
@@ -198,9 +198,7 @@ impl FinalProcessor {
         }
         if let Some(client) = client {
             let done = (&header, txn, &applied);
-            let responder = self.responder();
-            if let Some(sent) = responder.complete(client, done, chunk.tree, &mut chunk.dispatcher)
-            {
+            if let Some(sent) = self.complete(client, done, chunk.tree, &mut chunk.dispatcher) {
                 chunk.metrics.add(client, sent, zxid);
             }
         }
@@ -293,26 +291,6 @@ impl FinalProcessor {
         drop(tree);
         client.flush();
         client.wake();
-    }
-
-    /// See [`Responder::respond_to_waiting`].
-    pub fn respond_to_waiting(
-        &self,
-        client: &Client,
-        state: &mut State,
-        tree: &Tree,
-        watches: &mut dyn WatchTable,
-        oldest: &mut Option<Instant>,
-    ) -> u64 {
-        let responder = self.responder();
-        responder.respond_to_waiting(client, state, tree, watches, oldest)
-    }
-
-    fn responder(&self) -> Responder<'_> {
-        Responder {
-            context: &self.context,
-            connections: &self.connections,
-        }
     }
 }
 

@@ -12,21 +12,15 @@ use proto::client::{ErrorResponse, MultiHeader};
 use proto::txn::TxnHeader;
 use proto::{ErrorCode, OpCode};
 
+use super::FinalProcessor;
 use super::watches::WatchDispatcher;
 use crate::connection::client::{Client, State};
-use crate::connection::connections::Connections;
 use crate::connection::reply::put_reply;
 use crate::connection::request_queue::Waiting;
 use crate::connection::welcome;
 use crate::context::Context;
 use crate::forward::fence;
 use crate::read;
-
-#[derive(Clone, Copy)]
-pub(super) struct Responder<'a> {
-    pub context: &'a Context,
-    pub connections: &'a Connections,
-}
 
 /// The responses that one transaction released on its connection.
 pub(super) struct Responses {
@@ -38,11 +32,11 @@ pub(super) struct Responses {
 /// A transaction's header and bytes, and the result of the apply.
 type Done<'a> = (&'a TxnHeader, &'a [u8], &'a Applied<'a>);
 
-impl Responder<'_> {
+impl FinalProcessor {
     /// Responds to the request behind a transaction, and to the reads queued after that request. Returns `None` if the
     /// connection is closed.
-    pub fn complete(
-        self,
+    pub(super) fn complete(
+        &self,
         client: &Arc<Client>,
         done: Done<'_>,
         tree: &Tree,
@@ -65,7 +59,7 @@ impl Responder<'_> {
     }
 
     /// Removes the transaction's request from the queue. Returns its arrival time if the request is a client's write.
-    fn complete_head(self, client: &Client, state: &mut State, done: Done<'_>) -> Option<Instant> {
+    fn complete_head(&self, client: &Client, state: &mut State, done: Done<'_>) -> Option<Instant> {
         let (header, txn, applied) = done;
         match state.queue.pop_front() {
             Some(Waiting::Write {
@@ -101,9 +95,10 @@ impl Responder<'_> {
                 }
                 return Some(since);
             }
-            Some(Waiting::Connect { timeout_ms, legacy }) => {
-                let id = SessionId(header.client_id);
-                welcome::session_opened(self.context, client, state, id, timeout_ms, legacy);
+            Some(Waiting::Connect(terms)) => {
+                let (id, now_ms) = (SessionId(header.client_id), self.context.now_ms());
+                let session = self.context.sessions.track(id, terms.timeout_ms, now_ms);
+                welcome::session_opened(&self.context, client, state, session, terms);
             }
             Some(Waiting::Fence { .. }) => {
                 // The session has moved on: the leader says so, or a follower has cancelled its observer's request.
@@ -120,7 +115,7 @@ impl Responder<'_> {
     /// Responds to all queued requests up to the next write, and returns their number. Sets `oldest`, if unset, to the
     /// arrival time of the first.
     pub fn respond_to_waiting(
-        self,
+        &self,
         client: &Client,
         state: &mut State,
         tree: &Tree,
@@ -139,14 +134,14 @@ impl Responder<'_> {
 
     /// Returns the request's arrival time if the response counts in the metrics.
     fn respond(
-        self,
+        &self,
         client: &Client,
         state: &mut State,
         tree: &Tree,
         watches: &mut dyn WatchTable,
         request: Waiting,
     ) -> Option<Instant> {
-        let context = self.context;
+        let context = &*self.context;
         match request {
             Waiting::Read {
                 xid,
@@ -204,7 +199,7 @@ impl Responder<'_> {
             }
             Waiting::Ready(bytes) => state.out().extend_from_slice(&bytes),
             Waiting::Close => state.finish(),
-            Waiting::Write { .. } | Waiting::Fence { .. } | Waiting::Connect { .. } => {
+            Waiting::Write { .. } | Waiting::Fence { .. } | Waiting::Connect(_) => {
                 unreachable!("these entries wait for a transaction")
             }
             Waiting::Job { .. } => unreachable!("this entry waits for its job"),
@@ -214,7 +209,7 @@ impl Responder<'_> {
 
     /// Executes a queued read, unless znodes have grown so much since the estimate that reads would hold up applying.
     fn read(
-        self,
+        &self,
         client: &Client,
         state: &mut State,
         tree: &Tree,
@@ -234,18 +229,9 @@ impl Responder<'_> {
                 || !state.queue.overruns(work - estimate, since)
                 || self.connections.may_overrun(work - estimate, since)
         };
+        let context = &*self.context;
         let mut execute = |state: &mut State| {
-            read::execute(
-                self.context,
-                client,
-                state,
-                tree,
-                watches,
-                xid,
-                op,
-                body,
-                ids,
-            )
+            read::execute(context, client, state, tree, watches, xid, op, body, ids)
         };
         // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it is charged up front.
         if op != Read::MultiRead && !self.connections.is_overrun() {

@@ -294,7 +294,11 @@ impl<'a> WatchDispatcher<'a> {
         fired.record(watches as i64);
     }
 
-    fn trigger(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, table: Table) {
+    fn trigger(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList) {
+        let table = match kind {
+            EventType::NODE_CHILDREN_CHANGED => Table::Child,
+            _ => Table::Data,
+        };
         let mut here = std::mem::take(&mut self.here);
         let mut above = std::mem::take(&mut self.above);
         let watches = &mut self.watchers.watches;
@@ -349,14 +353,8 @@ impl ChangeListener for WatchDispatcher<'_> {
                 parent,
                 parent_acl,
             } => {
-                self.trigger(zxid, EventType::NODE_CREATED, path, acl, Table::Data);
-                self.trigger(
-                    zxid,
-                    EventType::NODE_CHILDREN_CHANGED,
-                    parent,
-                    parent_acl,
-                    Table::Child,
-                );
+                self.trigger(zxid, EventType::NODE_CREATED, path, acl);
+                self.trigger(zxid, EventType::NODE_CHILDREN_CHANGED, parent, parent_acl);
             }
             Change::Deleted {
                 path,
@@ -364,7 +362,7 @@ impl ChangeListener for WatchDispatcher<'_> {
                 parent,
                 parent_acl,
             } => {
-                self.trigger(zxid, EventType::NODE_DELETED, path, acl, Table::Data);
+                self.trigger(zxid, EventType::NODE_DELETED, path, acl);
                 let mut to = std::mem::take(&mut self.children);
                 let watches = &mut self.watchers.watches;
                 watches.trigger(path, Table::Child, &mut to, &mut Vec::new());
@@ -378,16 +376,10 @@ impl ChangeListener for WatchDispatcher<'_> {
                 to.retain(|conn| !is_notified(conn));
                 self.send(zxid, EventType::NODE_DELETED, path, acl, &to);
                 self.children = to;
-                self.trigger(
-                    zxid,
-                    EventType::NODE_CHILDREN_CHANGED,
-                    parent,
-                    parent_acl,
-                    Table::Child,
-                );
+                self.trigger(zxid, EventType::NODE_CHILDREN_CHANGED, parent, parent_acl);
             }
             Change::Data { path, acl } => {
-                self.trigger(zxid, EventType::NODE_DATA_CHANGED, path, acl, Table::Data);
+                self.trigger(zxid, EventType::NODE_DATA_CHANGED, path, acl);
             }
         }
     }

@@ -11,7 +11,7 @@
 //! A fence is a multi that checks the root. So a fence changes nothing, is valid for Java members, and fails with
 //! `SESSION_MOVED` if the session has moved again. Any other error, as on a full disk, leaves the fence in effect.
 
-use datatree::ops::{Applied, put};
+use datatree::ops::{Applied, encoded};
 use jute::Text;
 use proto::client::{CheckVersionRequest, MultiHeader};
 use proto::txn::TxnHeader;
@@ -30,11 +30,7 @@ pub(crate) fn body() -> Vec<u8> {
         path: Text::from("/"),
         version: -1,
     };
-    let mut body = Vec::new();
-    put(&mut body, &header);
-    put(&mut body, &check);
-    put(&mut body, &MultiHeader::END);
-    body
+    encoded(&(header, check, MultiHeader::END))
 }
 
 /// Whether the transaction is a fence that is in effect. A client's own multi may look the same, and then proves just

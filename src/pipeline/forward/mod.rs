@@ -240,7 +240,7 @@ impl Forwarder {
         self.release(header.cxid);
         let id = SessionId(header.client_id);
         if header.op == OpCode::CREATE_SESSION {
-            return self.opened(id);
+            return self.waiting.lock().opening.remove(&id);
         }
         let client = self.possible_requester(header, watchers)?;
         let is_head = matches!(
@@ -292,11 +292,6 @@ impl Forwarder {
         drop(waiting);
         let body = timeout_ms.to_be_bytes();
         self.request(session, 0, OpCode::CREATE_SESSION, &body, &[]);
-    }
-
-    /// Takes the client whose handshake created this session. `None` for the upgrade of a local session.
-    fn opened(&self, session: SessionId) -> Option<Arc<Client>> {
-        self.waiting.lock().opening.remove(&session)
     }
 
     pub(crate) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {

@@ -27,7 +27,6 @@ use datatree::auth::Id;
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
-use jute::Text;
 use proto::client::SyncRequest;
 use proto::quorum::NO_ZXID;
 use proto::{ErrorCode, OpCode};
@@ -36,7 +35,6 @@ use super::{Forwarder, Synced, Syncer};
 use crate::completion::Completion;
 use crate::connection::client::{Client, State};
 use crate::connection::request_queue::Waiting;
-use crate::flow::cost::Cost;
 use crate::intake::batch::Batch;
 use crate::intake::local;
 use crate::prep::Request;
@@ -164,9 +162,7 @@ pub(crate) fn start(stages: Stages<'_>) -> u64 {
     let writes = stages.connections.all().iter().map(writes_of).sum();
     let when = forwarder.periods.lock().when();
     if writes > 0 && when == When::AfterSync {
-        let path = Text::from("/");
-        let mut body = Vec::new();
-        ops::put(&mut body, &SyncRequest { path });
+        let body = ops::encoded(&SyncRequest { path: "/".into() });
         forwarder.sync_for(Syncer::Here(Synced::Resend), None, || {
             forwarder.request(SessionId::NONE, 0, OpCode::SYNC, &body, &[]);
         });
@@ -260,7 +256,10 @@ impl Resender<'_, '_> {
                 body,
                 synced: false,
                 ..
-            } => self.sync(*xid, body)?,
+            } => {
+                let is_sent = self.batch.sync(self.client, self.session.id, *xid, body);
+                return is_sent.then_some(());
+            }
             Waiting::Write {
                 xid,
                 op,
@@ -273,7 +272,7 @@ impl Resender<'_, '_> {
                     .expect("other writes close a connection");
                 let ephemeral_error = self.update_session(*op, body)?;
                 let audit_key = if context.role() == Role::Learner {
-                    *number = self.forward(*xid, *op, body, ids);
+                    (*number, _) = self.batch.forward(self.session.id, *xid, *op, body, ids);
                     i64::from(*number)
                 } else {
                     self.prepare(*xid, *op, body, ids, ephemeral_error)?
@@ -289,21 +288,6 @@ impl Resender<'_, '_> {
         Some(())
     }
 
-    fn sync(&mut self, xid: i32, body: &[u8]) -> Option<()> {
-        let Stages {
-            context, forwarder, ..
-        } = self.batch.stages;
-        if context.role() == Role::Learner {
-            let permit = context.limits.admission.charge(1, body.len());
-            forwarder.sync(self.client, self.session.id, xid, body, permit);
-            self.batch.forwarded = true;
-        } else {
-            forwarder.sync_here(self.client, self.batch.prep()?.last());
-            self.batch.syncs_here = true;
-        }
-        Some(())
-    }
-
     /// Repeats what [`Forwarder::prepare_resend`] took back. Returns the error for creating an ephemeral, if any.
     fn update_session(&mut self, op: Write, body: &[u8]) -> Option<Option<ErrorCode>> {
         if op == Write::CloseSession {
@@ -315,19 +299,6 @@ impl Resender<'_, '_> {
             Some(Err(local::NoUpgrade::Refused(code))) => Some(Some(code)),
             Some(Err(local::NoUpgrade::Ended)) => None,
         }
-    }
-
-    /// Returns the write's new number.
-    fn forward(&mut self, xid: i32, op: Write, body: &[u8], ids: &[Id]) -> i32 {
-        let Stages {
-            context, forwarder, ..
-        } = self.batch.stages;
-        let number = forwarder.write(self.session.id, xid, op.code(), body, ids);
-        self.batch.forwarded = true;
-        let cost = Cost::of_write(&ops::Forwarding::of(op, body, ids), body, ids);
-        let admission = &context.limits.admission;
-        forwarder.hold_until_delivered(number, admission.charge(1, cost.forwarded_bytes(ids)));
-        number
     }
 
     /// On the member that has become leader. Returns the zxid of the write's transaction.

@@ -1,17 +1,22 @@
 //! The requests that a connection handles under one acquisition of the locks. Everything that costs an atomic operation
 //! or a wake-up is done once for the batch.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::ids::SessionId;
 use base::locks::RwLockReadGuard;
 use base::timestamp::wall_ms;
-use datatree::ops::Written;
+use datatree::auth::Id;
+use datatree::ops::{Forwarding, Write, Written};
 use datatree::tree::Tree;
 
 use crate::connection::client::Client;
+use crate::flow::cost::Cost;
 use crate::flow::throttle::{Held, Large, ThrottlePermit, held};
 use crate::group::GroupSource;
 use crate::prep::{Prep, Preparing, Request};
+use crate::role::Role;
 use crate::stages::Stages;
 
 pub(crate) struct Batch<'a> {
@@ -29,7 +34,7 @@ pub(crate) struct Batch<'a> {
     /// A request was queued for forwarding to the leader.
     pub forwarded: bool,
     /// A client of this leader issued a sync.
-    pub syncs_here: bool,
+    syncs_here: bool,
     /// The throttle permit for the current request.
     pub throttle_permit: Option<ThrottlePermit>,
 }
@@ -67,6 +72,48 @@ impl<'a> Batch<'a> {
         let written = prep.submit(&self.tree, &context.rules, time, request);
         self.submitted += usize::from(written != Written::Undecodable);
         Some(written)
+    }
+
+    /// On a learner: forwards a write, and charges admission until its transaction arrives. Returns the write's number,
+    /// and whether the write uses an extension.
+    #[inline]
+    pub fn forward(
+        &mut self,
+        session: SessionId,
+        xid: i32,
+        op: Write,
+        body: &[u8],
+        ids: &[Id],
+    ) -> (i32, bool) {
+        let (context, forwarder) = (self.stages.context, self.stages.forwarder);
+        let number = forwarder.write(session, xid, op.code(), body, ids);
+        self.forwarded = true;
+        let forwarding = Forwarding::of(op, body, ids);
+        let bytes = Cost::of_write(&forwarding, body, ids).forwarded_bytes(ids);
+        forwarder.hold_until_delivered(number, context.limits.admission.charge(1, bytes));
+        (number, forwarding.is_extended)
+    }
+
+    /// On a member: begins a sync. Returns false if the member neither learns nor leads any more.
+    pub fn sync(
+        &mut self,
+        client: &Arc<Client>,
+        session: SessionId,
+        xid: i32,
+        body: &[u8],
+    ) -> bool {
+        let (context, forwarder) = (self.stages.context, self.stages.forwarder);
+        if context.role() == Role::Learner {
+            let permit = context.limits.admission.charge(1, body.len());
+            forwarder.sync(client, session, xid, body, permit);
+            self.forwarded = true;
+        } else if let Some(prep) = self.prep() {
+            forwarder.sync_here(client, prep.last());
+            self.syncs_here = true;
+        } else {
+            return false;
+        }
+        true
     }
 
     /// The size of the open group, including this batch's transactions.

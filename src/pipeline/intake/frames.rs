@@ -406,14 +406,8 @@ impl<'b> FrameReader<'_, 'b> {
     }
 
     fn connect(&mut self, frame: &[u8]) {
-        let Router {
-            client,
-            state,
-            batch,
-            ..
-        } = &mut self.router;
-        let throttle = self.context.limits.connection_throttle.as_ref();
-        self.resumed = handshake::connect(batch, throttle, client, state, frame);
+        let router = &mut self.router;
+        self.resumed = handshake::connect(router.batch, router.client, router.state, frame);
     }
 
     #[cold]

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::Mutex;
 use datatree::ops::Write;
 use datatree::session::{Owner, Session, password};
 use proto::OpCode;
@@ -17,10 +16,9 @@ use proto::client::ConnectRequest;
 use super::batch::Batch;
 use crate::completion::Completion;
 use crate::connection::client::{Client, Phase, State};
-use crate::connection::request_queue::Waiting;
-use crate::connection::welcome::{refuse_session, welcome};
+use crate::connection::request_queue::{Terms, Waiting};
+use crate::connection::welcome::{refuse_session, session_opened, welcome};
 use crate::context::Context;
-use crate::flow::connection_throttle::ConnectionThrottle;
 use crate::forward::{Requester, fence};
 use crate::prep::Request;
 use crate::role::Role;
@@ -36,7 +34,6 @@ pub(crate) struct Resumed {
 /// Handles a connect request.
 pub(crate) fn connect(
     batch: &mut Batch<'_>,
-    throttle: Option<&Mutex<ConnectionThrottle>>,
     client: &Arc<Client>,
     state: &mut State,
     frame: &[u8],
@@ -49,8 +46,8 @@ pub(crate) fn connect(
     };
     let id = SessionId(request.session_id);
     let is_new = id == SessionId::NONE;
-    let is_accepted = throttle.is_none_or(|throttle| admits(context, throttle, client, is_new))
-        && can_serve(context, client, &request, last_zxid);
+    let is_accepted =
+        admits(context, client, is_new) && can_serve(context, client, &request, last_zxid);
     if !is_accepted {
         state.finish();
         return None;
@@ -63,15 +60,18 @@ pub(crate) fn connect(
     state.drain_class = drain_class;
     state.zxid_seen = Zxid(request.last_zxid_seen).min(last_zxid);
     let settings = &context.settings;
-    let handshake = Handshake {
-        context,
-        client,
-        state,
+    let terms = Terms {
         timeout_ms: request.time_out.max(context.gate.timeout_ms_min()).clamp(
             settings.session_timeout_ms_min,
             settings.session_timeout_ms_max,
         ),
         legacy: request.read_only.0.is_none(),
+    };
+    let handshake = Handshake {
+        context,
+        client,
+        state,
+        terms,
     };
     if is_new {
         handshake.open(batch);
@@ -81,12 +81,10 @@ pub(crate) fn connect(
     }
 }
 
-fn admits(
-    context: &Context,
-    throttle: &Mutex<ConnectionThrottle>,
-    client: &Client,
-    is_new: bool,
-) -> bool {
+fn admits(context: &Context, client: &Client, is_new: bool) -> bool {
+    let Some(throttle) = &context.limits.connection_throttle else {
+        return true;
+    };
     let metrics = &context.stats.metrics;
     let mut throttle = throttle.lock();
     if throttle.admit(is_new, context.now_ms(), random()) {
@@ -140,9 +138,7 @@ struct Handshake<'a> {
     client: &'a Arc<Client>,
     state: &'a mut State,
     /// The negotiated session timeout.
-    timeout_ms: i32,
-    /// The client is too old to know the read-only flag.
-    legacy: bool,
+    terms: Terms,
 }
 
 impl Handshake<'_> {
@@ -160,23 +156,10 @@ impl Handshake<'_> {
     }
 
     fn open_local(self) {
-        let (context, timeout_ms) = (self.context, self.timeout_ms);
+        let (context, timeout_ms) = (self.context, self.terms.timeout_ms);
         let sessions = &context.sessions;
         let session = sessions.track_local(sessions.new_id(), timeout_ms, context.now_ms());
-        let id = session.id;
-        session.set_owner(Owner::Here);
-        session.attach(self.client.id);
-        self.state.session = Some(session);
-        self.state.phase = Phase::Established;
-        context.stats.count_requests(OpCode::CREATE_SESSION, 1);
-        welcome(
-            context,
-            self.client,
-            self.state,
-            id,
-            timeout_ms,
-            self.legacy,
-        );
+        session_opened(context, self.client, self.state, session, self.terms);
     }
 
     /// Finalize sends the response, once the createSession transaction is applied.
@@ -186,12 +169,13 @@ impl Handshake<'_> {
         if self.context.role() == Role::Learner {
             batch.forwarded = true;
             let forwarder = batch.stages.forwarder;
-            return forwarder.open_session(self.client, id, self.timeout_ms);
+            return forwarder.open_session(self.client, id, self.terms.timeout_ms);
         }
         let completion = Completion::new(self.client.clone(), batch.take_held(None));
+        let body = self.terms.timeout_ms.to_be_bytes();
         batch.submit(Request {
             completion,
-            ..Request::internal(id, Write::CreateSession, &self.timeout_ms.to_be_bytes())
+            ..Request::internal(id, Write::CreateSession, &body)
         });
     }
 
@@ -203,7 +187,7 @@ impl Handshake<'_> {
             self.state.finish();
         } else if !password::matches(id, password) {
             tracing::warn!(%remote, "wrong password for session {id}");
-            refuse_session(context, self.state, self.legacy);
+            refuse_session(context, self.state, self.terms);
         } else if lacks_space_for_fence(batch, id) {
             tracing::warn!(%remote, "refusing to resume session {id}: the disk of dataLogDir is full");
             self.state.finish();
@@ -212,7 +196,7 @@ impl Handshake<'_> {
             self.wait_for_quorum();
             batch.forwarded = true;
             let forwarder = batch.stages.forwarder;
-            forwarder.resume_session(self.client, id, self.timeout_ms);
+            forwarder.resume_session(self.client, id, self.terms.timeout_ms);
         } else {
             return self.resume_here(id);
         }
@@ -233,46 +217,36 @@ impl Handshake<'_> {
             }
             None if context.role() == Role::ReadOnly && !context.settings.local_sessions => {
                 // Without a leader there is no way to tell whether the session is still valid.
-                let session = sessions.track(id, self.timeout_ms, context.now_ms());
+                let session = sessions.track(id, self.terms.timeout_ms, context.now_ms());
                 Some(self.attach(&session))
             }
             // A leader that may have been replaced cannot tell a client that its session has expired.
-            None if !context.gate.has_lease(self.timeout_ms) => {
+            None if !context.gate.has_lease(self.terms.timeout_ms) => {
                 self.state.finish();
                 None
             }
             None => {
-                refuse_session(context, self.state, self.legacy);
+                refuse_session(context, self.state, self.terms);
                 None
             }
         }
     }
 
     fn wait_for_quorum(&mut self) {
-        let (timeout_ms, legacy) = (self.timeout_ms, self.legacy);
         self.state.phase = Phase::Connecting;
-        let queue = &mut self.state.queue;
-        queue.push_back(Waiting::Connect { timeout_ms, legacy });
+        self.state.queue.push_back(Waiting::Connect(self.terms));
     }
 
     /// Attaches a live session to this connection, and sends the response.
     fn attach(&mut self, session: &Arc<Session>) -> Resumed {
-        let (context, timeout_ms) = (self.context, self.timeout_ms);
+        let (context, timeout_ms) = (self.context, self.terms.timeout_ms);
         let sessions = &context.sessions;
         sessions.touch_with(session, timeout_ms, context.now_ms());
         let before = session.attach(self.client.id);
         self.state.replaces = before;
         self.state.session = Some(session.clone());
         self.state.phase = Phase::Connecting;
-        let id = session.id;
-        welcome(
-            context,
-            self.client,
-            self.state,
-            id,
-            timeout_ms,
-            self.legacy,
-        );
+        welcome(context, self.client, self.state, session.id, self.terms);
         context.stats.metrics.connection_revalidate_count.add(1);
         Resumed { before }
     }
@@ -319,19 +293,18 @@ fn finish_revalidation(
 ) -> Option<Resumed> {
     let state = &mut *client.state();
     let head = state.queue.pop_front();
-    let (Some(Waiting::Connect { timeout_ms, legacy }), true) = (head, state.is_open()) else {
+    let (Some(Waiting::Connect(terms)), true) = (head, state.is_open()) else {
         return None;
     };
     let Some(session) = session else {
-        refuse_session(context, state, legacy);
+        refuse_session(context, state, terms);
         return None;
     };
     let mut handshake = Handshake {
         context,
         client,
         state,
-        timeout_ms,
-        legacy,
+        terms,
     };
     Some(handshake.attach(session))
 }

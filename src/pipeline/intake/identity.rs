@@ -7,7 +7,7 @@ use base::ids::SessionId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
-use proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};
+use proto::client::{AuthPacket, GetSaslRequest, ReplyHeader, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
 
 use crate::Pipeline;
@@ -27,7 +27,7 @@ pub(crate) fn authenticate(
     body: &[u8],
 ) -> Result<(), Blocked> {
     if header.op != OpCode::SASL {
-        add_auth(context, client, state, header, body);
+        add_auth(context, client, state, header.xid, body);
         return Ok(());
     }
     let request = jute::from_slice::<GetSaslRequest<'_>>(body).ok();
@@ -52,13 +52,7 @@ pub(crate) fn authenticate(
     Ok(())
 }
 
-fn add_auth(
-    context: &Context,
-    client: &Client,
-    state: &mut State,
-    header: RequestHeader,
-    body: &[u8],
-) {
+fn add_auth(context: &Context, client: &Client, state: &mut State, xid: i32, body: &[u8]) {
     let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
         return state.close_in_order();
     };
@@ -75,14 +69,12 @@ fn add_auth(
     };
     match outcome {
         AuthOutcome::Added(new) if add_ids(context, client, state, &new) => {
-            state.respond_in_order(&header_frame(header.xid, 0, ErrorCode::OK));
+            state.respond_in_order(&header_frame(xid, 0, ErrorCode::OK));
         }
-        AuthOutcome::Accepted => {
-            state.respond_in_order(&header_frame(header.xid, 0, ErrorCode::OK))
-        }
+        AuthOutcome::Accepted => state.respond_in_order(&header_frame(xid, 0, ErrorCode::OK)),
         AuthOutcome::Added(_) | AuthOutcome::Refused => {
             context.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
-            state.respond_in_order(&header_frame(header.xid, 0, ErrorCode::AUTH_FAILED));
+            state.respond_in_order(&header_frame(xid, 0, ErrorCode::AUTH_FAILED));
             state.close_in_order();
         }
         AuthOutcome::Close => state.close_in_order(),
@@ -143,19 +135,6 @@ fn respond_to_sasl(
     state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, token.as_deref()));
 }
 
-fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id]) -> bool {
-    let before = state.ids.len();
-    let has_space = extend_ids(client, state, proved);
-    if state.ids.len() > before
-        && let Some(session) = &state.session
-    {
-        context
-            .client_log
-            .note(session.id, client.remote, &state.ids);
-    }
-    has_space
-}
-
 /// Operators search for these lines when they debug authentication failures.
 fn log_success(state: &State, proved: &Proved) {
     let Proved {
@@ -179,7 +158,7 @@ fn log_success(state: &State, proved: &Proved) {
 const IDS_BYTES_MAX: usize = 16 << 10;
 
 /// Returns false if the connection would exceed the limit. Most calls add no new identity, or a single one.
-fn extend_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
+fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id]) -> bool {
     let has = |id: &&Id| state.ids.contains(id);
     if proved.iter().all(|id| has(&id)) {
         return true;
@@ -191,18 +170,18 @@ fn extend_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
         return false;
     }
     state.ids = all().cloned().collect();
+    if let Some(session) = &state.session {
+        context
+            .client_log
+            .note(session.id, client.remote, &state.ids);
+    }
     true
 }
 
 /// Clients expect a token field even with an error, so a null token is sent.
 fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
-    let mut reply = header_frame(xid, 0, err);
-    let token = jute::Buffer::from(token);
-    ops::put(&mut reply, &SetSaslResponse { token });
-    let length = (reply.len() - LENGTH_BYTES) as u32;
-    reply[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+    let (header, token) = (ReplyHeader { xid, zxid: 0, err }, token.into());
+    let mut reply = Vec::new();
+    ops::put_frame(&mut reply, &(header, SetSaslResponse { token }));
     reply
 }
-
-/// Size of a frame's length prefix.
-const LENGTH_BYTES: usize = 4;

@@ -129,18 +129,17 @@ impl<'a, 'b> Router<'a, 'b> {
             }
             Route::Read(op) => self.queue_read(op, request)?,
             Route::Write(op) => self.submit(op, request),
+            _ if matches!(op, OpCode::HAND_OVER | OpCode::ADMIN)
+                && !self.state.queue.is_empty() =>
+            {
+                return Err(Blocked::UNTIL_IDLE);
+            }
             _ if op == OpCode::HAND_OVER => {
-                if !self.state.queue.is_empty() {
-                    return Err(Blocked::UNTIL_IDLE);
-                }
                 let Incoming { xid, body, .. } = request;
                 hand_over::serve(self.context, self.state, &self.batch.tree, xid, body);
                 self.batch.answered += 1;
             }
             _ if op == OpCode::ADMIN => {
-                if !self.state.queue.is_empty() {
-                    return Err(Blocked::UNTIL_IDLE);
-                }
                 let Incoming { xid, body, .. } = request;
                 if let Err(code) = admin::submit(self.context, self.client, self.state, xid, body) {
                     self.refuse(xid, code);
@@ -203,15 +202,7 @@ impl<'a, 'b> Router<'a, 'b> {
         let Some(session) = &self.state.session else {
             return;
         };
-        let forwarder = self.batch.stages.forwarder;
-        if self.context.role() == Role::Learner {
-            let permit = self.context.limits.admission.charge(1, body.len());
-            forwarder.sync(self.client, session.id, xid, body, permit);
-            self.batch.forwarded = true;
-        } else if let Some(prep) = self.batch.prep() {
-            forwarder.sync_here(self.client, prep.last());
-            self.batch.syncs_here = true;
-        } else {
+        if !self.batch.sync(self.client, session.id, xid, body) {
             // The role has ended, and the connection is about to be closed.
             return self.state.kill();
         }
@@ -278,17 +269,12 @@ impl<'a, 'b> Router<'a, 'b> {
         let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
             return;
         };
-        let forwarder = self.batch.stages.forwarder;
-        let number = forwarder.write(session.id, xid, op.code(), body, ids);
-        self.batch.forwarded = true;
-        let forwarding = ops::Forwarding::of(op, body, ids);
-        let bytes = Cost::of_write(&forwarding, body, ids).forwarded_bytes(ids);
-        forwarder.hold_until_delivered(number, context.limits.admission.charge(1, bytes));
+        let (number, is_extended) = self.batch.forward(session.id, xid, op, body, ids);
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
             audits.add((session.id, number.into()), self.client, ids, op, body);
         }
-        let is_extended = forwarding.is_extended && context.rules.extensions.are_served();
+        let is_extended = is_extended && context.rules.extensions.are_served();
         let resend_ids = context.settings.seamless_elections.then(|| ids.clone());
         if resend_ids.is_some() {
             self.state.queue.push_body(body);

@@ -72,7 +72,7 @@ impl PrepProcessor {
     /// Starts preparing the transactions of this epoch, on a leader.
     pub(crate) fn start_epoch(&self, epoch: Epoch) {
         let mut queue = self.queue.lock();
-        let members = queue.take_members();
+        let members = queue.members.take();
         // The thread that resends the writes of the last role must not wait for the disk.
         queue.single_writer.note(GroupSource::Many);
         queue.prep = Some(Prep::of_epoch(epoch, members));
@@ -150,7 +150,7 @@ impl PrepProcessor {
 
     /// Sets the membership that a leader validates requests against. Call before the server starts to lead.
     pub fn set_members(&self, members: Members) {
-        self.queue.lock().set_members(members);
+        self.queue.lock().members = Some(members);
     }
 
     /// Updates prep's view of the ensemble.

@@ -18,11 +18,12 @@ const SINGLE_WRITER_GROUPS_MIN: u32 = 8;
 /// A job that the log writer runs, in order with the writes.
 pub type LogJob = Box<dyn FnOnce(&mut Log) -> Result<(), StorageError> + Send>;
 
+#[derive(Default)]
 pub(crate) struct Queue {
     /// `None` unless this server is leader or standalone.
     pub(super) prep: Option<Prep>,
     /// The ensemble membership for the next `Prep`.
-    members: Option<Members>,
+    pub(super) members: Option<Members>,
     /// Received from the leader and not written yet. Never shares a group with transactions prepared here.
     received: Group,
     /// Items that the log writer handles before the open group.
@@ -50,11 +51,7 @@ impl Queue {
     pub(super) fn new(prep: Prep) -> Queue {
         Queue {
             prep: Some(prep),
-            members: None,
-            received: Group::default(),
-            sealed: VecDeque::new(),
-            single_writer: SingleWriterDetector::default(),
-            is_stopping: false,
+            ..Queue::default()
         }
     }
 
@@ -156,15 +153,6 @@ impl Queue {
     /// down.
     pub fn take_epoch_end(&mut self) -> Option<Zxid> {
         self.prep.as_mut().and_then(Prep::take_end)
-    }
-
-    pub(super) fn set_members(&mut self, members: Members) {
-        self.members = Some(members);
-    }
-
-    /// Takes the membership that the next `Prep` starts with.
-    pub(super) fn take_members(&mut self) -> Option<Members> {
-        self.members.take()
     }
 
     pub(super) fn members(&mut self) -> Option<&mut Members> {

@@ -13,6 +13,7 @@ use crate::completion::Completion;
 use crate::group::{Group, Queued, Totals};
 
 /// Turns requests into transactions, for one term as leader or as standalone server.
+#[derive(Default)]
 pub(crate) struct Prep {
     /// The changes of transactions that are not applied yet. Java's `outstandingChanges`.
     pending: Pending,
@@ -66,14 +67,9 @@ impl Prep {
     /// For a standalone server whose last zxid is `last`.
     pub(super) fn standalone(last: Zxid) -> Prep {
         Prep {
-            pending: Pending::default(),
-            outstanding: Totals::default(),
             start: last,
             last,
-            group: Group::default(),
-            members: None,
-            end: None,
-            is_used_up: false,
+            ..Prep::default()
         }
     }
 
