@@ -1,4 +1,4 @@
-//! Numbers and dates in Java's format, which monitoring tools expect.
+//! Numbers and addresses in Java's format, which monitoring tools expect.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -42,48 +42,6 @@ pub fn average(sum: i64, count: u64) -> f64 {
         return (rounded as f64 / 1e4).copysign(average);
     }
     format!("{average:.4}").parse().unwrap_or(average)
-}
-
-/// Formats a timestamp like `Date.toString` in UTC: `Sat Nov 21 04:30:26 UTC 2026`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Date {
-    pub unix_ms: i64,
-}
-
-const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
-
-impl fmt::Display for Date {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.unix_ms.div_euclid(1000);
-        let days = seconds.div_euclid(86_400);
-        let of_day = seconds.rem_euclid(86_400);
-        let (year, month, day) = civil(days);
-        let weekday = WEEKDAYS[days.rem_euclid(7) as usize];
-        let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
-        let month = MONTHS[month];
-        write!(
-            f,
-            "{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}"
-        )
-    }
-}
-
-/// Converts days since 1970-01-01 to (year, zero-based month, one-based day).
-fn civil(days: i64) -> (i64, usize, i64) {
-    // Years are counted from March, so that the leap day comes last; 400 years are 146,097 days.
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = (month_from_march + 2) % 12;
-    let year = era * 400 + year_of_era + i64::from(month < 2);
-    (year, month as usize, day)
 }
 
 /// A socket's address as Java prints one without a host name: `/10.0.0.7:51234`, IPv6 without `::`.
@@ -146,23 +104,6 @@ mod tests {
         ] {
             assert_eq!(average(sum, count), expected, "{sum}/{count}");
         }
-    }
-
-    #[test]
-    fn dates() {
-        for (unix_ms, text) in [
-            (0, "Thu Jan 01 00:00:00 UTC 1970"),
-            (1_795_235_426_000, "Sat Nov 21 04:30:26 UTC 2026"),
-            (951_782_400_999, "Tue Feb 29 00:00:00 UTC 2000"),
-            (4_107_542_399_000, "Sun Feb 28 23:59:59 UTC 2100"),
-            (4_107_542_400_000, "Mon Mar 01 00:00:00 UTC 2100"),
-            (-1, "Wed Dec 31 23:59:59 UTC 1969"),
-        ] {
-            assert_eq!(Date { unix_ms }.to_string(), text);
-        }
-        // Timestamps from a broken clock must not cause a panic.
-        let _ = Date { unix_ms: i64::MAX }.to_string();
-        let _ = Date { unix_ms: i64::MIN }.to_string();
     }
 
     #[test]

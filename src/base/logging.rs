@@ -12,7 +12,7 @@ mod rate_limit;
 
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 pub use file::copy_to;
 use lossy_writer::LossyWriter;
@@ -151,7 +151,7 @@ where
         }
         let thread = std::thread::current();
         let line = Line {
-            unix_ms: now_ms(),
+            unix_ms: timestamp::wall_ms(),
             my_id: MY_ID.get().copied(),
             level: about.level().as_str(),
             thread: thread.name().unwrap_or("thread"),
@@ -178,7 +178,7 @@ struct Line<'a> {
 
 impl Line<'_> {
     fn text(&self, out: &mut impl fmt::Write) -> fmt::Result {
-        let time = local_time(self.unix_ms);
+        let time = timestamp::local(self.unix_ms, "%F %T,%3f");
         let id = self.my_id.map_or(String::new(), |id| id.to_string());
         let (level, thread, number) = (self.level, self.thread, self.number);
         let logger = short(self.logger);
@@ -269,21 +269,8 @@ impl Visit for EventText {
     }
 }
 
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0))
-}
-
-fn local_time(unix_ms: i64) -> String {
-    let clock = timestamp::local(unix_ms).map(|tm| timestamp::clock(&tm, ' '));
-    let ms = unix_ms.rem_euclid(1000);
-    format!("{},{ms:03}", clock.unwrap_or_default())
-}
-
 fn utc_time(unix_ms: i64) -> String {
-    let clock = timestamp::utc(unix_ms).map(|tm| timestamp::clock(&tm, 'T'));
-    let ms = unix_ms.rem_euclid(1000);
-    format!("{}.{ms:03}Z", clock.unwrap_or_default())
+    timestamp::utc(unix_ms, "%FT%T%.3fZ")
 }
 
 #[cfg(test)]

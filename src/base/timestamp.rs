@@ -1,6 +1,14 @@
 //! Reads the wall clock, and formats timestamps for logs and for display.
 
+use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use jiff::Timestamp;
+use jiff::civil::{DateTime, date};
+use jiff::tz::TimeZone;
+
+/// Java's `Date.toString`: `Sat Nov 21 04:30:26 UTC 2026`.
+pub const JAVA_DATE: &str = "%a %b %d %T %Z %Y";
 
 /// Milliseconds since the Unix epoch.
 pub fn wall_ms() -> i64 {
@@ -11,76 +19,75 @@ pub fn wall_ms() -> i64 {
 
 /// `2026-11-21T10:00:00.123+0100`
 pub fn iso_date(unix_ms: i64) -> String {
-    let Some(tm) = local(unix_ms) else {
-        return unix_ms.to_string();
-    };
-    let (clock, ms) = (clock(&tm, 'T'), unix_ms.rem_euclid(1000));
-    let offset = tm.tm_gmtoff / 60;
-    let sign = if offset < 0 { '-' } else { '+' };
-    let (hours, minutes) = (offset.abs() / 60, offset.abs() % 60);
-    format!("{clock}.{ms:03}{sign}{hours:02}{minutes:02}")
+    local(unix_ms, "%FT%T%.3f%z")
 }
 
-/// The local date and time; `None` if the year is out of range.
-pub fn local(unix_ms: i64) -> Option<libc::tm> {
-    let seconds: libc::time_t = unix_ms.div_euclid(1000);
-    // SAFETY: all zeros is a valid `tm`, and libc either fills the struct or returns an error.
-    unsafe {
-        let mut tm: libc::tm = std::mem::zeroed();
-        (!libc::localtime_r(&seconds, &mut tm).is_null()).then_some(tm)
-    }
+/// Formats the local time, with the directives of `strftime`.
+pub fn local(unix_ms: i64, format: &str) -> String {
+    in_zone(unix_ms, local_zone(), format)
 }
 
 /// As [`local`], in UTC.
-pub fn utc(unix_ms: i64) -> Option<libc::tm> {
-    let seconds: libc::time_t = unix_ms.div_euclid(1000);
-    // SAFETY: as in `local`.
-    unsafe {
-        let mut tm: libc::tm = std::mem::zeroed();
-        (!libc::gmtime_r(&seconds, &mut tm).is_null()).then_some(tm)
+pub fn utc(unix_ms: i64, format: &str) -> String {
+    in_zone(unix_ms, TimeZone::UTC, format)
+}
+
+/// The machine's time zone, or UTC in an image without zone files. Read once, so that no later log line waits for a disk.
+pub fn local_zone() -> TimeZone {
+    static ZONE: LazyLock<TimeZone> =
+        LazyLock::new(|| TimeZone::try_system().unwrap_or(TimeZone::UTC));
+    ZONE.clone()
+}
+
+/// A time beyond the year 9999 is shown as a number.
+fn in_zone(unix_ms: i64, zone: TimeZone, format: &str) -> String {
+    match Timestamp::from_millisecond(unix_ms) {
+        Ok(time) => time.to_zoned_datetime(zone).strftime(format).to_string(),
+        Err(_) => unix_ms.to_string(),
     }
 }
 
 /// Parses `YYYYMMDDHHMMSSZ`, the format of certificates, into Unix seconds.
 pub fn utc_seconds(text: &[u8]) -> Option<i64> {
-    let text: &[u8; 15] = text.try_into().ok()?;
-    let number = |from: usize, to: usize| {
-        text[from..to].iter().try_fold(0_i64, |all, digit| {
-            digit
-                .is_ascii_digit()
-                .then(|| all * 10 + i64::from(digit - b'0'))
-        })
-    };
-    let (year, month, day) = (number(0, 4)?, number(4, 6)?, number(6, 8)?);
-    let (hour, minute, second) = (number(8, 10)?, number(10, 12)?, number(12, 14)?);
-    let is_time = (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second <= 60
-        && text[14] == b'Z';
-    let seconds = (days(year, month, day) * 24 + hour) * 3600 + minute * 60 + second;
-    is_time.then_some(seconds)
+    let digits = text.strip_suffix(b"Z")?;
+    let is_complete = digits.len() == 14 && digits.iter().all(u8::is_ascii_digit);
+    // A certificate that never expires names the last second of 9999, which is too late for a `Timestamp`.
+    let time = DateTime::strptime("%Y%m%d%H%M%S", digits).ok()?;
+    is_complete.then(|| time.duration_since(date(1970, 1, 1).into()).as_secs())
 }
 
-/// Days since 1970 in the Gregorian calendar. Years begin in March here, so that the leap day comes last.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month_from_march = (month + 9) % 12;
-    let day_of_year = (153 * month_from_march + 2) / 5 + day - 1;
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    year * 365 + leap_days + day_of_year - 719_468
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Date and time, to the second.
-pub fn clock(tm: &libc::tm, between: char) -> String {
-    format!(
-        "{:04}-{:02}-{:02}{between}{:02}:{:02}:{:02}",
-        i64::from(tm.tm_year) + 1900,
-        tm.tm_mon + 1,
-        tm.tm_mday,
-        tm.tm_hour,
-        tm.tm_min,
-        tm.tm_sec,
-    )
+    #[test]
+    fn java_dates() {
+        for (unix_ms, text) in [
+            (0, "Thu Jan 01 00:00:00 UTC 1970"),
+            (1_795_235_426_000, "Sat Nov 21 04:30:26 UTC 2026"),
+            (951_782_400_999, "Tue Feb 29 00:00:00 UTC 2000"),
+            (4_107_542_399_000, "Sun Feb 28 23:59:59 UTC 2100"),
+            (4_107_542_400_000, "Mon Mar 01 00:00:00 UTC 2100"),
+            (-1, "Wed Dec 31 23:59:59 UTC 1969"),
+            // A broken clock must not cause a panic.
+            (i64::MAX, "9223372036854775807"),
+            (i64::MIN, "-9223372036854775808"),
+        ] {
+            assert_eq!(utc(unix_ms, JAVA_DATE), text);
+        }
+    }
+
+    #[test]
+    fn whole_seconds_keep_their_fraction() {
+        assert_eq!(&iso_date(1_795_235_426_000)[16..23], ":26.000");
+    }
+
+    #[test]
+    fn times_of_certificates() {
+        assert_eq!(utc_seconds(b"20261121043026Z"), Some(1_795_235_426));
+        assert_eq!(utc_seconds(b"99991231235959Z"), Some(253_402_300_799));
+        for text in ["20261121043026", "2026112104302Z", "20261321043026Z"] {
+            assert_eq!(utc_seconds(text.as_bytes()), None, "{text}");
+        }
+    }
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use base::timestamp::{iso_date, wall_ms};
+use base::timestamp::{self, wall_ms};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::TimeZone;
 
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15:04, 15m, 2h or 3d \
                      ago, or milliseconds since 1970";
@@ -45,7 +47,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 
 /// The last time that the local clock showed `text`: today or yesterday.
 fn time_of_day(text: &str, now_ms: i64) -> Option<i64> {
-    let on_day_of = |ms| date(&format!("{}T{text}", iso_date(ms).get(..10)?));
+    let on_day_of = |ms| date(&format!("{}T{text}", timestamp::local(ms, "%F")));
     let candidates = [now_ms, now_ms - 86_400_000]
         .into_iter()
         .filter_map(on_day_of);
@@ -55,75 +57,31 @@ fn time_of_day(text: &str, now_ms: i64) -> Option<i64> {
 }
 
 fn date(text: &str) -> Option<i64> {
-    let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00"));
-    let (clock, offset) = match rest.strip_suffix('Z') {
-        Some(clock) => (clock, Some(0)),
-        None => match rest.rfind(['+', '-']) {
-            Some(at) => (&rest[..at], Some(offset_minutes(&rest[at..])?)),
-            None => (rest, None),
-        },
+    let text = with_leading_zeros(text);
+    let pieces = Pieces::parse(&text).ok()?;
+    let zone = match pieces.to_numeric_offset() {
+        Some(offset) => TimeZone::fixed(offset),
+        None => pieces
+            .to_time_zone()
+            .ok()?
+            .unwrap_or_else(timestamp::local_zone),
     };
-    let mut day = day.split('-');
-    let mut next = |range: std::ops::RangeInclusive<i32>| {
-        let number: i32 = day.next()?.parse().ok()?;
-        range.contains(&number).then_some(number)
-    };
-    let (year, month) = (next(1970..=9999)?, next(1..=12)?);
-    let mday = next(1..=days_of(year, month))?;
-    if day.next().is_some() {
-        return None;
-    }
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, ""));
-    let mut clock = clock.split(':');
-    let mut next = |max: i32| {
-        let number: i32 = clock.next().unwrap_or("0").parse().ok()?;
-        (0..=max).contains(&number).then_some(number)
-    };
-    let (hour, minute, second) = (next(23)?, next(59)?, next(60)?);
-    if clock.next().is_some() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let ms: i64 = match fraction.get(..fraction.len().min(3)).unwrap_or("") {
-        "" => 0,
-        digits => format!("{digits:0<3}").parse().ok()?,
-    };
-    // SAFETY: all zeros is a valid `tm`.
-    let mut tm: libc::tm = unsafe { std::mem::zeroed() };
-    (tm.tm_year, tm.tm_mon, tm.tm_mday) = (year - 1900, month - 1, mday);
-    (tm.tm_hour, tm.tm_min, tm.tm_sec) = (hour, minute, second);
-    tm.tm_isdst = -1;
-    // SAFETY: the structure is valid and owned here.
-    let seconds = unsafe {
-        match offset {
-            Some(_) => libc::timegm(&mut tm),
-            None => libc::mktime(&mut tm),
+    let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let unix_ms = zone.to_timestamp(time).ok()?.as_millisecond();
+    (time.year() >= 1970).then_some(unix_ms)
+}
+
+/// People write `9:30` and `2026-1-5`, where ISO 8601 has two digits.
+fn with_leading_zeros(text: &str) -> String {
+    let mut padded = String::new();
+    for field in text.split_inclusive(|c: char| !c.is_ascii_digit()) {
+        let is_fraction = padded.ends_with(['.', ',']);
+        if !is_fraction && field.bytes().filter(u8::is_ascii_digit).count() == 1 {
+            padded.push('0');
         }
-    };
-    Some((seconds - offset.unwrap_or(0) * 60) * 1000 + ms)
-}
-
-/// The number of days in a month. Validated here, because libc would normalise 31 February to a day in March.
-fn days_of(year: i32, month: i32) -> i32 {
-    match month {
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
+        padded.push_str(field);
     }
-}
-
-/// Parses `+01:00`, `+0100` or `+01`.
-fn offset_minutes(text: &str) -> Option<i64> {
-    let sign = if text.starts_with('-') { -1 } else { 1 };
-    let digits: String = text[1..].chars().filter(|c| *c != ':').collect();
-    let number: i64 = digits.parse().ok()?;
-    let (hours, minutes) = match digits.len() {
-        2 => (number, 0),
-        4 => (number / 100, number % 100),
-        _ => return None,
-    };
-    let is_offset = (0..24).contains(&hours) && (0..60).contains(&minutes);
-    is_offset.then_some(sign * (hours * 60 + minutes))
+    padded
 }
 
 #[cfg(test)]
@@ -145,6 +103,7 @@ mod tests {
         let now_ms = date("2026-11-21T15:00").expect("a date");
         assert_eq!(parse_at("14:19", now_ms), date("2026-11-21T14:19"));
         assert_eq!(parse_at("23:50:10", now_ms), date("2026-11-20T23:50:10"));
+        assert_eq!(parse_at("9:30", now_ms), Some(now_ms - 330 * 60_000));
         assert_eq!(parse_at("24:00", now_ms), None);
     }
 

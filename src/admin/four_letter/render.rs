@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 use std::ops::ControlFlow;
 
-use base::java_text::{Address, Date, Double};
+use base::java_text::{Address, Double};
 use base::metrics::{Sink, Value};
 use base::{process, timestamp, version};
 
@@ -322,7 +322,8 @@ fn dump(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
 }
 
 fn expiry(out: &mut String, members: usize, unix_ms: i64) -> fmt::Result {
-    writeln!(out, "{members} expire at {}:", Date { unix_ms })
+    let date = timestamp::utc(unix_ms, timestamp::JAVA_DATE);
+    writeln!(out, "{members} expire at {date}:")
 }
 
 fn watches_by_session(source: &dyn StatusSource, out: &mut String) -> fmt::Result {

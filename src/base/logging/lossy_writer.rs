@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::{EventText, Line, LogFormat, MY_ID, now_ms};
+use super::{EventText, Line, LogFormat, MY_ID};
 
 /// How long a write waits for the reader. A healthy reader has made progress by then.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ fn lost_lines(lost: u64, shape: LogFormat) -> String {
         ..EventText::default()
     };
     let line = Line {
-        unix_ms: now_ms(),
+        unix_ms: crate::timestamp::wall_ms(),
         my_id: MY_ID.get().copied(),
         level: "WARN",
         thread: "log",

@@ -7,6 +7,7 @@ use base::timestamp;
 use proto::{Acl, Stat};
 
 pub fn stat_lines(stat: &Stat) -> String {
+    let date = |unix_ms| timestamp::local(unix_ms, timestamp::JAVA_DATE);
     format!(
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\n\
          dataVersion = {}\naclVersion = {}\nephemeralOwner = 0x{:x}\ndataLength = {}\nnumChildren = {}",
@@ -39,26 +40,6 @@ pub fn stat_json(stat: &Stat) -> Json {
         ("dataLength", stat.data_length.into()),
         ("numChildren", stat.num_children.into()),
     ])
-}
-
-/// Formats a local time like Java's `Date.toString`.
-pub fn date(unix_ms: i64) -> String {
-    match timestamp::local(unix_ms) {
-        Some(tm) => {
-            let mut text = [0u8; 64];
-            // SAFETY: the buffer has the given length, the format ends with NUL, and the C library filled `tm`.
-            let len = unsafe {
-                libc::strftime(
-                    text.as_mut_ptr().cast(),
-                    text.len(),
-                    c"%a %b %d %H:%M:%S %Z %Y".as_ptr(),
-                    &tm,
-                )
-            };
-            String::from_utf8_lossy(&text[..len]).into_owned()
-        }
-        None => base::java_text::Date { unix_ms }.to_string(),
-    }
 }
 
 /// The data as text, or as base64 if it is not valid UTF-8.

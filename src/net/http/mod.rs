@@ -408,9 +408,7 @@ impl Connection {
         for (name, value) in &response.headers {
             put(name, value);
         }
-        if let Some(date) = http_date(base::timestamp::wall_ms()) {
-            put("Date", &date);
-        }
+        put("Date", &http_date(base::timestamp::wall_ms()));
         put("Content-Length", &len.to_string());
         put("X-Content-Type-Options", "nosniff");
         if self.is_secure {
@@ -476,21 +474,8 @@ impl Connection {
 }
 
 /// `Sun, 06 Nov 1994 08:49:37 GMT`
-fn http_date(unix_ms: i64) -> Option<String> {
-    const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
-    let tm = base::timestamp::utc(unix_ms)?;
-    let (day, month) = (DAYS[tm.tm_wday as usize], MONTHS[tm.tm_mon as usize]);
-    Some(format!(
-        "{day}, {:02} {month} {} {:02}:{:02}:{:02} GMT",
-        tm.tm_mday,
-        tm.tm_year + 1900,
-        tm.tm_hour,
-        tm.tm_min,
-        tm.tm_sec
-    ))
+fn http_date(unix_ms: i64) -> String {
+    base::timestamp::utc(unix_ms, "%a, %d %b %Y %T GMT")
 }
 
 /// Returns `None` at EOF.

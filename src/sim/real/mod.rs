@@ -114,6 +114,8 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
     base::hooks::register(&hooks::Hooks);
     hooks::shrink_by(scenario.shrinks_by);
     hooks::slow_down_by(scenario.cpu_slowdown);
+    // Read before the world begins, so that this machine's zone files have no part in a run.
+    base::timestamp::local_zone();
     threads::begin(rng.fork(), scenario.preemptions);
     trace::begin(traces);
     let mut world = World::new(scenario, rng);
