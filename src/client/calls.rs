@@ -1,22 +1,39 @@
 //! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
 
-use jute::{Buffer, Text};
+use jute::Text;
 use proto::additions::admin::{self, AdminCommand, AdminError};
 use proto::additions::hand_over::{HandOverRequest, HandOverResponse};
 use proto::additions::reads::{GetChildrenPageRequest, GetChildrenPageResponse};
 use proto::client::*;
 use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use crate::session::auth_body;
+use crate::pipelined::Write;
+use crate::reconfig::Change;
 use crate::watches::Registration;
-use crate::{Client, Failure, Pending, WatchKind, path};
+use crate::{Client, Decode, Response, WatchKind, path};
 
-/// Why a call failed: an invalid path, or an error from the server or the connection.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
+    /// What is wrong with the path.
     Path(String),
-    Server(Failure),
+    /// An error from the server or the connection, and the path as the caller passed it.
+    Server(ErrorCode, Option<String>),
+}
+
+impl CallError {
+    pub(super) fn at(path: &str, code: ErrorCode) -> CallError {
+        CallError::Server(code, Some(path.to_owned()))
+    }
+
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            CallError::Path(_) => ErrorCode::BAD_ARGUMENTS,
+            CallError::Server(code, _) => *code,
+        }
+    }
 }
 
 pub(super) type Call<T> = Result<T, CallError>;
@@ -30,49 +47,11 @@ pub struct CreateKind {
     pub ttl_ms: Option<i64>,
 }
 
-impl CreateKind {
-    pub(super) fn flags(self) -> i32 {
-        match (self.ttl_ms, self.container) {
-            (Some(_), _) => 5 + i32::from(self.sequential),
-            (None, true) => 4,
-            (None, false) => i32::from(self.ephemeral) + 2 * i32::from(self.sequential),
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Created {
-    pub path: String,
-}
-
-/// The kind of watches to remove, sent with Java's numeric values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatcherType {
-    Children,
-    Data,
-    Any,
-    Persistent,
-    Recursive,
-}
-
-impl WatcherType {
-    fn on_wire(self) -> (i32, &'static [WatchKind]) {
-        use WatchKind::*;
-        match self {
-            WatcherType::Children => (1, &[Children]),
-            WatcherType::Data => (2, &[Data, Exists]),
-            WatcherType::Any => (3, &[Children, Data, Exists, Persistent, Recursive]),
-            WatcherType::Persistent => (4, &[Persistent]),
-            WatcherType::Recursive => (5, &[Recursive]),
-        }
-    }
-}
-
 impl Client {
     /// Validates the path and prepends the chroot.
-    pub(super) fn inside(&self, path: &str) -> Call<String> {
-        path::validate(path).map_err(CallError::Path)?;
-        Ok(self.prepend_chroot(path))
+    pub(super) fn inside(&self, given: &str) -> Call<Text<'static>> {
+        validate(given)?;
+        Ok(self.prepend_chroot(given).into())
     }
 
     /// The path as the server sees it.
@@ -86,177 +65,89 @@ impl Client {
 
     /// Strips the chroot from a server path.
     pub(super) fn strip_chroot(&self, path: &str) -> String {
-        let inside = self
-            .chroot
-            .as_deref()
-            .and_then(|chroot| path.strip_prefix(chroot));
-        inside.unwrap_or(path).to_owned()
+        let chroot = self.chroot.as_deref().unwrap_or_default();
+        path.strip_prefix(chroot).unwrap_or(path).to_owned()
     }
 
-    pub(super) fn call<T>(
+    pub(super) fn call<T>(&self, op: OpCode, body: impl Serialize, read: Decode<T>) -> Response<T> {
+        self.send(op, jute::to_vec(&body), None, read)
+    }
+
+    /// Sends exists, getData or getChildren, whose requests have the same fields. `path` includes the chroot.
+    pub(super) fn read<T>(
         &self,
         op: OpCode,
-        path: Option<&str>,
-        request: &impl Serialize,
-        watch: Option<Registration>,
-        read: impl FnOnce(&[u8]) -> Result<T, jute::Error>,
-    ) -> Call<T> {
-        let failure = |code| {
-            CallError::Server(Failure {
-                code,
-                path: path.map(str::to_owned),
-            })
-        };
-        let marshalling = |_| failure(ErrorCode::MARSHALLING_ERROR);
-        let body = jute::to_vec(request).map_err(marshalling)?;
-        let answer = self.send(op, body, watch).wait().map_err(failure)?;
-        read(&answer).map_err(marshalling)
+        path: Text<'_>,
+        watch: bool,
+        decode: Decode<T>,
+    ) -> Response<T> {
+        let watched = path.or_empty().to_owned();
+        let registration = watch.then_some(match op {
+            OpCode::EXISTS => Registration::AddExists(watched),
+            OpCode::GET_DATA => Registration::Add(WatchKind::Data, watched),
+            _ => Registration::Add(WatchKind::Children, watched),
+        });
+        let body = jute::to_vec(&GetDataRequest { path, watch });
+        self.send(op, body, registration, decode)
     }
 
+    /// Returns the path of the new znode.
     pub fn create(
         &self,
         path: &str,
         data: Option<&[u8]>,
         acl: &[Acl<'_>],
         kind: CreateKind,
-    ) -> Call<Created> {
+    ) -> Call<String> {
         // The server appends the suffix of a sequential znode, so the path may end with a slash.
-        if kind.sequential {
-            path::validate(&format!("{path}1")).map_err(CallError::Path)?;
-        } else {
-            path::validate(path).map_err(CallError::Path)?;
-        }
-        let server_path = self.prepend_chroot(path);
-        let acl = not_empty(acl)?;
-        let data = data.map_or(Buffer::NULL, Buffer::from);
-        let read = |answer: &[u8]| {
-            let created: CreateResponse<'_> = jute::from_slice(answer)?;
-            let path = created.path.or_empty();
-            let shown = match &self.chroot {
-                Some(chroot) => path.strip_prefix(chroot.as_str()).unwrap_or(path),
-                None => path,
-            };
-            Ok(Created {
-                path: shown.to_owned(),
-            })
-        };
-        match kind.ttl_ms {
-            Some(ttl) => {
-                let request = CreateTtlRequest {
-                    path: server_path.into(),
-                    data,
-                    acl: Some(acl),
-                    flags: kind.flags(),
-                    ttl,
-                };
-                self.call(OpCode::CREATE_TTL, Some(path), &request, None, read)
-            }
-            None => {
-                let request = CreateRequest {
-                    path: server_path.into(),
-                    data,
-                    acl: Some(acl),
-                    flags: kind.flags(),
-                };
-                let op = if kind.container {
-                    OpCode::CREATE_CONTAINER
-                } else {
-                    OpCode::CREATE
-                };
-                self.call(op, Some(path), &request, None, read)
-            }
-        }
+        let suffix = if kind.sequential { "1" } else { "" };
+        validate(&format!("{path}{suffix}"))?;
+        check_not_empty(acl)?;
+        let created = self.write(Write::create(self, path, data, acl, kind), |body| {
+            let created: CreateResponse<'_> = jute::from_slice(body)?;
+            Ok(created.path.or_empty().to_owned())
+        });
+        Ok(self.strip_chroot(&created.wait_at(path)?))
     }
 
     pub fn delete(&self, path: &str, version: i32) -> Call<()> {
-        let request = DeleteRequest {
-            path: self.inside(path)?.into(),
-            version,
-        };
-        self.call(OpCode::DELETE, Some(path), &request, None, |_| Ok(()))
+        validate(path)?;
+        let write = Write::delete(self, path, version);
+        self.write(write, nothing).wait_at(path)
     }
 
-    pub fn get_data(&self, path: &str, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
-        let server_path = self.inside(path)?;
-        self.get_data_at(path, server_path, watch)
+    pub fn get_data(&self, given: &str, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
+        let response = self.read(OpCode::GET_DATA, self.inside(given)?, watch, data_and_stat);
+        response.wait_at(given)
     }
 
     /// The chroot does not apply to the config znode.
     pub fn get_config(&self, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
         const CONFIG: &str = "/zookeeper/config";
-        self.get_data_at(CONFIG, CONFIG.to_owned(), watch)
-    }
-
-    fn get_data_at(
-        &self,
-        path: &str,
-        server_path: String,
-        watch: bool,
-    ) -> Call<(Option<Vec<u8>>, Stat)> {
-        let registration = watch.then(|| Registration::Add(WatchKind::Data, server_path.clone()));
-        let request = GetDataRequest {
-            path: server_path.into(),
-            watch,
-        };
-        self.call(
-            OpCode::GET_DATA,
-            Some(path),
-            &request,
-            registration,
-            |answer| {
-                let answer: GetDataResponse<'_> = jute::from_slice(answer)?;
-                Ok((answer.data.as_bytes().map(<[u8]>::to_vec), answer.stat))
-            },
-        )
+        let response = self.read(OpCode::GET_DATA, CONFIG.into(), watch, data_and_stat);
+        response.wait_at(CONFIG)
     }
 
     pub fn set_data(&self, path: &str, data: &[u8], version: i32) -> Call<Stat> {
-        let request = SetDataRequest {
-            path: self.inside(path)?.into(),
-            data: data.into(),
-            version,
-        };
-        self.call(OpCode::SET_DATA, Some(path), &request, None, |answer| {
-            jute::from_slice::<SetDataResponse>(answer).map(|answer| answer.stat)
-        })
+        validate(path)?;
+        let write = Write::set_data(self, path, Some(data), version);
+        self.write(write, record).wait_at(path)
     }
 
-    pub fn exists(&self, path: &str, watch: bool) -> Call<Option<Stat>> {
-        let server_path = self.inside(path)?;
-        let registration = watch.then(|| Registration::AddExists(server_path.clone()));
-        let request = ExistsRequest {
-            path: server_path.into(),
-            watch,
-        };
-        let found = self.call(
-            OpCode::EXISTS,
-            Some(path),
-            &request,
-            registration,
-            |answer| jute::from_slice::<ExistsResponse>(answer).map(|answer| answer.stat),
-        );
-        match found {
-            Err(CallError::Server(Failure {
-                code: ErrorCode::NO_NODE,
-                ..
-            })) => Ok(None),
+    pub fn exists(&self, given: &str, watch: bool) -> Call<Option<Stat>> {
+        let response = self.read(OpCode::EXISTS, self.inside(given)?, watch, record);
+        match response.wait_at(given) {
+            Err(CallError::Server(ErrorCode::NO_NODE, _)) => Ok(None),
             found => found.map(Some),
         }
     }
 
-    pub fn get_children(&self, path: &str, watch: bool) -> Call<(Vec<String>, Stat)> {
-        let server_path = self.inside(path)?;
-        let registration =
-            watch.then(|| Registration::Add(WatchKind::Children, server_path.clone()));
-        let request = GetChildren2Request {
-            path: server_path.into(),
-            watch,
-        };
-        let op = OpCode::GET_CHILDREN2;
-        self.call(op, Some(path), &request, registration, |answer| {
-            let answer: GetChildren2Response<'_> = jute::from_slice(answer)?;
-            Ok((texts(answer.children), answer.stat))
-        })
+    pub fn get_children(&self, given: &str, watch: bool) -> Call<(Vec<String>, Stat)> {
+        let response = self.read(OpCode::GET_CHILDREN2, self.inside(given)?, watch, |body| {
+            let response: GetChildren2Response<'_> = jute::from_slice(body)?;
+            Ok((texts(response.children), response.stat))
+        });
+        response.wait_at(given)
     }
 
     /// Returns the first `limit` names after `after`, sorted, and whether there are more. Falls back to fetching the
@@ -268,15 +159,15 @@ impl Client {
         limit: usize,
     ) -> Call<(Vec<String>, bool, Stat)> {
         let request = GetChildrenPageRequest {
-            path: self.inside(path)?.into(),
+            path: self.inside(path)?,
             after: after.into(),
             limit: i32::try_from(limit).unwrap_or(i32::MAX),
         };
-        let op = OpCode::GET_CHILDREN_PAGE;
-        let page = self.call(op, Some(path), &request, None, |answer| {
-            let answer: GetChildrenPageResponse<'_> = jute::from_slice(answer)?;
-            Ok((texts(answer.children), answer.has_more, answer.stat))
+        let response = self.call(OpCode::GET_CHILDREN_PAGE, request, |body| {
+            let page: GetChildrenPageResponse<'_> = jute::from_slice(body)?;
+            Ok((texts(page.children), page.has_more, page.stat))
         });
+        let page = response.wait_at(path);
         if !has_failed(&page, ErrorCode::UNIMPLEMENTED) {
             return page;
         }
@@ -293,184 +184,172 @@ impl Client {
         Ok((names, has_more, stat))
     }
 
-    pub fn get_acl(&self, path: &str) -> Call<(Vec<Acl<'static>>, Stat)> {
-        let request = GetAclRequest {
-            path: self.inside(path)?.into(),
-        };
-        self.call(OpCode::GET_ACL, Some(path), &request, None, |answer| {
-            let answer: GetAclResponse<'_> = jute::from_slice(answer)?;
-            let acl = answer.acl.into_iter().map(Acl::into_owned).collect();
-            Ok((acl, answer.stat))
-        })
+    pub fn get_acl(&self, given: &str) -> Call<(Vec<Acl<'static>>, Stat)> {
+        let path = self.inside(given)?;
+        let response = self.call(OpCode::GET_ACL, GetAclRequest { path }, acl_and_stat);
+        response.wait_at(given)
     }
 
     pub fn set_acl(&self, path: &str, acl: &[Acl<'_>], version: i32) -> Call<Stat> {
-        let path_inside = self.inside(path)?;
-        let request = SetAclRequest {
-            path: path_inside.into(),
-            acl: Some(not_empty(acl)?),
-            version,
-        };
-        self.call(OpCode::SET_ACL, Some(path), &request, None, |answer| {
-            jute::from_slice::<SetAclResponse>(answer).map(|answer| answer.stat)
-        })
+        validate(path)?;
+        check_not_empty(acl)?;
+        self.begin_set_acl(path, acl, version).wait_at(path)
     }
 
-    pub fn sync(&self, path: &str) -> Call<()> {
-        let request = SyncRequest {
-            path: self.inside(path)?.into(),
-        };
-        self.call(OpCode::SYNC, Some(path), &request, None, |_| Ok(()))
+    pub fn sync(&self, given: &str) -> Call<()> {
+        let path = self.inside(given)?;
+        let response = self.call(OpCode::SYNC, SyncRequest { path }, nothing);
+        response.wait_at(given)
     }
 
     pub fn get_ephemerals(&self, prefix: &str) -> Call<Vec<String>> {
-        let request = GetEphemeralsRequest {
-            prefix_path: self.inside(prefix)?.into(),
-        };
-        let op = OpCode::GET_EPHEMERALS;
-        self.call(op, Some(prefix), &request, None, |answer| {
-            let answer: GetEphemeralsResponse<'_> = jute::from_slice(answer)?;
-            Ok(texts(answer.ephemerals))
-        })
+        let prefix_path = self.inside(prefix)?;
+        let request = GetEphemeralsRequest { prefix_path };
+        let response = self.call(OpCode::GET_EPHEMERALS, request, names);
+        response.wait_at(prefix)
     }
 
-    pub fn get_all_children_number(&self, path: &str) -> Call<i32> {
-        let request = GetAllChildrenNumberRequest {
-            path: self.inside(path)?.into(),
-        };
-        let op = OpCode::GET_ALL_CHILDREN_NUMBER;
-        self.call(op, Some(path), &request, None, |answer| {
-            jute::from_slice::<GetAllChildrenNumberResponse>(answer).map(|a| a.total_number)
-        })
+    pub fn get_all_children_number(&self, given: &str) -> Call<i32> {
+        let path = self.inside(given)?;
+        let request = GetAllChildrenNumberRequest { path };
+        let response = self.call(OpCode::GET_ALL_CHILDREN_NUMBER, request, record);
+        response.wait_at(given)
     }
 
-    pub fn who_am_i(&self) -> Call<Vec<(String, String)>> {
-        self.call(OpCode::WHO_AM_I, None, &(), None, |answer| {
-            let answer: WhoAmIResponse<'_> = jute::from_slice(answer)?;
-            let pair = |info: &proto::ClientInfo<'_>| {
-                let text = |text: &Text<'_>| text.or_empty().to_owned();
-                (text(&info.auth_scheme), text(&info.user))
-            };
-            Ok(answer.client_info.iter().map(pair).collect())
-        })
-    }
-
-    pub fn add_watch(&self, path: &str, kind: WatchKind) -> Call<()> {
-        let server_path = self.inside(path)?;
-        let request = AddWatchRequest {
-            path: server_path.as_str().into(),
-            mode: i32::from(kind == WatchKind::Recursive),
-        };
-        let registration = Some(Registration::Add(kind, server_path.clone()));
-        let op = OpCode::ADD_WATCH;
-        self.call(op, Some(path), &request, registration, |_| Ok(()))
-    }
-
-    pub fn remove_watches(&self, path: &str, what: WatcherType, local: bool) -> Call<()> {
-        let server_path = self.inside(path)?;
-        let (kind, kinds) = what.on_wire();
-        let request = RemoveWatchesRequest {
-            path: server_path.as_str().into(),
-            kind,
-        };
-        let registration = Some(Registration::Remove {
-            kinds,
-            path: server_path.clone(),
-            local,
+    /// The scheme and the user of each identity.
+    pub fn who_am_i(&self) -> Result<Vec<(String, String)>, ErrorCode> {
+        let response = self.call(OpCode::WHO_AM_I, (), |body| {
+            let response: WhoAmIResponse<'_> = jute::from_slice(body)?;
+            let pair = |info: proto::ClientInfo<'_>| (owned(info.auth_scheme), owned(info.user));
+            Ok(response.client_info.into_iter().map(pair).collect())
         });
-        let op = OpCode::REMOVE_WATCHES;
-        self.call(op, Some(path), &request, registration, |_| Ok(()))
+        response.wait()
+    }
+
+    pub(super) fn add_watch(&self, given: &str, kind: WatchKind) -> Call<()> {
+        let path = self.inside(given)?;
+        let registration = Registration::Add(kind, self.prepend_chroot(given));
+        let mode = i32::from(kind == WatchKind::Recursive);
+        let body = jute::to_vec(&AddWatchRequest { path, mode });
+        let response = self.send(OpCode::ADD_WATCH, body, Some(registration), nothing);
+        response.wait_at(given)
+    }
+
+    /// Removes the watches of one kind, or all.
+    pub(super) fn remove_watches(
+        &self,
+        given: &str,
+        only: Option<WatchKind>,
+        local: bool,
+    ) -> Call<()> {
+        use WatchKind::*;
+        // The numbers of Java's `WatcherType`.
+        let (kind, kinds): (i32, &[WatchKind]) = match only {
+            Some(Children) => (1, &[Children]),
+            Some(Data | Exists) => (2, &[Data, Exists]),
+            None => (3, &[Children, Data, Exists, Persistent, Recursive]),
+            Some(Persistent) => (4, &[Persistent]),
+            Some(Recursive) => (5, &[Recursive]),
+        };
+        let path = self.inside(given)?;
+        let body = jute::to_vec(&RemoveWatchesRequest { path, kind });
+        let path = self.prepend_chroot(given);
+        let registration = Registration::Remove { kinds, path, local };
+        let response = self.send(OpCode::REMOVE_WATCHES, body, Some(registration), nothing);
+        response.wait_at(given)
     }
 
     pub fn reconfigure(
         &self,
-        joining: Option<&str>,
-        leaving: Option<&str>,
-        members: Option<&str>,
+        change: Change<'_>,
         version: i64,
-    ) -> Call<(Vec<u8>, Stat)> {
+    ) -> Result<(Vec<u8>, Stat), ErrorCode> {
         let request = ReconfigRequest {
-            joining_servers: joining.into(),
-            leaving_servers: leaving.into(),
-            new_members: members.into(),
+            joining_servers: change.joining.into(),
+            leaving_servers: change.leaving.into(),
+            new_members: change.members.into(),
             cur_config_id: version,
         };
-        self.call(OpCode::RECONFIG, None, &request, None, |answer| {
-            let answer: GetDataResponse<'_> = jute::from_slice(answer)?;
-            Ok((answer.data.or_empty().to_vec(), answer.stat))
-        })
+        let (config, stat) = self.call(OpCode::RECONFIG, request, data_and_stat).wait()?;
+        Ok((config.unwrap_or_default(), stat))
     }
 
     /// Requests a hand-over of leadership, or asks for the result.
     pub fn hand_over(&self, request: HandOverRequest) -> Result<HandOverResponse, ErrorCode> {
-        let marshalling = |_| ErrorCode::MARSHALLING_ERROR;
-        let body = jute::to_vec(&request).map_err(marshalling)?;
-        let answer = self.send(OpCode::HAND_OVER, body, None).wait()?;
-        jute::from_slice(&answer).map_err(marshalling)
+        self.call(OpCode::HAND_OVER, request, record).wait()
     }
 
     /// Sends an administrative request to the connected server, and returns the command's response.
     pub fn admin(&self, command: AdminCommand, body: &[u8]) -> Result<Vec<u8>, AdminError> {
-        let mut request = jute::to_vec(&command)?;
-        request.extend_from_slice(body);
-        let response = self.send(OpCode::ADMIN, request, None).wait();
-        admin::read_response(&response.map_err(AdminError::Code)?)
+        let request = jute::to_vec(&command).map(|command| [&command, body].concat());
+        let response = self.send(OpCode::ADMIN, request, None, |body| Ok(body.to_vec()));
+        admin::read_response(&response.wait().map_err(AdminError::Code)?)
+    }
+
+    /// As [`Client::admin`], for a command whose request and response are records.
+    pub fn ask<T: DeserializeOwned>(
+        &self,
+        command: AdminCommand,
+        request: &impl Serialize,
+    ) -> Result<T, AdminError> {
+        Ok(record(&self.admin(command, &jute::to_vec(request)?)?)?)
     }
 
     /// Does not wait for the response. If the server rejects the credentials, the client ends in `State::AuthFailed`.
     pub fn add_auth(&self, scheme: &str, auth: &[u8]) {
-        if let Ok(body) = auth_body(scheme, auth) {
-            drop(self.send(OpCode::AUTH, body, None));
-        }
-    }
-
-    /// Deletes these znodes atomically. Does not wait for the response.
-    pub fn begin_delete_all(&self, paths: &[String]) -> Batch {
-        let mut body = Vec::new();
-        let written = paths.iter().try_for_each(|path| {
-            jute::write(&mut body, &MultiHeader::request(OpCode::DELETE))?;
-            let path = self.prepend_chroot(path).into();
-            jute::write(&mut body, &DeleteRequest { path, version: -1 })
-        });
-        match written.and_then(|()| jute::write(&mut body, &MultiHeader::END)) {
-            Ok(()) => Batch(Some(self.send(OpCode::MULTI, body, None))),
-            Err(_) => Batch(None),
-        }
+        let request = AuthPacket {
+            kind: 0,
+            scheme: scheme.into(),
+            auth: auth.into(),
+        };
+        self.call(OpCode::AUTH, request, nothing);
     }
 }
 
 pub(super) fn has_failed<T>(call: &Call<T>, code: ErrorCode) -> bool {
-    matches!(call, Err(CallError::Server(failure)) if failure.code == code)
+    matches!(call, Err(CallError::Server(found, _)) if *found == code)
+}
+
+fn validate(path: &str) -> Call<()> {
+    path::validate(path).map_err(CallError::Path)
 }
 
 /// Java's client rejects an empty ACL without contacting the server, and the error has no path.
-fn not_empty(acl: &[Acl<'_>]) -> Call<Vec<Acl<'static>>> {
-    if acl.is_empty() {
-        return Err(CallError::Server(Failure {
-            code: ErrorCode::INVALID_ACL,
-            path: None,
-        }));
-    }
-    Ok(acl.iter().cloned().map(Acl::into_owned).collect())
-}
-
-/// A multi in flight.
-pub struct Batch(Option<Pending>);
-
-impl Batch {
-    /// Waits for the response and returns whether the multi succeeded.
-    pub fn is_done(self) -> bool {
-        let Some(pending) = self.0 else { return false };
-        let Ok(answer) = pending.wait() else {
-            return false;
-        };
-        // The response to a failed multi begins with an error entry.
-        let header: Result<MultiHeader, _> = jute::from_slice(&answer);
-        header.is_ok_and(|header| header.op != OpCode::ERROR || header.done)
+fn check_not_empty(acl: &[Acl<'_>]) -> Call<()> {
+    match acl {
+        [] => Err(CallError::Server(ErrorCode::INVALID_ACL, None)),
+        _ => Ok(()),
     }
 }
 
-pub(super) fn texts<'a>(list: Vec<Text<'a>>) -> Vec<String> {
-    let owned = |text: Text<'a>| text.into_inner().unwrap_or_default().into_owned();
+// Decoders of responses.
+
+pub(super) fn nothing(_: &[u8]) -> Result<(), jute::Error> {
+    Ok(())
+}
+
+pub(super) fn record<T: DeserializeOwned>(body: &[u8]) -> Result<T, jute::Error> {
+    jute::from_slice(body)
+}
+
+pub(super) fn names(body: &[u8]) -> Result<Vec<String>, jute::Error> {
+    jute::from_slice(body).map(texts)
+}
+
+pub(super) fn data_and_stat(body: &[u8]) -> Result<(Option<Vec<u8>>, Stat), jute::Error> {
+    let GetDataResponse { data, stat } = jute::from_slice(body)?;
+    Ok((data.as_bytes().map(<[u8]>::to_vec), stat))
+}
+
+pub(super) fn acl_and_stat(body: &[u8]) -> Result<(Vec<Acl<'static>>, Stat), jute::Error> {
+    let GetAclResponse { acl, stat } = jute::from_slice(body)?;
+    Ok((acl.into_iter().map(Acl::into_owned).collect(), stat))
+}
+
+fn texts(list: Vec<Text<'_>>) -> Vec<String> {
     list.into_iter().map(owned).collect()
+}
+
+fn owned(text: Text<'_>) -> String {
+    text.into_inner().unwrap_or_default().into_owned()
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -29,6 +28,17 @@ pub(super) struct Identity {
     pub last_zxid: i64,
     pub timeout: Duration,
     pub read_only: bool,
+}
+
+/// Numbers the requests of a session.
+#[derive(Default)]
+pub(super) struct Xids(i32);
+
+impl Xids {
+    pub(super) fn next(&mut self) -> i32 {
+        self.0 = self.0.checked_add(1).unwrap_or(1);
+        self.0
+    }
 }
 
 /// The server's connect response. A zero timeout means that the session has expired.
@@ -59,7 +69,7 @@ impl Connection {
         limit: Duration,
         first: Option<SocketAddr>,
         last: &mut Option<SocketAddr>,
-        tls: Option<&Arc<ClientTls>>,
+        tls: Option<&ClientTls>,
         identity: &Identity,
     ) -> io::Result<(Connection, Handshake)> {
         let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
@@ -70,7 +80,7 @@ impl Connection {
     async fn dial_address(
         address: SocketAddr,
         host: &str,
-        tls: Option<&Arc<ClientTls>>,
+        tls: Option<&ClientTls>,
         identity: &Identity,
     ) -> io::Result<(Connection, Handshake)> {
         let mut connection = Connection {
@@ -130,8 +140,13 @@ impl Connection {
         }
     }
 
+    pub(super) async fn send(&mut self, xid: i32, op: OpCode, body: &[u8]) -> io::Result<()> {
+        let header = jute::to_vec(&RequestHeader { xid, op }).map_err(io::Error::other)?;
+        self.write(&[&header, body].concat()).await
+    }
+
     /// Keeps reading while the send buffer is full, to detect whether the server is alive.
-    pub(super) async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
+    async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
         self.codec.encode(packet, &mut out)?;
         let mut writer = self.stream.clone();
@@ -152,11 +167,7 @@ impl Connection {
     }
 }
 
-async fn open(
-    address: SocketAddr,
-    host: &str,
-    tls: Option<&Arc<ClientTls>>,
-) -> io::Result<PeerStream> {
+async fn open(address: SocketAddr, host: &str, tls: Option<&ClientTls>) -> io::Result<PeerStream> {
     let tcp = TcpStream::connect(address).await?;
     tcp.set_nodelay(true)?;
     match tls {
@@ -169,7 +180,7 @@ async fn open(
 pub(super) async fn read_write_address(
     (host, port): &(String, u16),
     limit: Duration,
-    tls: Option<&Arc<ClientTls>>,
+    tls: Option<&ClientTls>,
 ) -> io::Result<SocketAddr> {
     let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
     let ask = |address| async move {
@@ -215,13 +226,6 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
         let why = format!("no response within {limit:?}");
         Err(io::Error::new(io::ErrorKind::TimedOut, why))
     })
-}
-
-/// A request, without the frame's length.
-pub(super) fn packet(xid: i32, op: OpCode, body: &[u8]) -> io::Result<Vec<u8>> {
-    let mut out = jute::to_vec(&RequestHeader { xid, op }).map_err(io::Error::other)?;
-    out.extend_from_slice(body);
-    Ok(out)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //!
 //! Must not depend on the terminal or on output formats. Corresponds to Java's `ZooKeeper` and `ClientCnxn`.
 
+pub mod acl;
 mod calls;
 pub mod connect_string;
 mod connection;
@@ -20,18 +21,17 @@ mod tests;
 pub mod tls;
 mod watches;
 
-use std::fmt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::{fmt, io};
 
 use base::locks::Mutex;
-pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
+pub use calls::{CallError, CreateKind};
 use connect_string::ConnectString;
 pub use proto::additions::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use tokio::sync::{Notify, mpsc};
-pub use watches::WatchKind;
 use watches::{Registration, Watches};
 
 /// Capacity of the request queue to the session task. Callers block when the queue is full.
@@ -56,17 +56,6 @@ pub struct Event {
     pub kind: EventType,
     pub path: Option<String>,
     pub zxid: i64,
-}
-
-impl Event {
-    fn of_session(state: KeeperState) -> Event {
-        Event {
-            state,
-            kind: EventType::NONE,
-            path: None,
-            zxid: -1,
-        }
-    }
 }
 
 /// Displayed with Java's names.
@@ -97,14 +86,6 @@ impl fmt::Display for State {
     }
 }
 
-/// The error from a failed call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    pub code: ErrorCode,
-    /// The path as the caller passed it.
-    pub path: Option<String>,
-}
-
 /// Why the client is not connected.
 #[derive(Clone)]
 struct ConnectFailure {
@@ -113,6 +94,9 @@ struct ConnectFailure {
     reached: Option<(String, u16)>,
 }
 
+type Encoded = Result<Vec<u8>, jute::Error>;
+type Decode<T> = fn(&[u8]) -> Result<T, jute::Error>;
+type Answer = Result<Vec<u8>, ErrorCode>;
 type Listener = Arc<dyn Fn(Event) + Send + Sync>;
 
 /// State shared between the callers' threads and the session task.
@@ -130,7 +114,7 @@ struct Request {
     op: OpCode,
     body: Vec<u8>,
     watch: Option<Registration>,
-    reply: std::sync::mpsc::Sender<Result<Vec<u8>, ErrorCode>>,
+    reply: std::sync::mpsc::Sender<Answer>,
 }
 
 pub struct Client {
@@ -143,20 +127,16 @@ pub struct Client {
 
 impl Client {
     /// Starts connecting and returns immediately. Calls block until the session is established.
-    pub fn begin(options: Options, listener: Listener) -> std::io::Result<Client> {
+    pub fn begin(options: Options, listener: Listener) -> io::Result<Client> {
         Client::begin_with(options, listener, &[0; 16])
     }
 
     /// Like [`Client::begin`], for an operator's tool: a drained member accepts the session too.
-    pub fn begin_as_tool(options: Options, listener: Listener) -> std::io::Result<Client> {
+    pub fn begin_as_tool(options: Options, listener: Listener) -> io::Result<Client> {
         Client::begin_with(options, listener, proto::additions::drain::TOOL_PASSWORD)
     }
 
-    fn begin_with(
-        options: Options,
-        listener: Listener,
-        password: &[u8],
-    ) -> std::io::Result<Client> {
+    fn begin_with(options: Options, listener: Listener, password: &[u8]) -> io::Result<Client> {
         let chroot = options.servers.chroot.clone();
         let by_tls = options.tls.is_some();
         let shared = Arc::new(Shared {
@@ -206,8 +186,41 @@ impl Client {
         Some(told.map_or(why, |told| format!("{host}:{port}: {told}")))
     }
 
-    /// Closes the session, which deletes its ephemeral znodes.
-    pub fn close(&mut self) {
+    /// Sends a request without waiting for the response. Consecutive requests keep their order.
+    fn send<T>(
+        &self,
+        op: OpCode,
+        body: Encoded,
+        watch: Option<Registration>,
+        decode: Decode<T>,
+    ) -> Response<T> {
+        let (reply, answer) = std::sync::mpsc::channel();
+        let queued = body
+            .map_err(|_| ErrorCode::MARSHALLING_ERROR)
+            .and_then(|body| {
+                let request = Request {
+                    op,
+                    body,
+                    watch,
+                    reply,
+                };
+                let queued = self
+                    .requests
+                    .as_ref()
+                    .and_then(|queue| queue.blocking_send(request).ok());
+                queued.ok_or(ErrorCode::SESSION_EXPIRED)
+            });
+        Response {
+            answer: queued.map(|()| answer),
+            shared: self.shared.clone(),
+            decode,
+        }
+    }
+}
+
+/// Closes the session, which deletes its ephemeral znodes.
+impl Drop for Client {
+    fn drop(&mut self) {
         self.requests = None;
         self.shared.closing.notify_one();
         if let Some(thread) = self.thread.take() {
@@ -215,51 +228,30 @@ impl Client {
             let _ = thread.join();
         }
     }
-
-    /// Sends a request without waiting for the response. Consecutive requests keep their order.
-    fn send(&self, op: OpCode, body: Vec<u8>, watch: Option<Registration>) -> Pending {
-        let (reply, answer) = std::sync::mpsc::channel();
-        let request = Request {
-            op,
-            body,
-            watch,
-            reply,
-        };
-        let sent = match &self.requests {
-            Some(requests) => requests.blocking_send(request).is_ok(),
-            None => false,
-        };
-        Pending {
-            answer: sent.then_some(answer),
-            shared: self.shared.clone(),
-        }
-    }
 }
 
-impl Drop for Client {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
-
-/// A handle to the response to an outstanding request.
-struct Pending {
-    /// `None` if the session is over.
-    answer: Option<std::sync::mpsc::Receiver<Result<Vec<u8>, ErrorCode>>>,
+/// The response to an outstanding request.
+pub struct Response<T> {
+    /// An error if the request was not sent.
+    answer: Result<std::sync::mpsc::Receiver<Answer>, ErrorCode>,
     shared: Arc<Shared>,
+    decode: Decode<T>,
 }
 
-impl Pending {
-    fn wait(self) -> Result<Vec<u8>, ErrorCode> {
+impl<T> Response<T> {
+    pub fn wait(self) -> Result<T, ErrorCode> {
         let over = |code| match *self.shared.state.lock() {
             State::AuthFailed => ErrorCode::AUTH_FAILED,
             _ => code,
         };
-        let answer = self
-            .answer
-            .ok_or_else(|| over(ErrorCode::SESSION_EXPIRED))?;
         // A dropped sender means that the session has ended.
-        let answer = answer.recv();
-        answer.unwrap_or_else(|_| Err(over(ErrorCode::CONNECTION_LOSS)))
+        let answer = self.answer.map_err(over)?.recv();
+        let body = answer.map_err(|_| over(ErrorCode::CONNECTION_LOSS))??;
+        (self.decode)(&body).map_err(|_| ErrorCode::MARSHALLING_ERROR)
+    }
+
+    /// As [`Response::wait`], with an error that names `path`.
+    fn wait_at(self, path: &str) -> Result<T, CallError> {
+        self.wait().map_err(|code| CallError::at(path, code))
     }
 }

@@ -37,15 +37,30 @@ pub fn validate(path: &str) -> Result<(), String> {
 }
 
 pub fn child(parent: &str, name: &str) -> String {
-    match parent {
-        "/" => format!("/{name}"),
-        _ => format!("{parent}/{name}"),
-    }
+    format!("{}/{name}", if parent == "/" { "" } else { parent })
+}
+
+/// The parent and the name. The root is its own parent, and has an empty name.
+pub fn split(path: &str) -> (&str, &str) {
+    let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+    (if parent.is_empty() { "/" } else { parent }, name)
+}
+
+/// Whether `path` is `top` or one of its descendants.
+pub fn is_within(path: &str, top: &str) -> bool {
+    let rest = path.strip_prefix(top);
+    rest.is_some_and(|rest| top == "/" || rest.is_empty() || rest.starts_with('/'))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sibling_with_a_longer_name_is_not_within() {
+        assert!(is_within("/a", "/a") && is_within("/a/b", "/a") && is_within("/a", "/"));
+        assert!(!is_within("/ab", "/a") && !is_within("/", "/a"));
+    }
 
     #[test]
     fn error_messages_match_java() {

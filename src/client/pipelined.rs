@@ -7,40 +7,58 @@ use proto::client::*;
 use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
 
-use crate::calls::texts;
-use crate::{Client, CreateKind, Pending};
+use crate::calls::{acl_and_stat, data_and_stat, names, nothing, record};
+use crate::{Client, CreateKind, Decode, Encoded, Response};
 
-type Decode<T> = fn(&[u8]) -> Result<T, jute::Error>;
+pub const ANY_VERSION: i32 = -1;
 
-/// The response to an outstanding request.
-pub struct Response<T> {
-    /// `None` if the request could not be encoded.
-    pending: Option<Pending>,
-    decode: Decode<T>,
+/// An operation that can be sent alone or in a multi.
+pub struct Write {
+    op: OpCode,
+    body: Encoded,
 }
 
-impl<T> Response<T> {
-    pub fn wait(self) -> Result<T, ErrorCode> {
-        let body = self.pending.ok_or(ErrorCode::MARSHALLING_ERROR)?.wait()?;
-        (self.decode)(&body).map_err(|_| ErrorCode::MARSHALLING_ERROR)
-    }
-}
-
-/// One operation of [`Client::write_all`].
-pub enum Write<'a> {
-    Create {
-        path: &'a str,
-        data: Option<&'a [u8]>,
-        acl: Vec<Acl<'a>>,
+impl Write {
+    pub fn create(
+        client: &Client,
+        path: &str,
+        data: Option<&[u8]>,
+        acl: &[Acl<'_>],
         kind: CreateKind,
-    },
-    Delete {
-        path: &'a str,
-    },
-    SetData {
-        path: &'a str,
-        data: Option<&'a [u8]>,
-    },
+    ) -> Write {
+        let request = |flags| CreateRequest {
+            path: client.prepend_chroot(path).into(),
+            data: data.map_or(Buffer::NULL, Buffer::from),
+            acl: Some(acl.to_vec()),
+            flags,
+        };
+        let (ephemeral, sequential) = (i32::from(kind.ephemeral), i32::from(kind.sequential));
+        match kind.ttl_ms {
+            // A `CreateTtlRequest` has one more field.
+            Some(ttl) => Write::new(OpCode::CREATE_TTL, (request(5 + sequential), ttl)),
+            None if kind.container => Write::new(OpCode::CREATE_CONTAINER, request(4)),
+            None => Write::new(OpCode::CREATE, request(ephemeral + 2 * sequential)),
+        }
+    }
+
+    pub fn delete(client: &Client, path: &str, version: i32) -> Write {
+        let path = client.prepend_chroot(path).into();
+        Write::new(OpCode::DELETE, DeleteRequest { path, version })
+    }
+
+    pub fn set_data(client: &Client, path: &str, data: Option<&[u8]>, version: i32) -> Write {
+        let request = SetDataRequest {
+            path: client.prepend_chroot(path).into(),
+            data: data.map_or(Buffer::NULL, Buffer::from),
+            version,
+        };
+        Write::new(OpCode::SET_DATA, request)
+    }
+
+    fn new(op: OpCode, request: impl Serialize) -> Write {
+        let body = jute::to_vec(&request);
+        Write { op, body }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,122 +73,55 @@ impl Client {
     pub fn begin_get_acl(&self, path: &str) -> Response<(Vec<Acl<'static>>, Stat)> {
         let path = self.prepend_chroot(path).into();
         let request = (GetAclRequest { path }, SHOW_KIND);
-        self.begin_call(OpCode::GET_ACL, &request, |body| {
-            let response: GetAclResponse<'_> = jute::from_slice(body)?;
-            let acl = response.acl.into_iter().map(Acl::into_owned).collect();
-            Ok((acl, response.stat))
-        })
+        self.call(OpCode::GET_ACL, request, acl_and_stat)
     }
 
     pub fn begin_get_data(&self, path: &str) -> Response<(Option<Vec<u8>>, Stat)> {
         let path = self.prepend_chroot(path).into();
-        let request = GetDataRequest { path, watch: false };
-        self.begin_call(OpCode::GET_DATA, &request, |body| {
-            let response: GetDataResponse<'_> = jute::from_slice(body)?;
-            Ok((response.data.as_bytes().map(<[u8]>::to_vec), response.stat))
-        })
+        self.read(OpCode::GET_DATA, path, false, data_and_stat)
     }
 
     pub fn begin_get_children(&self, path: &str) -> Response<Vec<String>> {
         let path = self.prepend_chroot(path).into();
-        let request = GetChildrenRequest { path, watch: false };
-        self.begin_call(OpCode::GET_CHILDREN, &request, |body| {
-            let response: GetChildrenResponse<'_> = jute::from_slice(body)?;
-            Ok(texts(response.children))
-        })
+        self.read(OpCode::GET_CHILDREN, path, false, names)
     }
 
-    pub fn begin_set_acl(&self, path: &str, acl: &[Acl<'_>]) -> Response<()> {
-        let request = SetAclRequest {
-            path: self.prepend_chroot(path).into(),
-            acl: Some(acl.to_vec()),
-            version: -1,
-        };
-        self.begin_call(OpCode::SET_ACL, &request, |_| Ok(()))
+    pub fn begin_set_acl(&self, path: &str, acl: &[Acl<'_>], version: i32) -> Response<Stat> {
+        let (path, acl) = (self.prepend_chroot(path).into(), Some(acl.to_vec()));
+        let request = SetAclRequest { path, acl, version };
+        self.call(OpCode::SET_ACL, request, record)
     }
 
-    fn begin_call<T>(
-        &self,
-        op: OpCode,
-        request: &impl Serialize,
-        decode: Decode<T>,
-    ) -> Response<T> {
-        let pending = jute::to_vec(request).map(|body| self.send(op, body, None));
-        Response {
-            pending: pending.ok(),
-            decode,
-        }
+    pub(super) fn write<T>(&self, write: Write, decode: Decode<T>) -> Response<T> {
+        self.send(write.op, write.body, None, decode)
+    }
+
+    /// The response is the operation that failed, if any.
+    pub(super) fn begin_multi(&self, writes: Vec<Write>) -> Response<Option<WriteError>> {
+        self.send(OpCode::MULTI, encode_multi(writes), None, first_error)
     }
 
     /// Executes the writes atomically, and waits for the response. A single write is not wrapped in a multi, whose
     /// headers could take a large znode over `jute.maxbuffer`.
-    pub fn write_all(&self, writes: &[Write<'_>]) -> Result<(), WriteError> {
+    pub fn write_all(&self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         let failed = |index| move |code| WriteError { code, index };
-        let marshalling = |_| failed(None)(ErrorCode::MARSHALLING_ERROR);
-        let mut body = Vec::new();
-        if let [write] = writes {
-            self.encode(write, &mut body).map_err(marshalling)?;
-            let response = self.send(write.op(), body, None).wait();
-            return response.map(drop).map_err(failed(Some(0)));
+        if writes.len() == 1 {
+            let response = self.write(writes.remove(0), nothing);
+            return response.wait().map_err(failed(Some(0)));
         }
-        for write in writes {
-            jute::write(&mut body, &MultiHeader::request(write.op())).map_err(marshalling)?;
-            self.encode(write, &mut body).map_err(marshalling)?;
-        }
-        jute::write(&mut body, &MultiHeader::END).map_err(marshalling)?;
-        let response = self.send(OpCode::MULTI, body, None).wait();
-        let error = first_error(&response.map_err(failed(None))?);
-        error.map_err(marshalling)?.map_or(Ok(()), Err)
-    }
-
-    fn encode(&self, write: &Write<'_>, body: &mut Vec<u8>) -> Result<(), jute::Error> {
-        const ANY_VERSION: i32 = -1;
-        let (Write::Create { path, .. } | Write::Delete { path } | Write::SetData { path, .. }) =
-            write;
-        let path = self.prepend_chroot(path).into();
-        match *write {
-            Write::Create {
-                data,
-                ref acl,
-                kind,
-                ..
-            } => {
-                let request = CreateRequest {
-                    path,
-                    data: data.map_or(Buffer::NULL, Buffer::from),
-                    acl: Some(acl.clone()),
-                    flags: kind.flags(),
-                };
-                jute::write(body, &request)?;
-                // A `CreateTtlRequest` has one more field.
-                kind.ttl_ms.map_or(Ok(()), |ttl| jute::write(body, &ttl))
-            }
-            Write::Delete { .. } => {
-                let version = ANY_VERSION;
-                jute::write(body, &DeleteRequest { path, version })
-            }
-            Write::SetData { data, .. } => {
-                let request = SetDataRequest {
-                    path,
-                    data: data.map_or(Buffer::NULL, Buffer::from),
-                    version: ANY_VERSION,
-                };
-                jute::write(body, &request)
-            }
-        }
+        let error = self.begin_multi(writes).wait().map_err(failed(None))?;
+        error.map_or(Ok(()), Err)
     }
 }
 
-impl Write<'_> {
-    fn op(&self) -> OpCode {
-        match self {
-            Write::Create { kind, .. } if kind.ttl_ms.is_some() => OpCode::CREATE_TTL,
-            Write::Create { kind, .. } if kind.container => OpCode::CREATE_CONTAINER,
-            Write::Create { .. } => OpCode::CREATE,
-            Write::Delete { .. } => OpCode::DELETE,
-            Write::SetData { .. } => OpCode::SET_DATA,
-        }
+fn encode_multi(writes: Vec<Write>) -> Encoded {
+    let mut body = Vec::new();
+    for write in writes {
+        jute::write(&mut body, &MultiHeader::request(write.op))?;
+        body.extend(write.body?);
     }
+    jute::write(&mut body, &MultiHeader::END)?;
+    Ok(body)
 }
 
 /// The response to a failed multi has only error entries, and those before the failed operation have the code OK.

@@ -18,9 +18,8 @@ use security::sasl::jaas::{Credentials, Jaas};
 use security::sasl::service_name::ServiceName;
 use security::sasl::{Login, nonce};
 
-use crate::connection::Connection;
-use crate::connection::packet;
-use crate::tls::Properties;
+use crate::connection::{Connection, Xids};
+use crate::tls::{Properties, is_on};
 
 const FILE: &str = "java.security.auth.login.config";
 const KRB5_CONF: &str = "java.security.krb5.conf";
@@ -93,13 +92,9 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
 }
 
 fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLogin, String> {
-    let service = properties
-        .get("sasl.client.username")
-        .map_or("zookeeper", String::as_str);
-    let server = properties
-        .get("server.principal")
-        .cloned()
-        .unwrap_or_else(|| format!("{service}/_HOST"));
+    let get = |name: &str| properties.get(name).map(String::as_str);
+    let service = get("sasl.client.username").unwrap_or("zookeeper");
+    let server = get("server.principal").map_or_else(|| format!("{service}/_HOST"), str::to_owned);
     let server = ServiceName::parse(&server).map_err(|e| format!("the server's principal: {e}"))?;
     select_krb5_conf(properties).map_err(|e| e.to_string())?;
     Ok(KerberosLogin {
@@ -115,30 +110,17 @@ pub fn select_krb5_conf(properties: &Properties) -> Result<(), kerberos::Error> 
     conf.map_or(Ok(()), kerberos::select_config)
 }
 
-fn is_on(properties: &Properties, name: &str, default: bool) -> bool {
-    let value = properties.get(name);
-    value.map_or(default, |value| value.eq_ignore_ascii_case("true"))
-}
-
 /// Why the authentication failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error(transparent)]
     Lost(#[from] io::Error),
     #[error("SASL: {0}")]
-    Refused(String),
-}
-
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
-        Failure::Refused(refusal.to_string())
-    }
-}
-
-impl From<gssapi::Refusal> for Failure {
-    fn from(refusal: gssapi::Refusal) -> Failure {
-        Failure::Refused(refusal.to_string())
-    }
+    Password(#[from] Refusal),
+    #[error("SASL: {0}")]
+    Ticket(#[from] gssapi::Refusal),
+    #[error("SASL: the server rejected the credentials")]
+    Rejected,
 }
 
 impl From<jute::Error> for Failure {
@@ -151,36 +133,33 @@ impl From<jute::Error> for Failure {
 pub(super) async fn authenticate(
     connection: &mut Connection,
     mechanism: &Mechanism,
-    next_xid: impl FnMut() -> i32,
+    xids: &mut Xids,
 ) -> Result<(), Failure> {
     match mechanism {
-        Mechanism::DigestMd5(login) => by_password(connection, login, next_xid).await,
-        Mechanism::Gssapi(login) => by_ticket(connection, login.clone(), next_xid).await,
+        Mechanism::DigestMd5(login) => by_password(connection, login, xids).await,
+        Mechanism::Gssapi(login) => by_ticket(connection, login.clone(), xids).await,
     }
 }
 
 async fn by_ticket(
     connection: &mut Connection,
     login: Arc<KerberosLogin>,
-    mut next_xid: impl FnMut() -> i32,
+    xids: &mut Xids,
 ) -> Result<(), Failure> {
     let (dialled, address) = connection.server.clone();
     let begin = move || {
-        let canonical = || {
-            login
-                .canonicalizes
-                .then(|| canonical_host(&address.to_string()))?
-        };
+        let address = login.canonicalizes.then(|| address.to_string());
+        let canonical = || canonical_host(address.as_deref()?);
         let host = login.server.host(|| canonical().unwrap_or(dialled));
         gssapi::Client::begin(&login.initiator, login.server.service(), &host)
     };
     let (mut client, mut token) = blocking(begin).await??;
     loop {
-        let challenge = ask(connection, next_xid(), &token).await?;
+        let challenge = ask(connection, xids.next(), &token).await?;
         match blocking(move || client.step(&challenge)).await?? {
             ClientStep::Continue(next, response) => (client, token) = (next, response),
             ClientStep::Last(response) => {
-                return ask(connection, next_xid(), &response).await.map(drop);
+                return ask(connection, xids.next(), &response).await.map(drop);
             }
         }
     }
@@ -194,12 +173,12 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 async fn by_password(
     connection: &mut Connection,
     login: &Login,
-    mut next_xid: impl FnMut() -> i32,
+    xids: &mut Xids,
 ) -> Result<(), Failure> {
     let client = Client::new(Service::CLIENTS, login, nonce().map_err(io::Error::other)?);
-    let challenge = ask(connection, next_xid(), &[]).await?;
+    let challenge = ask(connection, xids.next(), &[]).await?;
     let (response, reply) = client.respond(&challenge)?;
-    let answer = ask(connection, next_xid(), &response).await?;
+    let answer = ask(connection, xids.next(), &response).await?;
     Ok(reply.check(&answer)?)
 }
 
@@ -207,9 +186,7 @@ async fn by_password(
 async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<u8>, Failure> {
     let token = Buffer::from(token);
     let request = jute::to_vec(&GetSaslRequest { token })?;
-    connection
-        .write(&packet(xid, OpCode::SASL, &request)?)
-        .await?;
+    connection.send(xid, OpCode::SASL, &request).await?;
     let frame = connection.frame().await?;
     let mut body = &frame[..];
     let header: ReplyHeader = jute::read(&mut body)?;
@@ -218,9 +195,7 @@ async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<
         return Err(Failure::Lost(io::Error::other(why)));
     }
     if !header.err.is_ok() {
-        return Err(Failure::Refused(
-            "the server rejected the credentials".to_owned(),
-        ));
+        return Err(Failure::Rejected);
     }
     let response: SetSaslResponse<'_> = jute::from_slice(body)?;
     Ok(response.token.or_empty().to_vec())

@@ -2,17 +2,18 @@
 //! requests, and reconnects when the connection is lost. Corresponds to Java's `ClientCnxn.SendThread`.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::client::{AuthPacket, ReplyHeader, SetWatches, WatcherEvent};
-use proto::{ErrorCode, KeeperState, OpCode};
+use proto::client::{ReplyHeader, SetWatches, WatcherEvent};
+use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
-use crate::connection::{Connection, Handshake, Identity, packet, read_write_address};
+use crate::connection::{Connection, Handshake, Identity, Xids, read_write_address};
 use crate::{
     CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, sasl, srv,
 };
@@ -42,7 +43,7 @@ pub(super) struct Session {
     address: Option<SocketAddr>,
     /// The address at which the next server just reported read-write mode. The host's other addresses may be read-only.
     writer: Option<SocketAddr>,
-    xid: i32,
+    xids: Xids,
     /// Outstanding requests, in the order sent.
     pending: VecDeque<(i32, Request)>,
     /// Credentials, which are sent on every connection.
@@ -51,9 +52,15 @@ pub(super) struct Session {
 
 /// How a connection ended.
 enum End {
-    Lost(io::Error),
+    Lost(String),
     Closed,
     AuthFailed,
+}
+
+impl<E: std::error::Error> From<E> for End {
+    fn from(error: E) -> End {
+        End::Lost(error.to_string())
+    }
 }
 
 impl Session {
@@ -81,7 +88,7 @@ impl Session {
             next,
             address: None,
             writer: None,
-            xid: 0,
+            xids: Xids::default(),
             pending: VecDeque::new(),
             auths: Vec::new(),
         }
@@ -92,19 +99,19 @@ impl Session {
         let closing = shared.closing.notified();
         tokio::pin!(closing);
         let mut should_back_off = false;
-        let state = loop {
+        loop {
             if std::mem::take(&mut should_back_off) {
                 self.fail_all(ErrorCode::CONNECTION_LOSS);
                 tokio::select! {
                     () = tokio::time::sleep(PAUSE) => {}
-                    () = &mut closing => break KeeperState::CLOSED,
+                    () = &mut closing => break,
                 }
             }
             let connected = tokio::select! {
                 connected = self.connect() => connected,
-                () = &mut closing => break KeeperState::CLOSED,
+                () = &mut closing => break,
             };
-            let Some((connection, handshake)) = connected else {
+            let Some((mut connection, handshake)) = connected else {
                 should_back_off = true;
                 continue;
             };
@@ -114,17 +121,19 @@ impl Session {
                 self.fail_all(ErrorCode::SESSION_EXPIRED);
                 return;
             }
-            match self.serve(connection, handshake).await {
+            let Err(end) = self.serve(&mut connection, handshake).await;
+            connection.hang_up();
+            match end {
                 End::Lost(why) => {
                     // Backs off if the connection was lost during setup. This is how old servers reject a SASL
                     // password.
                     should_back_off = *shared.state.lock() == State::Connecting;
-                    self.record_failure(why.to_string(), None);
+                    self.record_failure(why, None);
                     self.set(State::Connecting);
                     self.fail_sent();
                     self.emit_state(KeeperState::DISCONNECTED);
                 }
-                End::Closed => break KeeperState::CLOSED,
+                End::Closed => break,
                 End::AuthFailed => {
                     self.set(State::AuthFailed);
                     self.emit_state(KeeperState::AUTH_FAILED);
@@ -132,10 +141,10 @@ impl Session {
                     return;
                 }
             }
-        };
+        }
         self.set(State::Closed);
         self.fail_all(ErrorCode::SESSION_EXPIRED);
-        self.emit_state(state);
+        self.emit_state(KeeperState::CLOSED);
     }
 
     fn set(&self, state: State) {
@@ -147,7 +156,18 @@ impl Session {
     }
 
     fn emit_state(&self, state: KeeperState) {
-        (self.shared.listener)(Event::of_session(state));
+        self.emit(state, EventType::NONE, None, -1);
+    }
+
+    /// `path` includes the chroot.
+    fn emit(&self, state: KeeperState, kind: EventType, path: Option<&str>, zxid: i64) {
+        let path = path.map(|path| self.shared.watches.lock().shown(path).to_owned());
+        (self.shared.listener)(Event {
+            state,
+            kind,
+            path,
+            zxid,
+        });
     }
 
     /// Fails the outstanding requests. The server may or may not have executed them.
@@ -188,15 +208,9 @@ impl Session {
         for _ in 0..count {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
-            let (tls, first) = (self.options.tls.as_ref(), self.writer.take());
-            let dial = Connection::dial(
-                &server,
-                limit,
-                first,
-                &mut self.address,
-                tls,
-                &self.identity,
-            );
+            let (first, last) = (self.writer.take(), &mut self.address);
+            let tls = self.options.tls.as_deref();
+            let dial = Connection::dial(&server, limit, first, last, tls, &self.identity);
             let why = match dial.await {
                 Ok(connected) => return Some(connected),
                 Err(why) => why,
@@ -211,9 +225,12 @@ impl Session {
         None
     }
 
-    async fn serve(&mut self, mut connection: Connection, handshake: Handshake) -> End {
-        let timeout = handshake.timeout;
-        self.granted = timeout;
+    async fn serve(
+        &mut self,
+        connection: &mut Connection,
+        handshake: Handshake,
+    ) -> Result<Infallible, End> {
+        self.granted = handshake.timeout;
         // A session created on a read-only server cannot be resumed: no other server knows it, and neither does that
         // server once it has a quorum.
         if !handshake.read_only {
@@ -221,13 +238,8 @@ impl Session {
             self.identity.password = handshake.password;
         }
         *self.shared.session_id.lock() = handshake.id;
-        if let Err(end) = self.authenticate(&mut connection, timeout).await {
-            connection.hang_up();
-            return end;
-        }
-        if let Err(why) = self.prime_connection(&mut connection).await {
-            return End::Lost(why);
-        }
+        self.authenticate(connection).await?;
+        self.prime_connection(connection).await?;
         let (state, event) = if handshake.read_only {
             (State::ConnectedReadOnly, KeeperState::CONNECTED_READ_ONLY)
         } else {
@@ -239,58 +251,43 @@ impl Session {
             self.emit_state(KeeperState::SASL_AUTHENTICATED);
         }
 
-        let ping_after = timeout / 3;
         let mut last_sent = Instant::now();
         let mut writer = std::pin::pin!(self.find_read_write_server());
         loop {
-            let (ping_at, silence) = (last_sent + ping_after, connection.silence());
-            let done = tokio::select! {
-                frame = connection.frame() => match frame {
-                    Ok(frame) => self.handle_frame(&frame),
-                    Err(why) => Err(End::Lost(why)),
-                },
-                request = self.requests.recv() => match request {
-                    Some(request) => {
-                        last_sent = Instant::now();
-                        self.send(&mut connection, request).await.map_err(End::Lost)
-                    }
-                    None => {
-                        self.close_session(connection).await;
-                        return End::Closed;
-                    }
-                },
+            let (ping_at, silence) = (last_sent + self.granted / 3, connection.silence());
+            tokio::select! {
+                frame = connection.frame() => self.handle_frame(&frame?)?,
+                request = self.requests.recv() => {
+                    let Some(request) = request else {
+                        // If this fails, the session is left to expire.
+                        let _ = timeout(CLOSE_LIMIT, self.close_session(connection)).await;
+                        return Err(End::Closed);
+                    };
+                    last_sent = Instant::now();
+                    self.send(connection, request).await?;
+                }
                 () = tokio::time::sleep_until(ping_at) => {
                     last_sent = Instant::now();
-                    let ping = packet(PING, OpCode::PING, &[]);
-                    match ping {
-                        Ok(ping) => connection.write(&ping).await.map_err(End::Lost),
-                        Err(why) => Err(End::Lost(why)),
-                    }
+                    connection.send(PING, OpCode::PING, &[]).await?;
                 }
-                why = silence => Err(End::Lost(why)),
+                why = silence => return Err(why.into()),
                 (at, address) = &mut writer, if handshake.read_only && self.pending.is_empty() => {
                     (self.next, self.writer) = (at, Some(address));
-                    Err(End::Lost(io::Error::other("found a read-write server")))
+                    return Err(End::Lost("found a read-write server".to_owned()));
                 }
-            };
-            if let Err(end) = done {
-                connection.hang_up();
-                return end;
             }
         }
     }
 
     /// Probes the servers in turn until one is read-write. Returns that server's index and address.
     fn find_read_write_server(&self) -> impl Future<Output = (usize, SocketAddr)> + use<> {
-        let (servers, tls) = (
-            self.options.servers.servers.clone(),
-            self.options.tls.clone(),
-        );
+        let servers = self.options.servers.servers.clone();
+        let tls = self.options.tls.clone();
         let mut at = self.next;
         async move {
             loop {
                 tokio::time::sleep(RW_PROBE_INTERVAL).await;
-                let asked = read_write_address(&servers[at], RW_PROBE_INTERVAL, tls.as_ref());
+                let asked = read_write_address(&servers[at], RW_PROBE_INTERVAL, tls.as_deref());
                 if let Ok(address) = asked.await {
                     return (at, address);
                 }
@@ -300,51 +297,35 @@ impl Session {
     }
 
     /// SASL goes first, because the server authorizes all later requests against the resulting identity.
-    async fn authenticate(
-        &mut self,
-        connection: &mut Connection,
-        limit: Duration,
-    ) -> Result<(), End> {
+    async fn authenticate(&mut self, connection: &mut Connection) -> Result<(), End> {
         let Some(login) = &self.options.login else {
             return Ok(());
         };
-        let xid = &mut self.xid;
-        let next_xid = || {
-            *xid = xid.checked_add(1).unwrap_or(1);
-            *xid
-        };
-        let proved = timeout(limit, sasl::authenticate(connection, login, next_xid)).await;
-        match proved {
+        let limit = self.granted;
+        match timeout(limit, sasl::authenticate(connection, login, &mut self.xids)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(sasl::Failure::Lost(why))) => Err(End::Lost(why)),
+            Ok(Err(sasl::Failure::Lost(why))) => Err(why.into()),
             Ok(Err(refused)) => {
                 self.record_failure(refused.to_string(), None);
                 Err(End::AuthFailed)
             }
-            Err(_) => Err(End::Lost(io::Error::other(format!(
-                "no SASL response within {limit:?}"
-            )))),
+            Err(_) => Err(End::Lost(format!("no SASL response within {limit:?}"))),
         }
     }
 
     /// Resends the credentials and watches on a new connection.
-    async fn prime_connection(&mut self, connection: &mut Connection) -> io::Result<()> {
+    async fn prime_connection(&mut self, connection: &mut Connection) -> Result<(), End> {
         for auth in &self.auths {
-            connection.write(&packet(AUTH, OpCode::AUTH, auth)?).await?;
+            connection.send(AUTH, OpCode::AUTH, auth).await?;
         }
-        let watches = self
-            .shared
-            .watches
-            .lock()
-            .set_watches_packets(self.identity.last_zxid);
-        for watches in watches {
-            let lasting =
-                |list: &Option<Vec<_>>| list.as_ref().is_some_and(|list| !list.is_empty());
-            let packet = if lasting(&watches.persistent_watches)
-                || lasting(&watches.persistent_recursive_watches)
-            {
-                let body = jute::to_vec(&watches).map_err(io::Error::other)?;
-                packet(SET_WATCHES, OpCode::SET_WATCHES2, &body)?
+        let zxid = self.identity.last_zxid;
+        let packets = self.shared.watches.lock().set_watches_packets(zxid);
+        for watches in packets {
+            let any = |list: &Option<Vec<_>>| list.as_ref().is_some_and(|list| !list.is_empty());
+            let is_persistent =
+                any(&watches.persistent_watches) || any(&watches.persistent_recursive_watches);
+            let (op, body) = if is_persistent {
+                (OpCode::SET_WATCHES2, jute::to_vec(&watches)?)
             } else {
                 // Servers before 3.6 support only this request.
                 let watches = SetWatches {
@@ -353,34 +334,27 @@ impl Session {
                     exist_watches: watches.exist_watches,
                     child_watches: watches.child_watches,
                 };
-                let body = jute::to_vec(&watches).map_err(io::Error::other)?;
-                packet(SET_WATCHES, OpCode::SET_WATCHES, &body)?
+                (OpCode::SET_WATCHES, jute::to_vec(&watches)?)
             };
-            connection.write(&packet).await?;
+            connection.send(SET_WATCHES, op, &body).await?;
         }
         Ok(())
     }
 
     async fn send(&mut self, connection: &mut Connection, request: Request) -> io::Result<()> {
-        let (xid, op) = match request.op {
-            OpCode::AUTH => (AUTH, OpCode::AUTH),
-            op => {
-                self.xid = self.xid.checked_add(1).unwrap_or(1);
-                (self.xid, op)
-            }
-        };
-        let packet = packet(xid, op, &request.body)?;
-        if op == OpCode::AUTH {
-            self.auths.push(request.body);
-        } else {
-            self.pending.push_back((xid, request));
+        if request.op == OpCode::AUTH {
+            self.auths.push(request.body.clone());
+            return connection.send(AUTH, request.op, &request.body).await;
         }
-        connection.write(&packet).await
+        let xid = self.xids.next();
+        let sent = connection.send(xid, request.op, &request.body).await;
+        self.pending.push_back((xid, request));
+        sent
     }
 
     fn handle_frame(&mut self, frame: &[u8]) -> Result<(), End> {
         let mut body = frame;
-        let header: ReplyHeader = jute::read(&mut body).map_err(malformed)?;
+        let header: ReplyHeader = jute::read(&mut body)?;
         match header.xid {
             NOTIFICATION => self.notified(header.zxid, body),
             AUTH if header.err.is_ok() => Ok(()),
@@ -393,12 +367,12 @@ impl Session {
             xid => {
                 let Some((expected, request)) = self.pending.pop_front() else {
                     let why = format!("response has xid {xid}, but no request is pending");
-                    return Err(End::Lost(io::Error::other(why)));
+                    return Err(End::Lost(why));
                 };
                 if xid != expected {
                     self.complete(request, Err(ErrorCode::CONNECTION_LOSS));
                     let why = format!("response has xid {xid}, expected {expected}");
-                    return Err(End::Lost(io::Error::other(why)));
+                    return Err(End::Lost(why));
                 }
                 if header.zxid > 0 {
                     self.identity.last_zxid = header.zxid;
@@ -414,85 +388,33 @@ impl Session {
     }
 
     fn notified(&mut self, zxid: i64, body: &[u8]) -> Result<(), End> {
-        let event: WatcherEvent<'_> = jute::from_slice(body).map_err(malformed)?;
+        let event: WatcherEvent<'_> = jute::from_slice(body)?;
         let path = event.path.or_empty();
-        let mut watches = self.shared.watches.lock();
-        if watches.fire(event.kind, path) {
-            let shown = watches.shown(path).to_owned();
-            drop(watches);
-            (self.shared.listener)(Event {
-                state: event.state,
-                kind: event.kind,
-                path: Some(shown),
-                zxid,
-            });
+        if self.shared.watches.lock().fire(event.kind, path) {
+            self.emit(event.state, event.kind, Some(path), zxid);
         }
         Ok(())
     }
 
     fn complete(&self, request: Request, mut result: Result<Vec<u8>, ErrorCode>) {
         if let Some(registration) = request.watch {
-            let mut watches = self.shared.watches.lock();
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);
-            let told = watches.answered(registration, code);
-            match told {
-                Err(code) => result = Err(code),
-                Ok(told) => {
-                    let events: Vec<Event> = told
-                        .iter()
-                        .map(|(kind, path)| Event {
-                            state: KeeperState::SYNC_CONNECTED,
-                            kind: *kind,
-                            path: Some(watches.shown(path).to_owned()),
-                            zxid: -1,
-                        })
-                        .collect();
-                    drop(watches);
-                    if !events.is_empty() {
-                        // A local removal succeeds even if the connection was lost.
-                        result = result.or(Ok(Vec::new()));
-                    }
-                    events
-                        .into_iter()
-                        .for_each(|event| (self.shared.listener)(event));
-                }
+            let removed = self.shared.watches.lock().answered(registration, code);
+            for (kind, path) in removed.iter().flatten() {
+                self.emit(KeeperState::SYNC_CONNECTED, *kind, Some(path), -1);
+                // A local removal succeeds even if the connection was lost.
+                result = Ok(Vec::new());
             }
+            result = removed.and(result);
         }
         // The caller may have given up.
         let _ = request.reply.send(result);
     }
 
-    /// Sends closeSession. If that fails, the session is left to expire.
-    async fn close_session(&mut self, mut connection: Connection) {
-        self.xid = self.xid.checked_add(1).unwrap_or(1);
-        let limit = Instant::now() + CLOSE_LIMIT;
-        let xid = self.xid;
-        let goodbye = async {
-            connection
-                .write(&packet(xid, OpCode::CLOSE_SESSION, &[])?)
-                .await?;
-            loop {
-                let frame = connection.frame().await?;
-                let header: ReplyHeader = jute::from_slice(&frame).map_err(io::Error::other)?;
-                if header.xid == xid {
-                    return Ok::<(), io::Error>(());
-                }
-            }
-        };
-        let _ = timeout_at(limit, goodbye).await;
-        connection.hang_up();
+    async fn close_session(&mut self, connection: &mut Connection) -> Result<(), End> {
+        let xid = self.xids.next();
+        connection.send(xid, OpCode::CLOSE_SESSION, &[]).await?;
+        while jute::from_slice::<ReplyHeader>(&connection.frame().await?)?.xid != xid {}
+        Ok(())
     }
-}
-
-fn malformed(error: jute::Error) -> End {
-    End::Lost(io::Error::other(error))
-}
-
-/// The body of an `auth` request.
-pub(super) fn auth_body(scheme: &str, auth: &[u8]) -> Result<Vec<u8>, jute::Error> {
-    jute::to_vec(&AuthPacket {
-        kind: 0,
-        scheme: scheme.into(),
-        auth: auth.into(),
-    })
 }

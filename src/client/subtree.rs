@@ -2,14 +2,11 @@
 //! caller must go znode by znode: the server lacks the extension, or the subtree is partly inaccessible or too large.
 
 use datatree::ops::keeper::Flag;
-use jute::Text;
-use proto::client::{
-    GetDataRequest, GetDataResponse, ListRecursiveRequest, RemoveRecursiveRequest,
-};
+use proto::client::{ListRecursiveRequest, RemoveRecursiveRequest};
 use proto::{ErrorCode, OpCode};
 
 use crate::Client;
-use crate::calls::{Call, CallError, texts};
+use crate::calls::{Call, CallError, data_and_stat, names, nothing};
 
 /// The limit is unsigned on the wire, so this is the maximum.
 const NO_LIMIT: i32 = -1;
@@ -26,12 +23,11 @@ impl Client {
             Ok(below) => below,
         };
         let request = RemoveRecursiveRequest {
-            path: self.inside(path)?.into(),
+            path: self.inside(path)?,
             limit: NO_LIMIT,
         };
-        let op = OpCode::REMOVE_RECURSIVE;
-        let removed = self.call(op, Some(path), &request, None, |_| Ok(()));
-        removed.map(|()| Some(below as usize + 1)).or_else(none)
+        let removed = self.call(OpCode::REMOVE_RECURSIVE, request, nothing);
+        Ok(if_possible(removed.wait_at(path))?.map(|()| below as usize + 1))
     }
 
     /// Returns all descendants, in no particular order.
@@ -43,43 +39,25 @@ impl Client {
             return Ok(None);
         };
         let request = ListRecursiveRequest {
-            path: self.inside(path)?.into(),
+            path: self.inside(path)?,
             limit: NO_LIMIT,
         };
-        let op = OpCode::LIST_RECURSIVE;
-        let listed = self.call(op, Some(path), &request, None, |answer| {
-            let paths: Vec<Text<'_>> = jute::from_slice(answer)?;
-            Ok(texts(paths))
-        });
+        let listed = self.call(OpCode::LIST_RECURSIVE, request, names);
         // The server omits znodes that the client may not read.
-        let listed = listed.map(|paths| (paths.len() == below as usize).then_some(paths));
-        let listed = listed.or_else(none)?;
+        let listed = if_possible(listed.wait_at(path))?.filter(|all| all.len() == below as usize);
         Ok(listed.map(|paths| paths.iter().map(|path| self.strip_chroot(path)).collect()))
     }
 
     fn has(&self, flag: Flag) -> bool {
-        let request = GetDataRequest {
-            path: Flag::PATH.into(),
-            watch: false,
-        };
-        let flags = self.call(OpCode::GET_DATA, None, &request, None, |answer| {
-            let answer: GetDataResponse<'_> = jute::from_slice(answer)?;
-            Ok(flag.is_in(answer.data.or_empty()))
-        });
-        flags.unwrap_or(false)
+        let flags = self.read(OpCode::GET_DATA, Flag::PATH.into(), false, data_and_stat);
+        matches!(flags.wait(), Ok((Some(flags), _)) if flag.is_in(&flags))
     }
 }
 
-fn none<T>(error: CallError) -> Call<Option<T>> {
-    let code = match &error {
-        CallError::Server(failure) => failure.code,
-        CallError::Path(_) => return Err(error),
-    };
-    match code {
-        ErrorCode::NO_AUTH
-        | ErrorCode::NOT_EMPTY
-        | ErrorCode::BAD_ARGUMENTS
-        | ErrorCode::MARSHALLING_ERROR => Ok(None),
-        _ => Err(error),
+fn if_possible<T>(result: Call<T>) -> Call<Option<T>> {
+    match result.as_ref().map_err(CallError::code) {
+        Err(ErrorCode::NO_AUTH | ErrorCode::NOT_EMPTY) => Ok(None),
+        Err(ErrorCode::BAD_ARGUMENTS | ErrorCode::MARSHALLING_ERROR) => Ok(None),
+        _ => result.map(Some),
     }
 }

@@ -76,7 +76,7 @@ fn a_call_fails_if_the_server_closes_during_sasl() {
         }
     });
     let (tell, told) = std::sync::mpsc::channel();
-    std::thread::spawn(move || tell.send(client.send(OpCode::WHO_AM_I, Vec::new(), None).wait()));
+    std::thread::spawn(move || tell.send(client.who_am_i()));
     let answer = told.recv_timeout(Duration::from_secs(10));
     assert_eq!(answer, Ok(Err(ErrorCode::CONNECTION_LOSS)));
 }

@@ -18,6 +18,11 @@ use tokio::net::TcpStream;
 /// Properties keyed by name, without the `zookeeper.` prefix.
 pub type Properties = BTreeMap<String, String>;
 
+pub(crate) fn is_on(properties: &Properties, name: &str, default: bool) -> bool {
+    let value = properties.get(name);
+    value.map_or(default, |value| value.eq_ignore_ascii_case("true"))
+}
+
 pub struct ClientTls {
     config: Arc<ClientConfig>,
     /// Whether hostname verification is enabled.
@@ -28,10 +33,7 @@ impl ClientTls {
     /// `None` unless `client.secure` is set.
     pub fn new(properties: &Properties) -> Result<Option<Arc<ClientTls>>, String> {
         let get = |name: &str| properties.get(name).map(String::as_str);
-        let is = |name: &str, default: bool| {
-            get(name).map_or(default, |value| value.eq_ignore_ascii_case("true"))
-        };
-        if !is("client.secure", false) {
+        if !is_on(properties, "client.secure", false) {
             return Ok(None);
         }
         let key_store = match store("ssl.client.keyStore", properties)? {
@@ -41,21 +43,13 @@ impl ClientTls {
         let trust_store = store("ssl.trustStore", properties)?.ok_or(
             "client.secure is set, but zookeeper.ssl.trustStore.location is not: cannot verify the server",
         )?;
-        let enabled = get("ssl.enabledProtocols");
-        let named = |version: &str| {
-            enabled.is_none_or(|enabled| enabled.split(',').any(|name| name.trim() == version))
+        let is_enabled = |version: &str| match get("ssl.enabledProtocols") {
+            Some(enabled) => enabled.split(',').any(|name| name.trim() == version),
+            // Java's `ssl.protocol` sets the maximum version.
+            None => version == "TLSv1.2" || get("ssl.protocol") != Some("TLSv1.2"),
         };
-        // Java's `ssl.protocol` sets the maximum version.
-        let protocols = match get("ssl.enabledProtocols") {
-            Some(_) => TlsProtocols {
-                v1_2: named("TLSv1.2"),
-                v1_3: named("TLSv1.3"),
-            },
-            None => TlsProtocols {
-                v1_2: true,
-                v1_3: get("ssl.protocol") != Some("TLSv1.2"),
-            },
-        };
+        let [v1_2, v1_3] = ["TLSv1.2", "TLSv1.3"].map(is_enabled);
+        let protocols = TlsProtocols { v1_2, v1_3 };
         if !protocols.v1_2 && !protocols.v1_3 {
             return Err("ssl.enabledProtocols: this client speaks TLSv1.2 and TLSv1.3".to_owned());
         }
@@ -68,7 +62,7 @@ impl ClientTls {
         let config = context::for_client(key_store.as_ref(), &trust_store, protocols, &suites);
         Ok(Some(Arc::new(ClientTls {
             config: config.map_err(|e| e.to_string())?,
-            verifies_host: is("ssl.hostnameVerification", true),
+            verifies_host: is_on(properties, "ssl.hostnameVerification", true),
         })))
     }
 
@@ -97,16 +91,13 @@ impl ClientTls {
 
     pub(super) async fn connect(&self, tcp: TcpStream, host: &str) -> io::Result<PeerStream> {
         let address = tcp.peer_addr()?.ip();
-        let name = ServerName::try_from(host.to_owned())
-            .unwrap_or_else(|_| ServerName::IpAddress(address.into()));
+        let name = ServerName::try_from(host.to_owned()).unwrap_or(address.into());
         let stream = PeerStream::connect(tcp, self.config.clone(), name).await?;
         let chain = stream.peer_certificates();
         self.check_host(chain.as_deref(), host, address)?;
         Ok(stream)
     }
-}
 
-impl ClientTls {
     /// The blocking version of `connect`.
     pub fn blocking(
         &self,
@@ -114,8 +105,7 @@ impl ClientTls {
         host: &str,
     ) -> io::Result<StreamOwned<ClientConnection, std::net::TcpStream>> {
         let address = tcp.peer_addr()?.ip();
-        let name = ServerName::try_from(host.to_owned())
-            .unwrap_or_else(|_| ServerName::IpAddress(address.into()));
+        let name = ServerName::try_from(host.to_owned()).unwrap_or(address.into());
         let session = ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
         let mut stream = StreamOwned::new(session, tcp);
         while stream.conn.is_handshaking() {

@@ -18,16 +18,6 @@ pub enum WatchKind {
     Recursive,
 }
 
-impl WatchKind {
-    const ALL: [WatchKind; 5] = [
-        WatchKind::Data,
-        WatchKind::Exists,
-        WatchKind::Children,
-        WatchKind::Persistent,
-        WatchKind::Recursive,
-    ];
-}
-
 /// How a successful request changes the watches.
 pub enum Registration {
     /// Adds a watch. The path includes the chroot.
@@ -117,18 +107,14 @@ impl Watches {
             is_watched |= self.set(*kind).remove(path);
         }
         is_watched |= self.set(WatchKind::Persistent).contains(path);
-        is_watched
-            || (kind != EventType::NODE_CHILDREN_CHANGED
-                && above(path).any(|path| self.sets[WatchKind::Recursive as usize].contains(path)))
+        let mut tops = self.set(WatchKind::Recursive).iter();
+        let is_below = tops.any(|top| crate::path::is_within(path, top));
+        is_watched || (is_below && kind != EventType::NODE_CHILDREN_CHANGED)
     }
 
     /// The path without the chroot.
     pub fn shown<'a>(&self, path: &'a str) -> &'a str {
-        let inside = self
-            .chroot
-            .as_deref()
-            .and_then(|chroot| path.strip_prefix(chroot));
-        match inside {
+        match self.chroot.as_ref().and_then(|top| path.strip_prefix(top)) {
             Some("") => "/",
             Some(inside) if inside.starts_with('/') => inside,
             _ => path,
@@ -151,9 +137,9 @@ impl Watches {
                 persistent_recursive_watches: Some(recursive),
             }
         };
-        for kind in WatchKind::ALL {
-            for path in &self.sets[kind as usize] {
-                lists[kind as usize].push(Text::from(path.clone()));
+        for (kind, paths) in self.sets.iter().enumerate() {
+            for path in paths {
+                lists[kind].push(Text::from(path.clone()));
                 bytes += path.len();
                 if bytes >= PACKET_BYTES {
                     packets.push(pack(&mut lists));
@@ -166,18 +152,6 @@ impl Watches {
         }
         packets
     }
-}
-
-/// The path itself, then its ancestors up to the root.
-fn above(path: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(path), |path| {
-        let (parent, _) = path.rsplit_once('/')?;
-        match (parent, *path) {
-            (_, "/") => None,
-            ("", _) => Some("/"),
-            (parent, _) => Some(parent),
-        }
-    })
 }
 
 #[cfg(test)]
@@ -219,7 +193,7 @@ mod tests {
     fn removal_reports_removed_watches() {
         let mut watches = Watches::new(None);
         let remove = |local| Registration::Remove {
-            kinds: &WatchKind::ALL,
+            kinds: &[WatchKind::Data, WatchKind::Exists, WatchKind::Children],
             path: "/a".to_owned(),
             local,
         };

@@ -15,7 +15,6 @@ use storage::view::View;
 use storage::{LogHandle, StorageConfig, salvage};
 
 use crate::migrate::storage_config;
-use crate::refused;
 
 /// One change: a whole transaction, or one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,18 +48,11 @@ impl Filter {
     }
 
     fn has_change(&self, change: &Change) -> bool {
-        let below = |root: &str, path: &str| {
-            path == root
-                || root == "/"
-                || path
-                    .strip_prefix(root)
-                    .is_some_and(|rest| rest.starts_with('/'))
-        };
         match (&self.path, &self.below, &change.path) {
             (None, None, _) => true,
             (_, _, None) => false,
             (Some(wanted), _, Some(path)) if wanted == path => true,
-            (_, Some(root), Some(path)) => below(root, path),
+            (_, Some(root), Some(path)) => client::path::is_within(path, root),
             _ => false,
         }
     }
@@ -265,10 +257,7 @@ fn acl_text(acl: &[Acl<'_>]) -> String {
             ("digest", Some((user, _))) => user,
             _ => id,
         };
-        format!(
-            "{scheme}:{id}:{}",
-            client::shell::print::permissions(entry.perms)
-        )
+        format!("{scheme}:{id}:{}", client::acl::letters(entry.perms))
     };
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
 }

@@ -15,7 +15,7 @@ use clap::{Args, ValueHint};
 use client::connect_string::ConnectString;
 use client::sasl::ClientSaslSettings;
 use client::tls::{ClientTls, Properties};
-use client::{CallError, Client, Options, State, four_letter};
+use client::{Client, Options, State, four_letter};
 use config::{Config, SystemProperties};
 use proto::ErrorCode;
 use proto::membership::{HostText, Membership};
@@ -325,8 +325,8 @@ impl Remote {
         let began = Instant::now();
         let why = loop {
             let code = match client.exists("/", false) {
-                Err(CallError::Server(failure)) => failure.code,
-                _ => return Ok(client),
+                Err(error) => error.code(),
+                Ok(_) => return Ok(client),
             };
             match client.state() {
                 State::AuthFailed => {

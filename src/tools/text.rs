@@ -2,14 +2,7 @@
 
 use std::fmt;
 
-use base::logging;
-
-/// Escapes control characters, which could forge lines or drive the terminal.
-pub fn escaped(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    let _ = logging::one_line(&mut shown, text);
-    shown
-}
+pub use client::shell::print::escaped;
 
 /// `1 znode`, `2 znodes`.
 pub fn count(number: u64, noun: &str) -> String {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
     pub server: String,
     pub is_server_given: bool,
@@ -45,15 +45,8 @@ impl Arguments {
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String> {
         let mut parsed = Arguments {
             server: "localhost:2181".to_owned(),
-            is_server_given: false,
             timeout_ms: 30_000,
-            read_only: false,
-            wait_for_connection: false,
-            client_configuration: None,
-            is_json: false,
-            is_quiet: false,
-            definitions: Vec::new(),
-            command: Vec::new(),
+            ..Arguments::default()
         };
         let mut arguments = arguments.into_iter();
         while let Some(argument) = arguments.next() {

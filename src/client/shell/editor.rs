@@ -25,6 +25,8 @@ const CHILDREN_MAX: usize = 1000;
 const COMPLETION_PROMPT_LIMIT: usize = 100;
 /// Maximum characters of a name shown in the completion list. `rustyline` stores widths in 16 bits.
 const OFFERED_CHARS_MAX: usize = 1000;
+const UP: char = 'A';
+const RIGHT: char = 'C';
 const GREEN: &str = "32";
 const YELLOW: &str = "33";
 
@@ -32,18 +34,14 @@ pub(super) fn is_wanted() -> bool {
     std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
-/// Returns false if the terminal cannot be used.
-pub(super) fn run(shell: &mut Shell) -> bool {
+/// Fails if the terminal cannot be used.
+pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
     let config = Config::builder()
         .auto_add_history(false)
         .completion_type(CompletionType::List)
-        .completion_prompt_limit(COMPLETION_PROMPT_LIMIT);
-    let Ok(config) = config.max_history_size(HISTORY_LINES).map(|c| c.build()) else {
-        return false;
-    };
-    let Ok(mut editor) = Editor::<Completions, FileHistory>::with_config(config) else {
-        return false;
-    };
+        .completion_prompt_limit(COMPLETION_PROMPT_LIMIT)
+        .max_history_size(HISTORY_LINES)?;
+    let mut editor = Editor::<Completions, FileHistory>::with_config(config.build())?;
     let client = Arc::new(Mutex::new(None));
     let edited: Arc<Mutex<Option<EditLine>>> = Arc::default();
     editor.set_helper(Some(Completions {
@@ -91,16 +89,10 @@ pub(super) fn run(shell: &mut Shell) -> bool {
         }
     }
     if let Some(file) = &file {
-        // Commands may contain data, so only this user may read the file.
-        let _ = std::fs::OpenOptions::new()
-            .append(true)
-            .create(true)
-            .open(file);
-        let _ = restrict(file);
+        // Commands may contain data. `rustyline` lets only this user read the file.
         let _ = editor.save_history(file);
-        let _ = restrict(file);
     }
-    true
+    Ok(())
 }
 
 /// The line that is being edited, as last reported by the editor.
@@ -119,22 +111,19 @@ impl EditLine {
         let EditLine { prompt, line, .. } = self;
         let cursor = cells(prompt) + cells(&line[..self.position]);
         let end = cells(prompt) + cells(line);
-        let up = |rows: usize| match rows {
+        let moved = |direction: char, cells: usize| match cells {
             0 => String::new(),
-            rows => format!("\x1b[{rows}A"),
+            cells => format!("\x1b[{cells}{direction}"),
         };
-        let to_begin = up(cursor / columns);
+        let to_begin = moved(UP, cursor / columns);
         // After a full row, the terminal wraps only when the next character is written.
         let wrap = if end.is_multiple_of(columns) {
             "\n"
         } else {
             ""
         };
-        let to_cursor = up(end / columns - cursor / columns);
-        let right = match cursor % columns {
-            0 => String::new(),
-            cells => format!("\x1b[{cells}C"),
-        };
+        let to_cursor = moved(UP, end / columns - cursor / columns);
+        let right = moved(RIGHT, cursor % columns);
         let prompt = in_colour(prompt);
         format!("{to_begin}\r\x1b[J{text}\n{prompt}{line}{wrap}{to_cursor}\r{right}")
     }
@@ -153,11 +142,6 @@ fn in_colour(prompt: &str) -> String {
 fn history_file() -> Option<PathBuf> {
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty())?;
     Some(PathBuf::from(home).join(".ferrokeeper_history"))
-}
-
-fn restrict(file: &std::path::Path) -> std::io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-    std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o600))
 }
 
 #[derive(Helper, Hinter, Validator)]
@@ -197,10 +181,9 @@ impl Completer for Completions {
         let word = &before[start..];
         let first = before[..start].split_whitespace().next();
         let found = match first {
-            None => commands(word),
-            Some("help") => commands(word),
+            None | Some("help") => commands(word),
             Some(command) if word.starts_with('-') => options(command, word),
-            Some(_) if word.starts_with('/') => self.paths(word),
+            Some(_) if word.starts_with('/') => self.paths(word).unwrap_or_default(),
             Some(_) => Vec::new(),
         };
         Ok((start, found))
@@ -230,19 +213,13 @@ fn whole(begun: &str, words: impl Iterator<Item = String>) -> Vec<Pair> {
 }
 
 impl Completions {
-    fn paths(&self, word: &str) -> Vec<Pair> {
+    fn paths(&self, word: &str) -> Option<Vec<Pair>> {
         // A key press must not wait for a server.
-        let Some(client) = self.client.lock().clone() else {
-            return Vec::new();
-        };
-        if !matches!(client.state(), State::Connected | State::ConnectedReadOnly) {
-            return Vec::new();
-        }
-        let (parent, begun) = word.rsplit_once('/').unwrap_or(("", word));
-        let parent = if parent.is_empty() { "/" } else { parent };
-        let Ok((mut children, _)) = client.get_children(parent, false) else {
-            return Vec::new();
-        };
+        let is_connected = |state| matches!(state, State::Connected | State::ConnectedReadOnly);
+        let client = self.client.lock().clone();
+        let client = client.filter(|client| is_connected(client.state()))?;
+        let (parent, begun) = path::split(word);
+        let (mut children, _) = client.get_children(parent, false).ok()?;
         // Names with control characters could change the terminal's state.
         let is_text = |name: &String| !name.contains(char::is_control);
         children.retain(|name| name.starts_with(begun) && is_text(name));
@@ -251,7 +228,7 @@ impl Completions {
             replacement: path::child(parent, &name),
             display: offered(&name),
         };
-        cap_completions(children).into_iter().map(pair).collect()
+        Some(cap_completions(children).into_iter().map(pair).collect())
     }
 }
 

@@ -24,7 +24,7 @@ use proto::ErrorCode;
 
 use crate::connect_string::ConnectString;
 use crate::tls::{ClientTls, Properties};
-use crate::{CallError, Client, Failure, Options, State, sasl};
+use crate::{CallError, Client, Options, State, sasl};
 
 const WRONG_OPTIONS: u8 = 2;
 const NOT_FOUND: u8 = 127;
@@ -49,7 +49,8 @@ const BUILTINS: [(&str, &str); 7] = [
 pub struct Failed {
     text: String,
     exit_code: u8,
-    failure: Option<Failure>,
+    /// The error code and the path, if a request has failed.
+    failure: Option<(ErrorCode, Option<String>)>,
 }
 
 impl Failed {
@@ -60,25 +61,28 @@ impl Failed {
             failure: None,
         }
     }
+
+    fn of_code(code: ErrorCode) -> Failed {
+        CallError::Server(code, None).into()
+    }
 }
 
 impl From<CallError> for Failed {
     fn from(error: CallError) -> Failed {
         match error {
             CallError::Path(text) => Failed::new(text),
-            CallError::Server(failure) => Failed {
-                text: failure_text(&failure),
+            CallError::Server(code, path) => Failed {
+                text: failure_text(code, path.as_deref()),
                 exit_code: 1,
-                failure: Some(failure),
+                failure: Some((code, path)),
             },
         }
     }
 }
 
 /// zkCli.sh's message for the error, falling back to `KeeperException`'s.
-fn failure_text(failure: &Failure) -> String {
-    let path = failure.path.as_deref().unwrap_or("null");
-    let said = match failure.code {
+fn failure_text(code: ErrorCode, path: Option<&str>) -> String {
+    let said = match code {
         ErrorCode::NO_NODE => "Node does not exist: ",
         ErrorCode::NO_CHILDREN_FOR_EPHEMERALS => "Ephemerals cannot have children: ",
         ErrorCode::NODE_EXISTS => "Node already exists: ",
@@ -98,9 +102,9 @@ fn failure_text(failure: &Failure) -> String {
                     try invoking reconfiguration after new servers are connected and synced"
                 .to_owned();
         }
-        code => return exception_text(code, failure.path.as_deref()),
+        code => return exception_text(code, path),
     };
-    format!("{said}{path}")
+    format!("{said}{}", path.unwrap_or("null"))
 }
 
 fn exception_text(code: ErrorCode, path: Option<&str>) -> String {
@@ -134,7 +138,8 @@ fn exception_text(code: ErrorCode, path: Option<&str>) -> String {
     }
 }
 
-pub struct Shell {
+#[derive(Default)]
+struct Shell {
     arguments: Arguments,
     tls: Option<Arc<ClientTls>>,
     login: Option<sasl::Mechanism>,
@@ -151,16 +156,11 @@ pub struct Shell {
 }
 
 /// Runs the shell and returns its exit code.
-pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
-    let tls = match ClientTls::new(properties) {
-        Ok(tls) => tls,
-        Err(why) => {
-            complain(&why);
-            return ExitCode::from(WRONG_OPTIONS);
-        }
-    };
-    let settings = match sasl::settings(properties) {
-        Ok(settings) => settings,
+pub fn run(mut arguments: Arguments, properties: &Properties) -> ExitCode {
+    let security =
+        ClientTls::new(properties).and_then(|tls| Ok((tls, sasl::settings(properties)?)));
+    let (tls, settings) = match security {
+        Ok(security) => security,
         Err(why) => {
             complain(&why);
             return ExitCode::from(WRONG_OPTIONS);
@@ -176,22 +176,16 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
             "note: like zkCli, the shell ignores FERROKEEPER_SERVER, and connects to localhost without -server",
         );
     }
+    let command = std::mem::take(&mut arguments.command);
     let mut shell = Shell {
         printer: Arc::new(Printer::new(arguments.is_json, arguments.is_quiet)),
-        host: String::new(),
         arguments,
         tls,
         login: settings.login,
-        client: None,
-        history: Vec::new(),
-        is_interactive: false,
-        is_stdin_free: false,
-        exit_code: 0,
-        is_done: false,
+        is_interactive: command.is_empty() && editor::is_wanted(),
+        is_stdin_free: !command.is_empty(),
+        ..Shell::default()
     };
-    let command = std::mem::take(&mut shell.arguments.command);
-    shell.is_interactive = command.is_empty() && editor::is_wanted();
-    shell.is_stdin_free = !command.is_empty();
     if command.first().map(String::as_str) == Some("help") {
         shell.help(&command[1..]);
         return ExitCode::SUCCESS;
@@ -256,7 +250,7 @@ impl Shell {
 
     fn read_commands(&mut self) {
         self.printer.remark("Welcome to ZooKeeper!");
-        if self.is_interactive && editor::run(self) {
+        if self.is_interactive && editor::run(self).is_ok() {
             return;
         }
         self.printer.remark("JLine support is disabled");
@@ -294,21 +288,16 @@ impl Shell {
 
     fn report(&self, failed: &Failed) {
         if !self.printer.is_json {
-            let last_failure = self
-                .client
-                .as_ref()
-                .and_then(|client| client.last_failure());
-            let lost = failed.failure.as_ref().is_some_and(|failure| {
-                [ErrorCode::CONNECTION_LOSS, ErrorCode::AUTH_FAILED].contains(&failure.code)
-            });
             complain(&failed.text);
-            if let Some(why) = last_failure.filter(|_| lost) {
+            if let Some((ErrorCode::CONNECTION_LOSS | ErrorCode::AUTH_FAILED, _)) = failed.failure
+                && let Some(why) = self.client.as_deref().and_then(Client::last_failure)
+            {
                 complain(&why);
             }
             return;
         }
         let mut error = vec![("message", Json::from(failed.text.as_str()))];
-        if let Some(Failure { code, path }) = &failed.failure {
+        if let Some((code, path)) = &failed.failure {
             error.push(("code", code.0.into()));
             error.push(("name", code.to_string().into()));
             error.push(("path", path.clone().into()));
@@ -358,21 +347,9 @@ impl Shell {
         let own = BUILTINS.iter().any(|(own, _)| own == name);
         let command = Command::find(name);
         if command.is_none() && !own {
-            if self.printer.is_for_human() {
-                let commands = all_commands().into_iter().map(|(name, _)| name);
-                let meant = arguments::similar(name, commands.map(clap::Command::new));
-                let meant = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
-                return Err(Failed {
-                    exit_code: NOT_FOUND,
-                    ..Failed::new(format!(
-                        "Command not found: {name}.{meant} `help` lists the commands."
-                    ))
-                });
-            }
-            usage(&self.printer);
             return Err(Failed {
                 exit_code: NOT_FOUND,
-                ..Failed::new(format!("Command not found: Command not found {name}"))
+                ..Failed::new(self.not_found(name))
             });
         }
         let client = self.client.clone();
@@ -396,6 +373,17 @@ impl Shell {
             (None, "redo") => Ok(None),
             (None, _) => Ok(Some(Json::Null)),
         }
+    }
+
+    fn not_found(&self, name: &str) -> String {
+        if !self.printer.is_for_human() {
+            usage(&self.printer);
+            return format!("Command not found: Command not found {name}");
+        }
+        let commands = all_commands().into_iter().map(|(name, _)| name);
+        let meant = arguments::similar(name, commands.map(clap::Command::new));
+        let meant = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
+        format!("Command not found: {name}.{meant} `help` lists the commands.")
     }
 
     fn redo(&mut self, number: &str) -> Result<(), Failed> {

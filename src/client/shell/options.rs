@@ -2,24 +2,13 @@
 //! that begins with a hyphen is an option unless the preceding option needs a value. Corresponds to commons-cli's
 //! `DefaultParser`.
 
-/// An option, and whether a value follows it.
-pub struct Spec {
-    pub name: &'static str,
-    pub has_value: bool,
-}
+/// The names of a command's options, separated by spaces. As for `getopt`, a colon marks an option that takes a value.
+pub type Specs = &'static str;
 
-pub const fn flag(name: &'static str) -> Spec {
-    Spec {
-        name,
-        has_value: false,
-    }
-}
-
-pub const fn value(name: &'static str) -> Spec {
-    Spec {
-        name,
-        has_value: true,
-    }
+/// Each option's name, and whether a value follows the option.
+pub fn each(specs: Specs) -> impl Iterator<Item = (&'static str, bool)> {
+    let specs = specs.split_whitespace();
+    specs.map(|spec| (spec.trim_end_matches(':'), spec.ends_with(':')))
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -46,54 +35,39 @@ impl Parsed {
 }
 
 /// `tokens` are the words after the command's name.
-pub fn parse(specs: &'static [Spec], tokens: &[String]) -> Result<Parsed, String> {
+pub fn parse(specs: Specs, tokens: &[String]) -> Result<Parsed, String> {
     let mut parsed = Parsed::default();
-    let mut waiting: Option<&'static str> = None;
     let mut tokens = tokens.iter();
     while let Some(token) = tokens.next() {
-        let is_argument = !token.starts_with('-') || token == "-";
-        match waiting.take() {
-            Some(name) if is_argument || !is_option(specs, token) => {
-                parsed.options.push((name, Some(unquoted(token))));
-                continue;
-            }
-            Some(name) => return Err(missing(name)),
-            None => {}
-        }
         if token == "--" {
             parsed.arguments.extend(tokens.by_ref().cloned());
-        } else if is_argument {
+        } else if !token.starts_with('-') || token == "-" {
             parsed.arguments.push(token.clone());
-        } else {
-            waiting = option(specs, token, &mut parsed)?;
+        } else if let Some(name) = option(specs, token, &mut parsed)? {
+            let value = tokens.next().filter(|next| !is_option(specs, next));
+            let value = value.ok_or_else(|| format!("Missing argument for option: {name}"))?;
+            parsed.options.push((name, Some(unquoted(value))));
         }
     }
-    match waiting {
-        Some(name) => Err(missing(name)),
-        None => Ok(parsed),
-    }
+    Ok(parsed)
 }
 
 /// Parses an option token. Returns the option's name if its value must come from the next token.
-fn option(
-    specs: &'static [Spec],
-    token: &str,
-    parsed: &mut Parsed,
-) -> Result<Option<&'static str>, String> {
+fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'static str>, String> {
     let unknown = || format!("Unrecognized option: {token}");
     let long = token.strip_prefix("--").filter(|name| name.len() > 1);
     let text = long.unwrap_or(token.strip_prefix('-').unwrap_or(token));
     if let Some((name, given)) = text.split_once('=')
-        && let Some(spec) = find(specs, name).filter(|spec| spec.has_value)
+        && let Some((name, true)) = find(specs, name)
     {
-        parsed.options.push((spec.name, Some(given.to_owned())));
+        parsed.options.push((name, Some(given.to_owned())));
         return Ok(None);
     }
-    if let Some(spec) = find(specs, text) {
-        if spec.has_value {
-            return Ok(Some(spec.name));
+    if let Some((name, has_value)) = find(specs, text) {
+        if has_value {
+            return Ok(Some(name));
         }
-        parsed.options.push((spec.name, None));
+        parsed.options.push((name, None));
         return Ok(None);
     }
     if long.is_some() {
@@ -101,13 +75,13 @@ fn option(
     }
     // Combined one-letter options. After one that takes a value, the rest of the token is the value.
     for (at, letter) in text.char_indices() {
-        let spec = find(specs, letter.encode_utf8(&mut [0; 4])).ok_or_else(unknown)?;
+        let (name, has_value) = find(specs, letter.encode_utf8(&mut [0; 4])).ok_or_else(unknown)?;
         let rest = &text[at + letter.len_utf8()..];
-        match (spec.has_value, rest.is_empty()) {
-            (false, _) => parsed.options.push((spec.name, None)),
-            (true, true) => return Ok(Some(spec.name)),
+        match (has_value, rest.is_empty()) {
+            (false, _) => parsed.options.push((name, None)),
+            (true, true) => return Ok(Some(name)),
             (true, false) => {
-                parsed.options.push((spec.name, Some(rest.to_owned())));
+                parsed.options.push((name, Some(rest.to_owned())));
                 return Ok(None);
             }
         }
@@ -117,28 +91,22 @@ fn option(
 
 /// Whether the token is an option. Negative numbers are not, nor are tokens whose name and first letter are both
 /// unknown.
-fn is_option(specs: &'static [Spec], token: &str) -> bool {
+fn is_option(specs: Specs, token: &str) -> bool {
     let text = token.trim_start_matches('-');
     let name = text.split('=').next().unwrap_or(text);
     let first = name.chars().next().map(String::from).unwrap_or_default();
-    token.parse::<f64>().is_err() && (find(specs, name).is_some() || find(specs, &first).is_some())
+    let is_known = find(specs, name).or(find(specs, &first)).is_some();
+    is_known && token.starts_with('-') && token.parse::<f64>().is_err()
 }
 
-fn find(specs: &'static [Spec], name: &str) -> Option<&'static Spec> {
-    specs.iter().find(|spec| spec.name == name)
-}
-
-fn missing(name: &str) -> String {
-    format!("Missing argument for option: {name}")
+fn find(specs: Specs, name: &str) -> Option<(&'static str, bool)> {
+    each(specs).find(|(known, _)| *known == name)
 }
 
 fn unquoted(text: &str) -> String {
-    let inside = text
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'));
-    match inside.filter(|inside| !inside.contains('"')) {
-        Some(inside) => inside.to_owned(),
-        None => text.to_owned(),
+    match Vec::from_iter(text.split('"'))[..] {
+        ["", inside, ""] => inside.to_owned(),
+        _ => text.to_owned(),
     }
 }
 
@@ -147,7 +115,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const SPECS: &[Spec] = &[flag("s"), flag("w"), value("v"), value("add")];
+    const SPECS: Specs = "s w v: add:";
 
     fn parsed(line: &str) -> Result<Parsed, String> {
         let tokens: Vec<String> = line.split_whitespace().map(str::to_owned).collect();

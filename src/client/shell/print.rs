@@ -1,10 +1,9 @@
 //! Formats stats, times and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
 
-use std::fmt::Write;
-
 use base::json::Json;
 use base::timestamp;
-use proto::{Acl, Stat};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use proto::Stat;
 
 pub fn stat_lines(stat: &Stat) -> String {
     let date = |unix_ms| timestamp::local(unix_ms, timestamp::JAVA_DATE);
@@ -51,16 +50,19 @@ pub fn data_json(data: Option<&[u8]>) -> Vec<(&'static str, Json)> {
     }
 }
 
+/// Escapes control characters, which could forge lines or drive the terminal.
+pub fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    let _ = base::logging::one_line(&mut shown, text);
+    shown
+}
+
 pub fn base64(data: &[u8]) -> String {
-    use ::base64::Engine;
-    ::base64::engine::general_purpose::STANDARD.encode(data)
+    BASE64_STANDARD.encode(data)
 }
 
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
-    use ::base64::Engine;
-    ::base64::engine::general_purpose::STANDARD
-        .decode(text)
-        .ok()
+    BASE64_STANDARD.decode(text).ok()
 }
 
 /// A hex dump in Netty's format. Empty if there is no data.
@@ -74,94 +76,20 @@ pub fn hex_dump(data: &[u8]) -> String {
          +--------+-------------------------------------------------+----------------+",
     );
     for (row, bytes) in data.chunks(16).enumerate() {
-        let _ = write!(text, "\n|{:08x}|", row * 16);
-        for at in 0..16 {
-            let _ = match bytes.get(at) {
-                Some(byte) => write!(text, " {byte:02x}"),
-                None => write!(text, "   "),
-            };
-        }
-        text.push_str(" |");
-        for at in 0..16 {
-            text.push(match bytes.get(at) {
-                Some(byte @ 0x20..=0x7e) => *byte as char,
-                Some(_) => '.',
-                None => ' ',
-            });
-        }
-        text.push('|');
+        let hex = String::from_iter(bytes.iter().map(|byte| format!(" {byte:02x}")));
+        let ascii = String::from_iter(bytes.iter().map(|byte| match byte {
+            0x20..=0x7e => char::from(*byte),
+            _ => '.',
+        }));
+        text += &format!("\n|{:08x}|{hex:48} |{ascii:16}|", row * 16);
     }
-    text.push_str(
-        "\n+--------+-------------------------------------------------+----------------+",
-    );
-    text
-}
-
-const PERMISSIONS: [(char, i32); 5] = [('c', 4), ('d', 8), ('r', 1), ('w', 2), ('a', 16)];
-
-pub fn permissions(bits: i32) -> String {
-    let set = PERMISSIONS.iter().filter(|(_, bit)| bits & bit != 0);
-    set.map(|(letter, _)| *letter).collect()
-}
-
-/// Parses `scheme:id:perms,...`. Malformed entries and unknown permissions are reported and skipped, as in zkCli.sh.
-pub fn parse_acl(text: &str, mut complain: impl FnMut(String)) -> Vec<Acl<'static>> {
-    let mut list = Vec::new();
-    for entry in text.split(',') {
-        let parts = entry.split_once(':').zip(entry.rsplit_once(':'));
-        let Some(((scheme, _), (before, letters))) = parts.filter(|((s, _), (b, _))| s != b) else {
-            complain(format!("{entry} does not have the form scheme:id:perm"));
-            continue;
-        };
-        let mut perms = 0;
-        for letter in letters.chars() {
-            match PERMISSIONS.iter().find(|(known, _)| *known == letter) {
-                Some((_, bit)) => perms |= bit,
-                None => complain(format!("Unknown perm type: {letter}")),
-            }
-        }
-        list.push(Acl {
-            perms,
-            id: proto::Id {
-                scheme: scheme.to_owned().into(),
-                id: before[scheme.len() + 1..].to_owned().into(),
-            },
-        });
-    }
-    list
+    text + "\n+--------+-------------------------------------------------+----------------+"
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-
-    #[test]
-    fn acls_are_read_and_written() {
-        let mut complaints = Vec::new();
-        let list = parse_acl(
-            "world:anyone:cdrwa,ip:10.0.0.0/8:rx,auth,digest:a:b:r",
-            |c| complaints.push(c),
-        );
-        let shown: Vec<String> = list
-            .iter()
-            .map(|acl| {
-                let (scheme, id) = (acl.id.scheme.or_empty(), acl.id.id.or_empty());
-                format!("{scheme}|{id}|{}", permissions(acl.perms))
-            })
-            .collect();
-        assert_eq!(
-            shown,
-            ["world|anyone|cdrwa", "ip|10.0.0.0/8|r", "digest|a:b|r"]
-        );
-        assert_eq!(
-            complaints,
-            [
-                "Unknown perm type: x",
-                "auth does not have the form scheme:id:perm"
-            ]
-        );
-    }
 
     #[test]
     fn hex_dump_format() {

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::json::Json;
 use base::locks::{Condvar, Mutex};
-use base::logging;
-use proto::{EventType, KeeperState};
+use proto::EventType;
 
 use super::pager;
+use super::print::escaped;
 use crate::Event;
 
 /// The exit code of a process killed by SIGPIPE.
@@ -25,6 +25,7 @@ const CYAN: &str = "36";
 /// A callback that prints text above the line being edited.
 pub type Above = Box<dyn FnMut(String) + Send>;
 
+#[derive(Default)]
 pub struct Printer {
     pub is_json: bool,
     /// Prints only results.
@@ -42,9 +43,7 @@ impl Printer {
             is_json,
             is_quiet,
             shows_events: AtomicBool::new(true),
-            above: Mutex::new(None),
-            events: Mutex::default(),
-            event_came: Condvar::new(),
+            ..Printer::default()
         }
     }
 
@@ -71,12 +70,7 @@ impl Printer {
         if list.chars().count() <= size.columns {
             return self.line(list);
         }
-        let shown = |name: &String| {
-            let mut shown = String::with_capacity(name.len());
-            let _ = logging::one_line(&mut shown, name);
-            shown
-        };
-        let names: Vec<String> = names.iter().map(shown).collect();
+        let names: Vec<String> = names.iter().map(|name| escaped(name)).collect();
         let text = pager::columns(&names, size.columns);
         self.print_events();
         let written = if text.lines().count() < size.rows {
@@ -202,11 +196,7 @@ fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     if !is_terminal || !text.contains(tells) {
         return Cow::Borrowed(text);
     }
-    let shown = |line: &str| {
-        let mut shown = String::with_capacity(line.len());
-        let _ = logging::one_line(&mut shown, line.strip_suffix('\r').unwrap_or(line));
-        shown
-    };
+    let shown = |line: &str| escaped(line.strip_suffix('\r').unwrap_or(line));
     let lines: Vec<String> = text.split('\n').map(shown).collect();
     Cow::Owned(lines.join("\n"))
 }
@@ -214,8 +204,8 @@ fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
 fn event_text(event: &Event) -> String {
     format!(
         "WatchedEvent state:{} type:{} path:{} zxid: {}",
-        state_name(event.state),
-        kind_name(event.kind),
+        java_name(event.state.name()),
+        java_name(event.kind.name()),
         event.path.as_deref().unwrap_or("null"),
         event.zxid
     )
@@ -223,38 +213,18 @@ fn event_text(event: &Event) -> String {
 
 fn event_json(event: &Event) -> Json {
     Json::object(vec![
-        ("event", kind_name(event.kind).into()),
+        ("event", java_name(event.kind.name()).into()),
         ("path", event.path.clone().into()),
         ("zxid", format!("0x{:x}", event.zxid).into()),
-        ("state", state_name(event.state).into()),
+        ("state", java_name(event.state.name()).into()),
     ])
 }
 
-fn state_name(state: KeeperState) -> &'static str {
-    match state {
-        KeeperState::DISCONNECTED => "Disconnected",
-        KeeperState::SYNC_CONNECTED => "SyncConnected",
-        KeeperState::AUTH_FAILED => "AuthFailed",
-        KeeperState::CONNECTED_READ_ONLY => "ConnectedReadOnly",
-        KeeperState::SASL_AUTHENTICATED => "SaslAuthenticated",
-        KeeperState::CLOSED => "Closed",
-        KeeperState::EXPIRED => "Expired",
-        _ => "Unknown",
-    }
-}
-
-fn kind_name(kind: EventType) -> &'static str {
-    match kind {
-        EventType::NONE => "None",
-        EventType::NODE_CREATED => "NodeCreated",
-        EventType::NODE_DELETED => "NodeDeleted",
-        EventType::NODE_DATA_CHANGED => "NodeDataChanged",
-        EventType::NODE_CHILDREN_CHANGED => "NodeChildrenChanged",
-        EventType::DATA_WATCH_REMOVED => "DataWatchRemoved",
-        EventType::CHILD_WATCH_REMOVED => "ChildWatchRemoved",
-        EventType::PERSISTENT_WATCH_REMOVED => "PersistentWatchRemoved",
-        _ => "Unknown",
-    }
+/// Java writes `NODE_CREATED` as `NodeCreated`.
+fn java_name(name: Option<&str>) -> String {
+    let words = name.unwrap_or("UNKNOWN").split('_');
+    let capitalised = |word: &str| word[..1].to_owned() + &word[1..].to_lowercase();
+    words.map(capitalised).collect()
 }
 
 #[cfg(test)]

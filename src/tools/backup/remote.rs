@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use admin::requests::backup::{LogChunk, Part, Position, Request, SnapshotChunk};
 use base::ids::Zxid;
 use base::timestamp::wall_ms;
-use client::{AdminError, CallError, Client};
+use client::{AdminError, Client};
 use proto::ErrorCode;
 use proto::additions::admin::AdminCommand;
 use proto::additions::identity::EnsembleId;
@@ -20,9 +20,9 @@ use storage::java;
 use storage::snapshot::Limits;
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
+use crate::Stopped;
 use crate::progress::Progress;
 use crate::remote::{Address, Remote};
-use crate::{Stopped, refused};
 
 /// For a checkpoint and a snapshot of a large tree, after another backup's download.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
@@ -133,8 +133,8 @@ impl Source for RemoteServer {
     fn extent(&self) -> Result<Extent, ServerError> {
         // After a sync the member has applied all that was committed before, however far it lagged.
         let asked_ms = wall_ms();
-        if let Err(CallError::Server(failure)) = self.client.sync("/") {
-            return Err(self.explain(AdminError::Code(failure.code)));
+        if let Err(error) = self.client.sync("/") {
+            return Err(self.explain(AdminError::Code(error.code())));
         }
         let position = self.position()?;
         Ok(Extent {

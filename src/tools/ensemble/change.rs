@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use base::json::Json;
+use client::Client;
 use client::reconfig::{Change, NO_RIGHT};
-use client::{CallError, Client};
 use proto::ErrorCode;
 use proto::additions::hand_over::{ANY_SERVER, HandOverRequest};
 use proto::membership::Membership;
@@ -151,7 +151,7 @@ impl<'a> Ensemble<'a> {
         client.sync("/").map_err(unread)?;
         let (text, _) = client
             .get_config(false)
-            .map_err(|error| match code_of(&error) {
+            .map_err(|error| match error.code() {
                 ErrorCode::NO_AUTH => {
                     Failure::refused("these credentials may not read /zookeeper/config: add --auth")
                 }
@@ -212,9 +212,9 @@ impl<'a> Ensemble<'a> {
         current: &Membership,
         change: Change<'_>,
     ) -> Result<Option<Membership>, Failure> {
-        let code = match client.reconfigure(change.joining, change.leaving, None, current.version) {
+        let code = match client.reconfigure(change, current.version) {
             Ok((text, _)) => return parse(&text).map(Some),
-            Err(error) => code_of(&error),
+            Err(code) => code,
         };
         Err(match code {
             ErrorCode::NEW_CONFIG_NO_QUORUM => return Ok(None),
@@ -263,13 +263,6 @@ pub(super) fn may_reconfigure(client: &Client) -> Result<bool, Failure> {
 
 pub(super) fn is_drained(member: &Member) -> bool {
     member.state() == Some(State::Drained)
-}
-
-fn code_of(error: &CallError) -> ErrorCode {
-    match error {
-        CallError::Server(failure) => failure.code,
-        CallError::Path(_) => ErrorCode::BAD_ARGUMENTS,
-    }
 }
 
 fn parse(text: &[u8]) -> Result<Membership, Failure> {

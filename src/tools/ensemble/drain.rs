@@ -156,16 +156,12 @@ fn session(ensemble: &Ensemble<'_>, id: ServerId) -> Result<Client, Failure> {
 }
 
 fn ask(client: &Client, is_drained: bool, close_max: i32) -> Result<DrainResponse, Failure> {
-    let call = || -> Result<DrainResponse, AdminError> {
-        let body = jute::to_vec(&DrainRequest {
-            is_drained,
-            close_max,
-        })?;
-        Ok(jute::from_slice(
-            &client.admin(AdminCommand::DRAIN, &body)?,
-        )?)
+    let request = DrainRequest {
+        is_drained,
+        close_max,
     };
-    call().map_err(|error| match error {
+    let response = client.ask(AdminCommand::DRAIN, &request);
+    response.map_err(|error| match error {
         AdminError::Code(ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED) => {
             Failure::Transient(error.to_string())
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::ServerId;
+use client::reconfig::is_membership_key;
 use config::properties;
 use datatree::auth::digest::{self, Algorithm};
 use proto::ErrorCode;
@@ -33,7 +34,7 @@ pub(super) struct Template {
     /// The running member's line, with a client port.
     pub model: ServerLine,
     /// Empty for a Java member, and without the right to read them.
-    settings: Vec<(String, String)>,
+    settings: BTreeMap<String, String>,
 }
 
 impl Template {
@@ -69,12 +70,9 @@ impl Template {
 
     /// `reached_at`: the port at which the member has responded.
     fn new(mut model: ServerLine, zoo_cfg: &[u8], reached_at: Option<u16>) -> Template {
-        let entries = properties::parse(zoo_cfg).unwrap_or_default();
+        let entries = properties::parse(zoo_cfg).unwrap_or_default().into_iter();
         // The last of several values counts.
-        let settings: BTreeMap<_, _> = entries
-            .into_iter()
-            .map(|entry| (entry.key, entry.value))
-            .collect();
+        let mut settings = BTreeMap::from_iter(entries.map(|entry| (entry.key, entry.value)));
         if !model.has_client_ports() {
             let listen =
                 |key: &str, port| ListenAddress::new(settings.get(key).map(String::as_str), port);
@@ -90,13 +88,7 @@ impl Template {
                 }
             }
         }
-        let is_shared = |(key, _): &(String, String)| {
-            let is_of_members = ["server.", "group.", "weight."]
-                .iter()
-                .any(|family| key.starts_with(family));
-            !is_of_members && !OWN_KEYS.contains(&key.as_str())
-        };
-        let settings = settings.into_iter().filter(is_shared).collect();
+        settings.retain(|key, _| !is_membership_key(key) && !OWN_KEYS.contains(&key.as_str()));
         Template { model, settings }
     }
 

@@ -111,21 +111,15 @@ fn row([size, children, time, owner, path]: [&str; 5]) -> String {
 
 impl Filter {
     fn matches(&self, Znode { path, stat, .. }: &Znode) -> bool {
-        self.name
-            .as_ref()
-            .is_none_or(|pattern| glob_matches(pattern, super::name(path)))
-            && self
-                .min_size
-                .is_none_or(|min| stat.data_length as u64 >= min)
-            && self
-                .min_children
-                .is_none_or(|min| stat.num_children as u32 >= min)
+        let (_, name) = client::path::split(path);
+        let (size, children) = (stat.data_length as u64, stat.num_children as u32);
+        glob_matches(self.name.as_deref().unwrap_or("*"), name)
+            && self.min_size.is_none_or(|min| size >= min)
+            && self.min_children.is_none_or(|min| children >= min)
             && self.older.is_none_or(|ms| stat.mtime < ms)
             && self.newer.is_none_or(|ms| stat.mtime >= ms)
             && (!self.ephemeral || stat.ephemeral_owner != 0)
-            && self
-                .owner
-                .is_none_or(|session| stat.ephemeral_owner == session)
+            && self.owner.is_none_or(|id| stat.ephemeral_owner == id)
     }
 }
 

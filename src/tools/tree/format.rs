@@ -15,14 +15,15 @@ use std::io::{BufRead, Read};
 
 use base::ids::Zxid;
 use base::json::{Json, Object};
+use client::acl;
+use client::path::is_within;
 use client::shell::print;
-use datatree::auth::perm;
 use datatree::tree::Kind;
-use proto::{Acl, Id};
+use proto::Acl;
 use serde::Deserialize;
 
+use super::sequence;
 use super::source::Znode;
-use super::{is_within, sequence};
 
 const VERSION: i64 = 1;
 /// Far above any `jute.maxbuffer` in use. Keeps a file that is no dump from filling the memory.
@@ -44,15 +45,7 @@ pub(super) fn znode(znode: &Znode) -> Json {
         Some((_, Some(text))) => line.put("data", text),
         Some((data, None)) => line.put("dataBase64", print::base64(data)),
     }
-    let entry = |Acl { perms, id }: &Acl<'_>| {
-        format!(
-            "{}:{}:{}",
-            id.scheme.or_empty(),
-            id.id.or_empty(),
-            print::permissions(*perms)
-        )
-    };
-    line.put("acl", Vec::from_iter(znode.acl.iter().map(entry)));
+    line.put("acl", Vec::from_iter(znode.acl.iter().map(acl::text)));
     match znode.kind {
         Kind::Container => line.put("container", true),
         Kind::Ttl(ms) => line.put("ttlMs", ms),
@@ -78,18 +71,6 @@ pub(super) fn end(znodes: u64, ephemerals: u64) -> Json {
         ("znodes", znodes.into()),
         ("ephemerals", ephemerals.into()),
     ])
-}
-
-pub(super) fn acl_entry(scheme: &str, id: &str, perms: i32) -> Acl<'static> {
-    let (scheme, id) = (scheme.to_owned().into(), id.to_owned().into());
-    Acl {
-        perms,
-        id: Id { scheme, id },
-    }
-}
-
-pub(super) fn open_acl() -> Vec<Acl<'static>> {
-    vec![acl_entry("world", "anyone", perm::ALL)]
 }
 
 /// Whether the server has replaced the hash of a digest, as it does for a client without the ADMIN permission.
@@ -245,7 +226,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         (Some(_), Some(_)) => return Err("a znode has either data or dataBase64".to_owned()),
     };
     let acl = match fields.acl {
-        None => open_acl(),
+        None => acl::open(),
         Some(entries) => {
             let acl: Option<Vec<_>> = entries.iter().map(|entry| parse_acl_entry(entry)).collect();
             acl.ok_or("an ACL entry does not have the form scheme:id:cdrwa")?
@@ -268,14 +249,9 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     }))
 }
 
-/// The id may contain colons, and commas, at which the shell's parser would split.
 fn parse_acl_entry(text: &str) -> Option<Acl<'static>> {
-    let (scheme, rest) = text.split_once(':')?;
-    let (id, letters) = rest.rsplit_once(':')?;
     let mut is_valid = true;
-    let parsed = print::parse_acl(&format!("scheme:id:{letters}"), |_| is_valid = false);
-    let perms = parsed.first().filter(|_| is_valid)?.perms;
-    Some(acl_entry(scheme, id, perms))
+    acl::parse(text, |_| is_valid = false).filter(|_| is_valid)
 }
 
 #[cfg(test)]
@@ -300,8 +276,8 @@ mod tests {
     #[test]
     fn znodes_survive_a_round_trip() {
         let acl = vec![
-            acl_entry("x509", "CN=a,O=b:c", 5),
-            acl_entry("ip", "::1", 0),
+            acl::entry("x509", "CN=a,O=b:c", 5),
+            acl::entry("ip", "::1", 0),
         ];
         for (data, kind) in [
             (None, Kind::Persistent),

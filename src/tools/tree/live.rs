@@ -6,8 +6,7 @@
 //!
 //! A child list is read whole, because the server scans all children for each page of a paged list.
 
-use client::pipelined::Response;
-use client::{Client, path};
+use client::{Client, Response, path};
 use datatree::tree::Kind;
 use proto::ErrorCode;
 

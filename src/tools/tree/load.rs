@@ -10,16 +10,17 @@ use std::path::PathBuf;
 
 use base::json::Json;
 use clap::Args;
-use client::pipelined::{Write, WriteError};
+use client::path::is_within;
+use client::pipelined::{ANY_VERSION, Write, WriteError};
 use client::shell::print;
-use client::{Client, CreateKind, State};
+use client::{Client, CreateKind, State, acl};
 use datatree::tree::Kind;
 use proto::{Acl, ErrorCode};
 
 use super::format::{self, Line, Reader, Record};
 use super::live::Found;
 use super::plan::{self, Action, Ancestors, Item, LOAD_USER, Parent, Step};
-use super::{Warnings, incomplete, is_within, note, retry, sequence, sync};
+use super::{Warnings, incomplete, note, retry, sequence, sync};
 use crate::progress::Progress;
 use crate::remote::{Remote, RemoteArgs};
 use crate::{Stopped, text};
@@ -197,7 +198,7 @@ impl Loader<'_> {
             return Ok(());
         }
         if self.arguments.no_acls {
-            record.acl = format::open_acl();
+            record.acl = acl::open();
         } else if record.acl.iter().any(format::is_masked) {
             return Err(failed(format!(
                 "the dump lacks the digests in the ACL of {}, so its users would be locked out. Dump again with the \
@@ -326,14 +327,9 @@ impl Loader<'_> {
             let (path, data) = (record.path.as_str(), record.data.as_deref());
             if step.action == Action::Create {
                 let (acl, kind) = (step.initial_acl(record), create_kind(record.kind));
-                writes.push(Write::Create {
-                    path,
-                    data,
-                    acl,
-                    kind,
-                });
+                writes.push(Write::create(&self.client, path, data, &acl, kind));
             } else if step.sets_data {
-                writes.push(Write::SetData { path, data });
+                writes.push(Write::set_data(&self.client, path, data, ANY_VERSION));
             } else {
                 continue;
             }
@@ -342,7 +338,7 @@ impl Loader<'_> {
         if self.arguments.dry_run || writes.is_empty() {
             return Ok(());
         }
-        self.client.write_all(&writes).map_err(|error| {
+        self.client.write_all(writes).map_err(|error| {
             let path = paths.get(error.index.unwrap_or(0));
             (error, path.copied().unwrap_or_default())
         })
@@ -394,10 +390,10 @@ impl Loader<'_> {
             let may_be_set = std::mem::replace(&mut is_retry, true) && are_final;
             let pending = acls
                 .iter()
-                .map(|(path, acl)| (path, self.client.begin_set_acl(path, acl)));
+                .map(|(path, acl)| (path, self.client.begin_set_acl(path, acl, ANY_VERSION)));
             for (path, response) in Vec::from_iter(pending) {
                 match response.wait() {
-                    Ok(()) | Err(ErrorCode::NO_NODE) => {}
+                    Ok(_) | Err(ErrorCode::NO_NODE) => {}
                     Err(ErrorCode::NO_AUTH) if may_be_set => {}
                     Err(ErrorCode::CONNECTION_LOSS) => return Err(ErrorCode::CONNECTION_LOSS),
                     Err(code) => return Ok(Some((path, code))),

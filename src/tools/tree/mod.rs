@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use client::tls::Properties;
-use client::{CallError, Client, State};
+use client::{Client, State};
 use config::SystemProperties;
 use proto::ErrorCode;
 
@@ -147,29 +147,5 @@ fn retry<T>(
 
 /// Lets a follower catch up with what the operator may just have seen elsewhere.
 fn sync(client: &Client) -> Result<(), Stopped> {
-    retry(client, || match client.sync("/") {
-        Err(CallError::Server(failure)) => Err(failure.code),
-        _ => Ok(()),
-    })
-}
-
-/// Whether `path` is `top` or one of its descendants.
-fn is_within(path: &str, top: &str) -> bool {
-    let rest = path.strip_prefix(top);
-    rest.is_some_and(|rest| top == "/" || rest.is_empty() || rest.starts_with('/'))
-}
-
-fn name(path: &str) -> &str {
-    path.rsplit_once('/').map_or(path, |(_, name)| name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sibling_with_a_longer_name_is_not_within() {
-        assert!(is_within("/a", "/a") && is_within("/a/b", "/a") && is_within("/a", "/"));
-        assert!(!is_within("/ab", "/a") && !is_within("/", "/a"));
-    }
+    retry(client, || client.sync("/").map_err(|error| error.code()))
 }

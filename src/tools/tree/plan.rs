@@ -7,12 +7,14 @@
 //! No request sets both data and ACL. While a load replaces both, only the load has access: the old ACL must not show
 //! the new data, nor the new ACL the old data.
 
+use client::acl;
+use client::path::{self, is_within};
 use datatree::auth::perm;
 use datatree::tree::Kind;
 use proto::{Acl, Stat};
 
 use super::format::{self, Record};
-use super::{is_within, name, sequence};
+use super::sequence;
 
 /// The digest user that a load adds to its session, with a random password. This user lets a load work without
 /// credentials, and marks the ACLs that an interrupted load has not finished.
@@ -32,7 +34,7 @@ impl Item {
         let record = Record {
             path: path.to_owned(),
             data: Some(Vec::new()),
-            acl: format::open_acl(),
+            acl: acl::open(),
             kind: Kind::Persistent,
             may_have_children: true,
             counter: None,
@@ -54,7 +56,7 @@ pub(super) fn new_ancestors<'a>(path: &'a str, previous: &'a str) -> impl Iterat
 pub(super) fn relocate(path: &str, top: &str, to: &str) -> String {
     match path[top.len()..].trim_start_matches('/') {
         "" => to.to_owned(),
-        below => client::path::child(to, below),
+        below => path::child(to, below),
     }
 }
 
@@ -131,14 +133,14 @@ impl Step {
     }
 
     pub fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
-        let temporary = || format::acl_entry("auth", "", PARENT_PERMS | perm::ADMIN);
+        let temporary = || acl::entry("auth", "", PARENT_PERMS | perm::ADMIN);
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
     }
 }
 
 pub(super) fn exclusive_acl() -> Vec<Acl<'static>> {
-    vec![format::acl_entry("auth", "", perm::ALL)]
+    vec![acl::entry("auth", "", perm::ALL)]
 }
 
 fn is_of_load(entry: &Acl<'_>) -> bool {
@@ -192,7 +194,7 @@ impl Ancestors {
         finished.extend(std::iter::from_fn(|| self.0.pop_if(is_finished)));
         let is_new = step.action == Action::Create;
         if let Some(parent) = self.0.last_mut() {
-            let number = sequence::number(name(&record.path), parent.dumped_counter);
+            let number = sequence::number(path::split(&record.path).1, parent.dumped_counter);
             parent.sequence_max = parent.sequence_max.max(number);
         }
         self.0.push(Parent {
@@ -229,7 +231,7 @@ mod tests {
     }
 
     fn digest(id: &str) -> Acl<'static> {
-        format::acl_entry("digest", id, perm::ALL)
+        acl::entry("digest", id, perm::ALL)
     }
 
     #[test]
@@ -256,7 +258,7 @@ mod tests {
         assert_eq!(entries(&protected), 2);
         protected.record.may_have_children = false;
         assert_eq!(entries(&protected), 1);
-        assert_eq!(entries(&item("/a", &format::open_acl())), 1);
+        assert_eq!(entries(&item("/a", &acl::open())), 1);
     }
 
     #[test]

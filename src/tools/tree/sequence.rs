@@ -4,11 +4,10 @@
 //! The counter is the number of children ever created, and no request sets the counter. So a child is created and
 //! deleted once for each missing number, within multis, so that no client can read that child.
 
-use client::pipelined::Write;
-use client::{Client, CreateKind, path};
+use client::pipelined::{ANY_VERSION, Write};
+use client::{Client, CreateKind, acl, path};
 use proto::ErrorCode;
 
-use super::format;
 use super::plan::LOAD_USER;
 use crate::progress::Progress;
 
@@ -51,17 +50,12 @@ pub(super) fn skip(
     let path = &path::child(parent, LOAD_USER);
     let pair_bytes = PAIR_BYTES + 2 * path.len();
     let pair = |_| {
-        let create = Write::Create {
-            path,
-            data: None,
-            acl: format::open_acl(),
-            kind: CreateKind::default(),
-        };
-        [create, Write::Delete { path }]
+        let create = Write::create(client, path, None, &acl::open(), CreateKind::default());
+        [create, Write::delete(client, path, ANY_VERSION)]
     };
     while gap > 0 {
         let pairs = (*batch_bytes / pair_bytes).clamp(1, gap);
-        match client.write_all(&Vec::from_iter((0..pairs).flat_map(pair))) {
+        match client.write_all((0..pairs).flat_map(pair).collect()) {
             Ok(()) => {
                 gap -= pairs;
                 progress.add(pairs as u64);

@@ -219,7 +219,7 @@ impl Znode {
                 ..Stat::default()
             },
             kind: Kind::Persistent,
-            acl: super::format::open_acl(),
+            acl: client::acl::open(),
             data: None,
         }
     }

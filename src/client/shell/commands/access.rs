@@ -4,22 +4,18 @@ use base::json::Json;
 use proto::Acl;
 
 use super::{Call, nodes};
-use crate::shell::Failed;
-use crate::shell::print;
+use crate::acl;
+use crate::shell::{Failed, print};
 
 pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
     for entry in &acl {
         // The line break and the quotes match zkCli.sh.
         let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
-        call.out.line(format!(
-            "'{scheme},'{id}\n: {}",
-            print::permissions(entry.perms)
-        ));
+        let perms = acl::letters(entry.perms);
+        call.out.line(format!("'{scheme},'{id}\n: {perms}"));
     }
-    if call.given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-    }
+    call.show_stat(&stat);
     Ok(Json::object(vec![
         ("path", call.path().into()),
         ("acl", acl.iter().map(entry_json).collect::<Vec<_>>().into()),
@@ -31,21 +27,18 @@ fn entry_json(entry: &Acl<'_>) -> Json {
     Json::object(vec![
         ("scheme", entry.id.scheme.or_empty().into()),
         ("id", entry.id.id.or_empty().into()),
-        ("perms", print::permissions(entry.perms).into()),
+        ("perms", acl::letters(entry.perms).into()),
     ])
 }
 
 pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
-    let acl = print::parse_acl(call.argument(1), |complaint| {
-        call.out.stderr_line(complaint)
-    });
+    let acl = call.acl(call.argument(1));
     let version = call.number("v", -1)?;
     if call.given.has("R") {
         let mut failed = Vec::new();
         nodes::visit(call.client, call.path(), false, &mut |path| {
             if let Err(error) = call.client.set_acl(path, &acl, version) {
-                let error = Failed::from(error);
-                call.out.line(&error.text);
+                call.out.line(Failed::from(error).text);
                 failed.push(path.to_owned());
             }
             Ok(())
@@ -53,9 +46,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
         return Ok(Json::object(vec![("failed", failed.into())]));
     }
     let stat = call.client.set_acl(call.path(), &acl, version)?;
-    if call.given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-    }
+    call.show_stat(&stat);
     Ok(Json::object(vec![
         ("path", call.path().into()),
         ("stat", print::stat_json(&stat)),
@@ -69,7 +60,7 @@ pub(super) fn add_auth(call: &Call<'_>) -> Result<Json, Failed> {
 }
 
 pub(super) fn who_am_i(call: &Call<'_>) -> Result<Json, Failed> {
-    let identities = call.client.who_am_i()?;
+    let identities = call.client.who_am_i().map_err(Failed::of_code)?;
     call.out.line("Auth scheme: User");
     for (scheme, user) in &identities {
         call.out.line(format!("{scheme}: {user}"));

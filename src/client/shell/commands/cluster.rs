@@ -4,7 +4,7 @@ use base::json::Json;
 use proto::ErrorCode;
 
 use super::Call;
-use crate::reconfig::{Change, unreachable_voters};
+use crate::reconfig::{Change, is_membership_key, unreachable_voters};
 use crate::shell::Failed;
 use crate::shell::print;
 
@@ -31,9 +31,7 @@ pub(super) fn config(call: &Call<'_>) -> Result<Json, Failed> {
         text
     };
     call.out.line(&shown);
-    if call.given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-    }
+    call.show_stat(&stat);
     Ok(Json::object(vec![
         ("config", shown.into()),
         ("stat", print::stat_json(&stat)),
@@ -42,16 +40,11 @@ pub(super) fn config(call: &Call<'_>) -> Result<Json, Failed> {
 
 /// The config version, followed by the client addresses of all members.
 fn client_string(config: &str) -> String {
-    let value = |line: &str, key: &str| {
-        let rest = line.trim().strip_prefix(key)?;
-        Some(rest.to_owned())
-    };
-    let mut version = String::new();
-    let mut addresses = Vec::new();
-    for line in config.lines() {
-        if let Some(text) = value(line, "version=") {
+    let (mut version, mut addresses) = ("", Vec::new());
+    for line in config.lines().map(str::trim) {
+        if let Some(text) = line.strip_prefix("version=") {
             version = text;
-        } else if let Some(server) = value(line, "server.") {
+        } else if let Some(server) = line.strip_prefix("server.") {
             let address = server.split(';').nth(1).map(str::trim);
             // As in Java, a member without a plaintext client port yields an empty entry.
             let address = address.unwrap_or_default();
@@ -101,10 +94,8 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
         leaving: leaving.as_deref(),
         members: members.as_deref(),
     };
-    let result = call
-        .client
-        .reconfigure(change.joining, change.leaving, change.members, version);
-    let (config, stat) = result.map_err(|error| explained(call, change, error.into()))?;
+    let result = call.client.reconfigure(change, version);
+    let (config, stat) = result.map_err(|code| explained(call, change, code))?;
     let config = jute::decode_utf8(&config).into_owned();
     call.out
         .line(format!("Committed new configuration:\n{config}"));
@@ -114,9 +105,7 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
              or undo the change with `ferrokeeper ensemble remove {id}`"
         ));
     }
-    if given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-    }
+    call.show_stat(&stat);
     Ok(Json::object(vec![
         ("config", config.into()),
         ("stat", print::stat_json(&stat)),
@@ -124,8 +113,8 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
 }
 
 /// Adds the reason to zkCli.sh's message, in the place of the path "null". Scripts may match the message's beginning.
-fn explained(call: &Call<'_>, change: Change<'_>, mut failed: Failed) -> Failed {
-    let reason = |code| {
+fn explained(call: &Call<'_>, change: Change<'_>, code: ErrorCode) -> Failed {
+    let reason = || {
         if code == ErrorCode::RECONFIG_DISABLED && call.out.is_for_human() {
             return Some("see `ferrokeeper help operations enable-reconfiguration`".to_owned());
         }
@@ -135,11 +124,8 @@ fn explained(call: &Call<'_>, change: Change<'_>, mut failed: Failed) -> Failed 
         let (config, _) = call.client.get_config(false).ok()?;
         change.explain(code, &jute::decode_utf8(&config?).parse().ok()?)
     };
-    if let Some(why) = failed
-        .failure
-        .as_ref()
-        .and_then(|failure| reason(failure.code))
-    {
+    let mut failed = Failed::of_code(code);
+    if let Some(why) = reason() {
         let said = failed.text.trim_end_matches(" : null");
         failed.text = format!("{said} : {why}");
     }
@@ -152,13 +138,9 @@ fn members_of(file: &str) -> Result<String, Failed> {
     let bytes = std::fs::read(file).map_err(|e| failed(e.to_string()))?;
     let entries = config::properties::parse(&bytes)
         .map_err(|_| failed("it has a malformed escape".to_owned()))?;
-    let about_members = |key: &str| {
-        let families = ["server.", "group.", "weight."];
-        families.iter().any(|family| key.starts_with(family))
-    };
     let lines: Vec<String> = entries
         .iter()
-        .filter(|entry| about_members(&entry.key))
+        .filter(|entry| is_membership_key(&entry.key))
         .map(|entry| format!("{}={}", entry.key, entry.value))
         .collect();
     if lines.is_empty() {

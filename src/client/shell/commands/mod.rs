@@ -9,7 +9,7 @@ mod watching;
 use base::json::Json;
 
 use super::Failed;
-use super::options::{self, Parsed, Spec, flag, value};
+use super::options::{self, Parsed, Specs};
 use super::printer::Printer;
 use crate::Client;
 
@@ -19,9 +19,7 @@ pub struct Command {
     pub name: &'static str,
     /// The argument syntax shown to the user.
     pub syntax: &'static str,
-    specs: &'static [Spec],
-    /// More help, shown after the syntax if the arguments are wrong.
-    help: &'static str,
+    specs: Specs,
     arguments_min: usize,
     run: Run,
 }
@@ -45,6 +43,26 @@ impl Call<'_> {
         self.given.argument(at).unwrap_or_default()
     }
 
+    /// Prints the stat if `-s` asks for it.
+    fn show_stat(&self, stat: &proto::Stat) {
+        if self.given.has("s") {
+            self.out.line(super::print::stat_lines(stat));
+        }
+    }
+
+    /// Reports a failure after which zkCli.sh exits with 0. Only with JSON is that an error.
+    fn fail_softly(&self, text: &str) -> Result<(), Failed> {
+        if self.out.is_json {
+            return Err(Failed::new(text));
+        }
+        self.out.stderr_line(text);
+        Ok(())
+    }
+
+    fn acl(&self, text: &str) -> Vec<proto::Acl<'static>> {
+        crate::acl::parse_list(text, |complaint| self.out.stderr_line(complaint))
+    }
+
     fn wrong(&self) -> Failed {
         Failed::new(self.command.usage())
     }
@@ -66,11 +84,17 @@ impl Command {
     }
 
     pub fn options(&self) -> impl Iterator<Item = &'static str> + use<> {
-        self.specs.iter().map(|spec| spec.name)
+        options::each(self.specs).map(|(name, _)| name)
     }
 
     pub fn usage(&self) -> String {
-        format!("{} {}{}", self.name, self.syntax, self.help)
+        let help = match self.name {
+            "create" => nodes::CREATE_HELP,
+            "get" => nodes::GET_HELP,
+            "set" => nodes::SET_HELP,
+            _ => "",
+        };
+        format!("{} {}{help}", self.name, self.syntax)
     }
 
     pub fn run(
@@ -125,7 +149,7 @@ impl Command {
 const fn command(
     name: &'static str,
     syntax: &'static str,
-    specs: &'static [Spec],
+    specs: Specs,
     arguments_min: usize,
     run: Run,
 ) -> Command {
@@ -133,149 +157,81 @@ const fn command(
         name,
         syntax,
         specs,
-        help: "",
         arguments_min,
         run,
     }
 }
 
 pub const ALL: &[Command] = &[
+    command("addWatch", watching::ADD_SYNTAX, "m:", 1, watching::add),
+    command("addauth", "scheme auth", "", 1, access::add_auth),
+    command("close", "", "", 0, |_| Ok(Json::Null)),
+    command("config", "[-c] [-w] [-s]", "s w c", 0, cluster::config),
     command(
-        "addWatch",
-        watching::ADD_SYNTAX,
-        &[value("m")],
+        "create",
+        "[-s] [-e] [-c] [-t ttl] [-p] [-f file] path [data] [acl]",
+        "e s c t: p f:",
         1,
-        watching::add,
+        nodes::create,
     ),
-    command("addauth", "scheme auth", &[], 1, access::add_auth),
-    command("close", "", &[], 0, |_| Ok(Json::Null)),
-    command(
-        "config",
-        "[-c] [-w] [-s]",
-        &[flag("s"), flag("w"), flag("c")],
-        0,
-        cluster::config,
-    ),
-    Command {
-        help: nodes::CREATE_HELP,
-        ..command(
-            "create",
-            "[-s] [-e] [-c] [-t ttl] [-p] [-f file] path [data] [acl]",
-            &[
-                flag("e"),
-                flag("s"),
-                flag("c"),
-                value("t"),
-                flag("p"),
-                value("f"),
-            ],
-            1,
-            nodes::create,
-        )
-    },
-    command(
-        "delete",
-        "[-v version] path",
-        &[value("v")],
-        1,
-        nodes::delete,
-    ),
+    command("delete", "[-v version] path", "v:", 1, nodes::delete),
     command(
         "deleteall",
         "path [-b batch size]",
-        &[value("b")],
+        "b:",
         1,
         nodes::delete_all,
     ),
     command(
         "delquota",
         "[-n|-b|-N|-B] path",
-        &[flag("n"), flag("b"), flag("N"), flag("B")],
+        "n b N B",
         1,
         quota::delete,
     ),
-    Command {
-        help: nodes::GET_HELP,
-        ..command(
-            "get",
-            nodes::GET_SYNTAX,
-            &[flag("s"), flag("w"), flag("b"), flag("x")],
-            1,
-            nodes::get,
-        )
-    },
-    command("getAcl", "[-s] path", &[flag("s")], 1, access::get),
-    command("getAllChildrenNumber", "path", &[], 1, nodes::count),
-    command("getEphemerals", "path", &[], 0, nodes::ephemerals),
-    command("listquota", "path", &[], 1, quota::list),
+    command("get", "[-s] [-w] [-b] [-x] path", "s w b x", 1, nodes::get),
+    command("getAcl", "[-s] path", "s", 1, access::get),
+    command("getAllChildrenNumber", "path", "", 1, nodes::count),
+    command("getEphemerals", "path", "", 0, nodes::ephemerals),
+    command("listquota", "path", "", 1, quota::list),
     command(
         "ls",
         "[-s] [-w] [-R] [--limit n] [--after name] path",
-        &[
-            flag("?"),
-            flag("s"),
-            flag("w"),
-            flag("R"),
-            value("limit"),
-            value("after"),
-        ],
+        "? s w R limit: after:",
         1,
         nodes::list,
     ),
     command(
         "reconfig",
         cluster::RECONFIG_SYNTAX,
-        &[
-            flag("s"),
-            value("v"),
-            value("file"),
-            value("members"),
-            value("add"),
-            value("remove"),
-        ],
+        "s v: file: members: add: remove:",
         0,
         cluster::reconfig,
     ),
     command(
         "removewatches",
         "path [-c|-d|-a] [-l]",
-        &[
-            flag("c"),
-            flag("d"),
-            flag("p"),
-            flag("r"),
-            flag("a"),
-            flag("l"),
-        ],
+        "c d p r a l",
         1,
         watching::remove,
     ),
-    Command {
-        help: nodes::SET_HELP,
-        ..command(
-            "set",
-            nodes::SET_SYNTAX,
-            &[flag("s"), value("v"), flag("b"), value("f")],
-            1,
-            nodes::set,
-        )
-    },
+    command("set", nodes::SET_SYNTAX, "s v: b f:", 1, nodes::set),
     command(
         "setAcl",
         "[-s] [-v version] [-R] path acl",
-        &[flag("s"), value("v"), flag("R")],
+        "s v: R",
         2,
         access::set,
     ),
     command(
         "setquota",
         "-n|-b|-N|-B val path",
-        &[value("n"), value("b"), value("N"), value("B")],
+        "n: b: N: B:",
         0,
         quota::set,
     ),
-    command("stat", "[-w] path", &[flag("w")], 1, nodes::stat),
-    command("sync", "path", &[], 1, nodes::sync),
-    command("version", "", &[], 0, cluster::version),
-    command("whoami", "", &[], 0, access::who_am_i),
+    command("stat", "[-w] path", "w", 1, nodes::stat),
+    command("sync", "path", "", 1, nodes::sync),
+    command("version", "", "", 0, cluster::version),
+    command("whoami", "", "", 0, access::who_am_i),
 ];

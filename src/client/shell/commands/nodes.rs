@@ -5,17 +5,16 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use base::json::Json;
-use proto::{Acl, ErrorCode, Id};
+use proto::ErrorCode;
 
 use super::Call;
 use crate::calls::has_failed;
-use crate::shell::Failed;
-use crate::shell::print;
-use crate::{CallError, Client, CreateKind, Failure, path};
+use crate::pipelined::{ANY_VERSION, Write};
+use crate::shell::{Failed, exception_text, print};
+use crate::{CallError, Client, CreateKind, Response, acl, path};
 
 pub(super) const CREATE_HELP: &str = "\n -f <file>  Read the data from a file, or from stdin if it is -\n \
                                       -p         Create missing parents, empty and open to everybody";
-pub(super) const GET_SYNTAX: &str = "[-s] [-w] [-b] [-x] path";
 /// The help text that Java prints after invalid arguments.
 pub(super) const GET_HELP: &str = "\n -b   Output data in base64 format\n -s   Print znode stats additionally\n \
                                    -w   Watch for changes on the znode\n -x   Output data in hexdump format\n";
@@ -32,16 +31,6 @@ const TTL_MAX: i64 = 0xff_ffff_ffff;
 /// Above any `jute.maxbuffer` used in practice.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-pub(in crate::shell) fn open_acl() -> Vec<Acl<'static>> {
-    vec![Acl {
-        perms: 31,
-        id: Id {
-            scheme: "world".into(),
-            id: "anyone".into(),
-        },
-    }]
-}
-
 pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
     let given = &call.given;
     let (ephemeral, sequential) = (given.has("e"), given.has("s"));
@@ -51,11 +40,8 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
             "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.",
         ));
     }
-    let ttl_ms = match given.value("t").map(str::parse::<i64>) {
-        None => None,
-        Some(Ok(ttl)) => Some(ttl),
-        Some(Err(_)) => return Err(Failed::new("-t argument must be a long value")),
-    };
+    let ttl_ms = given.value("t").map(str::parse::<i64>).transpose();
+    let ttl_ms = ttl_ms.map_err(|_| Failed::new("-t argument must be a long value"))?;
     if ttl_ms.is_some() && ephemeral {
         return Err(Failed::new("TTLs cannot be used with Ephemeral znodes"));
     }
@@ -75,8 +61,8 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
     };
     // A file takes the place of the argument for the data.
     let acl = match given.argument(if given.has("f") { 1 } else { 2 }) {
-        None => open_acl(),
-        Some(text) => print::parse_acl(text, |complaint| call.out.stderr_line(complaint)),
+        None => acl::open(),
+        Some(text) => call.acl(text),
     };
     let data = data(call)?;
     let create = || call.client.create(call.path(), data.as_deref(), &acl, kind);
@@ -85,34 +71,24 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
         create_parents(call.client, call.path())?;
         created = create();
     }
-    let created = created.inspect_err(|error| {
-        if let CallError::Server(Failure { code, path }) = error {
-            match *code {
-                ErrorCode::EPHEMERAL_ON_LOCAL_SESSION => {
-                    call.out
-                        .stderr_line("Unable to create ephemeral node on a local session");
-                }
-                code @ ErrorCode::INVALID_ACL => {
-                    call.out
-                        .stderr_line(crate::shell::exception_text(code, path.as_deref()));
-                }
-                _ => {}
-            }
+    let out = call.out;
+    let created = created.inspect_err(|error| match error {
+        CallError::Server(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION, _) => {
+            out.stderr_line("Unable to create ephemeral node on a local session");
         }
+        CallError::Server(code @ ErrorCode::INVALID_ACL, path) => {
+            out.stderr_line(exception_text(*code, path.as_deref()));
+        }
+        _ => {}
     })?;
-    call.out.stderr_line(format!("Created {}", created.path));
-    Ok(Json::object(vec![("created", created.path.into())]))
+    out.stderr_line(format!("Created {created}"));
+    Ok(Json::object(vec![("created", created.into())]))
 }
 
 /// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
 fn create_parents(client: &Client, path: &str) -> Result<(), CallError> {
-    let kind = CreateKind {
-        ephemeral: false,
-        sequential: false,
-        container: false,
-        ttl_ms: None,
-    };
-    let create = |end: usize| match client.create(&path[..end], Some(&[]), &open_acl(), kind) {
+    let kind = CreateKind::default();
+    let create = |end: usize| match client.create(&path[..end], Some(&[]), &acl::open(), kind) {
         created if has_failed(&created, ErrorCode::NODE_EXISTS) => Ok(()),
         created => created.map(drop),
     };
@@ -182,26 +158,24 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Json, Failed> {
     }
     let mut in_flight = VecDeque::new();
     let mut all_done = true;
+    let is_done = |batch: Response<Option<_>>| batch.wait() == Ok(None);
     for paths in tree.chunks(batch as usize) {
         if in_flight.len() == BATCHES_IN_FLIGHT_MAX
             && let Some(oldest) = in_flight.pop_front()
         {
-            all_done &= crate::Batch::is_done(oldest);
+            all_done &= is_done(oldest);
         }
         if !all_done {
             break;
         }
-        in_flight.push_back(client.begin_delete_all(paths));
+        let delete = |path: &String| Write::delete(client, path, ANY_VERSION);
+        in_flight.push_back(client.begin_multi(paths.iter().map(delete).collect()));
     }
     for batch in in_flight {
-        all_done &= batch.is_done();
+        all_done &= is_done(batch);
     }
     if !all_done {
-        let text = "Failed to delete some node(s) in the subtree!";
-        if call.out.is_json {
-            return Err(Failed::new(text));
-        }
-        call.out.stderr_line(text);
+        call.fail_softly("Failed to delete some node(s) in the subtree!")?;
     }
     Ok(deleted(tree.len()))
 }
@@ -239,20 +213,13 @@ pub(super) fn visit(
     };
     let mut parents = vec![root.to_owned()];
     while let Some(parent) = parents.pop() {
-        let children = match &mut listed {
-            Some(listed) => Ok(listed.remove(&parent).unwrap_or_default()),
-            None => client
-                .get_children(&parent, watch)
-                .map(|(children, _)| children),
-        };
-        let mut children = match children {
-            Ok(children) => children,
-            // The znode was deleted after it was listed.
-            Err(CallError::Server(Failure {
-                code: ErrorCode::NO_NODE,
-                ..
-            })) => continue,
-            Err(error) => return Err(error.into()),
+        let mut children = match &mut listed {
+            Some(listed) => listed.remove(&parent).unwrap_or_default(),
+            None => match client.get_children(&parent, watch) {
+                // The znode was deleted after it was listed.
+                Err(CallError::Server(ErrorCode::NO_NODE, _)) => continue,
+                found => found?.0,
+            },
         };
         children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
         let children = children.iter().map(|name| path::child(&parent, name));
@@ -268,14 +235,8 @@ pub(super) fn visit(
 /// The children's names by parent.
 fn by_parent(paths: Vec<String>) -> HashMap<String, Vec<String>> {
     let mut children: HashMap<String, Vec<String>> = HashMap::new();
-    for path in &paths {
-        if let Some((parent, name)) = path.rsplit_once('/') {
-            let parent = if parent.is_empty() { "/" } else { parent };
-            match children.get_mut(parent) {
-                Some(names) => names.push(name.to_owned()),
-                None => drop(children.insert(parent.to_owned(), vec![name.to_owned()])),
-            }
-        }
+    for (parent, name) in paths.iter().map(|path| path::split(path)) {
+        children.entry(parent.into()).or_default().push(name.into());
     }
     children
 }
@@ -297,9 +258,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
         (true, Some(data)) => vec![("dataBase64", print::base64(data).into())],
         _ => print::data_json(data.as_deref()),
     });
-    if given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-    }
+    call.show_stat(&stat);
     json.push(("stat", print::stat_json(&stat)));
     Ok(Json::object(json))
 }
@@ -317,9 +276,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
     }
     let version = call.number("v", -1)?;
     let stat = call.client.set_data(call.path(), &data, version)?;
-    if call.given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-    }
+    call.show_stat(&stat);
     Ok(Json::object(vec![
         ("path", call.path().into()),
         ("stat", print::stat_json(&stat)),
@@ -390,12 +347,7 @@ fn page(call: &Call<'_>) -> Result<Json, Failed> {
 pub(super) fn stat(call: &Call<'_>) -> Result<Json, Failed> {
     let path = call.path();
     let found = call.client.exists(path, call.given.has("w"))?;
-    let stat = found.ok_or_else(|| {
-        CallError::Server(Failure {
-            code: ErrorCode::NO_NODE,
-            path: Some(path.to_owned()),
-        })
-    })?;
+    let stat = found.ok_or_else(|| CallError::at(path, ErrorCode::NO_NODE))?;
     call.out.line(print::stat_lines(&stat));
     Ok(Json::object(vec![
         ("path", path.into()),
@@ -409,7 +361,7 @@ pub(super) fn sync(call: &Call<'_>) -> Result<Json, Failed> {
             call.out.line("Sync is OK");
             Ok(Json::object(vec![("synced", call.path().into())]))
         }
-        Err(CallError::Server(Failure { code, .. })) if !call.out.is_json => {
+        Err(CallError::Server(code, _)) if !call.out.is_json => {
             call.out.line(format!("Sync has failed. rc={}", code.0));
             Ok(Json::Null)
         }

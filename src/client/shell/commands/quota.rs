@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use base::json::Json;
-use datatree::tree::quota::{LIMITS_NODE, QUOTA_ROOT, STATS_NODE, limits_path, stats_path};
+use datatree::tree::quota::{QUOTA_ROOT, limited_path, limits_path, stats_path};
 use proto::ErrorCode;
 
 use super::{Call, nodes};
 use crate::shell::Failed;
-use crate::{CallError, Client, CreateKind, Failure, path};
+use crate::{CallError, Client, CreateKind, acl, path};
 
 const COUNT: &str = "count";
 const BYTES: &str = "bytes";
@@ -24,13 +24,6 @@ const OPTIONS: [(&str, &str, &str); 4] = [
     ("N", COUNT_HARD, "num hard quota"),
     ("B", BYTES_HARD, "bytes hard quota"),
 ];
-
-const PERSISTENT: CreateKind = CreateKind {
-    ephemeral: false,
-    sequential: false,
-    container: false,
-    ttl_ms: None,
-};
 
 /// Quota limits or usage, by name. -1 means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,10 +75,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
     let (option, name, _) = match given[..] {
         [one] => one,
         [] => {
-            let all: Vec<String> = OPTIONS
-                .iter()
-                .map(|(option, _, about)| format!("-{option} {about}"))
-                .collect();
+            let all = OPTIONS.map(|(option, _, about)| format!("-{option} {about}"));
             let all = all.join(", ");
             return Err(Failed::new(format!("Missing required option: [{all}]")));
         }
@@ -101,14 +91,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
         return Err(call.wrong());
     }
     let path = call.path();
-    let refuse = |text: &str| {
-        if call.out.is_json {
-            Err(Failed::new(text))
-        } else {
-            call.out.stderr_line(text);
-            Ok(Json::Null)
-        }
-    };
+    let refuse = |text: &str| call.fail_softly(text).map(|()| Json::Null);
     if path.starts_with(QUOTA_ROOT) {
         return refuse(&format!("cannot set a quota under the path: {QUOTA_ROOT}"));
     }
@@ -134,11 +117,11 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     }
     no_quota_below(client, path)?;
     no_quota_above(client, path)?;
-    let open = nodes::open_acl();
+    let (open, persistent) = (acl::open(), CreateKind::default());
     let make = |path: &str| match client.exists(path, false)? {
         Some(_) => Ok(()),
-        None => match client.create(path, None, &open, PERSISTENT) {
-            Err(error) if is(&error, ErrorCode::NODE_EXISTS) => Ok(()),
+        None => match client.create(path, None, &open, persistent) {
+            Err(CallError::Server(ErrorCode::NODE_EXISTS, _)) => Ok(()),
             made => made.map(drop),
         },
     };
@@ -149,10 +132,7 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
         quota = path::child(&quota, name);
         make(&quota)?;
     }
-    let (limits, stats) = (
-        path::child(&quota, LIMITS_NODE),
-        path::child(&quota, STATS_NODE),
-    );
+    let (limits, stats) = (limits_path(path), stats_path(path));
     if client.exists(&limits, false)?.is_none() {
         let mut track = StatsTrack::default();
         for (_, name, _) in OPTIONS {
@@ -160,9 +140,8 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
         }
         track.set(name, number);
         let text = track.to_string();
-        client.create(&limits, Some(text.as_bytes()), &open, PERSISTENT)?;
-        let nothing = StatsTrack::parse(b"count=0,bytes=0").to_string();
-        client.create(&stats, Some(nothing.as_bytes()), &open, PERSISTENT)?;
+        client.create(&limits, Some(text.as_bytes()), &open, persistent)?;
+        client.create(&stats, Some(b"count=0,bytes=0"), &open, persistent)?;
         warn_if_exceeded(call, &track, &read(client, &stats)?);
     } else {
         let mut track = read(client, &limits)?;
@@ -171,10 +150,6 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
         client.set_data(&limits, track.to_string().as_bytes(), -1)?;
     }
     Ok(())
-}
-
-fn is(error: &CallError, code: ErrorCode) -> bool {
-    matches!(error, CallError::Server(Failure { code: found, .. }) if *found == code)
 }
 
 fn read(client: &Client, path: &str) -> Result<StatsTrack, CallError> {
@@ -199,30 +174,23 @@ fn no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
     if client.exists(&own, false)?.is_none() {
         return Ok(());
     }
-    let mut found = None;
-    nodes::visit(client, &own, false, &mut |quota| {
-        let limited = quota
-            .strip_suffix(LIMITS_NODE)
-            .and_then(|p| p.strip_suffix('/'));
-        if let Some(limited) = limited.filter(|limited| *limited != own && found.is_none()) {
-            found = Some(limited[QUOTA_ROOT.len()..].to_owned());
-        }
-        Ok(())
-    })?;
-    match found {
-        None => Ok(()),
-        Some(child) => Err(Failed::new(format!(
-            "{path} has a child {child} which has a quota"
-        ))),
-    }
+    nodes::visit(
+        client,
+        &own,
+        false,
+        &mut |quota| match limited_path(quota) {
+            Some(child) if child != path => Err(Failed::new(format!(
+                "{path} has a child {child} which has a quota"
+            ))),
+            _ => Ok(()),
+        },
+    )
 }
 
 fn no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
-    let names: Vec<&str> = path.split('/').skip(1).collect();
-    let mut above = String::new();
-    for name in &names[..names.len().saturating_sub(1)] {
-        above = format!("{above}/{name}");
-        if client.exists(&limits_path(&above), false)?.is_some() {
+    for (end, _) in path.match_indices('/').skip(1) {
+        let above = &path[..end];
+        if client.exists(&limits_path(above), false)?.is_some() {
             return Err(Failed::new(format!(
                 "{path} has a parent {above} which has a quota"
             )));
@@ -240,7 +208,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
         Ok((limits, read(call.client, &stats_path(path))?))
     };
     let (limits, stats) = match read() {
-        Err(error) if is(&error, ErrorCode::NO_NODE) && !call.out.is_json => {
+        Err(CallError::Server(ErrorCode::NO_NODE, _)) if !call.out.is_json => {
             call.out
                 .stderr_line(format!("quota for {path} does not exist."));
             return Ok(Json::Null);
@@ -280,10 +248,7 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
     // Also deletes ancestors that have become empty.
     while quota != QUOTA_ROOT && client.get_children(&quota, false)?.0.is_empty() {
         client.delete(&quota, -1)?;
-        let Some((parent, _)) = quota.rsplit_once('/') else {
-            break;
-        };
-        quota = parent.to_owned();
+        quota = path::split(&quota).0.to_owned();
     }
     Ok(Json::Null)
 }

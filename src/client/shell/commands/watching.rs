@@ -3,8 +3,8 @@
 use base::json::Json;
 
 use super::Call;
+use crate::WatchKind;
 use crate::shell::Failed;
-use crate::{WatchKind, WatcherType};
 
 pub(super) const ADD_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - \
                                      default is PERSISTENT_RECURSIVE";
@@ -25,13 +25,13 @@ pub(super) fn add(call: &Call<'_>) -> Result<Json, Failed> {
 
 pub(super) fn remove(call: &Call<'_>) -> Result<Json, Failed> {
     let kinds = [
-        ("c", WatcherType::Children),
-        ("d", WatcherType::Data),
-        ("p", WatcherType::Persistent),
-        ("r", WatcherType::Recursive),
+        ("c", WatchKind::Children),
+        ("d", WatchKind::Data),
+        ("p", WatchKind::Persistent),
+        ("r", WatchKind::Recursive),
     ];
     let given = kinds.iter().find(|(option, _)| call.given.has(option));
-    let what = given.map_or(WatcherType::Any, |(_, what)| *what);
+    let what = given.map(|(_, kind)| *kind);
     call.client
         .remove_watches(call.path(), what, call.given.has("l"))?;
     Ok(Json::Null)
