@@ -1,20 +1,171 @@
 //! Lists who changed what, and when, from a transaction log. Reads the log of a running or stopped server, a backup or
 //! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
+use std::io::{self, Write};
 use std::path::Path;
+use std::path::PathBuf;
 
+use base::ids::Zxid;
+use base::json::Json;
+use base::timestamp;
+use clap::Args;
 use config::Config;
+use config::SystemProperties;
 use jute::Text;
 use proto::txn::*;
 use proto::{Acl, OpCode};
 use serde::Deserialize;
 use server::ServerError;
+use server::client_log::{self, ClientLogEntry};
 use storage::java::{self, JavaError};
 use storage::snapshot::Limits;
 use storage::view::View;
 use storage::{LogHandle, StorageConfig, salvage};
 
 use crate::migrate::storage_config;
+use crate::{FIELD_BYTES_MAX, Stopped, arguments, is_json, text, time};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct LogArgs {
+    /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's logs
+    source: PathBuf,
+    /// Only changes of this node
+    #[arg(long, value_parser = arguments::path)]
+    path: Option<String>,
+    /// Only changes of this node and all nodes below it
+    #[arg(long, value_parser = arguments::path)]
+    below: Option<String>,
+    /// Only changes by this session: 0x100000abcdef0000
+    #[arg(long, value_parser = arguments::session)]
+    session: Option<i64>,
+    /// Only changes since this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
+    #[arg(long, value_parser = time::parse)]
+    since: Option<i64>,
+    /// Only changes until this time
+    #[arg(long, value_parser = time::parse)]
+    until: Option<i64>,
+    /// Only this transaction, or a range: first..last
+    #[arg(long, value_parser = arguments::zxids)]
+    zxid: Option<(i64, i64)>,
+    #[arg(long, value_parser = ["text", "json"], default_value = "text")]
+    output: String,
+}
+
+pub(crate) fn run(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stopped> {
+    let wanted = Filter {
+        path: arguments.path.clone(),
+        below: arguments.below.clone(),
+        session: arguments.session,
+        since_ms: arguments.since,
+        until_ms: arguments.until,
+        first_zxid: arguments.zxid.map(|(first, _)| first),
+        last_zxid: arguments.zxid.map(|(_, last)| last),
+    };
+    let json = is_json(&arguments.output);
+    let source = &arguments.source;
+    let config = if source.is_dir() {
+        None
+    } else {
+        Some(Config::load(source, properties)?.0)
+    };
+    // Clients are unknown when reading another server's files.
+    let client_log = config
+        .as_ref()
+        .map(|config| client_log::read(&config.data_dir));
+    let client_log = client_log.unwrap_or_default();
+    let is_member = config.as_ref().is_some_and(Config::is_distributed);
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut written = Ok(());
+    let mut print = |header: &TxnHeader, change: &_| {
+        if written.is_ok() {
+            let who = match client_log.get(&header.client_id) {
+                Some(visitor) => SessionOrigin::Known(visitor),
+                // Each member only knows its own clients. The top byte of the session id identifies the member that
+                // created the session.
+                None if is_member && header.client_id != 0 => {
+                    SessionOrigin::AtServer((header.client_id >> 56) as u8)
+                }
+                None => SessionOrigin::Unknown,
+            };
+            written = writeln!(out, "{}", line(header, change, who, json));
+        }
+    };
+    let began_behind = match &config {
+        None => of_files(source, FIELD_BYTES_MAX, &wanted, &mut print)?,
+        Some(config) => of_server(config, &wanted, &mut print)?,
+    };
+    match written.and_then(|()| out.flush()) {
+        // The reader has closed the pipe.
+        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+        written => written?,
+    }
+    let asked_from = wanted.first_zxid.unwrap_or(0);
+    if !json && began_behind > 0 && asked_from <= began_behind {
+        writeln!(
+            io::stderr(),
+            "the log begins after zxid {}: earlier transactions are not retained",
+            Zxid(began_behind)
+        )?;
+    }
+    Ok(())
+}
+
+/// The client of a session.
+#[derive(Clone, Copy)]
+enum SessionOrigin<'a> {
+    Known(&'a ClientLogEntry),
+    AtServer(u8),
+    Unknown,
+}
+
+fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool) -> String {
+    let time = timestamp::iso_date(header.time);
+    if json {
+        let (address, users, server) = match who {
+            SessionOrigin::Known(ClientLogEntry { address, users }) => {
+                (Some(address), Some(users), None)
+            }
+            SessionOrigin::AtServer(number) => (None, None, Some(i64::from(number))),
+            SessionOrigin::Unknown => (None, None, None),
+        };
+        return Json::object(vec![
+            ("time", time.into()),
+            ("zxid", format!("0x{:x}", header.zxid).into()),
+            ("session", format!("0x{:x}", header.client_id).into()),
+            ("cxid", header.cxid.into()),
+            ("op", change.op.into()),
+            ("path", change.path.clone().into()),
+            ("detail", change.detail.as_str().into()),
+            ("address", address.cloned().into()),
+            ("users", users.cloned().into()),
+            ("server", server.into()),
+        ])
+        .to_string();
+    }
+    let mut text = format!(
+        "{time} session 0x{:x} cxid 0x{:x} zxid 0x{:x} {}",
+        header.client_id, header.cxid, header.zxid, change.op
+    );
+    if let Some(path) = &change.path {
+        text.push(' ');
+        text.push_str(path);
+    }
+    if !change.detail.is_empty() {
+        text.push_str(&format!(" ({})", change.detail));
+    }
+    text.push_str(&match who {
+        SessionOrigin::Known(ClientLogEntry { address, users }) if users.is_empty() => {
+            format!(" by {address}")
+        }
+        SessionOrigin::Known(ClientLogEntry { address, users }) => {
+            format!(" by {address} ({users})")
+        }
+        SessionOrigin::AtServer(number) => format!(" by a client of server {number}"),
+        SessionOrigin::Unknown => String::new(),
+    });
+    // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
+    text::escaped(&text)
+}
 
 /// One change: a whole transaction, or one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -345,5 +496,30 @@ mod tests {
             "version 1, digest:bob:cdrwa".to_owned(),
         );
         assert_eq!(told, [acl, plain("delete", Some("/b"), String::new())]);
+    }
+
+    #[test]
+    fn control_characters_are_escaped_in_output() {
+        let change = Change {
+            op: "setAcl",
+            path: Some("/a".to_owned()),
+            detail: "digest:x\n2026-12-22 delete /b\u{1b}[2J:r".to_owned(),
+        };
+        let header = TxnHeader {
+            client_id: 1,
+            cxid: 1,
+            zxid: 1,
+            time: 0,
+            op: proto::OpCode::SET_ACL,
+        };
+        let told = line(&header, &change, SessionOrigin::Unknown, false);
+        let end = " setAcl /a (digest:x\\n2026-12-22 delete /b\\u{1b}[2J:r)";
+        assert!(told.ends_with(end), "{told}");
+        let visitor = ClientLogEntry {
+            address: "10.0.0.7:4711".to_owned(),
+            users: "digest:bob".to_owned(),
+        };
+        let told = line(&header, &change, SessionOrigin::Known(&visitor), false);
+        assert!(told.ends_with(" by 10.0.0.7:4711 (digest:bob)"), "{told}");
     }
 }

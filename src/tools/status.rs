@@ -7,11 +7,24 @@ use std::sync::Arc;
 
 use admin::four_letter::LONG_NODES;
 use base::json::Json;
+use clap::Args;
 use client::four_letter;
 use client::tls::{ClientTls, Properties};
 use config::{Config, SystemProperties};
 
 use crate::{FAILED, Stopped, WRONG, remote};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct StatusArgs {
+    /// host:port, or several separated by commas, or the server's configuration file
+    #[arg(default_value = "localhost:2181")]
+    server: String,
+    /// The same as SERVER
+    #[arg(long = "server", value_name = "SERVER", conflicts_with = "server")]
+    server_option: Option<String>,
+    #[arg(long, value_parser = ["text", "json"], default_value = "text")]
+    output: String,
+}
 
 /// A server's address and optional TLS settings.
 struct Server {
@@ -21,11 +34,13 @@ struct Server {
 }
 
 pub(super) fn run(
-    server: &str,
-    json: bool,
+    arguments: &StatusArgs,
     properties: &SystemProperties,
     client: &Properties,
 ) -> Result<(), Stopped> {
+    let server = arguments.server_option.as_ref();
+    let server = server.unwrap_or(&arguments.server);
+    let json = crate::is_json(&arguments.output);
     let file = Path::new(server);
     let servers = if file.is_file() {
         vec![of_file(file, properties, client)?]

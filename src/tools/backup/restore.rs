@@ -1,17 +1,22 @@
 //! Creates a new server's data from a backup, as of the backup's end, a zxid or a point in time.
 
 use std::fs;
+use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::path::PathBuf;
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::timestamp::iso_date;
+use clap::Args;
 use config::Config;
+use config::SystemProperties;
 use datatree::tree::Tree;
 use proto::txn::TxnHeader;
 use server::ServerError;
 use storage::Importing;
+use storage::StorageError;
 use storage::java::{self, JavaError, LogFiles};
 use storage::snapshot::Limits;
 
@@ -20,6 +25,46 @@ use crate::migrate::{self, Migrated};
 use crate::progress::Progress;
 use crate::staging::clear;
 use crate::{FIELD_BYTES_MAX, refused};
+use crate::{Stopped, arguments, time};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct RestoreArgs {
+    /// The backup's directory
+    from: PathBuf,
+    /// The configuration file of the new server. Its data directory must have no data
+    #[arg(required_unless_present = "verify")]
+    file: Option<PathBuf>,
+    /// Restore up to this transaction, and including it: 0x100000007
+    #[arg(long, value_parser = arguments::zxid)]
+    zxid: Option<i64>,
+    /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d
+    /// ago
+    #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
+    time: Option<i64>,
+    /// Only check every file of the backup, and show what it holds
+    #[arg(long)]
+    verify: bool,
+}
+
+pub(crate) fn run(arguments: &RestoreArgs, properties: &SystemProperties) -> Result<(), Stopped> {
+    let Some(file) = arguments.file.as_ref().filter(|_| !arguments.verify) else {
+        for line in verify(&arguments.from)? {
+            writeln!(io::stdout(), "{line}")?;
+        }
+        return Ok(());
+    };
+    let (config, _) = Config::load(file, properties)?;
+    let target = Target::of(arguments.zxid, arguments.time);
+    let restored = restore(&config, &arguments.from, target).map_err(|error| match error {
+        ServerError::Storage(StorageError::InUse { holder, .. }) => refused(format!(
+            "this server is running ({holder}), and `restore` replaces all data of a stopped one. To bring znodes back \
+             into a running ensemble, see `ferrokeeper help recovery restore-a-subtree`"
+        )),
+        error => error,
+    })?;
+    writeln!(io::stdout(), "restored: {restored}")?;
+    Ok(())
+}
 
 /// The point to restore to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

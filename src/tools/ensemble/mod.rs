@@ -20,8 +20,9 @@ use client::tls::Properties;
 use config::SystemProperties;
 
 use crate::leader::{self, LeaderArgs};
+use crate::recover::{self, RecoverArgs};
 use crate::remote::RemoteArgs;
-use crate::{RecoverArgs, Stopped, run_recover, time};
+use crate::{Stopped, time};
 
 const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
@@ -76,6 +77,6 @@ pub(crate) fn run(
         EnsembleTool::Add(arguments) => add::run(arguments, properties, client),
         EnsembleTool::Remove(arguments) => remove::run(arguments, properties, client),
         EnsembleTool::Leader(arguments) => leader::run(arguments, properties, client),
-        EnsembleTool::Recover(arguments) => run_recover(arguments, properties),
+        EnsembleTool::Recover(arguments) => recover::run(arguments, properties),
     }
 }

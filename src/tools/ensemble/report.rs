@@ -182,7 +182,7 @@ fn of_srvr(text: &str) -> Option<Report> {
         Role::Standalone,
     ];
     let role = roles.into_iter().find(|role| role.name() == mode);
-    let zxid = value("Zxid: ").and_then(crate::hex).map(Zxid);
+    let zxid = value("Zxid: ").and_then(crate::arguments::hex).map(Zxid);
     Some(Report {
         state: role.map_or(State::ReadOnly, |_| State::Serving),
         role,
@@ -228,7 +228,7 @@ fn of_conf(text: &str) -> Option<(ServerId, Membership)> {
 }
 
 fn zxid<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Zxid>, D::Error> {
-    let zxid = crate::zxid(&String::deserialize(input)?);
+    let zxid = crate::arguments::zxid(&String::deserialize(input)?);
     Ok(Some(Zxid(zxid.map_err(D::Error::custom)?)))
 }
 

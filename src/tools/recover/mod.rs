@@ -10,26 +10,85 @@ mod verdict;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
+use std::io::Write;
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 
 use base::ids::{Epoch, ServerId, Zxid};
 use base::timestamp::iso_date;
 use base::timestamp::wall_ms;
+use clap::Args;
 use config::Config;
+use config::SystemProperties;
 use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use server::ServerError;
 use storage::Locks;
+use storage::StorageError;
 use storage::view::View;
 use verdict::{Response, Survey};
 use zab::quorum::Quorum;
 
+use crate::Stopped;
 use crate::backup::{count_after, logged_ms};
 use crate::chown::ChownGuard;
 use crate::migrate::{chown_guards, storage_config, unseen_epoch};
 use crate::refused;
 use crate::salvage::{self, QuarantineArgs, no_data};
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct RecoverArgs {
+    /// The member's configuration file
+    file: PathBuf,
+    /// Shrink the ensemble to these members, and make them voters: 3,4
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    keep: Vec<i64>,
+    /// Only show what would happen. The member may be running
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    copy: QuarantineArgs,
+}
+
+pub(crate) fn run(arguments: &RecoverArgs, properties: &SystemProperties) -> Result<(), Stopped> {
+    let (config, _) = Config::load(&arguments.file, properties)?;
+    let options = Options {
+        keep: arguments.keep.iter().copied().map(ServerId).collect(),
+        force: arguments.force,
+        copy: arguments.copy.clone(),
+    };
+    let mut out = io::stdout();
+    if arguments.dry_run {
+        return Ok(write!(out, "{}", preview(&config, &options)?)?);
+    }
+    let plan = plan(&config, &options).map_err(|error| match error {
+        ServerError::Storage(StorageError::InUse { holder, .. }) => refused(format!(
+            "this server is running ({holder}): stop it first, or add --dry-run"
+        )),
+        error => error,
+    })?;
+    write!(out, "{plan}").map_err(refused)?;
+    if !arguments.yes {
+        write!(out, "Type yes to go on: ").map_err(refused)?;
+        out.flush().map_err(refused)?;
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer)?;
+        if answer.trim() != "yes" {
+            return Err(refused("not confirmed: nothing was changed").into());
+        }
+    }
+    plan.execute()?;
+    let next = "now start this server, and go on with `ferrokeeper help recovery lost-quorum`";
+    writeln!(out, "recovered: {next}")?;
+    Ok(())
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {

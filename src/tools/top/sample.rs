@@ -109,7 +109,7 @@ fn parse_cons(line: &str) -> Option<TopConnection> {
     let field = |name: &str| fields.split(',').find_map(|pair| pair.strip_prefix(name));
     Some(TopConnection {
         address: address.to_owned(),
-        session: crate::hex(field("sid=")?)?,
+        session: crate::arguments::hex(field("sid=")?)?,
         received: field("recved=")?.parse().ok()?,
         queued: field("queued=")?.parse().ok()?,
         ..TopConnection::default()

@@ -46,7 +46,7 @@ struct Filter {
     #[arg(long)]
     ephemeral: bool,
     /// The znode is an ephemeral of this session: 0x100000abcdef0000
-    #[arg(long, value_name = "SESSION", value_parser = crate::session)]
+    #[arg(long, value_name = "SESSION", value_parser = crate::arguments::session)]
     owner: Option<i64>,
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn run(
 
 /// Accepts the trailing slash that a directory would have.
 fn path(text: &str) -> Result<String, String> {
-    crate::path(
+    crate::arguments::path(
         text.strip_suffix('/')
             .filter(|path| !path.is_empty())
             .unwrap_or(text),

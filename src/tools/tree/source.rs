@@ -32,7 +32,7 @@ pub struct SourceArgs {
     #[arg(long, value_parser = time::parse, requires = "from", conflicts_with = "zxid")]
     time: Option<i64>,
     /// Read the backup as of this transaction, and including it: 0x100000007
-    #[arg(long, value_parser = crate::zxid, requires = "from")]
+    #[arg(long, value_parser = crate::arguments::zxid, requires = "from")]
     zxid: Option<i64>,
     #[command(flatten)]
     copy: QuarantineArgs,

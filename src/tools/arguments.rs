@@ -1,0 +1,43 @@
+//! What the command lines of several tools have in common.
+
+pub(crate) fn hex(text: &str) -> Option<i64> {
+    let digits = text.strip_prefix("0x").unwrap_or(text);
+    u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
+}
+
+pub(crate) fn zxid(text: &str) -> Result<i64, String> {
+    hex(text).ok_or_else(|| "a zxid is hexadecimal, as 0x100000007".to_owned())
+}
+
+pub(crate) fn session(text: &str) -> Result<i64, String> {
+    hex(text).ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
+}
+
+/// Validates a path filter. An invalid path matches no znode, so the output would suggest that nothing had changed.
+pub(crate) fn path(text: &str) -> Result<String, String> {
+    client::path::validate(text).map(|()| text.to_owned())
+}
+
+pub(crate) fn zxids(text: &str) -> Result<(i64, i64), String> {
+    match text.split_once("..") {
+        None => zxid(text).map(|one| (one, one)),
+        Some((first, "")) => Ok((zxid(first)?, i64::MAX)),
+        Some(("", last)) => Ok((0, zxid(last)?)),
+        Some((first, last)) => Ok((zxid(first)?, zxid(last)?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_paths_are_rejected() {
+        assert_eq!(path("/a/b"), Ok("/a/b".to_owned()));
+        assert!(
+            ["a", "/a/", "//a", ""]
+                .iter()
+                .all(|text| path(text).is_err())
+        );
+    }
+}
