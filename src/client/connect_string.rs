@@ -5,7 +5,7 @@ use crate::{path, srv};
 const PORT: u16 = 2181;
 const DNS_SRV: &str = "dns-srv://";
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectString {
     pub servers: Vec<(String, u16)>,
     /// The DNS name whose SRV records supplied the servers.
@@ -15,6 +15,13 @@ pub struct ConnectString {
 }
 
 impl ConnectString {
+    pub fn of(servers: Vec<(String, u16)>) -> ConnectString {
+        ConnectString {
+            servers,
+            ..ConnectString::default()
+        }
+    }
+
     /// Blocks on a DNS lookup for `dns-srv://`.
     pub fn parse(text: &str) -> Result<ConnectString, String> {
         Self::parse_with(text, srv::look_up)

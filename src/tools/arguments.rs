@@ -1,5 +1,24 @@
 //! What the command lines of several tools have in common.
 
+use std::path::Path;
+
+use client::tls::Properties;
+use config::{Config, SystemProperties};
+
+use crate::error::Result;
+
+/// The Java system properties, from `-D` and from the variables of ZooKeeper's scripts.
+pub struct Environment<'a> {
+    pub server: &'a SystemProperties,
+    pub client: &'a Properties,
+}
+
+impl Environment<'_> {
+    pub fn load(&self, file: &Path) -> Result<Config> {
+        Ok(Config::load(file, self.server)?.0)
+    }
+}
+
 pub(crate) fn hex(text: &str) -> Option<i64> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)

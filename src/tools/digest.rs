@@ -1,14 +1,16 @@
 //! `ferrokeeper digest`: the id for `superDigest` or for an ACL of the scheme `digest`. Corresponds to the `main` of
 //! Java's `DigestAuthenticationProvider`, which takes the password from the command line, where others can read it.
 
-use std::io::{self, IsTerminal, Write};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
 
 use base::json::Json;
 use clap::Args;
 use datatree::auth::digest::{self, Algorithm};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
-use crate::{Stopped, is_json};
+use crate::error::{Error, Result, bail};
+use crate::output::Output;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(after_help = "Example:\n  \
@@ -21,9 +23,8 @@ pub struct DigestArgs {
     /// The servers' DigestAuthenticationProvider.digestAlg, such as SHA-256
     #[arg(long, value_name = "NAME", default_value = "SHA1", value_parser = algorithm)]
     algorithm: Algorithm,
-    /// The format of the output
-    #[arg(long, value_parser = ["text", "json"], default_value = "text", value_name = "FORMAT")]
-    output: String,
+    #[command(flatten)]
+    output: Output,
 }
 
 fn algorithm(name: &str) -> Result<Algorithm, &'static str> {
@@ -31,10 +32,10 @@ fn algorithm(name: &str) -> Result<Algorithm, &'static str> {
         .ok_or("expected a name as in Java, such as SHA1, SHA-256 or SHA3-256")
 }
 
-pub(super) fn run(arguments: &DigestArgs) -> Result<(), Stopped> {
+pub(super) fn run(arguments: &DigestArgs) -> Result<()> {
     // Checked here, because clap's error would repeat the password of `user:password`.
     if arguments.user.is_empty() || arguments.user.contains(':') {
-        return Err(Stopped::wrong(
+        return Err(Error::wrong(
             "name only the user: the password comes from stdin or a prompt",
         ));
     }
@@ -44,21 +45,21 @@ pub(super) fn run(arguments: &DigestArgs) -> Result<(), Stopped> {
         read_line()?
     };
     if password.is_empty() {
-        return Err(Stopped::failed("the password is empty"));
+        bail!("the password is empty");
     }
-    let id = digest::id_of(
-        arguments.algorithm,
-        &format!("{}:{password}", arguments.user),
-    );
-    if is_json(&arguments.output) {
-        writeln!(io::stdout(), "{}", Json::object([("digest", id.into())]))?;
-    } else {
-        writeln!(io::stdout(), "{id}")?;
-    }
-    Ok(())
+    let credentials = format!("{}:{password}", arguments.user);
+    let id = digest::id_of(arguments.algorithm, &credentials);
+    let json = Json::object([("digest", id.as_str().into())]);
+    arguments.output.print(id, json)
 }
 
-fn prompt() -> Result<String, Stopped> {
+pub(crate) fn random_password() -> io::Result<String> {
+    let mut bytes = [0; 16];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
+}
+
+fn prompt() -> Result<String> {
     let _hidden = HiddenInput::begin()?;
     let ask = |question: &str| {
         write!(io::stderr(), "{question}")?;
@@ -66,7 +67,7 @@ fn prompt() -> Result<String, Stopped> {
     };
     let password = ask("Password: ")?;
     if password != ask("Again: ")? {
-        return Err(Stopped::failed("the passwords differ"));
+        bail!("the passwords differ");
     }
     Ok(password)
 }

@@ -2,33 +2,39 @@
 //! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
 use std::io::{self, Write};
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
 use base::json::Json;
 use base::timestamp;
 use clap::Args;
 use config::Config;
-use config::SystemProperties;
-use jute::Text;
+use jute::{Text, from_slice};
 use proto::txn::*;
 use proto::{Acl, OpCode};
-use serde::Deserialize;
-use server::ServerError;
 use server::client_log::{self, ClientLogEntry};
 use storage::java::{self, JavaError};
-use storage::snapshot::Limits;
-use storage::view::View;
 use storage::{LogHandle, StorageConfig, salvage};
 
-use crate::migrate::storage_config;
-use crate::{FIELD_BYTES_MAX, Stopped, arguments, is_json, text, time};
+use crate::arguments::Environment;
+use crate::error::{Error, Result};
+use crate::migrate::FOREIGN_LIMITS;
+use crate::output::Output;
+use crate::progress::note;
+use crate::{arguments, text, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct LogArgs {
     /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's logs
     source: PathBuf,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+struct Filter {
     /// Only changes of this node
     #[arg(long, value_parser = arguments::path)]
     path: Option<String>,
@@ -47,65 +53,39 @@ pub struct LogArgs {
     /// Only this transaction, or a range: first..last
     #[arg(long, value_parser = arguments::zxids)]
     zxid: Option<(i64, i64)>,
-    #[arg(long, value_parser = ["text", "json"], default_value = "text")]
-    output: String,
 }
 
-pub(crate) fn run(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stopped> {
-    let wanted = Filter {
-        path: arguments.path.clone(),
-        below: arguments.below.clone(),
-        session: arguments.session,
-        since_ms: arguments.since,
-        until_ms: arguments.until,
-        first_zxid: arguments.zxid.map(|(first, _)| first),
-        last_zxid: arguments.zxid.map(|(_, last)| last),
-    };
-    let json = is_json(&arguments.output);
-    let source = &arguments.source;
-    let config = if source.is_dir() {
-        None
-    } else {
-        Some(Config::load(source, properties)?.0)
-    };
+pub(crate) fn run(arguments: &LogArgs, environment: &Environment) -> Result<()> {
+    let (source, wanted) = (&arguments.source, &arguments.filter);
+    let json = arguments.output.is_json();
+    let config = (!source.is_dir()).then(|| environment.load(source));
+    let config = config.transpose()?;
     // Clients are unknown when reading another server's files.
-    let client_log = config
-        .as_ref()
-        .map(|config| client_log::read(&config.data_dir));
-    let client_log = client_log.unwrap_or_default();
+    let clients = config.as_ref().map(|own| client_log::read(&own.data_dir));
+    let clients = clients.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let mut written = Ok(());
     let mut print = |header: &TxnHeader, change: &_| {
-        if written.is_ok() {
-            let who = match client_log.get(&header.client_id) {
-                Some(visitor) => SessionOrigin::Known(visitor),
-                // Each member only knows its own clients. The top byte of the session id identifies the member that
-                // created the session.
-                None if is_member && header.client_id != 0 => {
-                    SessionOrigin::AtServer((header.client_id >> 56) as u8)
-                }
-                None => SessionOrigin::Unknown,
-            };
-            written = writeln!(out, "{}", line(header, change, who, json));
-        }
+        let who = match clients.get(&header.client_id) {
+            Some(client) => SessionOrigin::Known(client),
+            // Each member only knows its own clients. The top byte of the session id identifies the member that created
+            // the session.
+            None if is_member && header.client_id != 0 => {
+                SessionOrigin::AtServer((header.client_id >> 56) as u8)
+            }
+            None => SessionOrigin::Unknown,
+        };
+        writeln!(out, "{}", line(header, change, who, json))
     };
-    let began_behind = match &config {
-        None => of_files(source, FIELD_BYTES_MAX, &wanted, &mut print)?,
-        Some(config) => of_server(config, &wanted, &mut print)?,
-    };
-    match written.and_then(|()| out.flush()) {
-        // The reader has closed the pipe.
-        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-        written => written?,
-    }
-    let asked_from = wanted.first_zxid.unwrap_or(0);
-    if !json && began_behind > 0 && asked_from <= began_behind {
-        writeln!(
-            io::stderr(),
-            "the log begins after zxid {}: earlier transactions are not retained",
-            Zxid(began_behind)
-        )?;
+    let after = Zxid(match &config {
+        None => of_files(source, wanted, &mut print)?,
+        Some(config) => of_log(&crate::salvage::open(config)?.log, wanted, &mut print)?,
+    });
+    out.flush()?;
+    if !json && after.0 > 0 && wanted.zxids().0 <= after.0 {
+        note(format!(
+            "the log begins after zxid {after}: earlier transactions are not retained"
+        ));
     }
     Ok(())
 }
@@ -147,22 +127,17 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
         header.client_id, header.cxid, header.zxid, change.op
     );
     if let Some(path) = &change.path {
-        text.push(' ');
-        text.push_str(path);
+        text += &format!(" {path}");
     }
     if !change.detail.is_empty() {
-        text.push_str(&format!(" ({})", change.detail));
+        text += &format!(" ({})", change.detail);
     }
-    text.push_str(&match who {
-        SessionOrigin::Known(ClientLogEntry { address, users }) if users.is_empty() => {
-            format!(" by {address}")
-        }
-        SessionOrigin::Known(ClientLogEntry { address, users }) => {
-            format!(" by {address} ({users})")
-        }
+    text += &match who {
+        SessionOrigin::Known(who) if who.users.is_empty() => format!(" by {}", who.address),
+        SessionOrigin::Known(who) => format!(" by {} ({})", who.address, who.users),
         SessionOrigin::AtServer(number) => format!(" by a client of server {number}"),
         SessionOrigin::Unknown => String::new(),
-    });
+    };
     // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
     text::escaped(&text)
 }
@@ -176,32 +151,25 @@ pub struct Change {
     pub detail: String,
 }
 
-/// Filters. `None` accepts everything.
-#[derive(Clone, Debug, Default)]
-pub struct Filter {
-    pub path: Option<String>,
-    /// The node and everything below it.
-    pub below: Option<String>,
-    pub session: Option<i64>,
-    pub since_ms: Option<i64>,
-    pub until_ms: Option<i64>,
-    pub first_zxid: Option<i64>,
-    pub last_zxid: Option<i64>,
-}
+type Tell<'a> = &'a mut dyn FnMut(&TxnHeader, &Change) -> io::Result<()>;
 
 impl Filter {
+    /// The first and the last.
+    fn zxids(&self) -> (i64, i64) {
+        self.zxid.unwrap_or((i64::MIN, i64::MAX))
+    }
+
     fn has(&self, header: &TxnHeader) -> bool {
+        let (first, last) = self.zxids();
         self.session.is_none_or(|id| header.client_id == id)
-            && self.since_ms.is_none_or(|ms| header.time >= ms)
-            && self.until_ms.is_none_or(|ms| header.time <= ms)
-            && self.first_zxid.is_none_or(|zxid| header.zxid >= zxid)
-            && self.last_zxid.is_none_or(|zxid| header.zxid <= zxid)
+            && self.since.is_none_or(|ms| header.time >= ms)
+            && self.until.is_none_or(|ms| header.time <= ms)
+            && (first..=last).contains(&header.zxid)
     }
 
     fn has_change(&self, change: &Change) -> bool {
         match (&self.path, &self.below, &change.path) {
             (None, None, _) => true,
-            (_, _, None) => false,
             (Some(wanted), _, Some(path)) if wanted == path => true,
             (_, Some(root), Some(path)) => client::path::is_within(path, root),
             _ => false,
@@ -209,24 +177,9 @@ impl Filter {
     }
 }
 
-/// Reads the configured server's log. Returns the zxid after which the log starts.
-pub fn of_server(
-    config: &Config,
-    wanted: &Filter,
-    tell: &mut dyn FnMut(&TxnHeader, &Change),
-) -> Result<i64, ServerError> {
-    let view = View::open_or_salvage(&storage_config(config))?;
-    crate::salvage::check_and_warn(config, &view)?;
-    of_log(&view.log, wanted, tell)
-}
-
-fn of_log(
-    log: &LogHandle,
-    wanted: &Filter,
-    tell: &mut dyn FnMut(&TxnHeader, &Change),
-) -> Result<i64, ServerError> {
-    let from = wanted.first_zxid.unwrap_or(0).max(0);
-    let mut reader = log.read_from(from);
+/// Returns the zxid after which the log starts.
+fn of_log(log: &LogHandle, wanted: &Filter, tell: Tell<'_>) -> Result<i64> {
+    let mut reader = log.read_from(wanted.zxids().0.max(0));
     while let Some((_, txn)) = reader.next()? {
         tell_of(txn, wanted, tell)?;
     }
@@ -235,17 +188,11 @@ fn of_log(
 
 /// Reads a copy in the quarantine, or else the Java-format logs in a directory. Returns the zxid after which the log
 /// starts.
-pub fn of_files(
-    dir: &Path,
-    field_bytes_max: usize,
-    wanted: &Filter,
-    tell: &mut dyn FnMut(&TxnHeader, &Change),
-) -> Result<i64, ServerError> {
+fn of_files(dir: &Path, wanted: &Filter, tell: Tell<'_>) -> Result<i64> {
     if dir.join("ferrokeeper/log").is_dir() && java::files(dir).is_empty() {
         return of_log(&salvage::open_log(&StorageConfig::new(dir))?, wanted, tell);
     }
-    let limits = Limits { field_bytes_max };
-    let (first, mut log) = java::all_logs(dir, limits).map_err(refused)?;
+    let (first, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
     loop {
         match log.next() {
             Ok(Some((_, txn))) => tell_of(&txn, wanted, tell)?,
@@ -253,60 +200,40 @@ pub fn of_files(
             // The server purged the log between two backups, or got a snapshot from the leader.
             Err(gap @ JavaError::Gap { next, .. }) => {
                 tracing::warn!("{gap}");
-                log = java::logs_after(dir, next - 1, limits).map_err(refused)?;
+                log = java::logs_after(dir, next - 1, FOREIGN_LIMITS)?;
             }
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(Error::failed(error)),
         }
     }
 }
 
-fn tell_of(
-    txn: &[u8],
-    wanted: &Filter,
-    tell: &mut dyn FnMut(&TxnHeader, &Change),
-) -> Result<(), ServerError> {
+fn tell_of(txn: &[u8], wanted: &Filter, tell: Tell<'_>) -> Result<()> {
     let mut body = txn;
-    let header: TxnHeader = jute::read(&mut body).map_err(refused)?;
+    let header: TxnHeader = jute::read(&mut body)?;
     if !wanted.has(&header) {
         return Ok(());
     }
-    let changes = changes(header.op, body).map_err(|e| {
-        refused(format!(
-            "transaction 0x{:x} cannot be read: {e}",
-            header.zxid
-        ))
-    })?;
+    let changes = changes(header.op, body)
+        .map_err(|e| format!("transaction 0x{:x} cannot be read: {e}", header.zxid))?;
     for change in changes.iter().filter(|change| wanted.has_change(change)) {
-        tell(&header, change);
+        tell(&header, change)?;
     }
     Ok(())
 }
 
 fn changes(op: OpCode, body: &[u8]) -> Result<Vec<Change>, jute::Error> {
     if op == OpCode::MULTI {
-        let multi: MultiTxn<'_> = jute::from_slice(body)?;
-        let mut all = Vec::new();
-        for part in &multi.txns {
-            all.push(change(part.op, part.data.or_empty())?);
-        }
-        return Ok(all);
+        let multi: MultiTxn<'_> = from_slice(body)?;
+        let of_part = |part: &Txn<'_>| change(part.op, part.data.or_empty());
+        return multi.txns.iter().map(of_part).collect();
     }
     if op == OpCode::CLOSE_SESSION {
         // Logs before 3.6 do not list the deleted nodes.
-        let closed = jute::from_slice::<CloseSessionTxn<'_>>(body);
+        let closed = from_slice::<CloseSessionTxn<'_>>(body);
         let paths = closed.map(|txn| txn.paths2_delete).unwrap_or_default();
-        let mut all = vec![plain(
-            "closeSession",
-            None,
-            format!("{} ephemeral nodes", paths.len()),
-        )];
-        let gone = |path: &Text<'_>| {
-            plain(
-                "delete",
-                Some(path.or_empty()),
-                "with its session".to_owned(),
-            )
-        };
+        let detail = format!("{} ephemeral nodes", paths.len());
+        let mut all = vec![plain("closeSession", None, detail)];
+        let gone = |at: &Text<'_>| plain("delete", Some(at.or_empty()), "with its session".into());
         all.extend(paths.iter().map(gone));
         return Ok(all);
     }
@@ -321,81 +248,53 @@ fn plain(op: &'static str, path: Option<&str>, detail: String) -> Change {
     }
 }
 
-fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, jute::Error> {
-    jute::from_slice(body)
-}
-
 fn change(op: OpCode, body: &[u8]) -> Result<Change, jute::Error> {
-    let bytes = |data: &jute::Buffer<'_>| format!("{} bytes", data.or_empty().len());
-    let told = |op, path: &Text<'_>, detail| plain(op, Some(path.or_empty()), detail);
+    let with_data = |op, path: Text<'_>, kind: &str, data: jute::Buffer<'_>| {
+        let detail = format!("{kind}{} bytes", data.or_empty().len());
+        plain(op, Some(path.or_empty()), detail)
+    };
+    let told = |op, path: Text<'_>, detail| plain(op, Some(path.or_empty()), detail);
     Ok(match op {
         OpCode::CREATE | OpCode::CREATE2 => {
-            let txn = read::<CreateTxn<'_>>(body)
-                .or_else(|_| read::<CreateTxnV0<'_>>(body).map(Into::into))?;
+            let txn = from_slice::<CreateTxn<'_>>(body)
+                .or_else(|_| from_slice::<CreateTxnV0<'_>>(body).map(Into::into))?;
             let kind = if txn.ephemeral { "ephemeral, " } else { "" };
-            told("create", &txn.path, format!("{kind}{}", bytes(&txn.data)))
+            with_data("create", txn.path, kind, txn.data)
         }
         OpCode::CREATE_TTL => {
-            let txn: CreateTtlTxn<'_> = read(body)?;
-            told(
-                "create",
-                &txn.path,
-                format!("ttl {} ms, {}", txn.ttl, bytes(&txn.data)),
-            )
+            let txn: CreateTtlTxn<'_> = from_slice(body)?;
+            let kind = format!("ttl {} ms, ", txn.ttl);
+            with_data("create", txn.path, &kind, txn.data)
         }
         OpCode::CREATE_CONTAINER => {
-            let txn: CreateContainerTxn<'_> = read(body)?;
-            told(
-                "create",
-                &txn.path,
-                format!("container, {}", bytes(&txn.data)),
-            )
+            let txn: CreateContainerTxn<'_> = from_slice(body)?;
+            with_data("create", txn.path, "container, ", txn.data)
         }
-        OpCode::DELETE | OpCode::DELETE_CONTAINER => {
-            let txn: DeleteTxn<'_> = read(body)?;
-            let by = match op {
-                OpCode::DELETE => "",
-                _ => "by the server",
-            };
-            told("delete", &txn.path, by.to_owned())
-        }
+        OpCode::DELETE => told("delete", from_slice(body)?, String::new()),
+        OpCode::DELETE_CONTAINER => told("delete", from_slice(body)?, "by the server".to_owned()),
         OpCode::SET_DATA | OpCode::RECONFIG => {
-            let txn: SetDataTxn<'_> = read(body)?;
+            let txn: SetDataTxn<'_> = from_slice(body)?;
             let op = match op {
                 OpCode::RECONFIG => "reconfig",
                 _ => "setData",
             };
-            told(
-                op,
-                &txn.path,
-                format!("version {}, {}", txn.version, bytes(&txn.data)),
-            )
+            let version = format!("version {}, ", txn.version);
+            with_data(op, txn.path, &version, txn.data)
         }
         OpCode::SET_ACL => {
-            let txn: SetAclTxn<'_> = read(body)?;
-            let acl = txn.acl.unwrap_or_default();
-            told(
-                "setAcl",
-                &txn.path,
-                format!("version {}, {}", txn.version, acl_text(&acl)),
-            )
+            let SetAclTxn { path, acl, version } = from_slice(body)?;
+            let acl = acl_text(&acl.unwrap_or_default());
+            told("setAcl", path, format!("version {version}, {acl}"))
         }
         OpCode::CHECK => {
-            let txn: CheckVersionTxn<'_> = read(body)?;
-            told("check", &txn.path, format!("version {}", txn.version))
+            let CheckVersionTxn { path, version } = from_slice(body)?;
+            told("check", path, format!("version {version}"))
         }
         OpCode::CREATE_SESSION => {
-            let txn: CreateSessionTxn = read(body)?;
-            plain(
-                "createSession",
-                None,
-                format!("timeout {} ms", txn.time_out),
-            )
+            let CreateSessionTxn { time_out } = from_slice(body)?;
+            plain("createSession", None, format!("timeout {time_out} ms"))
         }
-        OpCode::ERROR => {
-            let txn: ErrorTxn = read(body)?;
-            plain("error", None, txn.err.to_string())
-        }
+        OpCode::ERROR => plain("error", None, from_slice::<ErrorTxn>(body)?.err.to_string()),
         other => plain("other", None, format!("operation {other}")),
     })
 }
@@ -443,8 +342,11 @@ mod tests {
             std::fs::rename(aside.path().join(&name), dir.path().join(&name)).unwrap();
         }
         let mut told = Vec::new();
-        let mut tell = |header: &TxnHeader, _: &Change| told.push(header.zxid);
-        of_files(dir.path(), 1 << 20, &Filter::default(), &mut tell).unwrap();
+        let mut tell = |header: &TxnHeader, _: &Change| {
+            told.push(header.zxid);
+            Ok(())
+        };
+        of_files(dir.path(), &Filter::default(), &mut tell).unwrap();
         told.dedup();
         let kept: Vec<i64> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
         assert_eq!(told, kept);

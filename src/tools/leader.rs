@@ -8,14 +8,13 @@ use base::ids::ServerId;
 use base::json::Json;
 use clap::Args;
 use client::Client;
-use client::tls::Properties;
-use config::SystemProperties;
 use proto::ErrorCode;
 use proto::additions::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
 
-use crate::Stopped;
+use crate::arguments::Environment;
 use crate::ensemble::report::State;
 use crate::ensemble::survey::{Member, Survey};
+use crate::error::{Error, Result, bail};
 use crate::remote::RemoteArgs;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,24 +29,20 @@ pub struct LeaderArgs {
     remote: RemoteArgs,
 }
 
-pub(super) fn run(
-    arguments: &LeaderArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
-    let remote = arguments.remote.open(properties, client)?;
+pub(super) fn run(arguments: &LeaderArgs, environment: &Environment) -> Result<()> {
+    let remote = arguments.remote.open(environment)?;
     if let Some(id) = arguments.to
         && Survey::take(&remote)
             .member(ServerId(id))
             .and_then(Member::state)
             == Some(State::Drained)
     {
-        return Err(Stopped::failed(format!(
+        bail!(
             "server {id} is drained: choose another member, or first run `ferrokeeper ensemble drain {id} --undo`"
-        )));
+        );
     }
     let leader = hand_over(&remote.session()?, arguments.to)?;
-    if remote.is_json() {
+    if remote.output.is_json() {
         writeln!(
             io::stdout(),
             "{}",
@@ -60,7 +55,7 @@ pub(super) fn run(
 }
 
 /// Returns the id of the new leader.
-pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64, Stopped> {
+pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64> {
     let to = wanted.unwrap_or(ANY_SERVER);
     let ask = |begins| client.hand_over(HandOverRequest { begins, to });
     let before = ask(true).map_err(explain)?;
@@ -68,7 +63,7 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64, Sto
     let mut now = before;
     loop {
         if let Some(result) = result(wanted, before, now) {
-            return result.map_err(Stopped::failed);
+            return result.map_err(Error::failed);
         }
         if began.elapsed() > TIMEOUT {
             return Err(explain(ErrorCode::OPERATION_TIMEOUT));
@@ -106,8 +101,8 @@ fn result(
     }
 }
 
-fn explain(code: ErrorCode) -> Stopped {
-    Stopped::failed(match code {
+fn explain(code: ErrorCode) -> Error {
+    Error::failed(match code {
         ErrorCode::NO_AUTH => client::reconfig::NO_RIGHT.to_owned(),
         ErrorCode::AUTH_FAILED => "the server rejected the credentials".to_owned(),
         ErrorCode::UNIMPLEMENTED => {

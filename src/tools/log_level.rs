@@ -7,15 +7,15 @@ use base::ids::ServerId;
 use base::json::{Json, Object};
 use base::logging::level::RAISED_MAX;
 use clap::Args;
-use client::tls::Properties;
 use client::{AdminError, Client};
-use config::SystemProperties;
 use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
 
+use crate::arguments::Environment;
 use crate::ensemble::survey::{Member, Survey};
+use crate::error::{Error, Result};
 use crate::remote::{Remote, RemoteArgs, in_parallel};
 use crate::text::escaped;
-use crate::{Stopped, time};
+use crate::time;
 
 const RESET: &str = "reset";
 
@@ -48,12 +48,8 @@ fn duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-pub(crate) fn run(
-    arguments: &LogLevelArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
-    let remote = arguments.remote.open(properties, client)?;
+pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result<()> {
+    let remote = arguments.remote.open(environment)?;
     let survey = Survey::take(&remote);
     let members = select(&survey, arguments.member.map(ServerId))?;
     let (level, duration) = match arguments.level.as_deref() {
@@ -75,18 +71,18 @@ pub(crate) fn run(
             Err(why) => failures.push(escaped(&format!("{}: {why}", member.name()))),
         }
     }
-    if remote.is_json() {
+    if remote.output.is_json() {
         let members = Vec::from_iter(results.iter().map(|(member, result)| json(member, result)));
         text = format!("{}\n", Json::object([("members", members.into())]));
     }
     let written = io::stdout().write_all(text.as_bytes());
     if !failures.is_empty() {
-        return Err(Stopped::failed(failures.join("\n")));
+        return Err(Error::failed(failures.join("\n")));
     }
     Ok(written?)
 }
 
-fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>, Stopped> {
+fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>> {
     let all = Vec::from_iter(&survey.members);
     // If nobody responds, the reasons say more than that the id is unknown.
     let Some(id) = id.filter(|_| all.iter().any(|member| member.report.is_ok())) else {
@@ -96,7 +92,7 @@ fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>, Stopped
         "there is no server {}: `ferrokeeper ensemble` lists the members",
         id.0
     );
-    let member = survey.member(id).ok_or_else(|| Stopped::failed(unknown))?;
+    let member = survey.member(id).ok_or_else(|| Error::failed(unknown))?;
     Ok(vec![member])
 }
 
@@ -109,7 +105,7 @@ fn ask(
         return Err("a Java server takes its log level from logback.xml".to_owned());
     }
     let session = remote.session_at(std::slice::from_ref(member.serving_address()?));
-    let client = session.map_err(|stopped| stopped.text)?;
+    let client = session.map_err(|error| error.to_string())?;
     send(&client, request).map_err(|e| e.to_string())
 }
 

@@ -60,15 +60,19 @@ pub fn enable() {
     let _ = thread.spawn(report);
 }
 
-/// Prints a line to stderr during a phase, in place of the bar.
-pub fn print_line(line: &str) {
+/// Escapes a warning or a note, and prints it to stderr, in place of the bar if there is one.
+pub fn note(line: impl ToString) {
     let mut screen = SCREEN.lock();
-    let erase = if std::mem::take(&mut screen.has_bar) {
-        ERASE
-    } else {
-        ""
-    };
-    print(&format!("{erase}{line}\n"));
+    screen.erase_bar();
+    print(&(text::escaped(&line.to_string()) + "\n"));
+}
+
+impl Screen {
+    fn erase_bar(&mut self) {
+        if std::mem::take(&mut self.has_bar) {
+            print(ERASE);
+        }
+    }
 }
 
 impl Progress {
@@ -125,9 +129,7 @@ impl Drop for Progress {
     fn drop(&mut self) {
         let mut screen = SCREEN.lock();
         screen.phases.retain(|phase| !self.is(phase));
-        if std::mem::take(&mut screen.has_bar) {
-            print(ERASE);
-        }
+        screen.erase_bar();
     }
 }
 
@@ -160,23 +162,18 @@ fn print(text: &str) {
 impl Phase {
     fn describe(&self, took: Duration, has_bar: bool) -> String {
         let done = self.done.load(Ordering::Relaxed);
-        let amount = match (self.total, self.unit) {
-            (0, _) if done == 0 => String::new(),
-            (0, Unit::Items) => format!(": {done}"),
-            (0, Unit::Bytes) => format!(": {}", text::bytes(done)),
-            (total, unit) => {
+        let shown = |amount: u64| match self.unit {
+            Unit::Items => amount.to_string(),
+            Unit::Bytes => text::bytes(amount),
+        };
+        let amount = match self.total {
+            0 if done == 0 => String::new(),
+            0 => format!(": {}", shown(done)),
+            total => {
                 let part = |of: usize| (done.min(total) as f64 * of as f64 / total as f64) as usize;
-                let bar = if has_bar {
-                    format!("[{:.<BAR_WIDTH$}] ", "#".repeat(part(BAR_WIDTH)))
-                } else {
-                    String::new()
-                };
-                match unit {
-                    Unit::Items => format!(": {bar}{} % of {total}", part(100)),
-                    Unit::Bytes => {
-                        format!(": {bar}{} % of {}", part(100), text::bytes(total))
-                    }
-                }
+                let bar = format!("[{:.<BAR_WIDTH$}] ", "#".repeat(part(BAR_WIDTH)));
+                let bar = if has_bar { &bar } else { "" };
+                format!(": {bar}{} % of {}", part(100), shown(total))
             }
         };
         // A label may quote a server.

@@ -13,14 +13,16 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Args, ValueHint};
 use client::connect_string::ConnectString;
-use client::sasl::ClientSaslSettings;
+use client::sasl::Mechanism;
 use client::tls::{ClientTls, Properties};
 use client::{Client, Options, State, four_letter};
-use config::{Config, SystemProperties};
+use config::Config;
 use proto::ErrorCode;
 use proto::membership::{HostText, Membership};
 
-use crate::Stopped;
+use crate::arguments::Environment;
+use crate::error::{Error, Result, bail};
+use crate::output::Output;
 use crate::text::escaped;
 
 const DEFAULT_SERVER: &str = "localhost:2181";
@@ -61,49 +63,36 @@ pub struct RemoteArgs {
     #[arg(long, env = "FERROKEEPER_KEY", requires = "cert", help_heading = CONNECTION)]
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
     key: Option<PathBuf>,
-    /// The format of the output
-    #[arg(long, value_parser = ["text", "json"], default_value = "text", value_name = "FORMAT")]
-    output: String,
+    #[command(flatten)]
+    pub output: Output,
 }
 
 impl RemoteArgs {
-    pub fn is_json(&self) -> bool {
-        crate::is_json(&self.output)
-    }
-
     /// Reads the files that the options name. Contacts no server.
-    pub fn open(
-        &self,
-        properties: &SystemProperties,
-        client: &Properties,
-    ) -> Result<Remote, Stopped> {
-        let sasl = client::sasl::settings(client).map_err(Stopped::wrong)?;
+    pub fn open(&self, environment: &Environment) -> Result<Remote> {
+        let client = environment.client;
+        let sasl = client::sasl::settings(client).map_err(Error::wrong)?;
         if let Some(remark) = &sasl.remark {
             let _ = writeln!(io::stderr(), "{remark}");
         }
-        let tls = ClientTls::new(&self.with_tls_options(client)?).map_err(Stopped::wrong)?;
+        let tls = ClientTls::new(&self.with_tls_options(client)?).map_err(Error::wrong)?;
         let server = self.server.as_deref().filter(|server| !server.is_empty());
         let server = server.unwrap_or(DEFAULT_SERVER);
-        let target = if Path::new(server).is_file() {
-            Target::of_file(&Config::load(Path::new(server), properties)?.0, tls)?
+        let remote = if Path::new(server).is_file() {
+            Remote::of_file(&environment.load(Path::new(server))?, tls)?
         } else {
-            Target {
-                servers: connect_string(server)?,
-                membership: None,
-                given_tls: tls.clone(),
-                members_tls: tls,
-            }
+            Remote::of_servers(connect_string(server)?, tls)
         };
         Ok(Remote {
-            target,
-            sasl,
+            login: sasl.login,
             auth: self.auth.clone(),
-            is_json: self.is_json(),
+            output: self.output,
+            ..remote
         })
     }
 
     /// The Java client's properties, overridden by the TLS options.
-    fn with_tls_options(&self, client: &Properties) -> Result<Properties, Stopped> {
+    fn with_tls_options(&self, client: &Properties) -> Result<Properties> {
         let mut properties = client.clone();
         if !self.tls && self.cacert.is_none() && self.cert.is_none() {
             return Ok(properties);
@@ -113,7 +102,7 @@ impl RemoteArgs {
             let mut files = SYSTEM_AUTHORITIES.into_iter().map(Path::new);
             let none = "this machine has no list of certificate authorities: add --cacert FILE";
             let found = files.find(|file| file.is_file());
-            authorities = Some(found.ok_or_else(|| Stopped::wrong(none))?);
+            authorities = Some(found.ok_or_else(|| Error::wrong(none))?);
         }
         let stores = [
             ("ssl.trustStore", authorities),
@@ -137,12 +126,12 @@ impl RemoteArgs {
 }
 
 /// Parses a connect string, unless the text was evidently meant as the name of a file.
-pub(crate) fn connect_string(server: &str) -> Result<ConnectString, Stopped> {
+pub(crate) fn connect_string(server: &str) -> Result<ConnectString> {
     let is_path = server.contains('/') || server.ends_with(".cfg") || server.ends_with(".conf");
     if is_path && !server.contains(':') {
-        return Err(Stopped::wrong(format!("{server}: there is no such file")));
+        return Err(Error::wrong(format!("{server}: there is no such file")));
     }
-    ConnectString::parse(server).map_err(Stopped::wrong)
+    ConnectString::parse(server).map_err(Error::wrong)
 }
 
 /// The value of `--auth`.
@@ -200,8 +189,12 @@ impl fmt::Display for Address {
     }
 }
 
-/// What `--server` names.
-struct Target {
+/// How to reach the servers.
+#[derive(Default)]
+pub struct Remote {
+    pub output: Output,
+    login: Option<Mechanism>,
+    auth: Vec<Credentials>,
     servers: ConnectString,
     /// The members in the configuration file, if a member's file was given.
     membership: Option<Membership>,
@@ -211,62 +204,39 @@ struct Target {
     members_tls: Option<Arc<ClientTls>>,
 }
 
-impl Target {
+impl Remote {
+    fn of_servers(servers: ConnectString, tls: Option<Arc<ClientTls>>) -> Remote {
+        Remote {
+            servers,
+            given_tls: tls.clone(),
+            members_tls: tls,
+            ..Remote::default()
+        }
+    }
+
+    /// The server of this configuration and its ensemble, without credentials.
     /// If the server has only a TLS port and the options say nothing of TLS, the server's own stores are used.
-    fn of_file(config: &Config, tls: Option<Arc<ClientTls>>) -> Result<Target, Stopped> {
+    pub fn of_file(config: &Config, tls: Option<Arc<ClientTls>>) -> Result<Remote> {
         let listeners = config.client_listeners();
         let fitting = listeners.iter().find(|at| at.is_secure == tls.is_some());
         let listener = fitting.or(listeners.first());
-        let listener = listener.ok_or_else(|| Stopped::wrong("the file has no client port"))?;
+        let listener = listener.ok_or_else(|| Error::wrong("the file has no client port"))?;
         let address = &listener.address;
         let host = address.host.clone().filter(|_| !address.is_wildcard());
-        let (given_tls, members_tls) = match &config.client_tls {
-            Some(settings) if listener.is_secure && tls.is_none() => {
-                let failed = |e: &dyn fmt::Display| Stopped::failed(e.to_string());
-                let own = ClientTls::of_server(&settings.tls).map_err(|e| failed(&e))?;
-                let others = ClientTls::of_members(&settings.tls).map_err(|e| failed(&e))?;
-                (Some(Arc::new(own)), Some(Arc::new(others)))
-            }
-            _ => (tls.clone(), tls),
-        };
-        Ok(Target {
-            servers: ConnectString {
-                servers: vec![(host.unwrap_or_else(|| "localhost".to_owned()), address.port)],
-                service: None,
-                chroot: None,
-            },
-            membership: config.is_distributed().then(|| config.membership.clone()),
-            given_tls,
-            members_tls,
-        })
-    }
-}
-
-/// How to reach the servers.
-pub struct Remote {
-    target: Target,
-    sasl: ClientSaslSettings,
-    auth: Vec<Credentials>,
-    is_json: bool,
-}
-
-impl Remote {
-    /// The server of this configuration and its ensemble, without credentials.
-    pub(crate) fn of_config(config: &Config) -> Result<Remote, Stopped> {
-        Ok(Remote {
-            target: Target::of_file(config, None)?,
-            sasl: client::sasl::settings(&Properties::new()).map_err(Stopped::wrong)?,
-            auth: Vec::new(),
-            is_json: false,
-        })
-    }
-
-    pub fn is_json(&self) -> bool {
-        self.is_json
+        let server = (host.unwrap_or_else(|| "localhost".to_owned()), address.port);
+        let mut remote = Remote::of_servers(ConnectString::of(vec![server]), tls);
+        remote.membership = config.is_distributed().then(|| config.membership.clone());
+        let needs_stores = listener.is_secure && !remote.uses_tls();
+        if let Some(settings) = config.client_tls.as_ref().filter(|_| needs_stores) {
+            let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;
+            let others = ClientTls::of_members(&settings.tls).map_err(Error::failed)?;
+            (remote.given_tls, remote.members_tls) = (Some(own.into()), Some(others.into()));
+        }
+        Ok(remote)
     }
 
     pub fn uses_tls(&self) -> bool {
-        self.target.given_tls.is_some()
+        self.given_tls.is_some()
     }
 
     /// The `user:password` of each `--auth digest:`.
@@ -277,43 +247,37 @@ impl Remote {
 
     /// The addresses that the operator gave.
     pub fn addresses(&self) -> Vec<Address> {
-        let servers = self.target.servers.servers.iter().cloned();
+        let servers = self.servers.servers.iter().cloned();
         servers.map(|(host, port)| Address { host, port }).collect()
     }
 
     /// The members according to the configuration file, if the operator gave a member's file.
     pub fn membership_of_file(&self) -> Option<&Membership> {
-        self.target.membership.as_ref()
+        self.membership.as_ref()
     }
 
     /// Opens a session at any of the given addresses, with the chroot of the connect string.
-    pub fn session(&self) -> Result<Client, Stopped> {
-        self.connect(self.target.servers.clone(), &self.addresses())
+    pub fn session(&self) -> Result<Client> {
+        self.connect(self.servers.clone(), &self.addresses())
     }
 
     /// Opens a session at one of these addresses, without a chroot.
-    pub fn session_at(&self, addresses: &[Address]) -> Result<Client, Stopped> {
+    pub fn session_at(&self, addresses: &[Address]) -> Result<Client> {
         if addresses.is_empty() {
-            return Err(Stopped::failed(
-                "no member serves clients: `ferrokeeper ensemble` shows why",
-            ));
+            bail!("no member serves clients: `ferrokeeper ensemble` shows why");
         }
         let pair = |address: &Address| (address.host.clone(), address.port);
-        let servers = ConnectString {
-            servers: addresses.iter().map(pair).collect(),
-            service: None,
-            chroot: None,
-        };
+        let servers = ConnectString::of(addresses.iter().map(pair).collect());
         self.connect(servers, addresses)
     }
 
-    fn connect(&self, servers: ConnectString, addresses: &[Address]) -> Result<Client, Stopped> {
+    fn connect(&self, servers: ConnectString, addresses: &[Address]) -> Result<Client> {
         let options = Options {
             servers,
             session_timeout: SESSION_TIMEOUT,
             read_only: false,
             tls: self.tls_for(addresses),
-            login: self.sasl.login.clone(),
+            login: self.login.clone(),
         };
         let client = Client::begin_as_tool(options, Arc::new(drop))?;
         for Credentials { scheme, secret } in &self.auth {
@@ -352,11 +316,8 @@ impl Remote {
         } else {
             ""
         };
-        Err(Stopped::failed(escaped(&format!(
-            "cannot connect to {}: {}{hint}",
-            names.join(","),
-            naming_tls_options(why)
-        ))))
+        let (names, why) = (escaped(&names.join(",")), escaped(&naming_tls_options(why)));
+        bail!("cannot connect to {names}: {why}{hint}")
     }
 
     /// Sends a four-letter command, and returns the response.
@@ -391,9 +352,9 @@ impl Remote {
     fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {
         let given = self.addresses();
         if addresses.iter().all(|address| given.contains(address)) {
-            self.target.given_tls.clone()
+            self.given_tls.clone()
         } else {
-            self.target.members_tls.clone()
+            self.members_tls.clone()
         }
     }
 }
@@ -407,11 +368,8 @@ fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {
         let is_reached = four_letter::reached_server(error);
         is_reached.then(|| four_letter::diagnose(address, by_tls))?
     };
-    naming_tls_options(
-        remedy
-            .or_else(diagnosis)
-            .unwrap_or_else(|| error.to_string()),
-    )
+    let advice = remedy.or_else(diagnosis);
+    naming_tls_options(advice.unwrap_or_else(|| error.to_string()))
 }
 
 /// The client library's advice names Java's properties, which are all that the shell has.

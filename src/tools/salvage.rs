@@ -9,22 +9,23 @@ use std::path::{Path, PathBuf};
 use base::ids::Zxid;
 use base::timestamp::wall_ms;
 use clap::Args;
-use config::{Config, SystemProperties};
-use datatree::session::RESTORED_TIMEOUT_MS;
+use config::Config;
 use datatree::tree::Tree;
 use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::checkpoint::write_aside;
 use pipeline::restore::begin_epoch;
 use pipeline::settings::rules;
 use proto::additions::identity::MemberRecord;
-use server::ServerError;
 use storage::salvage::Scan;
 use storage::view::View;
 use storage::{Locks, Storage, quarantine, repair};
 
-use crate::migrate::{chown_guards, is_voter, replay, storage_config, unseen_epoch};
+use crate::arguments::Environment;
+use crate::error::{Error, Result};
+use crate::migrate::{
+    apply, chown_guards, expire_sessions, is_voter, storage_config, unseen_epoch,
+};
 use crate::progress::Progress;
-use crate::{Stopped, refused};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct SalvageArgs {
@@ -57,8 +58,8 @@ impl QuarantineArgs {
     }
 }
 
-pub(crate) fn run(arguments: &SalvageArgs, properties: &SystemProperties) -> Result<(), Stopped> {
-    let (config, _) = Config::load(&arguments.file, properties)?;
+pub(crate) fn run(arguments: &SalvageArgs, environment: &Environment) -> Result<()> {
+    let config = environment.load(&arguments.file)?;
     let _chown_guards = chown_guards(&config);
     let source = arguments.copy.select(&config);
     let (view, locks) = open_stopped(&source)?;
@@ -75,15 +76,22 @@ pub(crate) fn run(arguments: &SalvageArgs, properties: &SystemProperties) -> Res
             // Clients may have seen zxids that are lost, and refuse a server that is behind those.
             let accepted = store.epochs.accepted().unwrap_or(0);
             let epoch = unseen_epoch(last, wall_ms()).0.max(accepted);
-            store.epochs.set_accepted(epoch).map_err(refused)?;
+            store.epochs.set_accepted(epoch)?;
         }
         format!("salvaged: the server can start from zxid {last}. All sessions end")
     };
     Ok(writeln!(io::stdout(), "{outcome}")?)
 }
 
+/// Reads the stores of a server that may be running.
+pub(crate) fn open(config: &Config) -> Result<View> {
+    let view = View::open_or_salvage(&storage_config(config))?;
+    check_and_warn(config, &view)?;
+    Ok(view)
+}
+
 /// Reads the stores of a stopped server, which cannot start until the locks are dropped.
-pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks), ServerError> {
+pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
     let _progress = Progress::new("checking the stores", 0);
     let storage = storage_config(config);
     if !storage::is_any_there(&storage) {
@@ -100,7 +108,7 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks), ServerError
 }
 
 /// Warns what salvaged data may lack. Fails if the stores are empty because the data was lost.
-pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<(), ServerError> {
+pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
     if let Some(salvaged) = &view.salvaged {
         let _ = writeln!(io::stderr(), "warning: {salvaged}");
     }
@@ -110,28 +118,20 @@ pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<(), ServerE
     Ok(())
 }
 
-pub(crate) fn no_data(data_dir: &Path) -> ServerError {
-    let copies = quarantine::dir(data_dir);
-    let hint = if copies.exists() {
-        format!(
-            ". To read a copy in {}, add --quarantine NAME",
-            copies.display()
-        )
-    } else {
-        String::new()
-    };
-    refused(format!(
-        "this server has no data in {} that can be read. Use another member, or restore a backup{hint}",
-        data_dir.display()
-    ))
+pub(crate) fn no_data(data_dir: &Path) -> Error {
+    let (dir, copies) = (data_dir.display(), quarantine::dir(data_dir));
+    let mut text = format!(
+        "this server has no data in {dir} that can be read. Use another member, or restore a backup"
+    );
+    if copies.exists() {
+        let copies = copies.display();
+        text += &format!(". To read a copy in {copies}, add --quarantine NAME");
+    }
+    Error::failed(text)
 }
 
 /// The earliest non-fuzzy tree that can be built from the stores.
-pub(crate) fn first_tree(
-    config: &Config,
-    view: &View,
-    has_digest: bool,
-) -> Result<Tree, ServerError> {
+pub(crate) fn first_tree(config: &Config, view: &View, has_digest: bool) -> Result<Tree> {
     let _progress = Progress::new("reading the tree", 0);
     let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
     view.restore(&mut restoring)?;
@@ -142,29 +142,29 @@ pub(crate) fn first_tree(
         tree.mark_from_snapshot();
     } else if let Some(exact_from) = view.epochs.exact_from().filter(|zxid| *zxid > stored) {
         tree.mark_from_snapshot();
-        let mut reader = view.log.read_from(stored + 1);
-        while let Some((zxid, txn)) = reader.next()?
-            && zxid <= exact_from
-        {
-            replay(&mut tree, zxid, txn)?;
-        }
+        replay(&mut tree, view, exact_from)?;
     }
     Ok(tree)
 }
 
 /// The tree at the end of the log, committed or not.
-pub(crate) fn last_tree(config: &Config, view: &View) -> Result<Tree, ServerError> {
+pub(crate) fn last_tree(config: &Config, view: &View) -> Result<Tree> {
     let mut tree = first_tree(config, view, config.tree_digest_enabled)?;
     let _progress = Progress::new("replaying transactions", 0);
-    let mut reader = view.log.read_from(tree.last_zxid().0 + 1);
-    while let Some((zxid, txn)) = reader.next()? {
-        replay(&mut tree, zxid, txn)?;
-    }
+    replay(&mut tree, view, i64::MAX)?;
     Ok(tree)
 }
 
+fn replay(tree: &mut Tree, view: &View, up_to: i64) -> Result<()> {
+    let mut reader = view.log.read_from(tree.last_zxid().0 + 1);
+    while let Some((zxid, txn)) = reader.next()?.filter(|(zxid, _)| *zxid <= up_to) {
+        apply(tree, zxid, txn)?;
+    }
+    Ok(())
+}
+
 /// Opens the server's stores. If `view` is salvaged, its data replaces the stores, which go into the quarantine.
-pub(crate) fn install_salvaged(config: &Config, view: &View) -> Result<Storage, ServerError> {
+pub(crate) fn install_salvaged(config: &Config, view: &View) -> Result<Storage> {
     let storage = storage_config(config);
     let Some(salvaged) = &view.salvaged else {
         return Ok(storage::open(&storage, &mut Scan::default())?);
@@ -172,20 +172,14 @@ pub(crate) fn install_salvaged(config: &Config, view: &View) -> Result<Storage, 
     let why = format!("the operator has salvaged data ({})", salvaged.why);
     let mut store = repair::open_interim(&storage, why, &mut Scan::default())?;
     let (mut tree, mut last) = (last_tree(config, view)?, Zxid(view.log.last_zxid()));
-    check_types(&tree).map_err(refused)?;
-    for (id, _) in tree.sessions().collect::<Vec<_>>() {
-        tree.restore_session(id, RESTORED_TIMEOUT_MS);
-    }
+    check_types(&tree).map_err(Error::failed)?;
+    expire_sessions(&mut tree);
     let _progress = Progress::new("writing the stores", 0);
     let mut install = write_aside(&tree, last, &store.places)?;
     if !config.is_distributed() {
-        let rules = rules(config).map_err(ServerError::Config)?;
-        last = begin_epoch(
-            &mut tree,
-            &rules,
-            unseen_epoch(last, wall_ms()),
-            &mut install,
-        )?;
+        let rules = rules(config).map_err(Error::Config)?;
+        let epoch = unseen_epoch(last, wall_ms());
+        last = begin_epoch(&mut tree, &rules, epoch, &mut install)?;
     }
     let epochs = &mut store.epochs;
     epochs.set_record(MemberRecord {

@@ -5,10 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
-use server::ServerError;
 use storage::java;
 
-use crate::refused;
+use crate::error::{Result, in_file};
 
 pub(super) const STAGING: &str = "incoming";
 pub(super) const ACCEPTED_EPOCH: &str = "version-2/acceptedEpoch";
@@ -20,8 +19,8 @@ pub(super) struct Staging(PathBuf);
 impl Staging {
     /// Clears the leftovers of a killed run in `dir`. The staging directory is inside `version-2`, which may be a
     /// separate file system and, in a backup, is closed to other users.
-    pub fn begin(dir: &Path) -> Result<Staging, ServerError> {
-        let staging = java::version_dir(dir).map_err(refused)?.join(STAGING);
+    pub fn begin(dir: &Path) -> Result<Staging> {
+        let staging = java::version_dir(dir)?.join(STAGING);
         clear(&staging)?;
         Ok(Staging(staging))
     }
@@ -33,7 +32,7 @@ impl Staging {
     /// Durably moves the files to `dir/version-2`. The log moves before the snapshot, because Java does not start from
     /// a log alone. The current epoch moves last, because with that epoch a member with an empty tree could win an
     /// election.
-    pub fn move_to(self, dir: &Path) -> Result<(), ServerError> {
+    pub fn move_to(self, dir: &Path) -> Result<()> {
         let mut names = java::files(&self.0);
         names.sort_unstable();
         names.push(CURRENT_EPOCH.into());
@@ -41,14 +40,14 @@ impl Staging {
     }
 
     /// Durably moves one file, if that file was staged.
-    pub fn move_file(&self, name: &str, dir: &Path) -> Result<(), ServerError> {
+    pub fn move_file(&self, name: &str, dir: &Path) -> Result<()> {
         let (staged, place) = (self.0.join(name), dir.join(name));
         if !staged.exists() {
             return Ok(());
         }
         fs::rename(staged, &place)
             .and_then(|()| atomic_file::sync_parent(&place))
-            .map_err(|e| refused(format!("{}: {e}", place.display())))
+            .map_err(in_file(&place))
     }
 }
 
@@ -59,11 +58,9 @@ impl Drop for Staging {
     }
 }
 
-pub(super) fn clear(staging: &Path) -> Result<(), ServerError> {
+fn clear(staging: &Path) -> Result<()> {
     match fs::remove_dir_all(staging) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-            Err(refused(format!("{}: {e}", staging.display())))
-        }
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(in_file(staging)(e)),
         _ => Ok(()),
     }
 }

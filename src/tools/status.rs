@@ -10,9 +10,11 @@ use base::json::Json;
 use clap::Args;
 use client::four_letter;
 use client::tls::{ClientTls, Properties};
-use config::{Config, SystemProperties};
 
-use crate::{FAILED, Stopped, WRONG, remote};
+use crate::arguments::Environment;
+use crate::error::{Error, FAILED, Result, WRONG};
+use crate::output::Output;
+use crate::remote;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct StatusArgs {
@@ -22,8 +24,8 @@ pub struct StatusArgs {
     /// The same as SERVER
     #[arg(long = "server", value_name = "SERVER", conflicts_with = "server")]
     server_option: Option<String>,
-    #[arg(long, value_parser = ["text", "json"], default_value = "text")]
-    output: String,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// A server's address and optional TLS settings.
@@ -33,19 +35,15 @@ struct Server {
     tls: Option<Arc<ClientTls>>,
 }
 
-pub(super) fn run(
-    arguments: &StatusArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
+pub(super) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<()> {
     let server = arguments.server_option.as_ref();
     let server = server.unwrap_or(&arguments.server);
-    let json = crate::is_json(&arguments.output);
+    let json = arguments.output.is_json();
     let file = Path::new(server);
     let servers = if file.is_file() {
-        vec![of_file(file, properties, client)?]
+        vec![of_file(file, environment)?]
     } else {
-        of_address(server, client)?
+        of_address(server, environment.client)?
     };
     let mut down = Vec::new();
     for server in &servers {
@@ -83,15 +81,15 @@ fn alarm_as_json(line: &str) -> Option<Json> {
     ]))
 }
 
-fn stopped(text: impl Into<String>, exit_code: u8) -> Stopped {
-    Stopped {
+fn stopped(text: impl Into<String>, exit_code: u8) -> Error {
+    Error::Exit {
         text: text.into(),
         exit_code,
     }
 }
 
 /// The servers of a connect string.
-fn of_address(server: &str, client: &Properties) -> Result<Vec<Server>, Stopped> {
+fn of_address(server: &str, client: &Properties) -> Result<Vec<Server>> {
     let parsed = remote::connect_string(server)?;
     let tls = ClientTls::new(client).map_err(|why| stopped(why, WRONG))?;
     let servers = parsed.servers.into_iter();
@@ -106,12 +104,8 @@ fn of_address(server: &str, client: &Properties) -> Result<Vec<Server>, Stopped>
 
 /// The client port from a configuration file. With only a TLS port and no client TLS settings, uses the server's own
 /// key store and trust store.
-fn of_file(
-    file: &Path,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<Server, Stopped> {
-    let (config, _) = Config::load(file, properties)?;
+fn of_file(file: &Path, environment: &Environment) -> Result<Server> {
+    let config = environment.load(file)?;
     let listeners = config.client_listeners();
     let listener = listeners.first().ok_or_else(|| {
         let text =
@@ -126,7 +120,7 @@ fn of_file(
     let port = listener.address.port;
     let mut tls = None;
     if let Some(settings) = config.client_tls.filter(|_| listener.is_secure) {
-        tls = ClientTls::new(client).map_err(|why| stopped(why, WRONG))?;
+        tls = ClientTls::new(environment.client).map_err(|why| stopped(why, WRONG))?;
         if tls.is_none() {
             let own = ClientTls::of_server(&settings.tls);
             tls = Some(Arc::new(own.map_err(|e| stopped(e.to_string(), FAILED))?));

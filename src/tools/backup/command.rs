@@ -1,22 +1,21 @@
 //! The command line of `ferrokeeper backup`.
 
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use base::json::Json;
 use base::timestamp::wall_ms;
 use clap::Args;
-use client::tls::Properties;
-use config::{Config, SystemProperties};
 
 use super::BackupSummary;
 use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
+use crate::arguments::Environment;
+use crate::error::{Error, Result};
 use crate::remote::RemoteArgs;
 use crate::salvage::QuarantineArgs;
-use crate::{Stopped, text, time};
+use crate::{text, time};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,26 +46,22 @@ pub struct BackupArgs {
     remote: RemoteArgs,
 }
 
-pub(crate) fn run(
-    arguments: &BackupArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
+pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<()> {
     let (file, dir) = match &arguments.paths[..] {
         [dir] => (None, dir),
         [file, dir] => (Some(file), dir),
-        _ => return Err(Stopped::wrong("name one directory for the backup")),
+        _ => return Err(Error::wrong("name one directory for the backup")),
     };
     if dir.is_file() {
         let dir = dir.display();
-        return Err(Stopped::wrong(format!(
+        return Err(Error::wrong(format!(
             "{dir} is a file: name the backup's directory last"
         )));
     }
     // The variable may be set for other commands, and a configuration file overrides it.
     let by_variable = std::env::var("FERROKEEPER_SERVER").ok();
     if file.is_some() && arguments.remote.server != by_variable {
-        return Err(Stopped::wrong(
+        return Err(Error::wrong(
             "name either a configuration file or --server, not both",
         ));
     }
@@ -76,38 +71,26 @@ pub(crate) fn run(
             now_ms: wall_ms(),
         })
     };
-    let manifest = Manifest::read(dir)
-        .map_err(Stopped::failed)?
-        .unwrap_or_default();
+    let manifest = Manifest::read(dir)?.unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
     let summary = match file {
-        Some(file) => {
-            let (config, _) = Config::load(file, properties)?;
-            super::take(&arguments.copy.select(&config), dir, whole)?
-        }
+        Some(file) => super::take(&arguments.copy.select(&environment.load(file)?), dir, whole)?,
         None if arguments.copy.quarantine.is_some() => {
-            return Err(Stopped::wrong("--quarantine needs a configuration file"));
+            return Err(Error::wrong("--quarantine needs a configuration file"));
         }
         None => {
-            let server = RemoteServer::connect(&arguments.remote.open(properties, client)?)?;
+            let server = RemoteServer::connect(&arguments.remote.open(environment)?)?;
             super::take_from(&server, dir, whole)?
         }
     };
     let deleted = retention().map(|keep| keep.prune(dir)).transpose()?;
     let deleted = deleted.unwrap_or_default();
-    let mut out = io::stdout();
-    if arguments.remote.is_json() {
-        return Ok(writeln!(out, "{}", json(&summary, deleted))?);
-    }
-    writeln!(out, "backed up: {summary}")?;
+    let mut text = format!("backed up: {summary}");
     if deleted.files > 0 {
         let (files, size) = (deleted.files, text::bytes(deleted.bytes));
-        writeln!(
-            out,
-            "deleted: {files} files ({size}) that --keep no longer needs"
-        )?;
+        text += &format!("\ndeleted: {files} files ({size}) that --keep no longer needs");
     }
-    Ok(())
+    arguments.remote.output.print(text, json(&summary, deleted))
 }
 
 fn json(summary: &BackupSummary, deleted: Deleted) -> Json {

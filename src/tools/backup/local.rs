@@ -8,16 +8,14 @@ use base::timestamp::wall_ms;
 use client::four_letter;
 use config::Config;
 use pipeline::checkpoint::stored_bytes;
-use server::ServerError;
-use storage::snapshot::Limits;
 use storage::view::View;
 use storage::{check_no_newer_java_data, java};
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
-use super::{check_space, count_after, logged_ms};
-use crate::migrate::storage_config;
+use super::{count_after, logged_ms};
+use crate::error::{Result, bail};
+use crate::migrate::{limits, storage_config};
 use crate::progress::Progress;
-use crate::refused;
 use crate::salvage::{check_and_warn, first_tree};
 
 pub(super) struct LocalServer<'a> {
@@ -30,7 +28,7 @@ pub(super) struct LocalServer<'a> {
 }
 
 impl LocalServer<'_> {
-    pub fn open(config: &Config) -> Result<LocalServer<'_>, ServerError> {
+    pub fn open(config: &Config) -> Result<LocalServer<'_>> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let (asked_ms, served) = (wall_ms(), served(config));
@@ -39,10 +37,10 @@ impl LocalServer<'_> {
         check_no_newer_java_data(&storage_config(config))?;
         check_and_warn(config, &view)?;
         if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
-            return Err(refused(
+            bail!(
                 "this member received a snapshot from its leader and may still lack the transactions that complete \
-                 it. Back up again once the member is serving, or back up another member",
-            ));
+                 it. Back up again once the member is serving, or back up another member"
+            );
         }
         Ok(LocalServer {
             config,
@@ -54,7 +52,7 @@ impl LocalServer<'_> {
     }
 
     /// See [`super::BackupSummary::left_out`].
-    pub fn left_out(&self, last: Zxid) -> Result<u64, ServerError> {
+    pub fn left_out(&self, last: Zxid) -> Result<u64> {
         if self.served.is_some_and(|served| served.has_leader) {
             Ok(0)
         } else {
@@ -64,7 +62,7 @@ impl LocalServer<'_> {
 }
 
 impl Source for LocalServer<'_> {
-    fn extent(&self) -> Result<Extent, ServerError> {
+    fn extent(&self) -> Result<Extent> {
         let (config, logged) = (self.config, self.view.log.last_zxid());
         let (committed, until_ms) = match self.served {
             // No later run can add the end of a salvaged log.
@@ -86,19 +84,17 @@ impl Source for LocalServer<'_> {
             identity: self.view.identity(),
             is_member: config.is_distributed(),
             extended_types: config.extended_types_enabled,
-            limits: Limits {
-                field_bytes_max: config.field_bytes_max(),
-            },
+            limits: limits(config),
         })
     }
 
-    fn has_log_after(&self, zxid: i64) -> Result<bool, ServerError> {
+    fn has_log_after(&self, zxid: i64) -> Result<bool> {
         // A view is only known to be free of gaps after its marker.
         let log = &self.view.log;
         Ok(log.purged_zxid() <= zxid && log.hole_after(zxid)?.is_none())
     }
 
-    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError> {
+    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
         let Some(mut reader) = self.view.log.read_after(after) else {
             return Ok(false);
         };
@@ -110,23 +106,19 @@ impl Source for LocalServer<'_> {
         Ok(true)
     }
 
-    fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
+    fn digest(&self) -> Result<Option<(Zxid, u64)>> {
         let tree = first_tree(self.config, &self.view, true)?;
         Ok(tree.digest_sum().map(|sum| (tree.last_zxid(), sum)))
     }
 
-    fn write_snapshot(
-        &self,
-        to: &Path,
-        has: &dyn Fn(Zxid) -> bool,
-    ) -> Result<Snapshot, ServerError> {
+    fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let tree = first_tree(self.config, &self.view, self.config.tree_digest_enabled)?;
         let zxid = tree.last_zxid();
         if !has(zxid) {
             let _progress = Progress::new("writing the snapshot", 0);
-            let dir = java::version_dir(to).map_err(refused)?;
-            check_space(self, &dir, stored_bytes(&tree), "another tree")?;
-            java::write_snapshot(to, &tree).map_err(refused)?;
+            let dir = java::version_dir(to)?;
+            self.check_space(&dir, stored_bytes(&tree), "another tree")?;
+            java::write_snapshot(to, &tree)?;
         }
         Ok(Snapshot {
             zxid,
@@ -136,8 +128,12 @@ impl Source for LocalServer<'_> {
         })
     }
 
-    fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
-        self.view.has_spare_space(dir, bytes)
+    fn check_space(&self, dir: &Path, bytes: u64, what: &str) -> Result<()> {
+        if !self.view.has_spare_space(dir, bytes) {
+            let dir = dir.display();
+            bail!("{dir} is on the server's disk, which has no space for {what}");
+        }
+        Ok(())
     }
 }
 

@@ -8,7 +8,6 @@
 //! end <sha256 of all above>
 //! ```
 
-use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -16,6 +15,8 @@ use std::path::{Path, PathBuf};
 use base::atomic_file;
 use base::injected_bug::{InjectedBug, is_enabled};
 use sha2::{Digest, Sha256};
+
+use crate::error::bail;
 
 pub const FILE: &str = "MANIFEST";
 /// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.
@@ -100,34 +101,19 @@ impl Manifest {
 
     pub fn text(&self) -> String {
         let mut text = format!("{FIRST_LINE}\n");
-        for Base {
-            zxid,
-            taken_ms,
-            file,
-        } in &self.bases
-        {
-            let _ = writeln!(text, "snapshot {zxid:x} {taken_ms} {}", sealed(file));
+        for base in &self.bases {
+            let (zxid, taken_ms) = (base.zxid, base.taken_ms);
+            text += &format!("snapshot {zxid:x} {taken_ms} {}\n", base.file.text());
         }
-        for segment in &self.segments {
-            let Segment {
-                after,
-                last,
-                last_time_ms,
-                last_crc,
-                file,
-            } = segment;
-            let file = sealed(file);
-            let _ = writeln!(
-                text,
-                "log {after:x} {last:x} {last_time_ms} {last_crc:08x} {file}"
-            );
+        for log in &self.segments {
+            let (after, last, ms, crc) = (log.after, log.last, log.last_time_ms, log.last_crc);
+            let file = log.file.text();
+            text += &format!("log {after:x} {last:x} {ms} {crc:08x} {file}\n");
         }
         if self.until_ms > 0 {
-            let _ = writeln!(text, "until {}", self.until_ms);
+            text += &format!("until {}\n", self.until_ms);
         }
-        let seal = hex(&Sha256::digest(text.as_bytes()));
-        let _ = writeln!(text, "end {seal}");
-        text
+        format!("{text}{}\n", last_line(&text))
     }
 
     pub fn files(&self) -> impl Iterator<Item = &SealedFile> {
@@ -199,27 +185,19 @@ impl SealedFile {
     pub fn verify(&self, dir: &Path) -> Result<PathBuf, String> {
         let path = dir.join(&self.name);
         let shown = path.display();
-        match sum(&path) {
-            Err(e) => Err(format!("{shown}: {e}")),
-            Ok((bytes, _)) if bytes != self.bytes => Err(format!(
-                "{shown} has {bytes} bytes instead of {}",
-                self.bytes
-            )),
-            Ok((_, sha256)) if sha256 != self.sha256 => Err(format!(
-                "{shown} is damaged: its checksum does not match the manifest"
-            )),
-            Ok(_) => Ok(path),
+        let (bytes, sha256) = sum(&path).map_err(|e| format!("{shown}: {e}"))?;
+        if bytes != self.bytes {
+            bail!("{shown} has {bytes} bytes instead of {}", self.bytes);
         }
+        if sha256 != self.sha256 {
+            bail!("{shown} is damaged: its checksum does not match the manifest");
+        }
+        Ok(path)
     }
-}
 
-fn sealed(file: &SealedFile) -> String {
-    let SealedFile {
-        name,
-        bytes,
-        sha256,
-    } = file;
-    format!("{bytes} {sha256} {name}")
+    fn text(&self) -> String {
+        format!("{} {} {}", self.bytes, self.sha256, self.name)
+    }
 }
 
 fn sum(path: &Path) -> io::Result<(u64, String)> {
@@ -239,61 +217,47 @@ fn sum(path: &Path) -> io::Result<(u64, String)> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn last_line(body: &str) -> String {
+    format!("end {}", hex(&Sha256::digest(body)))
 }
 
 fn parse(text: &str) -> Result<Manifest, String> {
-    let body_end = text
-        .trim_end_matches('\n')
-        .rfind('\n')
-        .map_or(0, |at| at + 1);
-    let (body, end) = text.split_at(body_end);
+    let last_break = text.trim_end_matches('\n').rfind('\n');
+    let (body, end) = text.split_at(last_break.map_or(0, |at| at + 1));
     if !body.starts_with(&format!("{FIRST_LINE}\n")) {
-        return Err(format!("it does not begin with `{FIRST_LINE}`"));
+        bail!("it does not begin with `{FIRST_LINE}`");
     }
-    let seal = hex(&Sha256::digest(body.as_bytes()));
-    if end.trim_end() != format!("end {seal}") {
-        return Err("the checksum in its last line is wrong".to_owned());
+    if end.trim_end() != last_line(body) {
+        bail!("the checksum in its last line is wrong");
     }
     let mut manifest = Manifest::default();
     for line in body.lines().skip(1) {
-        let fields: Vec<&str> = line.split(' ').collect();
-        let known = match fields[..] {
-            ["snapshot", zxid, taken, bytes, sha256, name] => {
-                base(zxid, taken, bytes, sha256, name).map(|base| manifest.bases.push(base))
-            }
-            ["log", after, last, time, crc, bytes, sha256, name] => {
-                segment([after, last, time, crc], bytes, sha256, name)
-                    .map(|segment| manifest.segments.push(segment))
-            }
-            ["until", ms] => ms.parse().ok().map(|ms| manifest.until_ms = ms),
-            _ => None,
-        };
-        known.ok_or_else(|| format!("this line cannot be read: {line}"))?;
+        add_line(&mut manifest, line).ok_or_else(|| format!("this line cannot be read: {line}"))?;
     }
     Ok(manifest)
 }
 
-fn base(zxid: &str, taken: &str, bytes: &str, sha256: &str, name: &str) -> Option<Base> {
-    Some(Base {
-        zxid: i64::from_str_radix(zxid, 16).ok()?,
-        taken_ms: taken.parse().ok()?,
-        file: file(bytes, sha256, name)?,
-    })
-}
-
-fn segment(numbers: [&str; 4], bytes: &str, sha256: &str, name: &str) -> Option<Segment> {
-    let [after, last, time, crc] = numbers;
-    Some(Segment {
-        after: i64::from_str_radix(after, 16).ok()?,
-        last: i64::from_str_radix(last, 16).ok()?,
-        last_time_ms: time.parse().ok()?,
-        last_crc: u32::from_str_radix(crc, 16).ok()?,
-        file: file(bytes, sha256, name)?,
-    })
+fn add_line(manifest: &mut Manifest, line: &str) -> Option<()> {
+    match Vec::from_iter(line.split(' '))[..] {
+        ["snapshot", zxid, taken, bytes, sha256, name] => manifest.bases.push(Base {
+            zxid: i64::from_str_radix(zxid, 16).ok()?,
+            taken_ms: taken.parse().ok()?,
+            file: file(bytes, sha256, name)?,
+        }),
+        ["log", after, last, time, crc, bytes, sha256, name] => manifest.segments.push(Segment {
+            after: i64::from_str_radix(after, 16).ok()?,
+            last: i64::from_str_radix(last, 16).ok()?,
+            last_time_ms: time.parse().ok()?,
+            last_crc: u32::from_str_radix(crc, 16).ok()?,
+            file: file(bytes, sha256, name)?,
+        }),
+        ["until", ms] => manifest.until_ms = ms.parse().ok()?,
+        _ => return None,
+    }
+    Some(())
 }
 
 fn file(bytes: &str, sha256: &str, name: &str) -> Option<SealedFile> {

@@ -7,14 +7,13 @@
 
 pub(crate) mod command;
 mod local;
-pub mod manifest;
+mod manifest;
 mod remote;
 pub mod restore;
 mod retention;
 mod source;
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -26,14 +25,13 @@ use local::LocalServer;
 use manifest::{Base, Manifest, SealedFile, Segment};
 use proto::additions::identity::EnsembleId;
 use proto::txn::TxnHeader;
-use server::ServerError;
 use source::{Extent, Source};
 use storage::LogHandle;
 use storage::java::{self, LogWriter};
 
-use crate::migrate::replay;
-use crate::progress::Progress;
-use crate::refused;
+use crate::error::{Error, Result, bail, in_file};
+use crate::migrate::{Replay, apply};
+use crate::progress::{Progress, note};
 use crate::staging::Staging;
 use crate::text::count;
 
@@ -81,24 +79,24 @@ impl std::fmt::Display for BackupSummary {
 
 /// Adds the changes since the last run to the backup in `dir`, from the stores of a server on this machine. With
 /// `whole`, also writes a full snapshot.
-pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, ServerError> {
+pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary> {
     let server = LocalServer::open(config)?;
     let mut summary = take_from(&server, dir, whole)?;
     summary.left_out = server.left_out(summary.last)?;
     Ok(summary)
 }
 
-fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSummary, ServerError> {
+fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSummary> {
     check_place(dir)?;
     // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir.join(FILES))
-        .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
+        .map_err(in_file(dir))?;
     let _lock = lock_directory(dir)?;
     let _progress = Progress::new("backing up", 0);
-    let manifest = Manifest::read(dir).map_err(refused)?.unwrap_or_default();
+    let manifest = Manifest::read(dir)?.unwrap_or_default();
     let mut run = Run {
         source,
         dir,
@@ -113,14 +111,13 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
     if let Some(identity) = extent.identity {
         // A standalone server's identity changes without a recovery.
         if extent.is_member && read_identity(dir)?.is_some_and(|earlier| earlier != identity) {
-            let _ = writeln!(
-                io::stderr(),
+            note(
                 "note: the ensemble has been recovered since the last backup. Its history matches, so this backup \
-                 continues"
+                 continues",
             );
         }
         let written = atomic_file::replace(&dir.join(IDENTITY), format!("{identity}\n").as_bytes());
-        written.map_err(|e| refused(format!("{}: {e}", dir.display())))?;
+        written.map_err(in_file(dir))?;
     }
     let mut gap = false;
     if let Some(had) = had {
@@ -163,7 +160,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Returns the snapshot's zxid and node count.
-    fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize), ServerError> {
+    fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize)> {
         // Keep an existing file: if this run replaced it and were then interrupted, the manifest would no longer match.
         let has = |zxid: Zxid| {
             let had = self.manifest.bases.iter().find(|base| base.zxid == zxid.0);
@@ -183,7 +180,7 @@ impl Run<'_> {
 
     /// Stages the committed transactions after `after`, and makes all that is staged part of the backup. Returns false
     /// if the server purged some of the transactions first.
-    fn add_log(&mut self, staging: Staging, after: i64) -> Result<bool, ServerError> {
+    fn add_log(&mut self, staging: Staging, after: i64) -> Result<bool> {
         let extent = self.source.extent()?;
         let is_complete = self.stage_segment(&staging, after, extent.committed)?;
         staging.move_to(self.dir)?;
@@ -194,49 +191,38 @@ impl Run<'_> {
         let before_ms = manifest.until_ms.min(extent.asked_ms);
         manifest.until_ms = before_ms.max(until_ms).max(last_ms);
         let written = manifest.write(self.dir);
-        written.map_err(|e| refused(format!("{}: {e}", self.dir.display())))?;
+        written.map_err(in_file(self.dir))?;
         Ok(is_complete)
     }
 
-    fn stage_segment(
-        &mut self,
-        staging: &Staging,
-        after: i64,
-        end: i64,
-    ) -> Result<bool, ServerError> {
+    fn stage_segment(&mut self, staging: &Staging, after: i64, end: i64) -> Result<bool> {
         // Zxids count transactions only within an epoch.
         let is_one_epoch = Zxid(after).epoch() == Zxid(end).epoch();
-        let total = if is_one_epoch {
-            (end - after).max(0)
-        } else {
-            0
-        };
-        let progress = Progress::new("copying transactions", total as u64);
+        let total = if is_one_epoch { end - after } else { 0 };
+        let progress = Progress::new("copying transactions", total.max(0) as u64);
         let (mut writer, mut allowed) = (None, 0);
         let (mut last, mut last_time_ms, mut last_crc) = (after, 0, 0);
-        let is_complete = self.source.read_log(after, end, &mut |zxid, txn| {
+        let source = self.source;
+        let is_complete = source.read_log(after, end, &mut |zxid, txn| {
             let (_, writer) = match &mut writer {
                 Some(writer) => writer,
-                None => writer.insert((
-                    zxid,
-                    LogWriter::create(staging.dir(), zxid).map_err(refused)?,
-                )),
+                None => writer.insert((zxid, LogWriter::create(staging.dir(), zxid)?)),
             };
             let bytes = txn.len() as u64;
             if bytes > allowed {
                 allowed = bytes.max(LOOK_BYTES);
-                check_space(self.source, self.dir, allowed, "a copy of the log")?;
+                source.check_space(self.dir, allowed, "a copy of the log")?;
             }
             allowed -= bytes;
-            writer.append(txn).map_err(refused)?;
-            let header: TxnHeader = jute::from_slice(txn).map_err(refused)?;
+            writer.append(txn)?;
+            let header: TxnHeader = jute::from_slice(txn)?;
             (last, last_time_ms, last_crc) = (zxid, header.time, crc32fast::hash(txn));
             self.txns += 1;
             progress.add(1);
             Ok(())
         })?;
         if let Some((first, writer)) = writer {
-            writer.finish().map_err(refused)?;
+            writer.finish()?;
             self.manifest.segments.push(Segment {
                 after,
                 last,
@@ -250,7 +236,7 @@ impl Run<'_> {
 }
 
 /// The number of transactions in the log after `zxid`.
-pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64, ServerError> {
+pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64> {
     let (mut reader, mut count) = (log.read_from(zxid + 1), 0);
     while reader.next()?.is_some() {
         count += 1;
@@ -260,16 +246,15 @@ pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64, ServerError
 
 /// Rejects a server's data directory as a target. The server would mistake backup files there for those of a Java
 /// server that ran later, and would refuse to start.
-fn check_place(dir: &Path) -> Result<(), ServerError> {
+fn check_place(dir: &Path) -> Result<()> {
     let stores = dir.join("ferrokeeper");
     if stores.join("state").exists() || stores.join("log").exists() {
-        Err(refused(format!(
+        bail!(
             "{} holds a server's own data: choose another directory for backups (a subdirectory is allowed)",
             dir.display()
-        )))
-    } else {
-        Ok(())
+        );
     }
+    Ok(())
 }
 
 struct BackupLock(File);
@@ -283,14 +268,11 @@ impl Drop for BackupLock {
 
 /// Allows one run at a time, because concurrent runs would write the same file names. The lock is released when the
 /// process exits.
-fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
+fn lock_directory(dir: &Path) -> Result<BackupLock> {
     let path = dir.join("LOCK");
-    let lock = File::create(&path).map_err(|e| refused(format!("{}: {e}", path.display())))?;
+    let lock = File::create(&path).map_err(in_file(&path))?;
     match lock.try_lock() {
-        Err(TryLockError::WouldBlock) => {
-            let dir = dir.display();
-            Err(refused(format!("another backup is writing to {dir}")))
-        }
+        Err(TryLockError::WouldBlock) => bail!("another backup is writing to {}", dir.display()),
         // Some network file systems do not support locks. In that case, continue unlocked.
         _ => Ok(BackupLock(lock)),
     }
@@ -305,39 +287,30 @@ fn check_same_history(
     dir: &Path,
     manifest: &Manifest,
     had: i64,
-) -> Result<(), ServerError> {
-    let other = |why: String| {
-        refused(format!(
-            "{why}: the backup does not match this server's data. Use another directory"
-        ))
-    };
+) -> Result<()> {
+    const OTHER: &str = "the backup does not match this server's data. Use another directory";
     let ends = extent.logged;
     if had > ends {
         let why = format!("the backup ends at zxid 0x{had:x}, this server at 0x{ends:x}");
-        return Err(if extent.is_member {
-            refused(format!(
+        if extent.is_member {
+            bail!(
                 "{why}. Back up again when this server has caught up with its leader; if it was given older data, use \
                  another directory"
-            ))
-        } else {
-            other(why)
-        });
+            );
+        }
+        bail!("{why}: {OTHER}");
     }
     // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
     // instead.
     if had > 0 && had == extent.purged && leads_to_another_tree(source, extent, dir, had)? {
-        return Err(other(format!(
-            "the tree at zxid 0x{had:x} is not the one in the backup"
-        )));
+        bail!("the tree at zxid 0x{had:x} is not the one in the backup: {OTHER}");
     }
     // Only the identity is left to compare. Otherwise the history decides, which may continue under a new identity.
     if had < extent.purged
         && let Some((ours, theirs)) = read_identity(dir)?.zip(extent.identity)
         && ours != theirs
     {
-        return Err(other(format!(
-            "the backup is of ensemble {ours}, and this server belongs to {theirs}"
-        )));
+        bail!("the backup is of ensemble {ours}, and this server belongs to {theirs}: {OTHER}");
     }
     if had <= extent.purged {
         return Ok(());
@@ -352,25 +325,17 @@ fn check_same_history(
         is_same |= zxid == had + 1 && Zxid(had).counter() == 0 && last.is_none();
         Ok(())
     })?;
-    if is_same || !is_readable {
-        Ok(())
-    } else {
-        Err(other(format!(
-            "transaction 0x{had:x} is not the one in the backup"
-        )))
+    if is_readable && !is_same {
+        bail!("transaction 0x{had:x} is not the one in the backup: {OTHER}");
     }
+    Ok(())
 }
 
-fn read_identity(dir: &Path) -> Result<Option<EnsembleId>, ServerError> {
+fn read_identity(dir: &Path) -> Result<Option<EnsembleId>> {
     let path = dir.join(IDENTITY);
-    let failed = |why: String| refused(format!("{}: {why}", path.display()));
-    let content = atomic_file::read(&path).map_err(|e| failed(e.to_string()))?;
-    let parsed = content.map(|content| {
-        String::from_utf8_lossy(&content)
-            .trim()
-            .parse::<EnsembleId>()
-    });
-    parsed.transpose().map_err(|e| failed(e.to_string()))
+    let content = atomic_file::read(&path).map_err(in_file(&path))?;
+    let parsed = content.map(|content| String::from_utf8_lossy(&content).trim().parse());
+    parsed.transpose().map_err(in_file(&path))
 }
 
 /// Whether the backup up to `had`, followed by the server's log, yields a different tree from the server's. Only one
@@ -380,7 +345,7 @@ fn leads_to_another_tree(
     extent: Extent,
     dir: &Path,
     had: i64,
-) -> Result<bool, ServerError> {
+) -> Result<bool> {
     let Some((at, sum)) = source.digest()? else {
         return Ok(false);
     };
@@ -388,49 +353,31 @@ fn leads_to_another_tree(
     let Some(mut tree) = backed_up_tree(extent, dir, had) else {
         return Ok(false);
     };
-    let is_complete = source.read_log(had, at.0, &mut |zxid, txn| replay(&mut tree, zxid, txn))?;
+    let is_complete = source.read_log(had, at.0, &mut |zxid, txn| apply(&mut tree, zxid, txn))?;
     Ok(is_complete && tree.digest_sum() != Some(sum))
 }
 
 /// The tree as of transaction `had`, or `None` if the files in `dir` do not reach that zxid.
 fn backed_up_tree(extent: Extent, dir: &Path, had: i64) -> Option<Tree> {
     let bare = || Tree::bare(extent.extended_types);
-    let mut backup = java::read(dir, dir, extent.limits, bare).ok()?;
-    let (mut tree, mut last) = (backup.snapshot.tree, backup.zxid.0);
-    while last < had {
-        let (zxid, txn) = backup.log.next().ok()??;
-        replay(&mut tree, zxid, &txn).ok()?;
-        last = zxid;
+    let mut replay = Replay::new(java::read(dir, dir, extent.limits, bare).ok()?, None);
+    while replay.last.0 < had {
+        replay.step().ok()??;
     }
-    (last == had).then_some(tree)
-}
-
-/// A backup must not use disk space that the server needs.
-fn check_space(source: &dyn Source, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
-    if source.has_spare_space(dir, bytes) {
-        Ok(())
-    } else {
-        Err(refused(format!(
-            "{} is on the server's disk, which has no space for {what}",
-            dir.display()
-        )))
-    }
+    (replay.last.0 == had).then_some(replay.java.snapshot.tree)
 }
 
 /// The transaction's timestamp, or 0 if the transaction is no longer in the log.
-pub(crate) fn logged_ms(log: &LogHandle, zxid: Zxid) -> Result<i64, ServerError> {
+pub(crate) fn logged_ms(log: &LogHandle, zxid: Zxid) -> Result<i64> {
     match log.read_from(zxid.0).next()? {
-        Some((found, txn)) if found == zxid.0 => {
-            let header: TxnHeader = jute::from_slice(txn).map_err(refused)?;
-            Ok(header.time)
-        }
+        Some((found, txn)) if found == zxid.0 => Ok(jute::from_slice::<TxnHeader>(txn)?.time),
         _ => Ok(0),
     }
 }
 
 /// The manifest entry for a file that this run has written.
-fn seal(staging: &Staging, name: &str) -> Result<SealedFile, ServerError> {
-    SealedFile::of(staging.dir(), format!("{FILES}/{name}")).map_err(refused)
+fn seal(staging: &Staging, name: &str) -> Result<SealedFile> {
+    SealedFile::of(staging.dir(), format!("{FILES}/{name}")).map_err(Error::from)
 }
 
 fn snapshot_name(zxid: Zxid) -> String {
@@ -506,7 +453,7 @@ mod tests {
         let config = server(dir, &txns[..1]);
         let mut tree = Tree::new(config.extended_types_enabled);
         for (zxid, txn) in &txns[..installed] {
-            replay(&mut tree, *zxid, txn).unwrap();
+            apply(&mut tree, *zxid, txn).unwrap();
         }
         let mut store = open(&config);
         let mut install = write_aside(&tree, tree.last_zxid(), &store.places).unwrap();
@@ -829,15 +776,15 @@ mod tests {
     struct Purging<'a>(LocalServer<'a>, i64);
 
     impl Source for Purging<'_> {
-        fn extent(&self) -> Result<Extent, ServerError> {
+        fn extent(&self) -> Result<Extent> {
             self.0.extent()
         }
 
-        fn has_log_after(&self, _: i64) -> Result<bool, ServerError> {
+        fn has_log_after(&self, _: i64) -> Result<bool> {
             Ok(true)
         }
 
-        fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError> {
+        fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
             let end = if after < self.1 {
                 up_to.min(after + 2)
             } else {
@@ -846,20 +793,12 @@ mod tests {
             Ok(self.0.read_log(after, end, each)? && end == up_to)
         }
 
-        fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
+        fn digest(&self) -> Result<Option<(Zxid, u64)>> {
             self.0.digest()
         }
 
-        fn write_snapshot(
-            &self,
-            to: &Path,
-            has: &dyn Fn(Zxid) -> bool,
-        ) -> Result<Snapshot, ServerError> {
+        fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
             self.0.write_snapshot(to, has)
-        }
-
-        fn has_spare_space(&self, _: &Path, _: u64) -> bool {
-            true
         }
     }
 

@@ -14,13 +14,12 @@ use proto::additions::admin::AdminCommand;
 use proto::additions::identity::EnsembleId;
 use proto::txn::TxnHeader;
 use serde::Deserialize;
-use server::ServerError;
 use storage::group::Txns;
 use storage::java;
 use storage::snapshot::Limits;
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
-use crate::Stopped;
+use crate::error::{Error, Result, in_file};
 use crate::progress::Progress;
 use crate::remote::{Address, Remote};
 
@@ -35,35 +34,31 @@ pub(super) struct RemoteServer {
 
 impl RemoteServer {
     /// The first of the given servers that can be backed up. Others may be down, or be Java servers.
-    pub fn connect(remote: &Remote) -> Result<RemoteServer, Stopped> {
+    pub fn connect(remote: &Remote) -> Result<RemoteServer> {
         let mut failures = Vec::new();
         for address in remote.addresses() {
             let _progress = Progress::new(format!("connecting to {address}"), 0);
             let opened = remote.session_at(std::slice::from_ref(&address));
-            let checked = opened.and_then(|client| {
-                let server = RemoteServer { address, client };
-                server.position()?;
-                Ok(server)
-            });
-            match checked {
+            let server = opened.map(|client| RemoteServer { address, client });
+            match server.and_then(|server| server.position().map(|_| server)) {
                 Ok(server) => return Ok(server),
-                Err(stopped) => failures.push(stopped.text),
+                Err(error) => failures.push(error.to_string()),
             }
         }
-        Err(Stopped::failed(failures.join("\n")))
+        Err(Error::failed(failures.join("\n")))
     }
 
-    fn position(&self) -> Result<Position, ServerError> {
+    fn position(&self) -> Result<Position> {
         self.decode(&self.ask(Part::POSITION, 0, 0)?)
     }
 
-    fn ask(&self, part: Part, from: i64, to: i64) -> Result<Vec<u8>, ServerError> {
-        let request = jute::to_vec(&Request { part, from, to }).map_err(refused)?;
+    fn ask(&self, part: Part, from: i64, to: i64) -> Result<Vec<u8>> {
+        let request = jute::to_vec(&Request { part, from, to })?;
         let response = self.client.admin(AdminCommand::BACKUP, &request);
         response.map_err(|error| self.explain(error))
     }
 
-    fn explain(&self, error: AdminError) -> ServerError {
+    fn explain(&self, error: AdminError) -> Error {
         match error {
             AdminError::Code(ErrorCode::UNIMPLEMENTED) => self.failed(
                 "a Java server, or an older Ferrokeeper, cannot send a backup. Name a Ferrokeeper member of the \
@@ -77,31 +72,28 @@ impl RemoteServer {
         }
     }
 
-    fn decode<'a, T: Deserialize<'a>>(&self, response: &'a [u8]) -> Result<T, ServerError> {
+    fn decode<'a, T: Deserialize<'a>>(&self, response: &'a [u8]) -> Result<T> {
         jute::from_slice(response).map_err(|_| self.malformed())
     }
 
-    fn malformed(&self) -> ServerError {
+    fn malformed(&self) -> Error {
         self.failed("the response is malformed")
     }
 
-    fn failed(&self, why: impl std::fmt::Display) -> ServerError {
-        refused(format!("{}: {why}", self.address))
+    fn failed(&self, why: impl std::fmt::Display) -> Error {
+        Error::failed(format!("{}: {why}", self.address))
     }
 
     /// Returns the snapshot's zxid, node count and size.
-    fn await_snapshot(&self) -> Result<(Zxid, usize, u64), ServerError> {
+    fn await_snapshot(&self) -> Result<(Zxid, usize, u64)> {
         let _progress = Progress::new("waiting for the server's snapshot", 0);
         let began = Instant::now();
         while began.elapsed() < SNAPSHOT_WAIT_MAX {
             let response = self.ask(Part::SNAPSHOT, 0, 0)?;
             let chunk: SnapshotChunk<'_> = self.decode(&response)?;
             if !chunk.is_pending {
-                return Ok((
-                    Zxid(chunk.zxid),
-                    chunk.nodes as usize,
-                    chunk.total_bytes as u64,
-                ));
+                let (nodes, bytes) = (chunk.nodes as usize, chunk.total_bytes as u64);
+                return Ok((Zxid(chunk.zxid), nodes, bytes));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -110,8 +102,8 @@ impl RemoteServer {
         ))
     }
 
-    fn download(&self, path: &Path, total_bytes: u64) -> Result<(), ServerError> {
-        let failed = |e: std::io::Error| refused(format!("{}: {e}", path.display()));
+    fn download(&self, path: &Path, total_bytes: u64) -> Result<()> {
+        let failed = &in_file(path);
         let mut file = File::create(path).map_err(failed)?;
         let (progress, mut offset) = (Progress::bytes("copying the snapshot", total_bytes), 0);
         while offset < total_bytes {
@@ -130,7 +122,7 @@ impl RemoteServer {
 }
 
 impl Source for RemoteServer {
-    fn extent(&self) -> Result<Extent, ServerError> {
+    fn extent(&self) -> Result<Extent> {
         // After a sync the member has applied all that was committed before, however far it lagged.
         let asked_ms = wall_ms();
         if let Err(error) = self.client.sync("/") {
@@ -152,11 +144,11 @@ impl Source for RemoteServer {
         })
     }
 
-    fn has_log_after(&self, zxid: i64) -> Result<bool, ServerError> {
+    fn has_log_after(&self, zxid: i64) -> Result<bool> {
         Ok(self.position()?.purged <= zxid)
     }
 
-    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError> {
+    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
         let mut last = after;
         while last < up_to {
             let response = self.ask(Part::LOG, last, up_to)?;
@@ -179,17 +171,13 @@ impl Source for RemoteServer {
         Ok(true)
     }
 
-    fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError> {
+    fn digest(&self) -> Result<Option<(Zxid, u64)>> {
         let position = self.position()?;
         let digest = (Zxid(position.applied), position.digest as u64);
         Ok(position.has_digest.then_some(digest))
     }
 
-    fn write_snapshot(
-        &self,
-        to: &Path,
-        has: &dyn Fn(Zxid) -> bool,
-    ) -> Result<Snapshot, ServerError> {
+    fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
         // This machine's clock may be behind. The time must not precede the snapshot's last transaction.
         let mut taken_ms = wall_ms();
@@ -198,7 +186,7 @@ impl Source for RemoteServer {
             Ok(())
         })?;
         if !has(zxid) {
-            let dir = java::version_dir(to).map_err(refused)?;
+            let dir = java::version_dir(to)?;
             self.download(&dir.join(super::snapshot_name(zxid)), total_bytes)?;
         }
         Ok(Snapshot {
@@ -206,10 +194,5 @@ impl Source for RemoteServer {
             nodes,
             taken_ms,
         })
-    }
-
-    /// The server's directories are unknown here.
-    fn has_spare_space(&self, _dir: &Path, _bytes: u64) -> bool {
-        true
     }
 }

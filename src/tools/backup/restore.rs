@@ -1,31 +1,26 @@
 //! Creates a new server's data from a backup, as of the backup's end, a zxid or a point in time.
 
-use std::fs;
-use std::io::{self, Write};
 use std::ops::RangeInclusive;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::timestamp::iso_date;
 use clap::Args;
 use config::Config;
-use config::SystemProperties;
 use datatree::tree::Tree;
 use proto::txn::TxnHeader;
-use server::ServerError;
-use storage::Importing;
-use storage::StorageError;
-use storage::java::{self, JavaError, LogFiles};
+use storage::java::{self, JavaData, LogFiles};
 use storage::snapshot::Limits;
+use storage::{Importing, StorageError};
 
-use super::manifest::{Base, Manifest, Segment};
-use crate::migrate::{self, Migrated};
+use super::manifest::{Base, Manifest, SealedFile, Segment};
+use crate::arguments::Environment;
+use crate::error::{Error, Result, bail};
+use crate::migrate::{self, FOREIGN_LIMITS, Migrated, Purpose, Replay};
+use crate::output::print_line;
 use crate::progress::Progress;
-use crate::staging::clear;
-use crate::{FIELD_BYTES_MAX, refused};
-use crate::{Stopped, arguments, time};
+use crate::{arguments, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct RestoreArgs {
@@ -46,24 +41,18 @@ pub struct RestoreArgs {
     verify: bool,
 }
 
-pub(crate) fn run(arguments: &RestoreArgs, properties: &SystemProperties) -> Result<(), Stopped> {
+pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<()> {
     let Some(file) = arguments.file.as_ref().filter(|_| !arguments.verify) else {
-        for line in verify(&arguments.from)? {
-            writeln!(io::stdout(), "{line}")?;
-        }
-        return Ok(());
+        return print_line(verify(&arguments.from)?.join("\n"));
     };
-    let (config, _) = Config::load(file, properties)?;
     let target = Target::of(arguments.zxid, arguments.time);
-    let restored = restore(&config, &arguments.from, target).map_err(|error| match error {
-        ServerError::Storage(StorageError::InUse { holder, .. }) => refused(format!(
+    match restore(&environment.load(file)?, &arguments.from, target) {
+        Err(Error::Storage(StorageError::InUse { holder, .. })) => bail!(
             "this server is running ({holder}), and `restore` replaces all data of a stopped one. To bring znodes back \
              into a running ensemble, see `ferrokeeper help recovery restore-a-subtree`"
-        )),
-        error => error,
-    })?;
-    writeln!(io::stdout(), "restored: {restored}")?;
-    Ok(())
+        ),
+        restored => print_line(format!("restored: {}", restored?)),
+    }
 }
 
 /// The point to restore to.
@@ -89,18 +78,15 @@ struct Plan<'a> {
 }
 
 fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
-    let mut bases: Vec<&Base> = manifest.bases.iter().collect();
-    bases.sort_by_key(|base| base.zxid);
-    let fits = |base: &&&Base| match target {
+    let fits = |base: &&Base| match target {
         Target::End => true,
         Target::Zxid(zxid) => base.zxid <= zxid,
         Target::Time(ms) => base.taken_ms <= ms,
     };
     let last = manifest.last_zxid();
-    let base = bases
-        .iter()
-        .rfind(fits)
-        .ok_or_else(|| outside(manifest, target))?;
+    let bases = manifest.bases.iter().filter(fits);
+    let base = bases.max_by_key(|base| base.zxid);
+    let base = base.ok_or_else(|| outside(manifest, target))?;
     let up_to = match target {
         Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
         Target::Zxid(zxid) => zxid,
@@ -123,21 +109,13 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
 
 /// The error message for a target outside the backup, with the range that is available.
 fn outside(manifest: &Manifest, target: Target) -> String {
-    match target {
-        Target::Time(ms) => format!(
-            "{} is not in the backup: it has {}",
-            iso_date(ms),
-            times(manifest)
-        ),
-        Target::Zxid(_) | Target::End => {
-            let first = manifest.bases.iter().map(|base| base.zxid).min();
-            format!(
-                "this zxid is not in the backup: it covers zxids from {} to {}",
-                Zxid(first.unwrap_or(0)),
-                Zxid(manifest.last_zxid())
-            )
-        }
+    if let Target::Time(ms) = target {
+        let (time, times) = (iso_date(ms), times(manifest));
+        return format!("{time} is not in the backup: it has {times}");
     }
+    let first = manifest.bases.iter().map(|base| base.zxid).min();
+    let (first, last) = (Zxid(first.unwrap_or(0)), Zxid(manifest.last_zxid()));
+    format!("this zxid is not in the backup: it covers zxids from {first} to {last}")
 }
 
 /// The time ranges for which the backup has every transaction, in order. A gap means that the server purged its log
@@ -170,11 +148,8 @@ fn times(manifest: &Manifest) -> String {
     let spans = spans(manifest);
     let told = spans.iter().filter(|span| !span.is_empty());
     let told = told.map(|span| {
-        format!(
-            "from {} to {}",
-            iso_date(*span.start()),
-            iso_date(*span.end())
-        )
+        let (start, end) = (iso_date(*span.start()), iso_date(*span.end()));
+        format!("from {start} to {end}")
     });
     let told: Vec<String> = told.collect();
     if !told.is_empty() {
@@ -189,97 +164,73 @@ fn times(manifest: &Manifest) -> String {
 }
 
 /// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
-pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, ServerError> {
+pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated> {
     let manifest = read(dir)?;
-    let Plan { base, segments } = plan(&manifest, target).map_err(refused)?;
+    let plan = plan(&manifest, target)?;
     let _chown_guards = migrate::chown_guards(config);
     let _lock = Importing::lock(&config.data_dir)?;
-    // Link only the required files into a separate directory, because the reader uses every file it finds.
-    let staging = config.data_dir.join("ferrokeeper").join("restoring");
-    let failed = |e: std::io::Error| refused(format!("{}: {e}", staging.display()));
-    clear(&staging)?;
-    fs::create_dir_all(super::files(&staging)).map_err(failed)?;
-    let files = std::iter::once(&base.file).chain(segments.iter().map(|segment| &segment.file));
-    let progress = Progress::new("checking files", 1 + segments.len() as u64);
-    for (done, file) in files.enumerate() {
-        progress.at(done as u64);
-        let path = file.verify(dir).map_err(refused)?;
-        let path = path.canonicalize().map_err(failed)?;
-        std::os::unix::fs::symlink(path, staging.join(&file.name)).map_err(failed)?;
-    }
-    drop(progress);
-    let up_to = match target {
-        Target::End => None,
-        Target::Zxid(zxid) => Some(Zxid(zxid)),
-        Target::Time(ms) => Some(last_by(&staging, Zxid(base.zxid), ms, config)?),
-    };
-    let seen = Some(Zxid(manifest.last_zxid()));
-    let restored = migrate::import_from(config, &staging, &staging, up_to, seen);
-    clear(&staging)?;
-    restored
+    let (limits, bare) = (migrate::limits(config), migrate::bare_tree(config));
+    let purpose = Purpose::Restore(Zxid(manifest.last_zxid()));
+    migrate::install(config, purpose, || plan.open(dir, target, limits, bare))
 }
 
 /// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.
-pub(crate) fn in_memory(dir: &Path, target: Target) -> Result<(Tree, Zxid), ServerError> {
+pub(crate) fn in_memory(dir: &Path, target: Target) -> Result<(Tree, Zxid)> {
     let manifest = read(dir)?;
-    let Plan { base, segments } = plan(&manifest, target).map_err(refused)?;
     let progress = Progress::new("reading the backup", 0);
-    let snapshot = base.file.verify(dir).map_err(refused)?;
-    let logs = segments.iter().map(|segment| segment.file.verify(dir));
-    let logs: Vec<_> = logs.collect::<Result<_, _>>().map_err(refused)?;
-    let log = || LogFiles::of(logs.clone(), base.zxid, FIELD_BYTES_MAX);
-    let up_to = match target {
-        Target::End => Zxid(manifest.last_zxid()),
-        Target::Zxid(zxid) => Zxid(zxid),
-        Target::Time(ms) => last_in(log(), Zxid(base.zxid), ms)?,
-    };
-    let limits = Limits {
-        field_bytes_max: FIELD_BYTES_MAX,
-    };
     let bare = Tree::bare(false).without_digest();
-    let snapshot = java::read_snapshot(&snapshot, Zxid(base.zxid), limits, bare);
-    let mut tree = snapshot.map_err(refused)?.tree;
-    let (mut log, mut last) = (log(), Zxid(base.zxid));
-    while let Some((zxid, txn)) = log.next().map_err(refused)?
-        && Zxid(zxid) <= up_to
-    {
-        migrate::replay(&mut tree, zxid, &txn)?;
-        last = Zxid(zxid);
+    let mut replay = plan(&manifest, target)?.open(dir, target, FOREIGN_LIMITS, bare)?;
+    replay.up_to.get_or_insert(Zxid(manifest.last_zxid()));
+    while replay.step()?.is_some() {
         progress.add(1);
     }
-    if last != up_to {
-        return Err(refused(format!(
-            "there is no transaction {up_to}: the last one before it is {last}"
-        )));
+    replay.check_complete()?;
+    if replay.is_fuzzy() {
+        let (first, exact) = (replay.java.zxid, replay.tree().exact_from());
+        bail!(
+            "the snapshot at zxid {first} is fuzzy: it can only be read as of zxid {exact} or later"
+        );
     }
-    if last < tree.exact_from() {
-        return Err(refused(format!(
-            "the snapshot at zxid {} is fuzzy: it can only be read as of zxid {} or later",
-            Zxid(base.zxid),
-            tree.exact_from()
-        )));
+    Ok((replay.java.snapshot.tree, replay.last))
+}
+
+impl Plan<'_> {
+    /// Verifies the files, and loads the snapshot into `bare`.
+    fn open(&self, dir: &Path, target: Target, limits: Limits, bare: Tree) -> Result<Replay> {
+        let logs = self.segments.iter().map(|segment| &segment.file);
+        let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
+        let zxid = Zxid(self.base.zxid);
+        let log = || LogFiles::of(paths[1..].to_vec(), zxid.0, limits.field_bytes_max);
+        let up_to = match target {
+            Target::End => None,
+            Target::Zxid(zxid) => Some(Zxid(zxid)),
+            Target::Time(ms) => Some(last_by(log(), zxid, ms)?),
+        };
+        let java = JavaData {
+            snapshot: java::read_snapshot(&paths[0], zxid, limits, bare)?,
+            zxid,
+            unreadable: Vec::new(),
+            log: log(),
+            accepted_epoch: None,
+            current_epoch: None,
+        };
+        Ok(Replay::new(java, up_to))
     }
-    Ok((tree, last))
+}
+
+fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>, String> {
+    let progress = Progress::new("checking files", files.len() as u64);
+    let paths = files.iter().map(|file| file.verify(dir));
+    paths.inspect(|_| progress.add(1)).collect()
 }
 
 /// The last transaction with a timestamp up to `ms`. All earlier transactions are included, even with later timestamps,
 /// which come from a clock that was ahead and then corrected.
-fn last_by(files: &Path, base: Zxid, ms: i64, config: &Config) -> Result<Zxid, ServerError> {
-    let limits = Limits {
-        field_bytes_max: config.field_bytes_max(),
-    };
+fn last_by(mut log: LogFiles, base: Zxid, ms: i64) -> Result<Zxid> {
     let _progress = Progress::new("finding the time in the log", 0);
-    match java::all_logs(files, limits) {
-        // The backup has a snapshot but no log.
-        Err(JavaError::Nothing { .. }) => Ok(base),
-        logs => last_in(logs.map_err(refused)?.1, base, ms),
-    }
-}
-
-fn last_in(mut log: LogFiles, base: Zxid, ms: i64) -> Result<Zxid, ServerError> {
     let mut last = base;
-    while let Some((zxid, txn)) = log.next().map_err(refused)? {
-        let header: TxnHeader = jute::from_slice(&txn).map_err(refused)?;
+    while let Some((zxid, txn)) = log.next()? {
+        let header: TxnHeader = jute::from_slice(&txn)?;
         if header.time <= ms {
             last = last.max(Zxid(zxid));
         }
@@ -287,32 +238,22 @@ fn last_in(mut log: LogFiles, base: Zxid, ms: i64) -> Result<Zxid, ServerError> 
     Ok(last)
 }
 
-fn read(dir: &Path) -> Result<Manifest, ServerError> {
+fn read(dir: &Path) -> Result<Manifest> {
     if dir.is_file() {
         let file = dir.display();
-        return Err(refused(format!(
-            "{file} is a file: name a directory that `ferrokeeper backup` has written"
-        )));
+        bail!("{file} is a file: name a directory that `ferrokeeper backup` has written");
     }
-    let found = Manifest::read(dir).map_err(refused)?;
-    found.ok_or_else(|| refused(format!("there is no backup in {}", dir.display())))
+    let found = Manifest::read(dir)?;
+    found.ok_or_else(|| Error::failed(format!("there is no backup in {}", dir.display())))
 }
 
 /// Verifies every file of a backup. Returns lines that describe what can be restored.
-pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
+pub fn verify(dir: &Path) -> Result<Vec<String>> {
     let manifest = read(dir)?;
-    let files = || manifest.files();
-    let progress = Progress::new("checking files", files().count() as u64);
-    let mut bytes = 0;
-    for (done, file) in files().enumerate() {
-        progress.at(done as u64);
-        file.verify(dir).map_err(refused)?;
-        bytes += file.bytes;
-    }
-    drop(progress);
+    let files = verify_files(dir, manifest.files().collect())?.len();
+    let bytes: u64 = manifest.files().map(|file| file.bytes).sum();
     let mut lines = vec![format!(
-        "{} files, {bytes} bytes: all as they were written",
-        files().count()
+        "{files} files, {bytes} bytes: all as they were written"
     )];
     for base in &manifest.bases {
         lines.push(format!(
@@ -329,11 +270,9 @@ pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use config::SystemProperties;
     use proto::OpCode;
     use storage::java::LogWriter;
 
-    use super::super::manifest::SealedFile;
     use super::*;
 
     fn manifest() -> Manifest {
@@ -415,14 +354,13 @@ mod tests {
     #[test]
     fn timestamp_spike_does_not_end_restore_early() {
         let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("zoo.cfg");
-        fs::write(
-            &file,
-            format!("dataDir={}\nclientPort=1\n", dir.path().display()),
-        )
-        .unwrap();
-        let (config, _) = Config::load(&file, &SystemProperties::default()).unwrap();
-        let last_by = |ms| last_by(dir.path(), Zxid(3), ms, &config).unwrap();
+        let files = || {
+            java::files(dir.path())
+                .into_iter()
+                .map(|name| dir.path().join(name))
+        };
+        let last_by =
+            |ms| last_by(LogFiles::of(files().collect(), 3, 1 << 20), Zxid(3), ms).unwrap();
         assert_eq!(last_by(99), Zxid(3), "there is no log");
         let mut log = LogWriter::create(dir.path(), 2).unwrap();
         for (zxid, time) in (2..).zip([10, 20, 30, 9000, 40, 50]) {

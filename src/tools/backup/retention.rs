@@ -7,12 +7,11 @@ use std::fs;
 use std::path::Path;
 
 use base::atomic_file;
-use server::ServerError;
 
 use super::lock_directory;
 use super::manifest::{Base, Manifest};
+use crate::error::{Result, bail, in_file};
 use crate::progress::Progress;
-use crate::refused;
 
 /// More snapshots per period would cost their own space, and save that of the log before the period.
 const SNAPSHOTS_PER_PERIOD: i64 = 2;
@@ -54,10 +53,10 @@ impl Retention {
     }
 
     /// After a crash at any point the manifest lists only files that exist, and the next call finishes the work.
-    pub fn prune(self, dir: &Path) -> Result<Deleted, ServerError> {
+    pub fn prune(self, dir: &Path) -> Result<Deleted> {
         let _lock = lock_directory(dir)?;
         let _progress = Progress::new("deleting old files", 0);
-        let manifest = Manifest::read(dir).map_err(refused)?.unwrap_or_default();
+        let manifest = Manifest::read(dir)?.unwrap_or_default();
         let mut deleted = Deleted::default();
         delete_unlisted(dir, &manifest, &mut deleted)?;
         let Some(oldest) = self.oldest_needed(&manifest) else {
@@ -66,14 +65,12 @@ impl Retention {
         let kept = from_snapshot(&manifest, oldest.zxid);
         if kept != manifest {
             // With older files, the times after a damaged snapshot can still be recovered.
-            oldest.file.verify(dir).map_err(|why| {
-                refused(format!(
-                    "the backup is written, but --keep has deleted nothing: {why}"
-                ))
-            })?;
+            if let Err(why) = oldest.file.verify(dir) {
+                bail!("the backup is written, but --keep has deleted nothing: {why}");
+            }
             atomic_file::replace(&dir.join(PREVIOUS), manifest.text().as_bytes())
                 .and_then(|()| kept.write(dir))
-                .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
+                .map_err(in_file(dir))?;
             delete_unlisted(dir, &kept, &mut deleted)?;
         }
         Ok(deleted)
@@ -90,33 +87,27 @@ fn from_snapshot(manifest: &Manifest, zxid: i64) -> Manifest {
 }
 
 /// Deletes the files that the previous manifest lists and `current` does not, and then the previous manifest.
-fn delete_unlisted(
-    dir: &Path,
-    current: &Manifest,
-    deleted: &mut Deleted,
-) -> Result<(), ServerError> {
+fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Result<()> {
     let previous_path = dir.join(PREVIOUS);
-    let Some(previous) = Manifest::read_file(&previous_path).map_err(refused)? else {
+    let Some(previous) = Manifest::read_file(&previous_path)? else {
         return Ok(());
     };
     let listed: BTreeSet<&str> = current.files().map(|file| &*file.name).collect();
-    for file in previous
-        .files()
-        .filter(|file| !listed.contains(&*file.name))
-    {
+    let files = previous.files();
+    for file in files.filter(|file| !listed.contains(&*file.name)) {
         let path = dir.join(&file.name);
         match fs::remove_file(&path) {
             Ok(()) => {
                 (deleted.files, deleted.bytes) = (deleted.files + 1, deleted.bytes + file.bytes)
             }
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-            Err(e) => return Err(refused(format!("cannot delete {}: {e}", path.display()))),
+            Err(e) => bail!("cannot delete {}: {e}", path.display()),
         }
     }
     fs::File::open(super::files(dir))
         .and_then(|files| files.sync_all())
         .and_then(|()| atomic_file::remove(&previous_path))
-        .map_err(|e| refused(format!("{}: {e}", dir.display())))
+        .map_err(in_file(dir))
 }
 
 #[cfg(test)]

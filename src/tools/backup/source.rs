@@ -4,34 +4,33 @@ use std::path::Path;
 
 use base::ids::Zxid;
 use proto::additions::identity::EnsembleId;
-use server::ServerError;
 use storage::snapshot::Limits;
 
+use crate::error::Result;
+
 /// Receives a transaction and its zxid.
-pub(super) type EachTxn<'a> = &'a mut dyn FnMut(i64, &[u8]) -> Result<(), ServerError>;
+pub(super) type EachTxn<'a> = &'a mut dyn FnMut(i64, &[u8]) -> Result<()>;
 
 pub(super) trait Source {
     /// What the server has now. A remote server moves on between two calls.
-    fn extent(&self) -> Result<Extent, ServerError>;
+    fn extent(&self) -> Result<Extent>;
 
     /// Whether the log has every transaction after `zxid`.
-    fn has_log_after(&self, zxid: i64) -> Result<bool, ServerError>;
+    fn has_log_after(&self, zxid: i64) -> Result<bool>;
 
     /// Passes on the transactions after `after`, up to `up_to`. Returns false if the server purged some of them first.
-    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool, ServerError>;
+    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool>;
 
     /// The digest of the tree at some zxid that the log reaches, if the server has one.
-    fn digest(&self) -> Result<Option<(Zxid, u64)>, ServerError>;
+    fn digest(&self) -> Result<Option<(Zxid, u64)>>;
 
     /// Durably writes `version-2/snapshot.<zxid>` below `to`, unless the backup `has` a snapshot at that zxid.
-    fn write_snapshot(
-        &self,
-        to: &Path,
-        has: &dyn Fn(Zxid) -> bool,
-    ) -> Result<Snapshot, ServerError>;
+    fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot>;
 
-    /// Whether `bytes` can be written to `dir` without using disk space that the server needs.
-    fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool;
+    /// A backup must not use disk space that the server needs. A remote server's directories are unknown.
+    fn check_space(&self, _dir: &Path, _bytes: u64, _what: &str) -> Result<()> {
+        Ok(())
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -7,19 +7,18 @@ use std::time::{Duration, Instant};
 use base::ids::ServerId;
 use base::json::Json;
 use clap::Args;
-use client::reconfig::Change;
-use client::tls::Properties;
-use config::SystemProperties;
 use proto::membership::{HostText, ListenAddress, Membership, Role, ServerLine, server_line};
 
-use super::change::{self, Ensemble, Failure};
+use super::change::{self, Ensemble, Failure, Step};
 use super::new_settings::Template;
 use super::report;
 use super::survey::Member;
+use crate::arguments::Environment;
+use crate::error::{Error, Result, bail};
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 use crate::text::escaped;
-use crate::{Stopped, time};
+use crate::time;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(after_help = "Examples:\n  \
@@ -46,31 +45,25 @@ pub struct AddArgs {
     remote: RemoteArgs,
 }
 
-pub(super) fn run(
-    arguments: &AddArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
-    let remote = &arguments.remote.open(properties, client)?;
+pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> {
+    let remote = &arguments.remote.open(environment)?;
     let id = arguments.id;
     let wanted =
-        Wanted::parse(id, &arguments.address, arguments.client_port).map_err(Stopped::wrong)?;
+        Wanted::parse(id, &arguments.address, arguments.client_port).map_err(Error::wrong)?;
     let progress = Progress::new(format!("adding server {id} as an observer"), 0);
     let mut ensemble = Ensemble::find(remote)?;
     let template = ensemble.retry(|ensemble| Template::fetch(ensemble, id))?;
     let mut membership = ensemble.retry(|ensemble| add_observer(ensemble, &wanted, &template))?;
     drop(progress);
     if membership.is_voter(id) && arguments.observer {
-        return Err(Stopped::failed(format!(
-            "server {id} is a voter already: remove it first"
-        )));
+        bail!("server {id} is a voter already: remove it first");
     }
     if !membership.is_voter(id) {
         // A member that serves has its settings.
         if !ensemble.serves(id) {
             let settings = template.zoo_cfg(id, &membership, remote.digest_credentials());
             let json = Json::object([("id", id.0.into()), ("settings", settings.as_str().into())]);
-            ensemble.print(&settings, &json)?;
+            remote.output.print(&settings, &json)?;
         }
         if !arguments.wait.is_zero() {
             await_catch_up(&mut ensemble, id, arguments.wait)?;
@@ -81,10 +74,8 @@ pub(super) fn run(
     }
     // Comments, so that the whole output is a zoo.cfg.
     let text = if membership.is_voter(id) {
-        format!(
-            "# server {id} is a voter. {}",
-            change::describe_voters(&membership)
-        )
+        let voters = change::describe_voters(&membership);
+        format!("# server {id} is a voter. {voters}")
     } else if arguments.observer {
         format!("# server {id} is an observer.")
     } else {
@@ -92,7 +83,9 @@ pub(super) fn run(
             "# server {id} is an observer. Start it, and run this command without --wait 0 to give it a vote."
         )
     };
-    Ok(ensemble.print(&text, &change::result_json(id, &membership))?)
+    remote
+        .output
+        .print(text, change::result_json(id, &membership))
 }
 
 /// What the operator has said about the new member.
@@ -141,20 +134,14 @@ impl Wanted {
         let like = |of_model: &ListenAddress, port| {
             ListenAddress::new(host.as_deref().filter(|_| !of_model.is_wildcard()), port)
         };
-        if let Some(of_model) = &model.client {
-            line.client = match line.client {
-                Some(given) if !given.is_wildcard() => Some(given),
-                given => Some(like(
-                    of_model,
-                    given.map_or(of_model.port, |given| given.port),
-                )),
-            };
+        if let Some(of_model) = &model.client
+            && line.client.as_ref().is_none_or(ListenAddress::is_wildcard)
+        {
+            let port = line.client.as_ref().unwrap_or(of_model).port;
+            line.client = Some(like(of_model, port));
         }
-        if line.secure_client.is_none() {
-            line.secure_client = model
-                .secure_client
-                .as_ref()
-                .map(|of_model| like(of_model, of_model.port));
+        if let (None, Some(of_model)) = (&line.secure_client, &model.secure_client) {
+            line.secure_client = Some(like(of_model, of_model.port));
         }
         line
     }
@@ -194,15 +181,8 @@ fn add_observer(
         }
     }
     ensemble.check_reconfig_enabled(None)?;
-    let next = ensemble.reconfigure(&client, &current, joining(&line.to_string()))?;
-    next.ok_or_else(|| Failure::Transient(change::NO_NEW_QUORUM.to_owned()))
-}
-
-fn joining(line: &str) -> Change<'_> {
-    Change {
-        joining: Some(line),
-        ..Change::default()
-    }
+    let next = ensemble.reconfigure(&client, &current, Step::Join(&line))?;
+    next.ok_or_else(|| Failure::transient(change::NO_NEW_QUORUM))
 }
 
 /// The leader's own check leaves out loopback and wildcard addresses, as Java's does.
@@ -210,11 +190,8 @@ fn check_addresses_free(current: &Membership, line: &ServerLine) -> Result<(), S
     fn endpoints(line: &ServerLine) -> Vec<(&str, u16)> {
         let mut endpoints = Vec::new();
         for address in &line.addresses {
-            let of_clients = line
-                .client
-                .iter()
-                .chain(&line.secure_client)
-                .map(|client| client.port);
+            let of_clients = line.client.iter().chain(&line.secure_client);
+            let of_clients = of_clients.map(|client| client.port);
             let ports = of_clients.chain([address.quorum_port, address.election_port]);
             endpoints.extend(ports.map(|port| (address.host.as_str(), port)));
         }
@@ -222,25 +199,18 @@ fn check_addresses_free(current: &Membership, line: &ServerLine) -> Result<(), S
     }
     let wanted = endpoints(line);
     for other in current.servers.values() {
-        if let Some((host, port)) = endpoints(other)
-            .into_iter()
-            .find(|taken| wanted.contains(taken))
-        {
-            return Err(format!(
+        if let Some((host, port)) = endpoints(other).iter().find(|taken| wanted.contains(taken)) {
+            bail!(
                 "server {} uses {}:{port}: name other ports, as in HOST:QUORUM_PORT:ELECTION_PORT --client-port PORT",
                 other.id,
                 HostText(host)
-            ));
+            );
         }
     }
     Ok(())
 }
 
-fn await_catch_up(
-    ensemble: &mut Ensemble<'_>,
-    id: ServerId,
-    limit: Duration,
-) -> Result<(), Stopped> {
+fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) -> Result<()> {
     let progress = Progress::new(format!("waiting for server {id} to start"), 0);
     let began = Instant::now();
     let mut was_serving = false;
@@ -262,10 +232,10 @@ fn await_catch_up(
             None => "is not a member".to_owned(),
         };
         if began.elapsed() > limit {
-            return Err(Stopped::failed(format!(
+            bail!(
                 "server {id} {state}\nIt has no vote. Run this command again to go on waiting, or undo it with \
                  `ferrokeeper ensemble remove {id}`"
-            )));
+            );
         }
         progress.set_label(format!("waiting: server {id} {state}"));
     }
@@ -277,17 +247,14 @@ fn has_caught_up(member: &Member) -> bool {
 
 /// The leader counts no observer towards the new quorum. Where the quorum needs the new voter, as the second one or
 /// beside a dead one, the observer is removed first. It then follows without a vote, and counts.
-fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership, Stopped> {
+fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     let _progress = Progress::new(format!("giving server {id} a vote"), 0);
-    let report = ensemble
-        .survey
-        .member(id)
-        .and_then(|member| member.report.as_ref().ok());
+    let report = ensemble.report(id);
     if report.is_some_and(|report| report.is_java && is_unsafe_to_promote(&report.version)) {
-        return Err(Stopped::failed(format!(
+        bail!(
             "server {id} stays an observer, because ZooKeeper before 3.9.4 can lose data when an observer becomes a \
              voter: see `ferrokeeper help migration`"
-        )));
+        );
     }
     let mut removed: Option<ServerLine> = None;
     let membership = ensemble.retry(|ensemble| {
@@ -302,27 +269,19 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership, Stop
             Failure::refused(format!("somebody has removed server {id} meanwhile"))
         })?;
         line.role = Role::Participant;
-        if let Some(next) = ensemble.reconfigure(&client, &current, joining(&line.to_string()))? {
+        if let Some(next) = ensemble.reconfigure(&client, &current, Step::Join(&line))? {
             return Ok(next);
         }
         if listed.is_some() {
             removed = Some(line);
-            let leaving = id.to_string();
-            let change = Change {
-                leaving: Some(&leaving),
-                ..Change::default()
-            };
-            ensemble.reconfigure(&client, &current, change)?;
+            ensemble.reconfigure(&client, &current, Step::Leave(id))?;
         }
-        Err(Failure::Transient(change::NO_NEW_QUORUM.to_owned()))
+        Err(Failure::transient(change::NO_NEW_QUORUM))
     })?;
     // The member reconnects to the leader in its new role. The next change may need its vote.
     ensemble.refresh();
     ensemble.retry(|ensemble| {
-        let report = ensemble
-            .survey
-            .member(id)
-            .and_then(|member| member.report.as_ref().ok());
+        let report = ensemble.report(id);
         if ensemble.serves(id)
             && report.is_some_and(|report| report.role != Some(report::Role::Observer))
         {
@@ -338,9 +297,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership, Stop
 
 /// Whether a Java server of this version has the defects that the handbook's page on migration describes.
 fn is_unsafe_to_promote(version: &str) -> bool {
-    let parts = version.split(|c: char| !c.is_ascii_digit());
-    let numbers: Vec<u32> = parts.filter_map(|part| part.parse().ok()).take(3).collect();
-    numbers[..] < [3, 9, 4][..]
+    super::java_members::numbers(version)[..] < [3, 9, 4][..]
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! What `drain`, `add` and `remove` share. Each step starts from the committed configuration and is repeated after a
 //! passing failure, so a lost response does no harm, and an interrupted command can be run again.
 
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
@@ -10,15 +9,16 @@ use client::Client;
 use client::reconfig::{Change, NO_RIGHT};
 use proto::ErrorCode;
 use proto::additions::hand_over::{ANY_SERVER, HandOverRequest};
-use proto::membership::Membership;
+use proto::membership::{Membership, ServerLine};
 use zab::quorum::Quorum;
 
 use super::enable_reconfig;
-use super::report::{Role, State};
+use super::report::{Report, Role, State};
 use super::survey::{Member, Survey};
+use crate::error::{Error, Result, bail};
+use crate::leader;
 use crate::remote::{Address, Remote};
 use crate::text::escaped;
-use crate::{Stopped, leader};
 
 /// How long a step is repeated. Enough for an election among slow members.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,17 +26,22 @@ pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum Failure {
     /// An election, a lost connection or a concurrent change.
     Transient(String),
-    Final(Stopped),
+    Final(Error),
 }
 
 impl Failure {
     pub(super) fn refused(why: impl AsRef<str>) -> Failure {
-        Failure::Final(Stopped::failed(escaped(why.as_ref())))
+        Failure::Final(Error::failed(escaped(why.as_ref())))
     }
 
-    pub(super) fn transient(stopped: Stopped) -> Failure {
-        Failure::Transient(stopped.text)
+    pub(super) fn transient(why: impl ToString) -> Failure {
+        Failure::Transient(why.to_string())
     }
+}
+
+pub(super) enum Step<'a> {
+    Join(&'a ServerLine),
+    Leave(ServerId),
 }
 
 /// An ensemble that had a leader when the command began.
@@ -46,28 +51,38 @@ pub(super) struct Ensemble<'a> {
 }
 
 impl<'a> Ensemble<'a> {
-    pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>, Stopped> {
+    pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>> {
         let survey = Survey::take(remote);
-        let mut reports = survey
-            .members
-            .iter()
-            .filter_map(|member| member.report.as_ref().ok());
-        let why = if reports.any(|report| report.role == Some(Role::Standalone)) {
-            "the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`"
-                .to_owned()
-        } else if survey.leader().is_none() {
-            format!(
+        let mut reports = survey.members.iter().flat_map(|member| &member.report);
+        if reports.any(|report| report.role == Some(Role::Standalone)) {
+            bail!("the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`");
+        }
+        if survey.leader().is_none() {
+            bail!(
                 "no leader was found, so nothing was changed. {} `ferrokeeper ensemble` shows the members; if a \
                  majority is gone for good, see `ferrokeeper help recovery lost-quorum`",
                 escaped(&survey.verdict().summary)
-            )
-        } else {
-            // Rejected credentials end the command here. Later failures to connect count as transient.
-            let ensemble = Ensemble { remote, survey };
-            remote.session_at(&ensemble.addresses(|_| true))?;
-            return Ok(ensemble);
-        };
-        Err(Stopped::failed(why))
+            );
+        }
+        // Rejected credentials end the command here. Later failures to connect count as transient.
+        let ensemble = Ensemble { remote, survey };
+        remote.session_at(&ensemble.addresses(|_| true))?;
+        Ok(ensemble)
+    }
+
+    /// `None` if the member does not respond.
+    pub(super) fn report(&self, id: ServerId) -> Option<&Report> {
+        self.survey.member(id)?.report.as_ref().ok()
+    }
+
+    /// The members whose report matches. A member that does not respond has no report.
+    pub(super) fn ids(&self, matches: impl Fn(Option<&Report>) -> bool) -> Vec<ServerId> {
+        let ids = self.survey.members.iter().filter_map(|member| member.id);
+        ids.filter(|id| matches(self.report(*id))).collect()
+    }
+
+    pub(super) fn drained(&self) -> Vec<ServerId> {
+        self.ids(|report| report.is_some_and(|report| report.state == State::Drained))
     }
 
     /// Takes a second.
@@ -79,16 +94,16 @@ impl<'a> Ensemble<'a> {
     pub(super) fn retry<T>(
         &mut self,
         mut step: impl FnMut(&Self) -> Result<T, Failure>,
-    ) -> Result<T, Stopped> {
+    ) -> Result<T> {
         let began = Instant::now();
         loop {
             match step(self) {
                 Ok(result) => return Ok(result),
-                Err(Failure::Final(stopped)) => return Err(stopped),
+                Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Transient(why)) if began.elapsed() > STEP_TIMEOUT => {
-                    return Err(Stopped::failed(format!(
+                    bail!(
                         "{why}\ngiving up: check `ferrokeeper ensemble`, and run this command again"
-                    )));
+                    );
                 }
                 Err(Failure::Transient(_)) => self.refresh(),
             }
@@ -113,9 +128,8 @@ impl<'a> Ensemble<'a> {
     /// Serves, keeps up, and is not about to be stopped. Alarms do not count: a member that refuses writes still votes,
     /// and all members may share that alarm.
     pub(super) fn is_available(&self, id: ServerId) -> bool {
-        let is_fit =
-            |member: &Member| member.is_in_quorum() && !member.is_lagging && !is_drained(member);
-        self.survey.member(id).is_some_and(is_fit)
+        let is_fit = |member: &Member| member.is_in_quorum() && !member.is_lagging;
+        self.survey.member(id).is_some_and(is_fit) && !self.drained().contains(&id)
     }
 
     pub(super) fn leader(&self) -> Option<ServerId> {
@@ -147,17 +161,15 @@ impl<'a> Ensemble<'a> {
     /// A session, and the committed configuration. A survey may be older.
     pub(super) fn configuration(&self) -> Result<(Client, Membership), Failure> {
         let client = self.session(|_| true)?;
-        let unread = |_| Failure::Transient("cannot read /zookeeper/config".to_owned());
+        let unread = |_| Failure::transient("cannot read /zookeeper/config");
         client.sync("/").map_err(unread)?;
-        let (text, _) = client
-            .get_config(false)
-            .map_err(|error| match error.code() {
-                ErrorCode::NO_AUTH => {
-                    Failure::refused("these credentials may not read /zookeeper/config: add --auth")
-                }
-                _ => unread(error),
-            })?;
-        Ok((client, parse(&text.unwrap_or_default())?))
+        match client.get_config(false) {
+            Ok((text, _)) => Ok((client, parse(&text.unwrap_or_default())?)),
+            Err(error) if error.code() == ErrorCode::NO_AUTH => Err(Failure::refused(
+                "these credentials may not read /zookeeper/config: add --auth",
+            )),
+            Err(error) => Err(unread(error)),
+        }
     }
 
     /// Moves leadership away from this member, if it leads. Returns the new leader.
@@ -166,14 +178,12 @@ impl<'a> Ensemble<'a> {
         from: ServerId,
         membership: &Membership,
     ) -> Result<Option<i64>, Failure> {
-        let no_leader = || Failure::Transient("the ensemble has no leader".to_owned());
+        let no_leader = || Failure::transient("the ensemble has no leader");
         if self.leader().ok_or_else(no_leader)? != from {
             return Ok(None);
         }
         if self.survey.leader().is_some_and(Member::is_java) {
-            return Err(Failure::Transient(
-                "a Java leader cannot hand over".to_owned(),
-            ));
+            return Err(Failure::transient("a Java leader cannot hand over"));
         }
         // Left to itself, the leader may choose a drained member. A Java voter accepts no named successor.
         let quorum = Quorum::new(membership);
@@ -210,8 +220,14 @@ impl<'a> Ensemble<'a> {
         &self,
         client: &Client,
         current: &Membership,
-        change: Change<'_>,
+        step: Step<'_>,
     ) -> Result<Option<Membership>, Failure> {
+        let mut change = Change::default();
+        let (list, entry) = match step {
+            Step::Join(line) => (&mut change.joining, line.to_string()),
+            Step::Leave(id) => (&mut change.leaving, id.to_string()),
+        };
+        *list = Some(&entry);
         let code = match client.reconfigure(change, current.version) {
             Ok((text, _)) => return parse(&text).map(Some),
             Err(code) => code,
@@ -221,7 +237,7 @@ impl<'a> Ensemble<'a> {
             ErrorCode::RECONFIG_DISABLED => Failure::Final(enable_reconfig::instruct(self)),
             ErrorCode::NO_AUTH => Failure::refused(NO_RIGHT),
             ErrorCode::BAD_VERSION | ErrorCode::RECONFIG_IN_PROGRESS => {
-                Failure::Transient("somebody else is changing the members".to_owned())
+                Failure::transient("somebody else is changing the members")
             }
             ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED | ErrorCode::SESSION_MOVED => {
                 Failure::Transient(format!("the result of the change is unknown ({code})"))
@@ -233,16 +249,6 @@ impl<'a> Ensemble<'a> {
                 Failure::refused(format!("the leader refuses the change: {why}"))
             }
         })
-    }
-
-    /// Prints a result in the chosen format.
-    pub(super) fn print(&self, text: &str, json: &Json) -> io::Result<()> {
-        if self.remote.is_json() {
-            writeln!(io::stdout(), "{json}")
-        } else {
-            text.lines()
-                .try_for_each(|line| writeln!(io::stdout(), "{}", escaped(line)))
-        }
     }
 }
 
@@ -261,10 +267,6 @@ pub(super) fn may_reconfigure(client: &Client) -> Result<bool, Failure> {
     }
 }
 
-pub(super) fn is_drained(member: &Member) -> bool {
-    member.state() == Some(State::Drained)
-}
-
 fn parse(text: &[u8]) -> Result<Membership, Failure> {
     let parsed = String::from_utf8_lossy(text).parse();
     parsed.map_err(|e| Failure::refused(format!("cannot parse /zookeeper/config: {e}")))
@@ -275,9 +277,7 @@ pub(super) fn check_member(membership: &Membership, id: ServerId) -> Result<(), 
         return Ok(());
     }
     let ids = list(membership.servers.keys().copied());
-    Err(format!(
-        "server {id} is not a member: the members are {ids}"
-    ))
+    bail!("server {id} is not a member: the members are {ids}")
 }
 
 /// With groups, a change has to name all members, groups and weights.

@@ -1,7 +1,6 @@
 //! `ferrokeeper ensemble drain`: moves leadership and clients away from a member. `pipeline::drain` is the server's
 //! part.
 
-use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,8 +8,6 @@ use base::ids::ServerId;
 use base::json::Json;
 use clap::Args;
 use client::Client;
-use client::tls::Properties;
-use config::SystemProperties;
 use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
 use proto::additions::drain::{DrainRequest, DrainResponse};
@@ -19,9 +16,11 @@ use zab::quorum::is_quorum;
 
 use super::change::{self, Ensemble, Failure, STEP_TIMEOUT};
 use super::survey::Member;
-use crate::progress::Progress;
+use crate::arguments::Environment;
+use crate::error::{Result, bail};
+use crate::progress::{Progress, note};
 use crate::remote::RemoteArgs;
-use crate::{Stopped, time};
+use crate::time;
 
 const ROUND: Duration = Duration::from_millis(200);
 /// Java's client waits for up to two seconds before it tries the same address again, and needs two attempts.
@@ -47,35 +46,31 @@ pub struct DrainArgs {
     remote: RemoteArgs,
 }
 
-pub(super) fn run(
-    arguments: &DrainArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
-    let remote = &arguments.remote.open(properties, client)?;
+pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()> {
+    let remote = &arguments.remote.open(environment)?;
     let id = arguments.id;
     let progress = Progress::new(format!("draining server {id}"), 0);
     let mut ensemble = Ensemble::find(remote)?;
     let (_, membership) = ensemble.retry(Ensemble::configuration)?;
-    change::check_member(&membership, id).map_err(Stopped::failed)?;
+    change::check_member(&membership, id)?;
     if ensemble.survey.member(id).is_some_and(Member::is_java) {
-        return Err(Stopped::failed(format!(
+        bail!(
             "server {id} is a Java server, which cannot be drained: stop it while `ferrokeeper ensemble` says HEALTHY"
-        )));
+        );
     }
     if !ensemble.serves(id) {
-        return Err(Stopped::failed(format!(
-            "server {id} does not serve clients: `ferrokeeper ensemble` shows why"
-        )));
+        bail!("server {id} does not serve clients: `ferrokeeper ensemble` shows why");
     }
     if arguments.undo {
         ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
         drop(progress);
         let json = Json::object([("id", id.0.into()), ("drained", false.into())]);
-        return Ok(ensemble.print(&format!("server {id} accepts clients again"), &json)?);
+        return remote
+            .output
+            .print(format!("server {id} accepts clients again"), json);
     }
     ensemble.measure_lag();
-    check_spare(&membership, id, &|id| ensemble.is_available(id)).map_err(Stopped::failed)?;
+    check_spare(&membership, id, &|id| ensemble.is_available(id))?;
     let leader = ensemble.retry(|ensemble| ensemble.move_leadership(id, &membership))?;
     claim(&mut ensemble, id, &membership)?;
     let mut shedding = Shedding {
@@ -91,26 +86,13 @@ pub(super) fn run(
 
 /// Marks the member as drained, and only then checks the quorum again. So of two concurrent drains at least one sees
 /// the other, and withdraws before it has closed a connection.
-fn claim(
-    ensemble: &mut Ensemble<'_>,
-    id: ServerId,
-    membership: &Membership,
-) -> Result<(), Stopped> {
-    let drained = |ensemble: &Ensemble<'_>| -> Vec<ServerId> {
-        let members = ensemble
-            .survey
-            .members
-            .iter()
-            .filter(|member| change::is_drained(member));
-        members.filter_map(|member| member.id).collect()
-    };
-    let before = drained(ensemble);
+fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> Result<()> {
+    let before = ensemble.drained();
     ensemble.retry(|ensemble| ask(&session(ensemble, id)?, true, 0))?;
     ensemble.refresh();
     let checked = ensemble.retry(|ensemble| {
-        let has_rival = drained(ensemble)
-            .iter()
-            .any(|other| *other != id && !before.contains(other));
+        let is_rival = |other: &ServerId| *other != id && !before.contains(other);
+        let has_rival = ensemble.drained().iter().any(is_rival);
         check_spare(membership, id, &|id| ensemble.is_available(id)).map_err(|why| {
             // Otherwise the members may still be joining a new leader.
             if has_rival {
@@ -201,15 +183,10 @@ impl Shedding {
     }
 
     fn close(&mut self, client: &Client, close_max: i32) -> Result<(), Failure> {
-        let response = ask(client, true, close_max)?;
-        self.counts = DrainResponse {
-            closed: self.counts.closed.saturating_add(response.closed),
-            closed_local: self
-                .counts
-                .closed_local
-                .saturating_add(response.closed_local),
-            ..response
-        };
+        let mut counts = ask(client, true, close_max)?;
+        counts.closed = counts.closed.saturating_add(self.counts.closed);
+        counts.closed_local = counts.closed_local.saturating_add(self.counts.closed_local);
+        self.counts = counts;
         Ok(())
     }
 }
@@ -229,13 +206,8 @@ fn report(
     id: ServerId,
     leader: Option<i64>,
     counts: DrainResponse,
-) -> Result<(), Stopped> {
-    let DrainResponse {
-        closed,
-        closed_local,
-        returned,
-        ..
-    } = counts;
+) -> Result<()> {
+    let (closed, closed_local, returned) = (counts.closed, counts.closed_local, counts.returned);
     let mut text = leader.map_or_else(String::new, |leader| {
         format!("server {leader} is the leader\n")
     });
@@ -253,19 +225,17 @@ fn report(
         ("local_sessions", closed_local.into()),
         ("returned", returned.into()),
     ]);
-    ensemble.print(&text, &json)?;
+    ensemble.remote.output.print(&text, &json)?;
     if closed_local > 0 {
-        writeln!(
-            io::stderr(),
+        note(format!(
             "warning: {closed_local} of the clients had a local session, which no other member can resume"
-        )?;
+        ));
     }
     if returned > 0 {
-        writeln!(
-            io::stderr(),
+        note(format!(
             "warning: {returned} of the clients found no other server, and were let back in. Their sessions expire if \
              server {id} stays down for longer than their timeout. `ferrokeeper top` shows who they are"
-        )?;
+        ));
     }
     Ok(())
 }

@@ -1,62 +1,44 @@
 //! Tells the operator how to turn reconfiguration on with one rolling restart, including a super user.
 
-use std::fs::File;
-use std::io::{self, Read};
-
 use base::ids::ServerId;
 use base::json::Json;
 use datatree::auth::digest::{self, Algorithm};
 
 use super::change::{Ensemble, list, may_reconfigure};
-use super::survey::Member;
-use crate::Stopped;
+use crate::digest::random_password;
+use crate::error::{Error, Result};
 
 pub(super) const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
 
 /// The command's error, with the steps. They do not go to stdout, which may be the new member's zoo.cfg.
-pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Stopped {
+pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Error {
     // Java members may not tell the setting.
-    let is_enabled = |member: &Member| {
-        member
-            .report
-            .as_ref()
-            .is_ok_and(|report| report.reconfig_enabled == Some(true))
-    };
-    let members = ensemble
-        .survey
-        .members
-        .iter()
-        .filter(|member| !is_enabled(member));
-    let mut order: Vec<ServerId> = members.filter_map(|member| member.id).collect();
+    let mut order =
+        ensemble.ids(|report| report.is_none_or(|report| report.reconfig_enabled != Some(true)));
     order.sort_by_key(|id| Some(*id) == ensemble.leader());
     let steps =
         steps(ensemble, &order).unwrap_or_else(|error| format!("cannot show the steps: {error}"));
-    Stopped::failed(format!(
+    Error::failed(format!(
         "nothing was changed, because reconfiguration is off, or not known to be on, at these members: {}\n{steps}",
         list(order.into_iter())
     ))
 }
 
 /// With `--output json` the steps are data, and are printed here.
-fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> io::Result<String> {
+fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
     let mut settings = "reconfigEnabled=true\nstandaloneEnabled=false\n".to_owned();
     let mut notes = String::new();
     let mut new_credentials = None;
     let session = ensemble.session(|member| !member.is_java());
-    if !session
-        .and_then(|client| may_reconfigure(&client))
-        .unwrap_or(false)
-    {
+    if !matches!(session.and_then(|at| may_reconfigure(&at)), Ok(true)) {
         let credentials = match ensemble.remote.digest_credentials().next() {
             Some(given) => given,
             None => new_credentials
                 .insert(format!("super:{}", random_password()?))
                 .as_str(),
         };
-        settings += &format!(
-            "{SUPER_DIGEST}={}\n",
-            digest::id_of(Algorithm::Sha1, credentials)
-        );
+        let digest = digest::id_of(Algorithm::Sha1, credentials);
+        settings += &format!("{SUPER_DIGEST}={digest}\n");
         notes += &match &new_credentials {
             Some(new) => format!(
                 "# The digest is that of a new password. Store the password safely, and give it to the tools:\n\
@@ -76,7 +58,7 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> io::Result<String> {
          # 3. Run this command again.",
         list(order.iter().copied())
     );
-    if !ensemble.remote.is_json() {
+    if !ensemble.remote.output.is_json() {
         return Ok(text);
     }
     let order: Vec<Json> = order.iter().map(|id| id.0.into()).collect();
@@ -89,12 +71,6 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> io::Result<String> {
         ),
         ("restart_order", order.into()),
     ]);
-    ensemble.print(&text, &json)?;
+    ensemble.remote.output.print(&text, &json)?;
     Ok("the settings and the order of restarts are on standard output".to_owned())
-}
-
-fn random_password() -> io::Result<String> {
-    let mut bytes = [0; 16];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
 }

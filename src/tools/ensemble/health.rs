@@ -10,16 +10,16 @@ use base::json::{Json, Object};
 use super::report::{Report, State};
 use super::survey::{Member, Survey};
 use super::verdict::{Health, Verdict};
+use crate::error::{Error, FAILED, Result};
 use crate::progress::Progress;
 use crate::remote::{Address, Remote};
 use crate::text::{self, Table};
-use crate::{FAILED, Stopped};
 
 const UNAVAILABLE: u8 = 3;
 /// A member that has lost its quorum says so after this long.
 const LOSS_DETECTION: Duration = Duration::from_secs(3);
 
-pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped> {
+pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<()> {
     let began = Instant::now();
     let progress = wait.map(|_| Progress::new("waiting until the ensemble is healthy", 0));
     let mut earlier = Survey::take(remote);
@@ -37,7 +37,7 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped
     };
     drop(progress);
     let verdict = survey.verdict();
-    let output = if remote.is_json() {
+    let output = if remote.output.is_json() {
         format!("{}\n", as_json(&survey, &verdict))
     } else {
         as_text(&survey, &verdict)
@@ -53,7 +53,7 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<(), Stopped
         Health::Unavailable => UNAVAILABLE,
     };
     let text = timed_out.map(|limit| format!("gave up after {limit:?}: {}", obstacle(&survey)));
-    Err(Stopped {
+    Err(Error::Exit {
         text: text::escaped(&text.unwrap_or_default()),
         exit_code,
     })

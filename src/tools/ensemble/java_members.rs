@@ -8,7 +8,7 @@ use crate::remote::Remote;
 /// Returns warnings, if Java members respond. Java tells its version but neither of the two settings, so this member's
 /// configuration stands for theirs.
 pub fn check(config: &Config) -> Vec<String> {
-    let survey = Remote::of_config(config).map(|remote| Survey::take(&remote));
+    let survey = Remote::of_file(config, None).map(|remote| Survey::take(&remote));
     let mut members = survey.unwrap_or_default().members;
     members.retain(|member| member.is_java());
     let mut warnings = Vec::new();
@@ -42,13 +42,15 @@ pub fn check(config: &Config) -> Vec<String> {
     warnings
 }
 
+/// `[3, 9, 4]` for `3.9.4-c26634f`.
+pub(super) fn numbers(version: &str) -> Vec<u32> {
+    let parts = version.split(|c: char| !c.is_ascii_digit());
+    parts.filter_map(|part| part.parse().ok()).take(3).collect()
+}
+
 fn is_too_old(version: &str) -> bool {
-    let numbers: Vec<u32> = version
-        .split('.')
-        .map_while(|number| number.parse().ok())
-        .collect();
     matches!(
-        numbers[..],
+        numbers(version)[..],
         [3, 0..=7, ..] | [3, 8, 0..=4, ..] | [3, 9, 0..=2, ..]
     )
 }

@@ -9,20 +9,20 @@ mod health;
 pub mod java_members;
 mod new_settings;
 mod remove;
-pub mod report;
-pub mod survey;
-pub mod verdict;
+pub(crate) mod report;
+pub(crate) mod survey;
+mod verdict;
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::tls::Properties;
-use config::SystemProperties;
 
+use crate::arguments::Environment;
+use crate::error::Result;
 use crate::leader::{self, LeaderArgs};
 use crate::recover::{self, RecoverArgs};
 use crate::remote::RemoteArgs;
-use crate::{Stopped, time};
+use crate::time;
 
 const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
@@ -64,19 +64,15 @@ pub enum EnsembleTool {
     Recover(RecoverArgs),
 }
 
-pub(crate) fn run(
-    arguments: &EnsembleArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
+pub(crate) fn run(arguments: &EnsembleArgs, environment: &Environment) -> Result<()> {
     let Some(tool) = &arguments.tool else {
-        return health::run(&arguments.remote.open(properties, client)?, arguments.wait);
+        return health::run(&arguments.remote.open(environment)?, arguments.wait);
     };
     match tool {
-        EnsembleTool::Drain(arguments) => drain::run(arguments, properties, client),
-        EnsembleTool::Add(arguments) => add::run(arguments, properties, client),
-        EnsembleTool::Remove(arguments) => remove::run(arguments, properties, client),
-        EnsembleTool::Leader(arguments) => leader::run(arguments, properties, client),
-        EnsembleTool::Recover(arguments) => recover::run(arguments, properties),
+        EnsembleTool::Drain(arguments) => drain::run(arguments, environment),
+        EnsembleTool::Add(arguments) => add::run(arguments, environment),
+        EnsembleTool::Remove(arguments) => remove::run(arguments, environment),
+        EnsembleTool::Leader(arguments) => leader::run(arguments, environment),
+        EnsembleTool::Recover(arguments) => recover::run(arguments, environment),
     }
 }

@@ -50,8 +50,7 @@ impl Template {
             members.filter_map(|member| Some((member, membership.servers.get(&member.id?)?)));
         let best = listed
             .min_by_key(|(member, line)| (line.id == new, member.is_java(), !member.is_voter));
-        let (member, line) =
-            best.ok_or_else(|| Failure::Transient("no member serves".to_owned()))?;
+        let (member, line) = best.ok_or_else(|| Failure::transient("no member serves"))?;
         let mut text = Vec::new();
         if !member.is_java() {
             let client = ensemble.session(|other| other.id == member.id)?;
@@ -77,15 +76,10 @@ impl Template {
             let listen =
                 |key: &str, port| ListenAddress::new(settings.get(key).map(String::as_str), port);
             let port = |key: &str| settings.get(key)?.parse().ok();
-            match (port("clientPort"), port("secureClientPort")) {
-                (None, Some(secure)) => {
-                    model.secure_client = Some(listen("secureClientPortAddress", secure))
-                }
-                (plain, _) => {
-                    model.client = plain
-                        .or(reached_at)
-                        .map(|port| listen("clientPortAddress", port))
-                }
+            if let (None, Some(secure)) = (port("clientPort"), port("secureClientPort")) {
+                model.secure_client = Some(listen("secureClientPortAddress", secure));
+            } else if let Some(plain) = port("clientPort").or(reached_at) {
+                model.client = Some(listen("clientPortAddress", plain));
             }
         }
         settings.retain(|key, _| !is_membership_key(key) && !OWN_KEYS.contains(&key.as_str()));
@@ -113,17 +107,12 @@ impl Template {
                 "# Add all settings of server {from}, except for the server lines, clientPort and dynamicConfigFile.\n\
                  reconfigEnabled=true\n"
             );
-            text.extend(
-                super_digest
-                    .iter()
-                    .map(|digest| format!("{SUPER_DIGEST}={digest}\n")),
-            );
+            if let Some(digest) = &super_digest {
+                text += &format!("{SUPER_DIGEST}={digest}\n");
+            }
         }
-        let new_host = membership
-            .servers
-            .get(&id)
-            .and_then(|line| line.addresses.first());
-        let new_host = new_host.map(|address| &address.host);
+        let new_line = membership.servers.get(&id);
+        let new_host = new_line.and_then(|line| Some(&line.addresses.first()?.host));
         for (key, value) in &self.settings {
             let known = if value == HIDDEN {
                 super_digest
@@ -152,13 +141,9 @@ impl Template {
     }
 
     fn algorithm(&self) -> Option<Algorithm> {
-        let setting = self
-            .settings
-            .iter()
-            .find(|(key, _)| key.ends_with(".digestAlg"));
-        setting.map_or(Some(Algorithm::Sha1), |(_, name)| {
-            Algorithm::from_name(name)
-        })
+        let mut settings = self.settings.iter();
+        let setting = settings.find(|(key, _)| key.ends_with(".digestAlg"));
+        Algorithm::from_name(setting.map_or("SHA1", |(_, name)| name))
     }
 }
 

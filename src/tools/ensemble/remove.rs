@@ -4,15 +4,13 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use clap::Args;
-use client::reconfig::Change;
-use client::tls::Properties;
-use config::SystemProperties;
 use proto::membership::Membership;
 use zab::quorum::is_quorum;
 
-use super::change::{self, Ensemble, Failure};
+use super::change::{self, Ensemble, Failure, Step};
 use super::survey::Member;
-use crate::Stopped;
+use crate::arguments::Environment;
+use crate::error::{Result, bail};
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 
@@ -33,20 +31,13 @@ pub struct RemoveArgs {
     remote: RemoteArgs,
 }
 
-pub(super) fn run(
-    arguments: &RemoveArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
-    let remote = &arguments.remote.open(properties, client)?;
+pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<()> {
+    let remote = &arguments.remote.open(environment)?;
     let id = arguments.id;
     let progress = Progress::new(format!("removing server {id}"), 0);
     let mut ensemble = Ensemble::find(remote)?;
     ensemble.measure_lag();
-    let was_running = ensemble
-        .survey
-        .member(id)
-        .is_some_and(|member| member.report.is_ok());
+    let was_running = ensemble.report(id).is_some();
     let began = Instant::now();
     let mut was_sent = false;
     let membership = ensemble.retry(|ensemble| {
@@ -68,13 +59,8 @@ pub(super) fn run(
             Err(failure) => return Err(failure),
             Ok(_) => {}
         }
-        let leaving = id.to_string();
-        let change = Change {
-            leaving: Some(&leaving),
-            ..Change::default()
-        };
-        let next = ensemble.reconfigure(&client, &current, change)?;
-        next.ok_or_else(|| Failure::Transient(change::NO_NEW_QUORUM.to_owned()))
+        let next = ensemble.reconfigure(&client, &current, Step::Leave(id))?;
+        next.ok_or_else(|| Failure::transient(change::NO_NEW_QUORUM))
     })?;
     drop(progress);
     let advice = if was_running {
@@ -82,11 +68,11 @@ pub(super) fn run(
     } else {
         "do not start it again"
     };
-    let text = format!(
-        "server {id} is removed: {advice}. {}",
-        change::describe_voters(&membership)
-    );
-    Ok(ensemble.print(&text, &change::result_json(id, &membership))?)
+    let voters = change::describe_voters(&membership);
+    let text = format!("server {id} is removed: {advice}. {voters}");
+    remote
+        .output
+        .print(text, change::result_json(id, &membership))
 }
 
 fn check(
@@ -100,17 +86,15 @@ fn check(
     next.servers.remove(&id);
     let voters = || next.voters().map(|voter| voter.id);
     if voters().next().is_none() {
-        return Err(format!(
-            "server {id} is the only voter: add another one first"
-        ));
+        bail!("server {id} is the only voter: add another one first");
     }
     if !is_quorum(&next, is_available) {
-        return Err(format!(
+        bail!(
             "removing server {id} would leave no quorum: of the remaining voters ({}), these are down, lagging or \
              drained: {}. Bring them back, or remove them first",
             change::list(voters()),
             change::list(voters().filter(|id| !is_available(*id))),
-        ));
+        );
     }
     Ok(())
 }

@@ -11,7 +11,7 @@
 //! migration, a stop exports nothing. A server that was never migrated has no `version-2`.
 
 use std::fs::{File, TryLockError};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use base::atomic_file;
@@ -21,16 +21,17 @@ use datatree::tree::Tree;
 use server::{Phase, ServerError};
 use storage::java::{self, ImportedFiles, Origin, VERSION_DIR, guard};
 use storage::quarantine::{self, Reason};
-use storage::snapshot::Limits;
 use storage::view::View;
 use storage::{Importing, Locks};
 
 use super::{
-    Migrated, check_java_has_stopped, chown_guards, first_exact_tree, import, stage, storage_config,
+    Migrated, check_java_has_stopped, chown_guards, dirs, first_exact_tree, import, stage,
+    storage_config,
 };
 use crate::chown::ChownGuard;
+use crate::error::{Error, Result, bail, in_file};
+use crate::salvage;
 use crate::staging::ACCEPTED_EPOCH;
-use crate::{refused, salvage};
 
 /// Empty files in dataDir.
 const BEGUN: &str = "ferrokeeper/migration-begun";
@@ -74,6 +75,18 @@ pub fn on_phase(
     }
 }
 
+/// The server's exit code depends on the kind of the error.
+impl From<Error> for ServerError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Storage(error) => Self::Storage(error),
+            Error::Config(why) => Self::Config(why),
+            Error::Io(error) => Self::Start(error),
+            error => Self::Refused(error.to_string()),
+        }
+    }
+}
+
 /// `zkServer.sh restart` does not wait for the old process, which holds a lock on `version-2` while it stops.
 fn wait_for_previous_stop(config: &Config) {
     if let Ok(dir) = File::open(config.data_dir.join(VERSION_DIR))
@@ -86,12 +99,12 @@ fn wait_for_previous_stop(config: &Config) {
     }
 }
 
-fn import_if_needed(config: &Config) -> Result<(), ServerError> {
+fn import_if_needed(config: &Config) -> Result<()> {
     let (storage, data_dir) = (storage_config(config), &config.data_dir);
     let has_stores = storage::is_any_there(&storage);
     if !has_stores && guard::exists(data_dir) {
         let dir = data_dir.join(VERSION_DIR);
-        return Err(refused(java::JavaError::Guarded { dir }));
+        return Err(Error::failed(java::JavaError::Guarded { dir }));
     }
     if !has_java_files(config) {
         if has_stores {
@@ -116,7 +129,7 @@ fn import_if_needed(config: &Config) -> Result<(), ServerError> {
 }
 
 /// Moves the stores into the quarantine if Java has continued their history.
-pub(super) fn prepare_import(config: &Config) -> Result<(), ServerError> {
+pub(super) fn prepare_import(config: &Config) -> Result<()> {
     let storage = storage_config(config);
     if has_java_continued(config)? && Importing::check_ended(&config.data_dir).is_ok() {
         let _locks = Locks::take(&storage)?;
@@ -125,12 +138,13 @@ pub(super) fn prepare_import(config: &Config) -> Result<(), ServerError> {
             Ok(view) => view.log.last_zxid(),
             Err(_) => 0,
         };
-        if last_zxid_of_java(config).map_err(refused)? < committed {
+        if last_zxid_of_java(config)? < committed {
             // Java has started empty, or from an old copy.
             storage::check_no_newer_java_data(&storage)?;
         }
         let why = "a Java server has continued from this data";
-        let copy = quarantine::move_stores(&storage, Reason::Exported, why).map_err(refused)?;
+        let copy =
+            quarantine::move_stores(&storage, Reason::Exported, why).map_err(Error::failed)?;
         tracing::info!(
             "the previous data stays in {} until you delete it",
             copy.display()
@@ -144,10 +158,9 @@ pub(super) fn prepare_import(config: &Config) -> Result<(), ServerError> {
 
 /// Reads all of Java's data, so that unusable files do not displace the stores.
 fn last_zxid_of_java(config: &Config) -> Result<i64, java::JavaError> {
-    let field_bytes_max = config.field_bytes_max();
     let bare = || Tree::bare(config.extended_types_enabled).without_digest();
     let [data_dir, log_dir] = dirs(config);
-    let mut java = java::read(data_dir, log_dir, Limits { field_bytes_max }, bare)?;
+    let mut java = java::read(data_dir, log_dir, super::limits(config), bare)?;
     let mut last = java.zxid.0;
     while let Some((zxid, _)) = java.log.next()? {
         last = zxid;
@@ -156,12 +169,12 @@ fn last_zxid_of_java(config: &Config) -> Result<i64, java::JavaError> {
 }
 
 /// Fails if `version-2` has the same data as the damaged stores, which a salvage would replace with less.
-pub(crate) fn check_no_intact_copy(config: &Config) -> Result<(), ServerError> {
+pub(crate) fn check_no_intact_copy(config: &Config) -> Result<()> {
     if ImportedFiles::read(&config.data_dir)?.origin.is_some() && has_java_files(config) {
-        return Err(refused(
+        bail!(
             "the data is damaged, but version-2 has a copy. To use that copy, move the directory `ferrokeeper` out of \
-             dataDir and dataLogDir, and start the server. To read the damaged data instead, move version-2 away",
-        ));
+             dataDir and dataLogDir, and start the server. To read the damaged data instead, move version-2 away"
+        );
     }
     Ok(())
 }
@@ -175,7 +188,7 @@ fn mark_begun(config: &Config) -> std::io::Result<()> {
 }
 
 /// Whether Java has written to files that had all of this server's data.
-fn has_java_continued(config: &Config) -> Result<bool, ServerError> {
+fn has_java_continued(config: &Config) -> Result<bool> {
     let known = ImportedFiles::read(&config.data_dir)?;
     Ok(known.origin.is_some() && known.is_outdated(dirs(config)).is_some())
 }
@@ -190,7 +203,7 @@ fn warn_if_deleted(config: &Config) {
 }
 
 /// Java's own files are kept. An export is deleted, unless the stores are damaged.
-fn take_over(config: &Config, is_damaged: bool) -> Result<(), ServerError> {
+fn take_over(config: &Config, is_damaged: bool) -> Result<()> {
     // Loading may have taken long.
     storage::check_no_newer_java_data(&storage_config(config))?;
     let is_export = ImportedFiles::read(&config.data_dir)?.origin == Some(Origin::Export);
@@ -198,12 +211,12 @@ fn take_over(config: &Config, is_damaged: bool) -> Result<(), ServerError> {
     replace_files(config, !is_export || is_damaged)
 }
 
-fn replace_files(config: &Config, keeps_files: bool) -> Result<(), ServerError> {
+fn replace_files(config: &Config, keeps_files: bool) -> Result<()> {
     let keep_in = keeps_files.then(|| format!("{VERSION_DIR}.until-{}", wall_ms() / 1000));
     if let Some(name) = keep_in.as_ref().filter(|_| has_java_files(config)) {
         tracing::info!("moving Java's files to {name}, where they stay until you delete them");
     }
-    guard::replace_files(dirs(config), keep_in.as_deref()).map_err(refused)?;
+    guard::replace_files(dirs(config), keep_in.as_deref())?;
     Ok(ImportedFiles::forget(&config.data_dir)?)
 }
 
@@ -219,11 +232,11 @@ fn explain(config: &Config) {
     }
 }
 
-fn export_at_stop(config: &Config, tree: &Tree) -> Result<(), ServerError> {
+fn export_at_stop(config: &Config, tree: &Tree) -> Result<()> {
     let began = Instant::now();
     tracing::info!("exporting {} nodes for Java", tree.node_count());
     warn_if_deleted(config);
-    guard::create(&config.data_dir).map_err(refused)?;
+    guard::create(&config.data_dir)?;
     let view = View::open(&storage_config(config))?;
     let zxid = tree.last_zxid();
     // A member that is being synchronised has no tree in memory, or a fuzzy one.
@@ -240,21 +253,21 @@ fn export_at_stop(config: &Config, tree: &Tree) -> Result<(), ServerError> {
 }
 
 /// Does for a stopped server what a clean stop does during a migration.
-pub fn export_in_place(config: &Config) -> Result<Migrated, ServerError> {
+pub fn export_in_place(config: &Config) -> Result<Migrated> {
     let _chown_guards = (chown_guards(config), java_chown_guards(config));
     let (view, _locks) = salvage::open_stopped(config)?;
     check_java_has_stopped(config)?;
     if view.salvaged.is_some() {
-        return Err(refused(
-            "the data is damaged: run `ferrokeeper salvage` first, or export to another directory",
-        ));
+        bail!(
+            "the data is damaged: run `ferrokeeper salvage` first, or export to another directory"
+        );
     }
     let tree = first_exact_tree(config, &view)?;
     take_over(config, false)?;
     hand_back(config, &view, &tree)
 }
 
-fn hand_back(config: &Config, view: &View, tree: &Tree) -> Result<Migrated, ServerError> {
+fn hand_back(config: &Config, view: &View, tree: &Tree) -> Result<Migrated> {
     let (exported, [for_snapshot, for_log]) = stage(config, view, tree, dirs(config))?;
     let mut files = ImportedFiles::list(for_snapshot.dir(), for_log.dir());
     files.origin = Some(Origin::Export);
@@ -262,21 +275,21 @@ fn hand_back(config: &Config, view: &View, tree: &Tree) -> Result<Migrated, Serv
     for_snapshot.move_file(ACCEPTED_EPOCH, &config.data_dir)?;
     for_log.move_to(&config.data_log_dir)?;
     for_snapshot.move_to(&config.data_dir)?;
-    guard::remove(&config.data_dir).map_err(refused)?;
+    guard::remove(&config.data_dir)?;
     Ok(exported)
 }
 
 /// The server may be running.
-pub(crate) fn finish(config: &Config) -> Result<(), ServerError> {
+pub(crate) fn finish(config: &Config) -> Result<()> {
     if !storage::is_any_there(&storage_config(config)) {
         return Err(salvage::no_data(&config.data_dir));
     }
     let path = config.data_dir.join(FINISHED);
-    atomic_file::replace(&path, b"").map_err(|e| refused(format!("{}: {e}", path.display())))
+    atomic_file::replace(&path, b"").map_err(in_file(&path))
 }
 
 /// Moves the data of both servers away, so that either starts empty. Returns where the stores are kept.
-pub(crate) fn reset(config: &Config) -> Result<PathBuf, ServerError> {
+pub(crate) fn reset(config: &Config) -> Result<PathBuf> {
     let _chown_guards = (chown_guards(config), java_chown_guards(config));
     let storage = storage_config(config);
     let _locks = (Importing::lock(&config.data_dir)?, Locks::take(&storage)?);
@@ -285,15 +298,11 @@ pub(crate) fn reset(config: &Config) -> Result<PathBuf, ServerError> {
         replace_files(config, true)?;
     }
     let why = "the operator has reset the server";
-    let copy = quarantine::move_stores(&storage, Reason::Reset, why).map_err(refused)?;
+    let copy = quarantine::move_stores(&storage, Reason::Reset, why).map_err(Error::failed)?;
     Importing::begin(&config.data_dir)?.end()?;
     ImportedFiles::forget(&config.data_dir)?;
-    guard::remove(&config.data_dir).map_err(refused)?;
+    guard::remove(&config.data_dir)?;
     Ok(copy)
-}
-
-fn dirs(config: &Config) -> [&Path; 2] {
-    [&config.data_dir, &config.data_log_dir]
 }
 
 fn has_java_files(config: &Config) -> bool {

@@ -25,9 +25,6 @@ fn config(dir: &Path) -> Config {
 }
 
 /// Imports without checking for a running server, since anything may be using the configured port on this machine.
-fn import_files(config: &Config) -> Result<Migrated, ServerError> {
-    import_from(config, &config.data_dir, &config.data_log_dir, None, None)
-}
 
 /// A Java server's directory with a log of all transactions. The snapshot is named after the transaction at
 /// `named`, and contains everything up to the one at `written`.
@@ -63,7 +60,7 @@ fn assert_java_accepts(data: &Path) {
         "nothing of later ones is in it"
     );
     while let Some((zxid, txn)) = java.log.next().unwrap() {
-        replay(&mut tree, zxid, &txn).unwrap();
+        apply(&mut tree, zxid, &txn).unwrap();
     }
     assert_eq!(tree.digest().unwrap().mismatches(), 0);
     assert_eq!(tree.last_zxid().0, golden_txns().last().unwrap().0);
@@ -435,7 +432,12 @@ fn restore_to_nonexistent_zxid_is_refused() {
     let from = dir.path().join("from");
     java_directory(&from, 3, 3);
     let txns = golden_txns();
-    let as_of = |zxid| import_from(&config, &from, &from, Some(zxid), None);
+    let as_of = |zxid| {
+        let java = java::read(&from, &from, limits(&config), || bare_tree(&config)).unwrap();
+        install(&config, Purpose::Restore(zxid), || {
+            Ok(Replay::new(java, Some(zxid)))
+        })
+    };
     let beyond = Zxid(txns[txns.len() - 1].0 + 1);
     let refused = as_of(beyond).unwrap_err().to_string();
     assert!(refused.contains("there is no transaction"), "{refused}");

@@ -3,47 +3,36 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base::atomic_file;
 use base::ids::ServerId;
 use config::dynamic::{self, DynamicFiles};
 use config::{Config, properties};
 use proto::membership::{Membership, Role, ServerLine};
-use server::ServerError;
 
-use crate::refused;
+use crate::error::{Error, Result};
 
 /// The members in `keep` as voters of equal weight, and no others.
-pub(super) fn shrink(config: &Config, keep: &[ServerId]) -> Result<Membership, ServerError> {
-    let voter = |id: &ServerId| {
-        let own = config.own_line().filter(|own| own.id == *id);
-        let line = config.membership.servers.get(id).or(own);
-        let line = line.ok_or_else(|| refused(format!("--keep: server {id} is not a member")))?;
-        let role = Role::Participant;
-        Ok::<_, ServerError>((
-            *id,
-            ServerLine {
-                role,
-                ..line.clone()
-            },
-        ))
-    };
-    Ok(Membership {
-        servers: keep.iter().map(voter).collect::<Result<_, _>>()?,
+pub(super) fn shrink(config: &Config, keep: &[ServerId]) -> Result<Membership> {
+    let mut kept = Membership {
         version: config.membership.version,
         ..Membership::default()
-    })
+    };
+    for id in keep {
+        let own = config.own_line().filter(|own| own.id == *id);
+        let line = config.membership.servers.get(id).or(own).cloned();
+        let line = line.ok_or_else(|| format!("--keep: server {id} is not a member"))?;
+        let role = Role::Participant;
+        kept.servers.insert(*id, ServerLine { role, ..line });
+    }
+    Ok(kept)
 }
 
 /// Makes `members` the committed membership of the stopped server, and discards a proposed one.
-pub(super) fn write(
-    config: &Config,
-    id: ServerId,
-    members: &Membership,
-) -> Result<(), ServerError> {
+pub(super) fn write(config: &Config, id: ServerId, members: &Membership) -> Result<()> {
     let path = config.source.path.as_deref();
-    let path = path.ok_or_else(|| refused("--keep needs a configuration file"))?;
+    let path = path.ok_or_else(|| Error::failed("--keep needs a configuration file"))?;
     let is_sole_voter = members.servers.len() == 1 && config.standalone_enabled;
     keeping_the_owner(path, || replace(config, path, id, members, is_sole_voter)).map_err(|e| {
         let setting = if is_sole_voter {
@@ -51,7 +40,7 @@ pub(super) fn write(
         } else {
             ""
         };
-        refused(format!(
+        Error::failed(format!(
             "the data is ready, but {} cannot be changed: {e}. Before you start this server, replace its list of \
              members by these lines:\n{}{setting}",
             path.display(),
@@ -70,7 +59,8 @@ fn replace(
     let is_in_data_dir = dynamic::newest_in_data_dir(&config.data_dir).is_some();
     let is_dynamic = is_in_data_dir || members.version != 0;
     let mut text = fs::read(path)?;
-    let is_writable = atomic_file::replace_as(&backup_of(path), &text, path).is_ok()
+    let backup = path.with_added_extension("before-recovery");
+    let is_writable = atomic_file::replace_as(&backup, &text, path).is_ok()
         && DynamicFiles::new(path, id).try_to_replace().is_ok();
     if is_sole_voter {
         // A standalone server would refuse the data, and could not grow by reconfiguration.
@@ -88,12 +78,6 @@ fn replace(
         DynamicFiles::in_data_dir(&config.data_dir, id)
     };
     files.write_committed(members, members.version, None)
-}
-
-fn backup_of(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".before-recovery");
-    name.into()
 }
 
 /// A file that root replaces belongs to root, and the server's user may then be unable to read the file.

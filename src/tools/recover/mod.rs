@@ -10,78 +10,74 @@ mod verdict;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
-use std::io::Write;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
 use base::ids::{Epoch, ServerId, Zxid};
-use base::timestamp::iso_date;
-use base::timestamp::wall_ms;
+use base::timestamp::{iso_date, wall_ms};
 use clap::Args;
 use config::Config;
-use config::SystemProperties;
 use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
-use server::ServerError;
-use storage::Locks;
-use storage::StorageError;
 use storage::view::View;
+use storage::{Locks, StorageError};
 use verdict::{Response, Survey};
 use zab::quorum::Quorum;
 
-use crate::Stopped;
+use crate::arguments::Environment;
 use crate::backup::{count_after, logged_ms};
 use crate::chown::ChownGuard;
+use crate::error::{Error, Result, bail};
 use crate::migrate::{chown_guards, storage_config, unseen_epoch};
-use crate::refused;
 use crate::salvage::{self, QuarantineArgs, no_data};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct RecoverArgs {
     /// The member's configuration file
     file: PathBuf,
-    /// Shrink the ensemble to these members, and make them voters: 3,4
-    #[arg(long, value_name = "IDS", value_delimiter = ',')]
-    keep: Vec<i64>,
+    #[command(flatten)]
+    options: Options,
     /// Only show what would happen. The member may be running
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    copy: QuarantineArgs,
 }
 
-pub(crate) fn run(arguments: &RecoverArgs, properties: &SystemProperties) -> Result<(), Stopped> {
-    let (config, _) = Config::load(&arguments.file, properties)?;
-    let options = Options {
-        keep: arguments.keep.iter().copied().map(ServerId).collect(),
-        force: arguments.force,
-        copy: arguments.copy.clone(),
-    };
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub struct Options {
+    /// Shrink the ensemble to these members, and make them voters: 3,4
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = |id: &str| id.parse().map(ServerId))]
+    pub keep: Vec<ServerId>,
+    /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub copy: QuarantineArgs,
+}
+
+pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<()> {
+    let config = environment.load(&arguments.file)?;
     let mut out = io::stdout();
     if arguments.dry_run {
-        return Ok(write!(out, "{}", preview(&config, &options)?)?);
+        return Ok(write!(out, "{}", preview(&config, &arguments.options)?)?);
     }
-    let plan = plan(&config, &options).map_err(|error| match error {
-        ServerError::Storage(StorageError::InUse { holder, .. }) => refused(format!(
-            "this server is running ({holder}): stop it first, or add --dry-run"
-        )),
-        error => error,
-    })?;
-    write!(out, "{plan}").map_err(refused)?;
+    let plan = match plan(&config, &arguments.options) {
+        Err(Error::Storage(StorageError::InUse { holder, .. })) => {
+            bail!("this server is running ({holder}): stop it first, or add --dry-run")
+        }
+        plan => plan?,
+    };
+    write!(out, "{}", plan.proposal).map_err(Error::failed)?;
     if !arguments.yes {
-        write!(out, "Type yes to go on: ").map_err(refused)?;
-        out.flush().map_err(refused)?;
+        write!(out, "Type yes to go on: ").map_err(Error::failed)?;
+        out.flush().map_err(Error::failed)?;
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
         if answer.trim() != "yes" {
-            return Err(refused("not confirmed: nothing was changed").into());
+            bail!("not confirmed: nothing was changed");
         }
     }
     plan.execute()?;
@@ -90,16 +86,7 @@ pub(crate) fn run(arguments: &RecoverArgs, properties: &SystemProperties) -> Res
     Ok(())
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// The members of the new ensemble. Empty: the same as before.
-    pub keep: Vec<ServerId>,
-    /// Recover even if the other members' reports speak against it.
-    pub force: bool,
-    pub copy: QuarantineArgs,
-}
-
-/// A recovery that has been checked. `Display` tells the operator what the recovery does. The data stays locked.
+/// A recovery that has been checked. The data stays locked.
 pub struct Plan<'a> {
     config: &'a Config,
     proposal: Proposal,
@@ -109,6 +96,7 @@ pub struct Plan<'a> {
     _chown_guards: [Option<ChownGuard>; 2],
 }
 
+/// `Display` tells the operator what the recovery does.
 struct Proposal {
     survey: Survey,
     /// The recovered ensemble to join. `None`: this server's data starts one.
@@ -121,7 +109,7 @@ struct Proposal {
 }
 
 /// Asks the other members, and refuses a recovery that is unnecessary or would discard newer data. Changes nothing.
-pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, ServerError> {
+pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
     let id = check_member(&options.copy.select(config))?;
     let chown_guards = chown_guards(config);
     let (view, locks) = salvage::open_stopped(&options.copy.select(config))?;
@@ -135,14 +123,14 @@ pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, Serve
 }
 
 /// The text of [`plan`], also while the server is running.
-pub(crate) fn preview(config: &Config, options: &Options) -> Result<String, ServerError> {
+fn preview(config: &Config, options: &Options) -> Result<String> {
     let id = check_member(&options.copy.select(config))?;
     let view = View::open_or_salvage(&storage_config(&options.copy.select(config)))?;
     Ok(propose(config, id, options, &view)?.to_string())
 }
 
 impl Plan<'_> {
-    pub fn execute(self) -> Result<(), ServerError> {
+    pub fn execute(self) -> Result<()> {
         drop(self.locks);
         let mut store = salvage::install_salvaged(self.config, &self.view)?;
         let (survey, epochs) = (&self.proposal.survey, &mut store.epochs);
@@ -169,12 +157,12 @@ impl Plan<'_> {
     }
 }
 
-fn check_member(config: &Config) -> Result<ServerId, ServerError> {
+fn check_member(config: &Config) -> Result<ServerId> {
     let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
-        return Err(refused(
+        bail!(
             "this is a standalone server, which needs no quorum: start the server. If its files are damaged, run \
-             `ferrokeeper salvage zoo.cfg`",
-        ));
+             `ferrokeeper salvage zoo.cfg`"
+        );
     };
     if !storage::is_any_there(&storage_config(config)) {
         return Err(no_data(&config.data_dir));
@@ -183,12 +171,7 @@ fn check_member(config: &Config) -> Result<ServerId, ServerError> {
     Ok(ServerId(id))
 }
 
-fn propose(
-    config: &Config,
-    id: ServerId,
-    options: &Options,
-    view: &View,
-) -> Result<Proposal, ServerError> {
+fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Result<Proposal> {
     if view.salvaged.is_some() {
         salvage::check_and_warn(config, view)?;
     }
@@ -197,7 +180,7 @@ fn propose(
     let mut kept = match options.keep.as_slice() {
         [] => None,
         keep if keep.contains(&id) => Some(members::shrink(config, keep)?),
-        _ => return Err(refused(format!("--keep must name this server, {id}"))),
+        _ => bail!("--keep must name this server, {id}"),
     };
     let current_epoch = Epoch(epochs.current().unwrap_or(0)).max(last.epoch());
     let own = HistoryReport {
@@ -210,20 +193,18 @@ fn propose(
         voters: config.membership.voters().map(|voter| voter.id).collect(),
         record: epochs.record().clone(),
     };
-    let others = server::members::ask_all(config, id)?.into_iter();
-    let others = others
-        .map(|(id, response)| (id, classify(response)))
-        .collect();
+    let others = server::members::ask_all(config, id).map_err(Error::failed)?;
+    let others = Vec::from_iter(others.into_iter().map(|(id, text)| (id, classify(text))));
     let survey = Survey { id, own, others };
 
     let successor = survey.successor();
     if let Some((other, _, report)) = successor {
         if report.record.is_recovering && last > report.last && !options.force {
-            return Err(refused(format!(
+            bail!(
                 "{survey}refused: server {other} was recovered but has not served yet, and this server is ahead. To \
                  keep this server's data, stop server {other}, run `ferrokeeper reset` there, and repeat this command with \
                  --force. To give up this server's data, use --force while server {other} runs"
-            )));
+            );
         }
         // With reconfiguration, the recovered members send their list.
         let has_shrunk = report.voters != survey.own.voters && report.voters.contains(&id);
@@ -236,13 +217,13 @@ fn propose(
     } else {
         let objection = survey.objection(&config.membership, kept.as_ref());
         if let Some(objection) = objection.filter(|_| !options.force) {
-            return Err(refused(format!("{survey}refused: {objection}")));
+            bail!("{survey}refused: {objection}");
         }
         let quorum = Quorum::new(kept.as_ref().unwrap_or(&config.membership));
         if !quorum.is_voter(id) || !quorum.has_weight(id) {
-            return Err(refused(format!(
+            bail!(
                 "this server has no vote, and so cannot lead: name the new voters, as in --keep {id}"
-            )));
+            );
         }
     }
     Ok(Proposal {
@@ -274,11 +255,8 @@ fn classify(response: io::Result<String>) -> Response {
 
 impl fmt::Display for Survey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "server {} (this one): data up to zxid {}",
-            self.id, self.own.last
-        )?;
+        let (own, last) = (self.id, self.own.last);
+        writeln!(f, "server {own} (this one): data up to zxid {last}")?;
         for (id, response) in &self.others {
             let state = match response {
                 Response::Unreachable(why) => format!("unreachable ({why})"),
@@ -339,11 +317,5 @@ impl fmt::Display for Proposal {
             )?;
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for Plan<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.proposal.fmt(f)
     }
 }

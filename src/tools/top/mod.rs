@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use clap::Args;
 use client::shell::pager;
-use client::tls::Properties;
-use config::SystemProperties;
 use sample::{Sample, Sampler};
 use view::{Order, View};
 
+use crate::arguments::Environment;
 use crate::ensemble::survey::Survey;
+use crate::error::{Error, Result};
 use crate::progress::Progress;
 use crate::remote::{Address, Remote, RemoteArgs, in_parallel};
 use crate::text::escaped;
-use crate::{Stopped, time};
+use crate::time;
 
 const ROWS_DEFAULT: usize = 10;
 /// The lines of a screen besides the rows and the warnings: summary, headings, blank lines and the cursor.
@@ -60,12 +60,8 @@ fn interval(text: &str) -> Result<Duration, String> {
     Ok(interval)
 }
 
-pub(crate) fn run(
-    arguments: &TopArgs,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
-    let remote = arguments.remote.open(properties, client)?;
+pub(crate) fn run(arguments: &TopArgs, environment: &Environment) -> Result<()> {
+    let remote = arguments.remote.open(environment)?;
     let mut progress = Some(Progress::new("measuring", 0));
     let mut survey = Survey::take(&remote);
     let mut samplers = BTreeMap::new();
@@ -138,17 +134,17 @@ impl Round {
     }
 
     /// Fails unless some member has responded.
-    fn required(self) -> Result<Round, Stopped> {
+    fn required(self) -> Result<Round> {
         if self.samples.is_empty() {
             let lines = Vec::from_iter(self.warnings.iter().map(|line| escaped(line)));
-            return Err(Stopped::failed(lines.join("\n")));
+            return Err(Error::failed(lines.join("\n")));
         }
         Ok(self)
     }
 }
 
 fn show(arguments: &TopArgs, mut view: View) -> io::Result<()> {
-    let is_json = arguments.remote.is_json();
+    let is_json = arguments.remote.output.is_json();
     let is_live = !arguments.once && !is_json && io::stdout().is_terminal();
     let rows = if is_live {
         let free = pager::size().rows;

@@ -47,7 +47,7 @@ impl Sampler {
             Some(client) => client,
             None => {
                 let session = remote.session_at(std::slice::from_ref(address));
-                session.map_err(|stopped| stopped.text)?
+                session.map_err(|error| error.to_string())?
             }
         };
         let sample = ask(&client, server, window).map_err(|e| e.to_string())?;

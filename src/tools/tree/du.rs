@@ -1,16 +1,16 @@
 //! `ferrokeeper tree du`: the largest subtrees.
 
 use std::cmp::Reverse;
-use std::io::{self, Write};
 
 use base::json::Json;
 use clap::{Args, ValueEnum};
 use datatree::tree::Kind;
 
 use super::note;
-use super::source::{Entry, Scope, Source, SourceArgs, Znode};
+use super::source::{Entry, Scope, Source, SourceArgs, Znode, check_complete};
+use crate::error::Result;
 use crate::progress::Progress;
-use crate::{Stopped, text};
+use crate::text;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct DuArgs {
@@ -27,60 +27,47 @@ pub struct DuArgs {
     pub(super) source: SourceArgs,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Sort {
+    #[default]
     Size,
     Znodes,
 }
 
-pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<(), Stopped> {
-    let limit = if arguments.limit == 0 {
-        usize::MAX
-    } else {
-        arguments.limit
-    };
-    let mut usage = Usage::new(arguments.depth, arguments.sort, limit);
+pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
+    let mut usage = Usage::new(arguments.depth, arguments.sort, arguments.limit);
     let scope = Scope {
         depth_max: usize::MAX,
         with_data: false,
     };
-    let walked = source.walk(scope, Progress::new("reading znodes", 0), |entry| {
+    let unreadable = source.walk(scope, Progress::new("reading znodes", 0), |entry| {
         if let Entry::Znode(znode) = entry {
             usage.add(&znode);
         }
         Ok(())
     })?;
     usage.finish();
-    if arguments.source.remote.is_json() {
-        let json = Json::object([
-            (
-                "subtrees",
-                Json::List(usage.largest.iter().map(Subtree::json).collect()),
-            ),
-            ("omitted", usage.omitted.into()),
-            ("unreadable", walked.unreadable.into()),
-        ]);
-        writeln!(io::stdout(), "{json}")?;
-    } else {
-        let mut table = text::Table::new(&[">SIZE", ">ZNODES", ">EPHEMERALS", "PATH"]);
-        for subtree in usage.largest {
-            let (znodes, ephemerals) = (subtree.znodes.to_string(), subtree.ephemerals.to_string());
-            table.row(vec![
-                text::bytes(subtree.bytes),
-                znodes,
-                ephemerals,
-                subtree.path,
-            ]);
-        }
-        write!(io::stdout(), "{table}")?;
-        if usage.omitted > 0 {
-            note(format_args!(
-                "{} smaller subtrees are not shown: raise --limit",
-                usage.omitted
-            ));
-        }
+    let json = Json::object([
+        (
+            "subtrees",
+            Json::List(usage.largest.iter().map(Subtree::json).collect()),
+        ),
+        ("omitted", usage.omitted.into()),
+        ("unreadable", unreadable.into()),
+    ]);
+    let mut table = text::Table::new(&[">SIZE", ">ZNODES", ">EPHEMERALS", "PATH"]);
+    for row in usage.largest {
+        let (znodes, ephemerals) = (row.znodes.to_string(), row.ephemerals.to_string());
+        table.row(vec![text::bytes(row.bytes), znodes, ephemerals, row.path]);
     }
-    walked.check_complete()
+    let (output, omitted) = (arguments.source.remote.output, usage.omitted);
+    output.print(table, json)?;
+    if omitted > 0 && !output.is_json() {
+        note(format!(
+            "{omitted} smaller subtrees are not shown: raise --limit"
+        ));
+    }
+    check_complete(unreadable)
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +93,7 @@ impl Subtree {
 }
 
 /// Sums up znodes that arrive in pre-order, and keeps only the largest subtrees.
+#[derive(Default)]
 struct Usage {
     depth_max: usize,
     sort: Sort,
@@ -118,14 +106,11 @@ struct Usage {
 
 impl Usage {
     fn new(depth_max: usize, sort: Sort, limit: usize) -> Usage {
-        let (open, largest, omitted) = (Vec::new(), Vec::new(), 0);
         Usage {
             depth_max,
             sort,
-            limit,
-            open,
-            largest,
-            omitted,
+            limit: if limit == 0 { usize::MAX } else { limit },
+            ..Usage::default()
         }
     }
 

@@ -4,13 +4,13 @@ use std::io::{self, Write};
 
 use datatree::tree::Kind;
 
-use super::source::{Entry, Scope, Source};
+use super::source::{Entry, Scope, Source, check_complete};
 use super::{Warnings, format, incomplete, note};
-use crate::Stopped;
+use crate::error::Result;
 use crate::progress::Progress;
 use crate::text::count;
 
-pub(super) fn run(source: Source) -> Result<(), Stopped> {
+pub(super) fn run(source: Source) -> Result<()> {
     let mut out = io::BufWriter::with_capacity(64 << 10, io::stdout().lock());
     // Written with the first znode, so that a dump of a missing path is empty.
     let mut header = Some(format::header(&source.top, source.zxid()));
@@ -20,7 +20,7 @@ pub(super) fn run(source: Source) -> Result<(), Stopped> {
         with_data: true,
     };
     let progress = Progress::beside_output("dumping znodes", 0);
-    let walked = source.walk(scope, progress, |entry| {
+    let unreadable = source.walk(scope, progress, |entry| {
         if let Some(header) = header.take() {
             writeln!(out, "{header}")?;
         }
@@ -53,7 +53,7 @@ pub(super) fn run(source: Source) -> Result<(), Stopped> {
              persistent; a dump --from a backup is exact"
         ),
     });
-    walked.check_complete()?;
+    check_complete(unreadable)?;
     match masked.count {
         0 => Ok(()),
         count => Err(incomplete(format!(

@@ -7,9 +7,10 @@ use base::timestamp::iso_date;
 use clap::Args;
 use client::shell::print::stat_json;
 
-use super::source::{Entry, Scope, Source, SourceArgs, Znode};
+use super::source::{Entry, Scope, Source, SourceArgs, Znode, check_complete};
+use crate::error::Result;
 use crate::progress::Progress;
-use crate::{Stopped, text, time};
+use crate::{text, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct FindArgs {
@@ -61,29 +62,26 @@ fn size(text: &str) -> Result<u64, &'static str> {
     config::values::size_bytes(text).ok_or("write a size as 500, 100k or 1m")
 }
 
-pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<(), Stopped> {
+pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
     let scope = Scope {
         depth_max: arguments.depth.unwrap_or(usize::MAX),
         with_data: false,
     };
-    let is_json = arguments.source.remote.is_json();
+    let is_json = arguments.source.remote.output.is_json();
     // Line-buffered, because matches may be minutes apart.
     let mut out = io::stdout().lock();
     if arguments.long && !is_json {
-        writeln!(
-            out,
-            "{}",
-            row(["DATA", "CHILDREN", "MODIFIED", "EPHEMERAL OWNER", "PATH"])
-        )?;
+        let headings = row(["DATA", "CHILDREN", "MODIFIED", "EPHEMERAL OWNER", "PATH"]);
+        writeln!(out, "{headings}")?;
     }
     let progress = Progress::beside_output("reading znodes", 0);
-    let walked = source.walk(scope, progress, |entry| match entry {
+    let unreadable = source.walk(scope, progress, |entry| match entry {
         Entry::Znode(znode) if arguments.filter.matches(&znode) => {
             Ok(writeln!(out, "{}", line(&znode, is_json, arguments.long))?)
         }
         _ => Ok(()),
     })?;
-    walked.check_complete()
+    check_complete(unreadable)
 }
 
 fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> String {

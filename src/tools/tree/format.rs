@@ -24,6 +24,7 @@ use serde::Deserialize;
 
 use super::sequence;
 use super::source::Znode;
+use crate::error::bail;
 
 const VERSION: i64 = 1;
 /// Far above any `jute.maxbuffer` in use. Keeps a file that is no dump from filling the memory.
@@ -88,6 +89,8 @@ pub(super) struct Record {
     pub may_have_children: bool,
     /// The number of the next sequential child when the znode was dumped.
     pub counter: Option<i64>,
+    /// An ancestor that the dump lacks. Created if missing, and never changed.
+    pub is_implied: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -142,20 +145,15 @@ impl<R: BufRead> Reader<R> {
             top: String::new(),
         };
         if !reader.read_line()? {
-            return Err(
-                "the input is empty: give the output of `ferrokeeper tree dump`".to_owned(),
-            );
+            bail!("the input is empty: give the output of `ferrokeeper tree dump`");
         }
-        let header: Header = serde_json::from_slice(&reader.line)
+        let Header { dump, top } = serde_json::from_slice(&reader.line)
             .map_err(|_| "the input does not begin like the output of `ferrokeeper tree dump`")?;
-        if header.dump != VERSION {
-            return Err(format!(
-                "the dump has format {}: load it with a newer release",
-                header.dump
-            ));
+        if dump != VERSION {
+            bail!("the dump has format {dump}: load it with a newer release");
         }
-        client::path::validate(&header.top)?;
-        reader.top = header.top;
+        client::path::validate(&top)?;
+        reader.top = top;
         Ok(reader)
     }
 
@@ -179,9 +177,9 @@ impl<R: BufRead> Reader<R> {
         };
         let line = line.map_err(|why| format!("line {number} of the dump: {why}"))?;
         if matches!(line, Line::End { .. }) && self.read_line()? {
-            return Err(format!(
+            bail!(
                 "the input goes on after the dump's end in line {number}: load one dump at a time"
-            ));
+            );
         }
         Ok(line)
     }
@@ -213,9 +211,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     let path = fields.path;
     client::path::validate(&path)?;
     if !is_within(&path, top) {
-        return Err(format!(
-            "{path} is not below {top}, which the first line names"
-        ));
+        bail!("{path} is not below {top}, which the first line names");
     }
     if fields.unreadable {
         return Ok(Line::Unreadable(path));
@@ -246,6 +242,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         kind,
         may_have_children,
         counter: counts.map(|(cversion, children)| sequence::counter(cversion, children)),
+        is_implied: false,
     }))
 }
 
@@ -301,6 +298,7 @@ mod tests {
                 kind,
                 may_have_children: false,
                 counter: Some(0),
+                is_implied: false,
             };
             assert_eq!(read_all(dump.as_bytes()).unwrap(), [Line::Znode(record)]);
         }

@@ -12,7 +12,7 @@ use proto::ErrorCode;
 
 use super::source::{Entry, Scope, Visit, Znode};
 use super::{retry, sync};
-use crate::Stopped;
+use crate::error::Result;
 
 const WINDOW_ZNODES: usize = 256;
 /// The budget of a round for data and children. The first znode of a round is read whatever its size.
@@ -21,26 +21,16 @@ const ROUND_BYTES: usize = 4 << 20;
 const CHILD_BYTES: usize = ROUND_BYTES / (4 * WINDOW_ZNODES);
 
 enum Slot {
-    Named {
-        path: String,
-        depth: usize,
-    },
+    /// The path and the depth.
+    Named(String, usize),
     /// The data or the children are yet to be read.
     Partial(Box<Znode>),
     Ready(Entry),
 }
 
-pub(super) fn walk(
-    client: &Client,
-    top: &str,
-    scope: Scope,
-    visit: Visit<'_>,
-) -> Result<(), Stopped> {
+pub(super) fn walk(client: &Client, top: &str, scope: Scope, visit: Visit<'_>) -> Result<()> {
     sync(client)?;
-    let mut stack = vec![Slot::Named {
-        path: top.to_owned(),
-        depth: 0,
-    }];
+    let mut stack = vec![Slot::Named(top.to_owned(), 0)];
     while !stack.is_empty() {
         let mut window = stack.split_off(stack.len().saturating_sub(WINDOW_ZNODES));
         window.reverse();
@@ -73,10 +63,10 @@ impl<T> Found<T> {
 }
 
 /// Turns the `Named` slots into `Partial` ones, and drops znodes that were deleted since they were listed.
-fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>, Stopped> {
+fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>> {
     let responses: Vec<_> = retry(client, || {
         let begin = |slot: &Slot| match slot {
-            Slot::Named { path, .. } => Some(client.begin_get_acl(path)),
+            Slot::Named(path, _) => Some(client.begin_get_acl(path)),
             _ => None,
         };
         let pending: Vec<_> = window.iter().map(begin).collect();
@@ -87,7 +77,7 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>, Stopped> 
             .collect()
     })?;
     let advance = |pair| match pair {
-        (Slot::Named { path, depth }, Some(Found::Readable((acl, stat)))) => {
+        (Slot::Named(path, depth), Some(Found::Readable((acl, stat)))) => {
             let mut stat: proto::Stat = stat;
             let kind = Kind::of(stat.ephemeral_owner, Kind::is_ttl(stat.ephemeral_owner));
             if matches!(kind, Kind::Container | Kind::Ttl(_)) {
@@ -103,7 +93,7 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>, Stopped> 
                 data,
             })))
         }
-        (Slot::Named { path, .. }, Some(Found::Unreadable)) => {
+        (Slot::Named(path, _), Some(Found::Unreadable)) => {
             Some(Slot::Ready(Entry::Unreadable(path)))
         }
         (_, Some(Found::Missing)) => None,
@@ -117,11 +107,7 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>, Stopped> 
 }
 
 /// Completes the first `Partial` slots, and inserts their children behind them.
-fn read_contents(
-    client: &Client,
-    mut window: Vec<Slot>,
-    scope: Scope,
-) -> Result<Vec<Slot>, Stopped> {
+fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result<Vec<Slot>> {
     let later = window.split_off(within_budget(&window, scope));
     let responses: Vec<_> = retry(client, || {
         let begin = |slot: &Slot| match slot {
@@ -152,10 +138,8 @@ fn read_contents(
                 }
                 let (parent, depth) = (znode.path.clone(), znode.depth + 1);
                 slots.push(Slot::Ready(Entry::Znode(znode)));
-                slots.extend(names.into_iter().map(|name| Slot::Named {
-                    path: path::child(&parent, &name),
-                    depth,
-                }));
+                let children = names.iter().map(|name| path::child(&parent, name));
+                slots.extend(children.map(|path| Slot::Named(path, depth)));
             }
             (Slot::Partial(znode), Found::Unreadable) => {
                 slots.push(Slot::Ready(Entry::Unreadable(znode.path)))

@@ -5,25 +5,26 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write as _};
+use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::PathBuf;
 
 use base::json::Json;
 use clap::Args;
 use client::path::is_within;
 use client::pipelined::{ANY_VERSION, Write, WriteError};
-use client::shell::print;
 use client::{Client, CreateKind, State, acl};
 use datatree::tree::Kind;
 use proto::{Acl, ErrorCode};
 
 use super::format::{self, Line, Reader, Record};
 use super::live::Found;
-use super::plan::{self, Action, Ancestors, Item, LOAD_USER, Parent, Step};
+use super::plan::{self, Action, Ancestors, LOAD_USER, Parent, Step};
 use super::{Warnings, incomplete, note, retry, sequence, sync};
+use crate::error::{Error, Result, bail};
+use crate::output::Output;
 use crate::progress::Progress;
 use crate::remote::{Remote, RemoteArgs};
-use crate::{Stopped, text};
+use crate::text;
 
 /// A multi of this size delays other clients by about a millisecond, and is far below the default `jute.maxbuffer`.
 const BATCH_ZNODES: usize = 250;
@@ -54,7 +55,7 @@ pub struct LoadArgs {
     pub(super) remote: RemoteArgs,
 }
 
-pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<(), Stopped> {
+pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<()> {
     let mut reader = Reader::new(open(arguments)?).map_err(failed)?;
     let mut loader = Loader {
         arguments,
@@ -68,15 +69,8 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<(), Stopped> 
     };
     let loaded = loader.load(&mut reader);
     let totals = &loader.totals;
-    let printed = if remote.is_json() {
-        writeln!(
-            io::stdout(),
-            "{}",
-            totals.json(arguments.dry_run, loaded.is_ok())
-        )
-    } else {
-        writeln!(io::stdout(), "{}", totals.summary(arguments.dry_run))
-    };
+    let json = totals.json(arguments.dry_run, loaded.is_ok());
+    let printed = remote.output.print(totals.summary(arguments.dry_run), json);
     if loaded.is_err() && !arguments.dry_run && loader.ancestors.has_unfinished_acls() {
         note(format_args!(
             "warning: some parents do not have their final ACL yet, and may have entries for {LOAD_USER} and for your \
@@ -98,39 +92,28 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<(), Stopped> 
     }
 }
 
-fn failed(text: String) -> Stopped {
-    Stopped::failed(text::escaped(&text))
+fn failed(text: String) -> Error {
+    Error::failed(text::escaped(&text))
 }
 
-fn open(arguments: &LoadArgs) -> Result<Box<dyn BufRead>, Stopped> {
-    match arguments
-        .file
-        .as_ref()
-        .filter(|file| file.as_os_str() != "-")
-    {
-        Some(file) => match File::open(file) {
+fn open(arguments: &LoadArgs) -> Result<Box<dyn BufRead>> {
+    match &arguments.file {
+        Some(path) if path.as_os_str() != "-" => match File::open(path) {
             Ok(file) => Ok(Box::new(BufReader::new(file))),
-            Err(e) => Err(failed(format!(
-                "cannot open the dump {}: {e}",
-                file.display()
-            ))),
+            Err(e) => bail!("cannot open the dump {}: {e}", path.display()),
         },
-        None if io::stdin().is_terminal() => Err(Stopped::wrong(
-            "name a file, or pipe `ferrokeeper tree dump` into this command".to_owned(),
+        _ if io::stdin().is_terminal() => Err(Error::wrong(
+            "name a file, or pipe `ferrokeeper tree dump` into this command",
         )),
-        None => Ok(Box::new(io::stdin().lock())),
+        _ => Ok(Box::new(io::stdin().lock())),
     }
 }
 
 /// Opens a session that also has the identity [`LOAD_USER`], unless the server has disabled digests.
-fn connect(remote: &Remote) -> Result<Client, Stopped> {
-    let mut password = [0; 18];
-    File::open("/dev/urandom")?.read_exact(&mut password)?;
+fn connect(remote: &Remote) -> Result<Client> {
+    let credentials = format!("{LOAD_USER}:{}", crate::digest::random_password()?);
     let mut client = remote.session()?;
-    client.add_auth(
-        "digest",
-        format!("{LOAD_USER}:{}", print::base64(&password)).as_bytes(),
-    );
+    client.add_auth("digest", credentials.as_bytes());
     let mut synced = sync(&client);
     if client.state() == State::AuthFailed {
         client = remote.session()?;
@@ -142,7 +125,7 @@ fn connect(remote: &Remote) -> Result<Client, Stopped> {
 struct Loader<'a> {
     arguments: &'a LoadArgs,
     client: Client,
-    queue: VecDeque<Item>,
+    queue: VecDeque<Record>,
     queued_bytes: usize,
     last_queued: String,
     /// Halved when a batch fails, in case the server's `jute.maxbuffer` is small. Grows back slowly.
@@ -152,7 +135,7 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn load(&mut self, reader: &mut Reader<impl BufRead>) -> Result<(), Stopped> {
+    fn load(&mut self, reader: &mut Reader<impl BufRead>) -> Result<()> {
         let progress = if self.arguments.dry_run {
             Progress::beside_output("comparing znodes", 0)
         } else {
@@ -192,7 +175,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn enqueue(&mut self, mut record: Record) -> Result<(), Stopped> {
+    fn enqueue(&mut self, mut record: Record) -> Result<()> {
         if is_within(&self.client.prepend_chroot(&record.path), "/zookeeper") {
             self.totals.reserved += 1;
             return Ok(());
@@ -207,25 +190,22 @@ impl Loader<'_> {
             )));
         }
         let previous = std::mem::replace(&mut self.last_queued, record.path.clone());
-        let implied = plan::new_ancestors(&self.last_queued, &previous).map(Item::implied);
-        for item in implied.chain([Item {
-            record,
-            is_implied: false,
-        }]) {
-            self.queued_bytes += request_bytes(&item);
-            self.queue.push_back(item);
+        let implied = plan::new_ancestors(&self.last_queued, &previous).map(plan::implied);
+        for record in implied.chain([record]) {
+            self.queued_bytes += request_bytes(&record);
+            self.queue.push_back(record);
         }
         Ok(())
     }
 
     /// Loads some znodes from the front of the queue.
-    fn load_batch(&mut self) -> Result<(), Stopped> {
+    fn load_batch(&mut self) -> Result<()> {
         let (mut is_retry, mut attempts) = (false, 0);
         let steps = loop {
             let batch = self.batch();
             let steps = retry(&self.client, || self.compare(&batch, is_retry))?;
             let replaced = || {
-                let pairs = batch.iter().map(|item| &item.record).zip(&steps);
+                let pairs = batch.iter().copied().zip(&steps);
                 pairs.filter(|(_, step)| step.replaces_data_and_acl())
             };
             let closed = replaced().map(|(record, _)| (&*record.path, plan::exclusive_acl()));
@@ -238,37 +218,30 @@ impl Loader<'_> {
             };
             attempts += usize::from(batch.len() == 1);
             if !may_pass(error) || attempts == ATTEMPTS_MAX {
-                return Err(failed(format!(
-                    "cannot load {path}: {}",
-                    advice(error.code)
-                )));
+                let advice = advice(error.code);
+                return Err(failed(format!("cannot load {path}: {advice}")));
             }
             self.batch_bytes = batch.into_iter().map(request_bytes).sum::<usize>() / 2;
             is_retry = true;
         };
         self.batch_bytes = BATCH_BYTES.min(self.batch_bytes + self.batch_bytes / 64 + 1);
         let mut finished = Vec::new();
-        let lists = self.arguments.dry_run;
-        for (item, step) in self.queue.drain(..steps.len()).zip(steps) {
-            self.queued_bytes -= request_bytes(&item);
-            self.totals.count(&item, step.action);
-            if lists {
-                list(
-                    &item.record.path,
-                    step.action,
-                    self.arguments.remote.is_json(),
-                )?;
+        for (record, step) in self.queue.drain(..steps.len()).zip(steps) {
+            self.queued_bytes -= request_bytes(&record);
+            self.totals.count(&record, step.action);
+            if self.arguments.dry_run {
+                list(&record.path, step.action, self.arguments.remote.output)?;
             }
-            self.ancestors.push(item.record, step, &mut finished);
+            self.ancestors.push(record, step, &mut finished);
         }
         self.finish_parents(&finished)
     }
 
-    fn batch(&self) -> Vec<&Item> {
+    fn batch(&self) -> Vec<&Record> {
         let mut bytes = 0;
-        let fits = |item: &&Item| {
+        let fits = |record: &&Record| {
             let is_first = bytes == 0;
-            bytes += request_bytes(item);
+            bytes += request_bytes(record);
             is_first || bytes <= self.batch_bytes
         };
         self.queue
@@ -278,20 +251,16 @@ impl Loader<'_> {
             .collect()
     }
 
-    fn compare(&self, batch: &[&Item], is_retry: bool) -> Result<Vec<Step>, ErrorCode> {
-        let begin = |item: &&Item| {
-            let path = &item.record.path;
+    fn compare(&self, batch: &[&Record], is_retry: bool) -> Result<Vec<Step>, ErrorCode> {
+        let begin = |record: &&Record| {
+            let path = &record.path;
             let may_exist = is_retry || !self.ancestors.is_below_new(path);
-            may_exist.then(|| {
-                (
-                    self.client.begin_get_data(path),
-                    self.client.begin_get_acl(path),
-                )
-            })
+            let client = &self.client;
+            may_exist.then(|| (client.begin_get_data(path), client.begin_get_acl(path)))
         };
         let pending: Vec<_> = batch.iter().map(begin).collect();
         let (overwrite, mut steps) = (self.arguments.overwrite, Vec::new());
-        for (item, responses) in batch.iter().zip(pending) {
+        for (record, responses) in batch.iter().zip(pending) {
             let found = match responses {
                 None => Found::Missing,
                 Some((data, acl)) => {
@@ -299,21 +268,19 @@ impl Loader<'_> {
                 }
             };
             steps.push(match found {
-                Found::Missing => Step::missing(item),
+                Found::Missing => Step::missing(record),
                 Found::Unreadable => {
-                    let step = Step::unreadable(item, overwrite);
-                    Step {
-                        sets_acl: step.sets_acl && !self.arguments.no_acls,
-                        ..step
-                    }
+                    let mut step = Step::unreadable(record, overwrite);
+                    step.sets_acl &= !self.arguments.no_acls;
+                    step
                 }
                 Found::Readable(((data, stat), acl)) => {
                     let acl = if self.arguments.no_acls {
-                        &item.record.acl
+                        &record.acl
                     } else {
                         &acl
                     };
-                    Step::existing(item, &data.unwrap_or_default(), acl, &stat, overwrite)
+                    Step::existing(record, &data.unwrap_or_default(), acl, &stat, overwrite)
                 }
             });
         }
@@ -321,9 +288,9 @@ impl Loader<'_> {
     }
 
     /// The error has the path of the znode that failed, or else of the first one.
-    fn write<'a>(&self, batch: &[&'a Item], steps: &[Step]) -> Result<(), (WriteError, &'a str)> {
+    fn write<'a>(&self, batch: &[&'a Record], steps: &[Step]) -> Result<(), (WriteError, &'a str)> {
         let (mut writes, mut paths) = (Vec::new(), Vec::new());
-        for (Item { record, .. }, step) in batch.iter().copied().zip(steps) {
+        for (record, step) in batch.iter().copied().zip(steps) {
             let (path, data) = (record.path.as_str(), record.data.as_deref());
             if step.action == Action::Create {
                 let (acl, kind) = (step.initial_acl(record), create_kind(record.kind));
@@ -344,7 +311,7 @@ impl Loader<'_> {
         })
     }
 
-    fn finish_parents(&mut self, parents: &[Parent]) -> Result<(), Stopped> {
+    fn finish_parents(&mut self, parents: &[Parent]) -> Result<()> {
         for parent in parents {
             if let Some(highest) = parent.sequence_max
                 && !self.arguments.dry_run
@@ -363,7 +330,7 @@ impl Loader<'_> {
     }
 
     /// Returns the reason if the counter stays at or below `highest`.
-    fn advance_counter(&mut self, parent: &str, highest: i64) -> Result<Option<String>, Stopped> {
+    fn advance_counter(&mut self, parent: &str, highest: i64) -> Result<Option<String>> {
         let client = &self.client;
         let mut advance = || {
             let gap = sequence::gap(client, parent, highest)?;
@@ -381,12 +348,12 @@ impl Loader<'_> {
     }
 
     /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response means success.
-    fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], are_final: bool) -> Result<(), Stopped> {
+    fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], are_final: bool) -> Result<()> {
         if self.arguments.dry_run {
             return Ok(());
         }
         let mut is_retry = false;
-        let refused = retry(&self.client, || {
+        retry(&self.client, || {
             let may_be_set = std::mem::replace(&mut is_retry, true) && are_final;
             let pending = acls
                 .iter()
@@ -396,22 +363,19 @@ impl Loader<'_> {
                     Ok(_) | Err(ErrorCode::NO_NODE) => {}
                     Err(ErrorCode::NO_AUTH) if may_be_set => {}
                     Err(ErrorCode::CONNECTION_LOSS) => return Err(ErrorCode::CONNECTION_LOSS),
-                    Err(code) => return Ok(Some((path, code))),
+                    Err(code) => {
+                        let text = format!("cannot set the ACL of {path}: {}", advice(code));
+                        return Ok(Err(failed(text)));
+                    }
                 }
             }
-            Ok(None)
-        })?;
-        refused.map_or(Ok(()), |(path, code)| {
-            Err(failed(format!(
-                "cannot set the ACL of {path}: {}",
-                advice(code)
-            )))
-        })
+            Ok(Ok(()))
+        })?
     }
 }
 
 /// The approximate size of the znode's part of a multi.
-fn request_bytes(Item { record, .. }: &Item) -> usize {
+fn request_bytes(record: &Record) -> usize {
     const OVERHEAD: usize = 32;
     let acl = record
         .acl
@@ -456,19 +420,15 @@ fn advice(code: ErrorCode) -> String {
     format!("{code}. {advice}")
 }
 
-fn list(path: &str, action: Action, is_json: bool) -> io::Result<()> {
+fn list(path: &str, action: Action, output: Output) -> Result<()> {
     let action = match action {
         Action::Create => "create",
         Action::Overwrite => "overwrite",
         Action::KeepDiffering => "differs",
         Action::Keep => return Ok(()),
     };
-    if is_json {
-        let json = Json::object([("action", action.into()), ("path", path.into())]);
-        writeln!(io::stdout(), "{json}")
-    } else {
-        writeln!(io::stdout(), "{action} {}", text::escaped(path))
-    }
+    let json = Json::object([("action", action.into()), ("path", path.into())]);
+    output.print(format!("{action} {path}"), json)
 }
 
 #[derive(Default)]
@@ -487,14 +447,14 @@ struct Totals {
 }
 
 impl Totals {
-    fn count(&mut self, item: &Item, action: Action) {
+    fn count(&mut self, record: &Record, action: Action) {
         match action {
             Action::Create => {
                 self.created += 1;
-                self.parents += u64::from(item.is_implied);
+                self.parents += u64::from(record.is_implied);
             }
             Action::Overwrite => self.overwritten += 1,
-            Action::Keep => self.kept += u64::from(!item.is_implied),
+            Action::Keep => self.kept += u64::from(!record.is_implied),
             Action::KeepDiffering => {
                 self.kept += 1;
                 self.differing += 1;
@@ -503,21 +463,14 @@ impl Totals {
     }
 
     fn summary(&self, is_dry_run: bool) -> String {
-        let Totals {
-            created,
-            overwritten,
-            kept,
-            differing,
-            ..
-        } = self;
         let (create, overwrite, keep) = if is_dry_run {
             ("would create", "overwrite", "keep")
         } else {
             ("created", "overwrote", "kept")
         };
         format!(
-            "{create} {created} znodes, {overwrite} {overwritten}, {keep} {kept} that exist ({differing} of them \
-             differ from the dump)"
+            "{create} {} znodes, {overwrite} {}, {keep} {} that exist ({} of them differ from the dump)",
+            self.created, self.overwritten, self.kept, self.differing
         )
     }
 

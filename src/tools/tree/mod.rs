@@ -18,12 +18,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use client::tls::Properties;
 use client::{Client, State};
-use config::SystemProperties;
 use proto::ErrorCode;
 
-use crate::{Stopped, progress, text};
+use crate::arguments::Environment;
+use crate::error::{Error, Result, bail};
+use crate::progress::note;
+use crate::text;
 
 /// The exit code of a command that did what it could, but left out znodes.
 const INCOMPLETE: u8 = 3;
@@ -65,41 +66,23 @@ pub enum TreeTool {
     Load(load::LoadArgs),
 }
 
-pub(crate) fn run(
-    tool: &TreeTool,
-    properties: &SystemProperties,
-    client: &Properties,
-) -> Result<(), Stopped> {
+pub(crate) fn run(tool: &TreeTool, environment: &Environment) -> Result<()> {
     match tool {
-        TreeTool::Du(arguments) => du::run(arguments, arguments.source.open(properties, client)?),
-        TreeTool::Find(arguments) => {
-            find::run(arguments, arguments.source.open(properties, client)?)
-        }
-        TreeTool::Dump(arguments) => dump::run(arguments.open(properties, client)?),
-        TreeTool::Load(arguments) => {
-            load::run(arguments, &arguments.remote.open(properties, client)?)
-        }
+        TreeTool::Du(arguments) => du::run(arguments, arguments.source.open(environment)?),
+        TreeTool::Find(arguments) => find::run(arguments, arguments.source.open(environment)?),
+        TreeTool::Dump(arguments) => dump::run(arguments.open(environment)?),
+        TreeTool::Load(arguments) => load::run(arguments, &arguments.remote.open(environment)?),
     }
 }
 
 /// Accepts the trailing slash that a directory would have.
 fn path(text: &str) -> Result<String, String> {
-    crate::arguments::path(
-        text.strip_suffix('/')
-            .filter(|path| !path.is_empty())
-            .unwrap_or(text),
-    )
+    let trimmed = text.strip_suffix('/').filter(|path| !path.is_empty());
+    crate::arguments::path(trimmed.unwrap_or(text))
 }
 
-fn incomplete(text: String) -> Stopped {
-    Stopped {
-        text,
-        exit_code: INCOMPLETE,
-    }
-}
-
-fn note(line: impl Display) {
-    progress::print_line(&text::escaped(&line.to_string()));
+fn incomplete(text: String) -> Error {
+    Error::exit(INCOMPLETE, text)
 }
 
 /// Counts the warnings of one kind, and prints the first ones.
@@ -120,10 +103,7 @@ impl Warnings {
 }
 
 /// Repeats idempotent requests while the client reconnects.
-fn retry<T>(
-    client: &Client,
-    mut attempt: impl FnMut() -> Result<T, ErrorCode>,
-) -> Result<T, Stopped> {
+fn retry<T>(client: &Client, mut attempt: impl FnMut() -> Result<T, ErrorCode>) -> Result<T> {
     let mut first_loss = None;
     loop {
         let code = match attempt() {
@@ -137,15 +117,15 @@ fn retry<T>(
                 _ => None,
             };
             let why = text::escaped(&why.unwrap_or_else(|| code.to_string()));
-            return Err(Stopped::failed(format!(
+            bail!(
                 "a request failed ({why}): check the server with `ferrokeeper ensemble`, and run the command again"
-            )));
+            );
         }
         thread::sleep(RETRY_PAUSE);
     }
 }
 
 /// Lets a follower catch up with what the operator may just have seen elsewhere.
-fn sync(client: &Client) -> Result<(), Stopped> {
+fn sync(client: &Client) -> Result<()> {
     retry(client, || client.sync("/").map_err(|error| error.code()))
 }

@@ -23,26 +23,16 @@ pub(super) const LOAD_USER: &str = "ferrokeeper-load";
 /// What a load needs on a parent, to create the children and to advance the sequence counter.
 const PARENT_PERMS: i32 = perm::READ | perm::CREATE | perm::DELETE;
 
-pub(super) struct Item {
-    pub record: Record,
-    /// An ancestor that the dump lacks. Created if missing, and never changed.
-    pub is_implied: bool,
-}
-
-impl Item {
-    pub fn implied(path: &str) -> Item {
-        let record = Record {
-            path: path.to_owned(),
-            data: Some(Vec::new()),
-            acl: acl::open(),
-            kind: Kind::Persistent,
-            may_have_children: true,
-            counter: None,
-        };
-        Item {
-            record,
-            is_implied: true,
-        }
+/// The record of an ancestor that the dump lacks.
+pub(super) fn implied(path: &str) -> Record {
+    Record {
+        path: path.to_owned(),
+        data: Some(Vec::new()),
+        acl: acl::open(),
+        kind: Kind::Persistent,
+        may_have_children: true,
+        counter: None,
+        is_implied: true,
     }
 }
 
@@ -78,7 +68,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub fn missing(Item { record, .. }: &Item) -> Step {
+    pub fn missing(record: &Record) -> Step {
         let lets_anybody_load = |entry: &Acl<'_>| {
             entry.id.scheme.or_empty() == "world" && entry.perms & PARENT_PERMS == PARENT_PERMS
         };
@@ -89,8 +79,8 @@ impl Step {
         }
     }
 
-    pub fn unreadable(item: &Item, overwrite: bool) -> Step {
-        let action = match (item.is_implied, overwrite) {
+    pub fn unreadable(record: &Record, overwrite: bool) -> Step {
+        let action = match (record.is_implied, overwrite) {
             (true, _) => Action::Keep,
             (false, true) => Action::Overwrite,
             (false, false) => Action::KeepDiffering,
@@ -104,16 +94,16 @@ impl Step {
     }
 
     pub fn existing(
-        item: &Item,
+        record: &Record,
         data: &[u8],
         acl: &[Acl<'_>],
         stat: &Stat,
         overwrite: bool,
     ) -> Step {
-        let is_unfinished = !item.is_implied && acl.iter().any(is_of_load);
-        let data_differs = data != item.record.data.as_deref().unwrap_or_default();
-        let acl_differs = !is_unfinished && !is_same_acl(acl, &item.record.acl);
-        let action = if item.is_implied || !(data_differs || acl_differs) {
+        let is_unfinished = !record.is_implied && acl.iter().any(is_of_load);
+        let data_differs = data != record.data.as_deref().unwrap_or_default();
+        let acl_differs = !is_unfinished && !is_same_acl(acl, &record.acl);
+        let action = if record.is_implied || !(data_differs || acl_differs) {
             Action::Keep
         } else if overwrite && stat.ephemeral_owner == 0 {
             Action::Overwrite
@@ -219,14 +209,11 @@ impl Ancestors {
 mod tests {
     use super::*;
 
-    fn item(path: &str, acl: &[Acl<'static>]) -> Item {
-        let record = Record {
+    fn record(path: &str, acl: &[Acl<'static>]) -> Record {
+        Record {
             acl: acl.to_vec(),
-            ..Item::implied(path).record
-        };
-        Item {
-            record,
             is_implied: false,
+            ..implied(path)
         }
     }
 
@@ -253,24 +240,24 @@ mod tests {
 
     #[test]
     fn only_protected_parents_get_a_temporary_entry() {
-        let entries = |item: &Item| Step::missing(item).initial_acl(&item.record).len();
-        let mut protected = item("/a", &[digest("bob:hash")]);
+        let entries = |record: &Record| Step::missing(record).initial_acl(record).len();
+        let mut protected = record("/a", &[digest("bob:hash")]);
         assert_eq!(entries(&protected), 2);
-        protected.record.may_have_children = false;
+        protected.may_have_children = false;
         assert_eq!(entries(&protected), 1);
-        assert_eq!(entries(&item("/a", &acl::open())), 1);
+        assert_eq!(entries(&record("/a", &acl::open())), 1);
     }
 
     #[test]
     fn existing_znodes_change_only_on_request() {
-        let bob = item("/a", &[digest("bob:hash")]);
-        let step = |item, data: &[u8], ids: &[&str], ephemeral_owner, overwrite| {
+        let bob = record("/a", &[digest("bob:hash")]);
+        let step = |record, data: &[u8], ids: &[&str], ephemeral_owner, overwrite| {
             let acl = Vec::from_iter(ids.iter().map(|id| digest(id)));
             let stat = Stat {
                 ephemeral_owner,
                 ..Stat::default()
             };
-            let step = Step::existing(item, data, &acl, &stat, overwrite);
+            let step = Step::existing(record, data, &acl, &stat, overwrite);
             (step.action, step.sets_data, step.sets_acl)
         };
         let (same, differing) = (
@@ -295,7 +282,7 @@ mod tests {
             (Action::Keep, false, true)
         );
         assert_eq!(step(&bob, b"new", &unfinished, 0, false), differing);
-        let implied = Item::implied("/a");
+        let implied = implied("/a");
         assert_eq!(step(&implied, b"new", &unfinished, 0, true), same);
     }
 
@@ -312,9 +299,9 @@ mod tests {
             "/c",
             "/c/1795235426",
         ] {
-            let item = Item::implied(path);
-            let step = Step::missing(&item);
-            ancestors.push(item.record, step, &mut finished);
+            let record = implied(path);
+            let step = Step::missing(&record);
+            ancestors.push(record, step, &mut finished);
         }
         finished.extend(ancestors.finish());
         let highest = finished

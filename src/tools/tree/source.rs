@@ -5,19 +5,17 @@ use std::path::PathBuf;
 use base::ids::Zxid;
 use clap::Args;
 use client::Client;
-use client::tls::Properties;
-use config::{Config, SystemProperties};
+use config::Config;
 use datatree::tree::{Kind, Tree, acl};
 use proto::{Acl, Stat};
-use storage::view::View;
 
 use super::{Warnings, incomplete, live};
+use crate::arguments::Environment;
 use crate::backup::restore::{self, Target};
-use crate::migrate::storage_config;
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 use crate::salvage::{self, QuarantineArgs};
-use crate::{Stopped, time};
+use crate::time;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct SourceArgs {
@@ -41,22 +39,18 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
-    pub(super) fn open(
-        &self,
-        properties: &SystemProperties,
-        client: &Properties,
-    ) -> Result<Source, Stopped> {
+    pub(super) fn open(&self, environment: &Environment) -> Result<Source> {
         let origin = match &self.from {
             Some(file) if file.is_file() => {
                 if self.zxid.or(self.time).is_some() {
-                    return Err(Stopped::wrong("--zxid and --time need a backup"));
+                    return Err(Error::wrong("--zxid and --time need a backup"));
                 }
-                read_stores(&self.copy.select(&Config::load(file, properties)?.0))?
+                read_stores(&self.copy.select(&environment.load(file)?))?
             }
             _ if self.copy.quarantine.is_some() => {
-                return Err(Stopped::wrong("--quarantine needs --from zoo.cfg"));
+                return Err(Error::wrong("--quarantine needs --from zoo.cfg"));
             }
-            None => Origin::Server(self.remote.open(properties, client)?.session()?),
+            None => Origin::Server(self.remote.open(environment)?.session()?),
             Some(dir) => {
                 let (tree, zxid) = restore::in_memory(dir, Target::of(self.zxid, self.time))?;
                 Origin::InMemory(Box::new(tree), zxid)
@@ -69,9 +63,8 @@ impl SourceArgs {
     }
 }
 
-fn read_stores(config: &Config) -> Result<Origin, server::ServerError> {
-    let view = View::open_or_salvage(&storage_config(config))?;
-    salvage::check_and_warn(config, &view)?;
+fn read_stores(config: &Config) -> Result<Origin> {
+    let view = salvage::open(config)?;
     let tree = salvage::last_tree(config, &view)?;
     Ok(Origin::InMemory(Box::new(tree), Zxid(view.log.last_zxid())))
 }
@@ -111,23 +104,15 @@ pub(super) struct Scope {
     pub with_data: bool,
 }
 
-pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Stopped>;
+pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry) -> Result<()>;
 
-/// The result of a walk that reached its end.
-#[must_use]
-pub(super) struct Walked {
-    pub unreadable: u64,
-}
-
-impl Walked {
-    pub fn check_complete(&self) -> Result<(), Stopped> {
-        match self.unreadable {
-            0 => Ok(()),
-            count => Err(incomplete(format!(
-                "incomplete: {count} znodes and their descendants could not be read. Add --auth, or read a backup \
-                 with --from"
-            ))),
-        }
+/// For the result of [`Source::walk`].
+pub(super) fn check_complete(unreadable: u64) -> Result<()> {
+    match unreadable {
+        0 => Ok(()),
+        count => Err(incomplete(format!(
+            "incomplete: {count} znodes and their descendants could not be read. Add --auth, or read a backup with --from"
+        ))),
     }
 }
 
@@ -140,12 +125,13 @@ impl Source {
         }
     }
 
+    /// Returns the number of unreadable znodes.
     pub fn walk(
         &self,
         scope: Scope,
         progress: Progress,
-        mut visit: impl FnMut(Entry) -> Result<(), Stopped>,
-    ) -> Result<Walked, Stopped> {
+        mut visit: impl FnMut(Entry) -> Result<()>,
+    ) -> Result<u64> {
         let (mut unreadable, mut exists) = (Warnings::default(), false);
         let mut visit = |entry: Entry| {
             exists = true;
@@ -159,23 +145,19 @@ impl Source {
             Origin::Server(client) => live::walk(client, &self.top, scope, &mut visit)?,
             Origin::InMemory(tree, _) => walk_tree(tree, &self.top, scope, &mut visit)?,
         }
-        if !exists {
-            let top = &self.top;
-            return Err(Stopped::failed(match self.zxid() {
-                None => format!("{top} does not exist"),
-                Some(zxid) => format!(
-                    "{top} does not exist in the backup at zxid {zxid}. Choose another --time or --zxid: \
-                     `ferrokeeper log DIR --path {top}` shows when the znode was created and deleted"
-                ),
-            }));
+        let top = &self.top;
+        match self.zxid() {
+            _ if exists => Ok(unreadable.count),
+            None => bail!("{top} does not exist"),
+            Some(zxid) => bail!(
+                "{top} does not exist in the backup at zxid {zxid}. Choose another --time or --zxid: \
+                 `ferrokeeper log DIR --path {top}` shows when the znode was created and deleted"
+            ),
         }
-        Ok(Walked {
-            unreadable: unreadable.count,
-        })
     }
 }
 
-fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(), Stopped> {
+fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<()> {
     let mut stack = Vec::from_iter(tree.find(top).map(|id| (id, 0)));
     while let Some((id, depth)) = stack.pop() {
         let node = tree.node(id);
@@ -208,19 +190,24 @@ fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(
 }
 
 #[cfg(test)]
-impl Znode {
-    /// A persistent znode in a walk from the root.
-    pub fn example(path: &str, data_length: i32) -> Znode {
-        Znode {
-            path: path.to_owned(),
-            depth: path.trim_end_matches('/').matches('/').count(),
-            stat: Stat {
-                data_length,
-                ..Stat::default()
-            },
-            kind: Kind::Persistent,
-            acl: client::acl::open(),
-            data: None,
+mod tests {
+    use super::*;
+    use crate::error::{Error, Result, bail};
+
+    impl Znode {
+        /// A persistent znode in a walk from the root.
+        pub fn example(path: &str, data_length: i32) -> Znode {
+            Znode {
+                path: path.to_owned(),
+                depth: path.trim_end_matches('/').matches('/').count(),
+                stat: Stat {
+                    data_length,
+                    ..Stat::default()
+                },
+                kind: Kind::Persistent,
+                acl: client::acl::open(),
+                data: None,
+            }
         }
     }
 }
