@@ -32,7 +32,7 @@ use connect_string::ConnectString;
 pub use proto::additions::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use tokio::sync::{Notify, mpsc};
-use watches::{Registration, Watches};
+use watches::{Registration, WatchKind, Watches};
 
 /// Capacity of the request queue to the session task. Callers block when the queue is full.
 const REQUESTS_WAITING_MAX: usize = 64;

@@ -107,6 +107,7 @@ pub fn import(config: &Config) -> Result<Migrated> {
     import_files(config)
 }
 
+/// Does not check for a running server.
 fn import_files(config: &Config) -> Result<Migrated> {
     let [data_dir, log_dir] = dirs(config);
     let read = || java::read(data_dir, log_dir, limits(config), || bare_tree(config));

@@ -244,7 +244,7 @@ mod tests {
         let (print, printed) = std::sync::mpsc::channel();
         printer.print_events_above(Box::new(move |text| drop(print.send(text))));
         printer.event(&Event {
-            state: KeeperState::SYNC_CONNECTED,
+            state: proto::KeeperState::SYNC_CONNECTED,
             kind: EventType::NODE_CREATED,
             path: Some("/a".to_owned()),
             zxid: 1,

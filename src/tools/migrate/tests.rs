@@ -5,6 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use config::SystemProperties;
+use pipeline::checkpoint::recovery::Restoring;
+use storage::group;
 use storage::testing::golden_txns;
 
 use super::*;
@@ -23,8 +25,6 @@ fn config(dir: &Path) -> Config {
     fs::write(&file, text).unwrap();
     Config::load(&file, &SystemProperties::default()).unwrap().0
 }
-
-/// Imports without checking for a running server, since anything may be using the configured port on this machine.
 
 /// A Java server's directory with a log of all transactions. The snapshot is named after the transaction at
 /// `named`, and contains everything up to the one at `written`.

@@ -12,6 +12,7 @@ use proto::{Acl, Stat};
 use super::{Warnings, incomplete, live};
 use crate::arguments::Environment;
 use crate::backup::restore::{self, Target};
+use crate::error::{Error, Result, bail};
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 use crate::salvage::{self, QuarantineArgs};
@@ -192,7 +193,6 @@ fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::{Error, Result, bail};
 
     impl Znode {
         /// A persistent znode in a walk from the root.
