@@ -12,6 +12,7 @@ from harness.project import CACHE, ROOT, TARGET
 from harness.server import disk_library
 
 BENCH = ROOT / "bench"
+BUILD = ["cargo", "build", "--release", "-p", "ferrokeeper"]
 # The kind of the other build, for `--against`.
 BEFORE = "before"
 
@@ -21,7 +22,10 @@ class Programs:
         self.kinds, self.before = kinds, before
         self.ferrokeeper = os.path.abspath(os.environ.get("FERROKEEPER") or TARGET / "release/ferrokeeper")
         if not os.environ.get("FERROKEEPER"):
-            subprocess.run(["cargo", "build", "--release", "-p", "ferrokeeper"], cwd=ROOT, check=True)
+            subprocess.run(BUILD, cwd=ROOT, check=True)
+        self.floor = os.path.abspath(os.environ.get("FLOOR") or TARGET / "release/examples/floor")
+        if FLOOR in kinds and not os.environ.get("FLOOR"):
+            subprocess.run([*BUILD, "--example", "floor"], cwd=ROOT, check=True)
         zkload = os.environ.get("ZKLOAD")
         self.zkload = [os.path.abspath(zkload)] if zkload else [self.ferrokeeper, "bench"]
         self.disk_library = disk_library()
@@ -40,7 +44,7 @@ class Programs:
             ETCD: [self.etcd],
             FERRO: [self.ferrokeeper, "server"],
             BEFORE: [self.before, "server"],
-            FLOOR: [*self.zkload, "bare"],
+            FLOOR: [self.floor],
         }[kind]
 
 
@@ -64,7 +68,7 @@ def setup():
 
 def commit():
     """The last change of the code. Later commits of the results and the handbook do not count."""
-    code = ["--", "src", "jute", "bench/src", "Cargo.*", ":!*.md"]
+    code = ["--", "src", "jute", "bench/src", "bench/floor", "Cargo.*", ":!*.md"]
     is_modified = first_line("git", "status", "--porcelain", *code)
     return (first_line("git", "log", "-1", "--format=%h", *code) or "unknown") + ("-dirty" if is_modified else "")
 

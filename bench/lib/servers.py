@@ -105,7 +105,7 @@ class ZooKeeper(Member):
 
 
 class Bare(Member):
-    """`zkload bare`, the floor. The first member leads."""
+    """A server of the floor. The first member leads."""
 
     def arguments(self):
         arguments = ["--server", f"127.0.0.1:{self.port}", "--dir", self.data]

@@ -1,12 +1,11 @@
 //! The load generator: runs one workload against a server that speaks the ZooKeeper client protocol, and measures it.
 //! Exits with an error if a reply was wrong or no operation completed.
 
-mod bare;
 mod churn;
 mod client;
-mod conn;
+pub mod conn;
 mod engine;
-mod epoll;
+pub mod epoll;
 mod fanout;
 mod idle;
 mod lock;
@@ -15,20 +14,21 @@ mod report;
 mod requests;
 mod tracepoint;
 mod tree_shape;
-mod wire;
+pub mod wire;
 
 use std::ffi::OsString;
 use std::fs;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 use client::Client;
 use engine::Limits;
+pub use engine::SCRATCH_BYTES;
 use report::{Meter, Report};
-use requests::{Children, Fill, Multi, Numbered, ReadWrite, SetFilled, random_data};
+pub use requests::random_data;
+use requests::{Children, Fill, Multi, Numbered, ReadWrite, SetFilled};
 use tracepoint::Tracepoint;
 use wire::op;
 
@@ -62,8 +62,6 @@ enum Kind {
     Fill,
     /// setData of random nodes that `fill --nodes N` made
     SetFilled,
-    /// no load but a server at --server, which does only what the protocol requires: the floor for the other kinds
-    Bare,
     /// remove everything that an interrupted run left
     Clean,
 }
@@ -118,15 +116,6 @@ struct Args {
     /// Also count a tracepoint in --pid, such as syscalls=raw_syscalls:sys_enter. Needs root, and slows the server
     #[arg(long, value_name = "NAME=GROUP:EVENT", requires = "pid")]
     count: Vec<Tracepoint>,
-    /// `bare`: sync every write to a file in this directory before the response
-    #[arg(long)]
-    dir: Option<PathBuf>,
-    /// `bare`: be the leader of three, and accept the two followers at this address
-    #[arg(long, value_name = "ADDRESS", value_parser = address, conflicts_with = "follow")]
-    lead: Option<SocketAddr>,
-    /// `bare`: be a follower of the leader with this --lead
-    #[arg(long, value_name = "ADDRESS", value_parser = address)]
-    follow: Option<SocketAddr>,
     /// Write the figures as JSON to this file, `-` for the standard output
     #[arg(long)]
     json: Option<String>,
@@ -169,20 +158,6 @@ fn drive(args: &Args) -> Result<()> {
     if args.kind == Kind::Clean {
         return clean(args, &[&args.root, tree_shape::FILL_ROOT]);
     }
-    if args.kind == Kind::Bare {
-        let address = addresses(args)?[0];
-        epoll::raise_descriptor_limit(BARE_PEERS_MAX)?;
-        let role = match (args.lead, args.follow) {
-            (Some(at), _) => bare::Role::Leader(at),
-            (_, Some(at)) => bare::Role::Follower(at),
-            _ => bare::Role::Standalone,
-        };
-        return bare::serve(address, role, args.dir.as_deref(), &random_data(args.size));
-    }
-    ensure!(
-        args.dir.is_none() && args.lead.or(args.follow).is_none(),
-        "--dir, --lead and --follow are options of `bare`"
-    );
     let report = measure(args)?;
     let failure = report.failure();
     match args.json.as_deref() {
@@ -203,10 +178,7 @@ fn drive(args: &Args) -> Result<()> {
     }
 }
 
-/// How many connections `bare` can serve.
-const BARE_PEERS_MAX: u64 = 2000;
-
-fn address(server: &str) -> Result<SocketAddr> {
+pub fn address(server: &str) -> Result<SocketAddr> {
     let mut found = server
         .to_socket_addrs()
         .with_context(|| format!("cannot resolve {server}"))?;
@@ -362,7 +334,7 @@ fn measure(args: &Args) -> Result<Report> {
                 .context("set-filled needs the --nodes of the fill")?;
             engine::run(&limits, &mut SetFilled::new(nodes, args.size), &mut meter)?;
         }
-        Kind::Bare | Kind::Clean => bail!("handled before"),
+        Kind::Clean => bail!("handled before"),
     }
     if own_root && !args.keep {
         clean(args, &[root])?;

@@ -1,4 +1,4 @@
-"""`ferrokeeper bench bare`, the floor of the benchmarks, and the counts that show what the floor does."""
+"""The floor of the benchmarks, and the counts that show what the floor does."""
 
 import contextlib
 import errno
@@ -11,18 +11,19 @@ import sys
 import pytest
 
 from harness.ports import free_ports
-from harness.project import FERROKEEPER, ROOT
+from harness.project import BINARIES, FERROKEEPER, ROOT
 from harness.server import disk_library
 from harness.waiting import eventually
 
 BENCH = [FERROKEEPER, "bench"]
+FLOOR = BINARIES / "floor"
 
 
 def start_bare(sandbox, *options, env=None):
     """Returns a function that waits until the server listens, and returns the address."""
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
-    sandbox.spawn([*BENCH, "bare", "--server", address, "--dir", sandbox.directory("bare"), *options], env=env)
+    sandbox.spawn([FLOOR, "--server", address, "--dir", sandbox.directory("bare"), *options], env=env)
 
     def listens():
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
@@ -72,7 +73,8 @@ def test_sigint_ends_the_measurement(sandbox):
 @pytest.mark.tracepoints
 def test_counts(sandbox):
     options = "--servers floor ferrokeeper --ops 300 --warmup 0 --dir .".split()
-    done = sandbox.run([sys.executable, ROOT / "bench/counts", *options], env={"FERROKEEPER": FERROKEEPER})
+    binaries = {"FERROKEEPER": FERROKEEPER, "FLOOR": FLOOR}
+    done = sandbox.run([sys.executable, ROOT / "bench/counts", *options], env=binaries)
     rows = [line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:]]
     floor, ferrokeeper = ({row[0]: float(row[column]) for row in rows} for column in (1, 2))
     # The client sends the ninth message. A follower that lags behind syncs and acknowledges several writes at once.

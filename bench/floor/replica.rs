@@ -7,7 +7,7 @@
 use anyhow::{Context, Result, bail};
 
 use super::queue::Queue;
-use crate::wire;
+use ferrokeeper_bench::wire;
 
 const REQUEST: i32 = 1;
 const PROPOSAL: i32 = 2;

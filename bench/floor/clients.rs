@@ -9,9 +9,9 @@ use anyhow::{Result, ensure};
 use super::queue::Queue;
 use super::replica::Replica;
 use super::{FIRST_CLIENT, register};
-use crate::conn::Conn;
-use crate::epoll::Epoll;
-use crate::wire::{self, err, event, op};
+use ferrokeeper_bench::conn::Conn;
+use ferrokeeper_bench::epoll::Epoll;
+use ferrokeeper_bench::wire::{self, err, event, op};
 
 const STAT: [u8; 68] = [0; 68];
 /// Stands for a write in `Client::waiting`.

@@ -12,28 +12,67 @@ mod replica;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use clap::Parser;
+use ferrokeeper_bench::conn::Conn;
+use ferrokeeper_bench::epoll::{Epoll, raise_descriptor_limit};
+use ferrokeeper_bench::{SCRATCH_BYTES, address, random_data};
 
-use crate::conn::Conn;
-use crate::engine::SCRATCH_BYTES;
-use crate::epoll::Epoll;
 use clients::Clients;
 use log::Log;
 use replica::Replica;
 
+/// The server's allocator, whose calls `bench/counts` counts.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const CONNECTIONS_MAX: u64 = 2000;
 const FOLLOWERS: u8 = 2;
 
 /// Epoll tokens below this one are indexes of links.
 const LISTENER: usize = FOLLOWERS as usize;
 const FIRST_CLIENT: usize = LISTENER + 1;
 
+/// A server that does only what the protocol requires: the floor for zkload's workloads
+#[derive(Parser)]
+#[command(name = "floor")]
+struct Arguments {
+    /// The address for clients
+    #[arg(long, default_value = "127.0.0.1:2181", value_parser = address)]
+    server: SocketAddr,
+    /// Bytes of data in a node
+    #[arg(long, default_value_t = 100)]
+    size: usize,
+    /// Sync every write to a file in this directory before the response
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Be the leader of three, and accept the two followers at this address
+    #[arg(long, value_name = "ADDRESS", value_parser = address, conflicts_with = "follow")]
+    lead: Option<SocketAddr>,
+    /// Be a follower of the leader with this --lead
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    follow: Option<SocketAddr>,
+}
+
+fn main() -> Result<()> {
+    let arguments = Arguments::parse();
+    raise_descriptor_limit(CONNECTIONS_MAX)?;
+    let role = match (arguments.lead, arguments.follow) {
+        (Some(at), _) => Role::Leader(at),
+        (_, Some(at)) => Role::Follower(at),
+        _ => Role::Standalone,
+    };
+    let data = random_data(arguments.size);
+    serve(arguments.server, role, arguments.dir.as_deref(), &data)
+}
+
 /// The address is the one at which the leader accepts its followers.
 #[derive(Clone, Copy)]
-pub enum Role {
+enum Role {
     Standalone,
     Leader(SocketAddr),
     Follower(SocketAddr),
@@ -50,7 +89,7 @@ struct Server {
 
 /// Serves until the process is killed or a link closes. Every znode contains `data`, whatever clients write. Without a
 /// `directory` nothing is written. The client port opens when the ensemble is complete.
-pub fn serve(address: SocketAddr, role: Role, directory: Option<&Path>, data: &[u8]) -> Result<()> {
+fn serve(address: SocketAddr, role: Role, directory: Option<&Path>, data: &[u8]) -> Result<()> {
     let log = directory.map(Log::create).transpose()?;
     let (member, streams, replica) = match role {
         Role::Standalone => (0, Vec::new(), Replica::leader(0)),
