@@ -40,51 +40,20 @@ impl fmt::Display for Origin {
 
 /// An error that keeps the server from starting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}{}{message}", prefix(.file, *.line), prefix(.key, None))]
+#[error("{message}")]
 pub struct ConfigError {
-    pub file: Option<String>,
     pub line: Option<u32>,
     pub key: Option<String>,
-    /// What is wrong and what is allowed. Contains Java's own message if there is one.
+    /// Where, what is wrong and what is allowed. Contains Java's own message if there is one.
     pub message: String,
-}
-
-fn prefix(part: &Option<String>, line: Option<u32>) -> String {
-    match (part, line) {
-        (Some(part), Some(line)) => format!("{part}:{line}: "),
-        (Some(part), None) => format!("{part}: "),
-        (None, _) => String::new(),
-    }
 }
 
 impl ConfigError {
     /// An error in the configuration as a whole rather than in one key.
     pub fn general(message: impl Into<String>) -> Self {
         ConfigError {
-            file: None,
             line: None,
             key: None,
-            message: message.into(),
-        }
-    }
-
-    pub fn in_file(file: &str, message: impl Into<String>) -> Self {
-        ConfigError {
-            file: Some(file.to_owned()),
-            ..ConfigError::general(message)
-        }
-    }
-
-    pub fn at(origin: &Origin, key: &str, message: impl Into<String>) -> Self {
-        let (file, key) = match origin {
-            Origin::File { name, .. } => (Some(name.to_string()), key.to_owned()),
-            Origin::Property(name) => (None, format!("-D{name}")),
-            Origin::Arguments => (None, key.to_owned()),
-        };
-        ConfigError {
-            file,
-            line: origin.line(),
-            key: Some(key),
             message: message.into(),
         }
     }
@@ -102,46 +71,80 @@ pub enum Level {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
     pub level: Level,
-    pub file: Option<String>,
     pub line: Option<u32>,
+    /// Begins with the location, if there is one.
     pub text: String,
-}
-
-impl Notice {
-    pub fn general(level: Level, text: impl Into<String>) -> Self {
-        Notice {
-            level,
-            file: None,
-            line: None,
-            text: text.into(),
-        }
-    }
-
-    pub fn at(level: Level, origin: &Origin, text: impl Into<String>) -> Self {
-        let file = match origin {
-            Origin::File { name, .. } => Some(name.to_string()),
-            Origin::Property(name) => Some(format!("-D{name}")),
-            Origin::Arguments => None,
-        };
-        Notice {
-            file,
-            line: origin.line(),
-            ..Notice::general(level, text)
-        }
-    }
 }
 
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", prefix(&self.file, self.line), self.text)
+        f.write_str(&self.text)
     }
 }
 
-/// All errors of a configuration, in the order of the file, and all notices.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Invalid {
+/// The errors and the notices of a configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Diagnostics {
     pub errors: Vec<ConfigError>,
     pub notices: Vec<Notice>,
+}
+
+/// Diagnostics with at least one error, in the order of the file.
+pub type Invalid = Diagnostics;
+
+impl Diagnostics {
+    pub(crate) fn general(&mut self, level: Level, text: impl Into<String>) {
+        self.notice(level, &Origin::Arguments, text);
+    }
+
+    pub(crate) fn warn(&mut self, origin: &Origin, text: impl Into<String>) {
+        self.notice(Level::Warn, origin, text);
+    }
+
+    pub(crate) fn notice(&mut self, level: Level, origin: &Origin, text: impl Into<String>) {
+        let text = match origin {
+            Origin::Arguments => text.into(),
+            _ => format!("{origin}: {}", text.into()),
+        };
+        let line = origin.line();
+        self.notices.push(Notice { level, line, text });
+    }
+
+    pub(crate) fn general_error(&mut self, message: impl Into<String>) {
+        self.errors.push(ConfigError::general(message));
+    }
+
+    pub(crate) fn error(&mut self, origin: &Origin, key: &str, why: impl fmt::Display) {
+        let message = match origin {
+            Origin::File { .. } => format!("{origin}: {key}: {why}"),
+            Origin::Property(_) => format!("{origin}: {why}"),
+            Origin::Arguments => format!("{key}: {why}"),
+        };
+        let (line, key) = (origin.line(), Some(key.to_owned()));
+        self.errors.push(ConfigError { line, key, message });
+    }
+
+    /// An error in a line that has no key.
+    pub(crate) fn syntax_error(&mut self, file: &str, line: u32, why: impl fmt::Display) {
+        self.errors.push(ConfigError {
+            line: Some(line),
+            ..ConfigError::general(format!("{file}:{line}: {why}"))
+        });
+    }
+
+    pub(crate) fn has_error_in(&self, keys: impl Fn(&str) -> bool) -> bool {
+        let mut errors = self.errors.iter();
+        errors.any(|error| error.key.as_deref().is_some_and(&keys))
+    }
+
+    /// Turns the errors from this index on into warnings of `consequence`. Returns whether there were any.
+    pub(crate) fn tolerate(&mut self, first: usize, consequence: &str) -> bool {
+        let errors = self.errors.split_off(first);
+        for error in &errors {
+            self.general(Level::Warn, format!("{consequence}: {error}"));
+        }
+        !errors.is_empty()
+    }
 }
 
 impl From<ConfigError> for Invalid {
@@ -155,11 +158,8 @@ impl From<ConfigError> for Invalid {
 
 impl fmt::Display for Invalid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, error) in self.errors.iter().enumerate() {
-            let line_break = if at == 0 { "" } else { "\n" };
-            write!(f, "{line_break}{error}")?;
-        }
-        Ok(())
+        let lines: Vec<_> = self.errors.iter().map(ConfigError::to_string).collect();
+        f.write_str(&lines.join("\n"))
     }
 }
 

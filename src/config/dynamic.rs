@@ -165,7 +165,7 @@ impl DynamicFiles {
             self.refer_to(&file, members, earlier)?;
         }
         if seen_version <= members.version {
-            self.remove_proposed()?;
+            atomic_file::remove(&self.proposed_file())?;
         }
         Ok(())
     }
@@ -189,10 +189,6 @@ impl DynamicFiles {
         let pointer = fs::canonicalize(file)?.display().to_string();
         let text = static_text(&entries, &pointer, &own);
         atomic_file::replace_as(&self.base, text.as_bytes(), &self.base)
-    }
-
-    fn remove_proposed(&self) -> io::Result<()> {
-        atomic_file::remove(&self.proposed_file())
     }
 }
 
@@ -283,7 +279,7 @@ mod tests {
     }
 
     fn sources(files: &DynamicFiles) -> crate::Sources {
-        crate::load::read(&files.base).unwrap()
+        crate::load::read(&files.base, Err).unwrap()
     }
 
     #[test]

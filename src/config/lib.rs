@@ -2,19 +2,18 @@
 //! down as an argument.
 //!
 //! Text becomes entries (`properties`), entries become settings with an origin (`settings`, using the table in `keys`),
-//! settings become a `Config` (`build`), and `release` warns about settings that this release does not support. Only
-//! `load` and `dynamic` touch files; nothing here logs, reads the environment or resolves host names. Corresponds to
-//! Java's `QuorumPeerConfig`, `ServerConfig` and the system properties that Java classes read directly.
+//! and settings become a `Config` (`build`). Only `load` and `dynamic` touch files; nothing here logs, reads the
+//! environment or resolves host names. Corresponds to Java's `QuorumPeerConfig`, `ServerConfig` and the system
+//! properties that Java classes read directly.
 
 mod build;
 mod diagnostics;
 pub mod dynamic;
-pub mod keys;
+mod keys;
 mod load;
 mod membership;
 pub mod properties;
 mod redact;
-mod release;
 pub mod report;
 mod sasl;
 mod settings;
@@ -23,10 +22,10 @@ mod tls;
 pub mod values;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use base::ids::ServerId;
-pub use diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
+pub use diagnostics::{ConfigError, Invalid, Level, Notice};
 pub use load::{SourceFile, Sources};
 pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 pub use sasl::{Kerberos, QuorumSasl, Sasl};
@@ -91,7 +90,8 @@ pub struct Config {
     /// The maximum number of transactions in one group commit.
     pub batch_txns_max: u32,
     pub fsync_warning_threshold_ms: u64,
-    pub autopurge: Autopurge,
+    /// `autopurge.purgeInterval`: how long the log is kept, as long as there is disk space; `None`: forever.
+    pub log_retention_ms: Option<u64>,
     /// The number of transactions that a log purge retains, for learners that lag only slightly.
     pub retained_txns_min: u32,
     /// Whether transactions and checkpoints have a digest of the tree.
@@ -165,12 +165,6 @@ impl fmt::Debug for ConfigSource {
             .field("path", &self.path)
             .finish_non_exhaustive()
     }
-}
-
-#[derive(Debug, Clone)]
-pub struct Autopurge {
-    /// Log retention time, as long as there is disk space; `None`: forever.
-    pub interval_ms: Option<u64>,
 }
 
 /// `4lw.commands.whitelist`. `srvr` is always allowed.
@@ -418,32 +412,6 @@ impl Config {
         all.min(i32::MAX as u32) as usize
     }
 
-    /// Reads zoo.cfg and the files it names.
-    pub fn load(path: &Path, properties: &SystemProperties) -> Result<Loaded, Invalid> {
-        Config::from_sources(&load::read(path)?, properties)
-    }
-
-    /// Like `load`, from files that have already been read.
-    pub fn from_sources(
-        sources: &Sources,
-        properties: &SystemProperties,
-    ) -> Result<Loaded, Invalid> {
-        build::from_sources(sources, properties)
-    }
-
-    /// The configuration for the arguments `<port> <dataDir> [tickTime] [maxClientCnxns]`.
-    pub fn positional(
-        arguments: &Positional,
-        properties: &SystemProperties,
-    ) -> Result<Loaded, Invalid> {
-        build::positional(arguments, properties)
-    }
-
-    /// The configuration for no arguments: a standalone server on the loopback interface with its data in `./data`.
-    pub fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid> {
-        build::embedded(properties)
-    }
-
     /// Whether this server is a member of an ensemble.
     pub fn is_distributed(&self) -> bool {
         self.membership.is_distributed(self.standalone_enabled) || self.unlisted.is_some()
@@ -458,18 +426,13 @@ impl Config {
 
     /// All client listen addresses.
     pub fn client_listeners(&self) -> Vec<ClientListener> {
-        let plain = self.client_address.iter().map(|address| ClientListener {
-            address: address.clone(),
-            is_secure: false,
-        });
-        let secure = self
-            .secure_client_address
-            .iter()
-            .map(|address| ClientListener {
-                address: address.clone(),
-                is_secure: true,
-            });
-        plain.chain(secure).collect()
+        let listener = |address: &Option<ListenAddress>, is_secure| {
+            let address = address.clone()?;
+            Some(ClientListener { address, is_secure })
+        };
+        let plain = listener(&self.client_address, false);
+        let secure = listener(&self.secure_client_address, true);
+        plain.into_iter().chain(secure).collect()
     }
 }
 

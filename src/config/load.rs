@@ -35,22 +35,8 @@ pub struct Sources {
     pub my_id: Option<SourceFile>,
 }
 
-pub fn read(path: &Path) -> Result<Sources, ConfigError> {
-    read_or(path, Err)
-}
-
-/// Like `read`, but a missing dynamic file is reported to `missed` instead of failing.
-pub fn read_lenient(
-    path: &Path,
-    mut missed: impl FnMut(ConfigError),
-) -> Result<Sources, ConfigError> {
-    read_or(path, |error| {
-        missed(error);
-        Ok(())
-    })
-}
-
-fn read_or(
+/// `missing` decides whether a missing dynamic file is an error.
+pub fn read(
     path: &Path,
     mut missing: impl FnMut(ConfigError) -> Result<(), ConfigError>,
 ) -> Result<Sources, ConfigError> {
@@ -58,19 +44,17 @@ fn read_or(
     // If zoo.cfg cannot be parsed, no other files are read, and `from_sources` reports the error with its line number.
     let entries = properties::parse(&zoo_cfg.bytes).unwrap_or_default();
     let last = |key: &str| {
-        let named = entries.iter().rev().find(|entry| entry.key == key);
-        named
-            .map(|entry| entry.value.as_str())
-            .filter(|value| !value.is_empty())
+        let entry = entries.iter().rfind(|entry| entry.key == key)?;
+        (!entry.value.is_empty()).then_some(Path::new(&entry.value))
     };
-    let dynamic_file = match last("dynamicConfigFile").map(Path::new) {
+    let dynamic_file = match last("dynamicConfigFile") {
         Some(file) => match read_file(file) {
             Err(error) if !file.exists() => missing(error).map(|()| None),
             read => read.map(Some),
         }?,
         None => None,
     };
-    let data_dir = last("dataDir").map(Path::new);
+    let data_dir = last("dataDir");
     let named = dynamic_file.as_ref();
     let named = named.map_or(0, |file| dynamic::version_of(&file.name));
     let kept = data_dir
@@ -87,44 +71,31 @@ fn read_or(
         }
         _ => (dynamic_file, path.to_owned()),
     };
-    let beside_dynamic = |file: PathBuf| {
-        if dynamic_file.is_some() && file.is_file() {
-            read_file(&file).map(Some)
-        } else {
-            Ok(None)
-        }
+    let if_present = |file: Option<PathBuf>| {
+        let file = file.filter(|file| file.is_file());
+        file.as_deref().map(read_file).transpose()
     };
-    let next = beside_dynamic(dynamic::proposed_file(&base))?;
-    let own = beside_dynamic(dynamic::own_file(&base))?;
-    let my_id = match data_dir.map(|dir| dir.join("myid")) {
-        Some(my_id) if my_id.is_file() => Some(read_file(&my_id)?),
-        _ => None,
-    };
+    let base = dynamic_file.is_some().then_some(base.as_path());
     Ok(Sources {
         zoo_cfg,
         dynamic: dynamic_file,
         is_dynamic_in_data_dir,
         earlier,
-        next,
-        own,
-        my_id,
+        next: if_present(base.map(dynamic::proposed_file))?,
+        own: if_present(base.map(dynamic::own_file))?,
+        my_id: if_present(data_dir.map(|dir| dir.join("myid")))?,
     })
 }
 
 fn read_file(path: &Path) -> Result<SourceFile, ConfigError> {
     let name = path.display().to_string();
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(SourceFile { name, bytes }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(ConfigError::general(format!("{name} file is missing")))
+    let bytes = std::fs::read(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => format!("{name} file is missing"),
+        io::ErrorKind::IsADirectory => {
+            format!("{name}: this is a directory: name the configuration file, as zoo.cfg")
         }
-        Err(error) if error.kind() == io::ErrorKind::IsADirectory => Err(ConfigError::in_file(
-            &name,
-            "this is a directory: name the configuration file, as zoo.cfg",
-        )),
-        Err(error) => Err(ConfigError::in_file(
-            &name,
-            format!("cannot be read: {error}"),
-        )),
-    }
+        _ => format!("{name}: cannot be read: {error}"),
+    });
+    let bytes = bytes.map_err(ConfigError::general)?;
+    Ok(SourceFile { name, bytes })
 }

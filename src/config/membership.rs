@@ -3,119 +3,93 @@
 //! Must not decide whether this server takes part. Corresponds to Java's `QuorumMaj`, `QuorumHierarchical` and the
 //! checks in `QuorumPeerConfig.parseDynamicConfig`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::ServerId;
 use proto::membership::{Membership, group_parts, server_line};
 
-use crate::diagnostics::{Level, Origin};
-use crate::settings::{Diagnostics, Setting};
+use crate::diagnostics::{Diagnostics, Level};
+use crate::settings::Reader;
 use crate::values;
 
+pub(crate) fn is_membership(key: &str) -> bool {
+    let family = key.split_once('.').map(|(family, _)| family);
+    matches!(family, Some("server" | "group" | "weight"))
+}
+
 /// Parses the three kinds of lines. Invalid lines are reported and skipped.
-pub(super) fn read<'a>(
-    lines: impl Iterator<Item = (&'a str, &'a Setting)>,
-    multiple_addresses: bool,
-    diagnostics: &mut Diagnostics,
-) -> Membership {
-    let mut membership = Membership::default();
-    let mut group_origins = BTreeMap::new();
-    for (key, setting) in lines {
-        let Setting { value, origin, .. } = setting;
-        let Some((family, number)) = key.split_once('.') else {
-            continue;
-        };
-        let Some(id) = values::integer(number) else {
-            let message =
-                format!("For input string: \"{number}\": expected the number of a {family}");
-            diagnostics.error(origin, key, message);
-            continue;
-        };
-        match family {
-            "server" => match server_line::parse(ServerId(id), value, multiple_addresses) {
-                Ok(server) => {
-                    membership.servers.insert(ServerId(id), server);
-                }
-                Err(error) => diagnostics.error(origin, key, error.to_string()),
-            },
-            "group" => {
-                let parts =
-                    group_parts(value).map(|part| values::integer(part).map(ServerId).ok_or(part));
-                match parts.collect::<Result<Vec<ServerId>, &str>>() {
-                    Ok(servers) => {
-                        membership.groups.insert(id, servers);
-                        group_origins.insert(id, origin);
-                    }
-                    Err(part) => {
-                        let expected = "expected server numbers joined by colons, as in 1:2:3";
-                        diagnostics.error(
-                            origin,
-                            key,
-                            format!("For input string: \"{part}\": {expected}"),
-                        );
-                    }
-                }
-            }
-            _ => match values::integer(value) {
-                Some(weight) => {
-                    // Only a warning, because a reconfiguration may have written the negative weight.
-                    if weight < 0 {
-                        diagnostics.warn(origin, format!("{key}: {weight} counts as 0"));
-                    }
-                    membership.weights.insert(ServerId(id), weight);
-                }
-                None => {
-                    let message = format!("For input string: \"{value}\": expected a number");
-                    diagnostics.error(origin, key, message);
-                }
-            },
-        }
+pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
+    // Java reads the system property in one place and the zoo.cfg key in another. Here either works.
+    let multiple_addresses = r.boolean("multiAddress.enabled", false);
+    let groups = lines("group.", r, |_, value| {
+        let expected = "server numbers joined by colons, as in 1:2:3";
+        let ids = group_parts(value).map(|part| number(part, expected).map(ServerId));
+        ids.collect()
+    });
+    let servers = lines("server.", r, |id, value| {
+        server_line::parse(id, value, multiple_addresses).map_err(|error| error.to_string())
+    });
+    let membership = Membership {
+        servers,
+        groups: groups.into_iter().map(|(id, ids)| (id.0, ids)).collect(),
+        weights: lines("weight.", r, |_, value| number(value, "a number")),
+        ..Membership::default()
+    };
+    // Only a warning, because a reconfiguration may have written the negative weight.
+    for (id, weight) in membership.weights.iter().filter(|(_, weight)| **weight < 0) {
+        let key = format!("weight.{id}");
+        r.warn(&key, format!("{key}: {weight} counts as 0"));
     }
-    check_groups(&membership, &group_origins, diagnostics);
+    check_groups(&membership, r);
+    // Further checks would only produce misleading errors.
+    if !r.diagnostics.has_error_in(is_membership) {
+        check(&membership, standalone_enabled, r.diagnostics);
+    }
     membership
 }
 
-fn check_groups(
-    membership: &Membership,
-    origins: &BTreeMap<i64, &Origin>,
-    diagnostics: &mut Diagnostics,
-) {
-    let mut group_of = BTreeMap::new();
+/// The values of one family of keys, by the number in the key.
+fn lines<T>(
+    family: &'static str,
+    r: &mut Reader<'_>,
+    parse: impl Fn(ServerId, &str) -> Result<T, String>,
+) -> BTreeMap<ServerId, T> {
+    let expected = format!("the number of a {}", family.trim_end_matches('.'));
+    let parsed = r.family(family).into_iter().filter_map(|(suffix, line)| {
+        let id = number(suffix, &expected).map(ServerId);
+        let parsed = id.and_then(|id| Ok((id, parse(id, &line.value)?)));
+        let key = format!("{family}{suffix}");
+        parsed.map_err(|why| r.error(&key, why)).ok()
+    });
+    parsed.collect()
+}
+
+fn number(text: &str, expected: &str) -> Result<i64, String> {
+    values::integer(text)
+        .ok_or_else(|| format!("For input string: \"{text}\": expected {expected}"))
+}
+
+fn check_groups(membership: &Membership, r: &mut Reader<'_>) {
+    let mut grouped = BTreeSet::new();
     for (group, servers) in &membership.groups {
-        for server in servers {
-            if group_of.insert(*server, *group).is_some() {
-                let message = format!("Server {server} is in multiple groups");
-                match origins.get(group) {
-                    Some(origin) => diagnostics.error(origin, &format!("group.{group}"), message),
-                    None => diagnostics
-                        .errors
-                        .push(crate::ConfigError::general(message)),
-                }
-            }
+        for server in servers.iter().filter(|server| !grouped.insert(**server)) {
+            let message = format!("Server {server} is in multiple groups");
+            r.error(&format!("group.{group}"), message);
         }
     }
-    if membership.is_hierarchical() {
-        for voter in membership
-            .voters()
-            .filter(|voter| !group_of.contains_key(&voter.id))
-        {
+    for voter in membership.voters() {
+        if membership.is_hierarchical() && !grouped.contains(&voter.id) {
             let message = format!("Server {} is not in a group", voter.id);
-            diagnostics
-                .errors
-                .push(crate::ConfigError::general(message));
+            r.diagnostics.general_error(message);
         }
     }
 }
 
 /// The checks that Java runs on the whole membership before choosing between standalone and ensemble mode.
-pub(super) fn check(
-    membership: &Membership,
-    standalone_enabled: bool,
-    diagnostics: &mut Diagnostics,
-) {
+fn check(membership: &Membership, standalone_enabled: bool, diagnostics: &mut Diagnostics) {
     let voters = membership.voters().count();
     let has_observers = membership.observers().next().is_some();
-    let mut error = |text: &str| diagnostics.errors.push(crate::ConfigError::general(text));
+    let mut error = |text: &str| diagnostics.general_error(text);
     match voters {
         0 if !standalone_enabled => {
             error("standaloneEnabled = false then number of participants should be >0");

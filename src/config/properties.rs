@@ -23,20 +23,14 @@ pub struct MalformedEscape {
 /// Parses all entries. Duplicates are kept, and the last one wins. Keys and values are trimmed, as ZooKeeper does after
 /// loading them.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, MalformedEscape> {
-    let text = decode(bytes);
-    let mut entries = Vec::new();
-    for logical in LogicalLines::new(&text) {
-        let (raw_key, raw_value) = split_key(&logical.text);
-        let malformed = |_| MalformedEscape { line: logical.line };
-        let key = unescape(raw_key).map_err(malformed)?;
-        let value = unescape(raw_value).map_err(malformed)?;
-        entries.push(Entry {
-            key: trim(&key).to_owned(),
-            value: trim(&value).to_owned(),
-            line: logical.line,
-        });
-    }
-    Ok(entries)
+    let entry = |(line, text): (u32, String)| {
+        let (key, value) = split_key(&text);
+        let key = trim(&unescape(key).ok_or(MalformedEscape { line })?).to_owned();
+        let value = trim(&unescape(value).ok_or(MalformedEscape { line })?).to_owned();
+        Ok(Entry { key, value, line })
+    };
+    let lines = logical_lines(&decode(bytes));
+    lines.into_iter().map(entry).collect()
 }
 
 /// Writes entries so that [`parse`] returns the same ones (trimmed, with other line numbers).
@@ -63,98 +57,32 @@ fn decode(bytes: &[u8]) -> String {
     }
 }
 
-struct Logical {
-    text: String,
-    line: u32,
-}
-
-/// Joins continued lines, drops comments and blank lines.
-struct LogicalLines<'a> {
-    natural: NaturalLines<'a>,
-}
-
-impl<'a> LogicalLines<'a> {
-    fn new(text: &'a str) -> Self {
-        LogicalLines {
-            natural: NaturalLines {
-                rest: Some(text),
-                line: 0,
-            },
+/// Joins continued lines, and drops comments and blank lines. Each result has the number of its first line.
+fn logical_lines(text: &str) -> Vec<(u32, String)> {
+    let (mut lines, mut joined, mut first) = (Vec::new(), String::new(), 0);
+    // The additional empty line completes a last line that ends with a backslash.
+    let text = text.replace("\r\n", "\n") + "\n";
+    for (number, line) in (1..=u32::MAX).zip(text.split(['\n', '\r'])) {
+        let part = line.trim_start_matches(is_blank);
+        // A continuation line that looks like a comment is not one, unless the logical line is still empty.
+        if joined.is_empty() {
+            if part.is_empty() || part.starts_with(['#', '!']) {
+                continue;
+            }
+            first = number;
+        }
+        match continued(part) {
+            Some(head) => joined.push_str(head),
+            None => lines.push((first, std::mem::take(&mut joined) + part)),
         }
     }
-}
-
-impl Iterator for LogicalLines<'_> {
-    type Item = Logical;
-
-    fn next(&mut self) -> Option<Logical> {
-        let mut text = String::new();
-        let mut starts_on = 0;
-        loop {
-            let Some((natural, line)) = self.natural.next() else {
-                // The last line ended with a backslash.
-                return (!text.is_empty()).then_some(Logical {
-                    text,
-                    line: starts_on,
-                });
-            };
-            let part = natural.trim_start_matches(is_blank);
-            // A continuation line that looks like a comment is not one, unless the logical line is still empty.
-            if text.is_empty() {
-                if part.is_empty() || part.starts_with(['#', '!']) {
-                    continue;
-                }
-                starts_on = line;
-            }
-            match continued(part) {
-                Some(head) => text.push_str(head),
-                None => {
-                    text.push_str(part);
-                    if !text.is_empty() {
-                        return Some(Logical {
-                            text,
-                            line: starts_on,
-                        });
-                    }
-                }
-            }
-        }
-    }
+    lines
 }
 
 /// The line without the last backslash, if the number of trailing backslashes is odd.
-fn continued(line: &str) -> Option<&str> {
+pub(crate) fn continued(line: &str) -> Option<&str> {
     let backslashes = line.len() - line.trim_end_matches('\\').len();
     (backslashes % 2 == 1).then(|| &line[..line.len() - 1])
-}
-
-struct NaturalLines<'a> {
-    rest: Option<&'a str>,
-    line: u32,
-}
-
-impl<'a> Iterator for NaturalLines<'a> {
-    type Item = (&'a str, u32);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let rest = self.rest?;
-        self.line = self.line.saturating_add(1);
-        match rest.find(['\n', '\r']) {
-            None => {
-                self.rest = None;
-                Some((rest, self.line))
-            }
-            Some(end) => {
-                let width = if rest[end..].starts_with("\r\n") {
-                    2
-                } else {
-                    1
-                };
-                self.rest = Some(&rest[end + width..]);
-                Some((&rest[..end], self.line))
-            }
-        }
-    }
 }
 
 fn is_blank(c: char) -> bool {
@@ -178,12 +106,8 @@ fn split_key(line: &str) -> (&str, &str) {
     (line, "")
 }
 
-struct BadEscape;
-
-fn unescape(text: &str) -> Result<String, BadEscape> {
-    if !text.contains('\\') {
-        return Ok(text.to_owned());
-    }
+/// `None` if a `\u` escape is malformed.
+fn unescape(text: &str) -> Option<String> {
     // Java writes characters above U+FFFF as two escapes, so the text is collected in UTF-16.
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut buffer = [0u16; 2];
@@ -202,7 +126,7 @@ fn unescape(text: &str) -> Result<String, BadEscape> {
             Some('u') => {
                 let mut unit = 0u16;
                 for _ in 0..4 {
-                    let digit = chars.next().and_then(|c| c.to_digit(16)).ok_or(BadEscape)?;
+                    let digit = chars.next()?.to_digit(16)?;
                     unit = unit << 4 | digit as u16;
                 }
                 units.push(unit);
@@ -210,7 +134,7 @@ fn unescape(text: &str) -> Result<String, BadEscape> {
             Some(other) => units.extend_from_slice(other.encode_utf16(&mut buffer)),
         }
     }
-    Ok(String::from_utf16_lossy(&units))
+    Some(String::from_utf16_lossy(&units))
 }
 
 fn escape_into(text: &str, is_key: bool, out: &mut String) {
@@ -222,10 +146,7 @@ fn escape_into(text: &str, is_key: bool, out: &mut String) {
             '\x0c' => out.push_str("\\f"),
             '\\' => out.push_str("\\\\"),
             ' ' if is_key || at == 0 => out.push_str("\\ "),
-            '=' | ':' | '#' | '!' if is_key => {
-                out.push('\\');
-                out.push(c);
-            }
+            '=' | ':' | '#' | '!' if is_key => out.extend(['\\', c]),
             ' '..='~' => out.push(c),
             _ => {
                 for unit in c.encode_utf16(&mut [0; 2]) {

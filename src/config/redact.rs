@@ -1,9 +1,8 @@
 //! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer shows the passwords
 //! to anybody.
 
-use crate::keys::{self, Property};
-use crate::properties;
-use crate::settings::Settings;
+use crate::settings::{Setting, Settings};
+use crate::{keys, properties};
 
 const HIDDEN: &str = "<hidden>";
 
@@ -34,8 +33,7 @@ fn line_by_line(text: &str) -> String {
     let mut hides = false;
     for line in text.split_inclusive('\n') {
         let content = line.trim_end_matches(['\r', '\n']);
-        let backslashes = content.len() - content.trim_end_matches('\\').len();
-        let continues = backslashes % 2 == 1;
+        let continues = properties::continued(content).is_some();
         if hides {
             hides = continues;
             continue;
@@ -73,19 +71,13 @@ fn looks_secret(key: &str) -> bool {
 
 /// The settings that would be system properties in Java, by name.
 pub(super) fn properties(settings: &Settings) -> Vec<(String, String)> {
-    let mut shown: Vec<(String, String)> = settings
+    let shown = settings
         .iter()
-        .filter_map(|(name, setting)| {
-            let property = match setting.key.property {
-                Property::None => return None,
-                Property::Prefixed => format!("zookeeper.{name}"),
-                Property::Named(names) => names.first()?.to_string(),
-            };
-            let is_secret = setting.key.secret || looks_secret(name);
-            let value = if is_secret { HIDDEN } else { &setting.value };
-            Some((property, value.to_owned()))
-        })
-        .collect();
+        .filter_map(|(name, Setting { key, value, .. })| {
+            let value = if is_secret(name) { HIDDEN } else { value };
+            Some((key.property_name(name)?, value.to_owned()))
+        });
+    let mut shown: Vec<_> = shown.collect();
     shown.sort();
     shown
 }

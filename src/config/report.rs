@@ -2,14 +2,14 @@
 //!
 //! Must not print a secret. Java has no such command.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::path::Path;
 
 use crate::build::cluster::MY_ID_IS_MISSING;
-use crate::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
+use crate::diagnostics::{ConfigError, Diagnostics, Invalid, Level};
 use crate::keys::Verdict;
-use crate::settings::{Diagnostics, Setting, Settings};
-use crate::{Config, Loaded, SourceFile, Sources, SystemProperties, build, load, release};
+use crate::settings::{Setting, Settings};
+use crate::{Config, Loaded, SourceFile, Sources, SystemProperties, build, load};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
@@ -34,55 +34,42 @@ pub fn check(
 ) -> Report {
     let mut text = String::new();
     let mut missing = Vec::new();
-    let read = load::read_lenient(path, |error| missing.push(error.to_string()));
-    let result = match read {
-        Ok(sources) => {
-            let settings = build::settings(&sources, properties, &mut Diagnostics::default());
-            understood(&settings, &mut text);
-            as_a_member(sources, &settings, properties, &mut missing)
-        }
-        Err(error) => Err(Invalid::from(error)),
-    };
-    let (mut notices, mut errors) = match result {
+    let sources = load::read(path, |error| {
+        missing.push(error.to_string());
+        Ok(())
+    });
+    let loaded = sources.map_err(Invalid::from).and_then(|sources| {
+        let settings = build::settings(&sources, properties, &mut Diagnostics::default());
+        section("Understood", &understood(&settings), &mut text);
+        as_a_member(sources, &settings, properties, &mut missing)
+    });
+    let mut found = Diagnostics::default();
+    match loaded {
         Ok((config, notices)) => {
-            let mut errors = Vec::new();
+            found.notices = notices;
             for problem in look(&config) {
                 match problem {
                     FileProblem::Warning(text) => missing.push(text),
-                    FileProblem::Error(text) => errors.push(ConfigError::general(text)),
+                    FileProblem::Error(text) => found.general_error(text),
                 }
             }
-            (notices, errors)
         }
-        Err(Invalid { errors, notices }) => (notices, errors),
-    };
-    let missing = missing.into_iter();
-    notices.extend(missing.map(|text| Notice::general(Level::Warn, text)));
+        Err(invalid) => found = invalid,
+    }
+    for text in missing {
+        found.general(Level::Warn, text);
+    }
+    let (notices, mut errors) = (found.notices.iter(), found.errors);
     errors.dedup();
-    section(
-        "Good to know",
-        &notices,
-        |notice| notice.level == Level::Info,
-        &mut text,
-    );
-    section(
-        "Warnings",
-        &notices,
-        |notice| notice.level > Level::Info,
-        &mut text,
-    );
-    if errors.is_empty() {
+    let (hints, warnings): (Vec<_>, _) = notices.partition(|notice| notice.level == Level::Info);
+    section("Good to know", &hints, &mut text);
+    section("Warnings", &warnings, &mut text);
+    section("Errors: the server would not start", &errors, &mut text);
+    let is_valid = errors.is_empty();
+    if is_valid {
         text.push_str("The configuration is valid.\n");
-    } else {
-        text.push_str("Errors: the server would not start\n");
-        for error in &errors {
-            let _ = writeln!(text, "  {error}");
-        }
     }
-    Report {
-        text,
-        is_valid: errors.is_empty(),
-    }
+    Report { text, is_valid }
 }
 
 /// Checks a file that all members share. If myid is missing, the file is checked as the first member.
@@ -112,35 +99,22 @@ fn as_a_member(
     Config::from_sources(&sources, properties)
 }
 
-fn understood(settings: &Settings, text: &mut String) {
-    let honoured = settings.iter().filter(|(_, setting)| {
-        matches!(setting.key.verdict, Verdict::Honour | Verdict::EnsembleOnly)
-            && !release::is_unsupported(setting.key.feature)
-    });
-    let mut honoured: Vec<(&str, &Setting)> = honoured.collect();
-    honoured.sort_by_key(|(_, setting)| setting.origin.line());
-    if !honoured.is_empty() {
-        text.push_str("Understood\n");
+fn understood(settings: &Settings) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (name, Setting { key, value, origin }) in settings.by_line() {
+        if !matches!(key.verdict, Verdict::OnlyChecked(_)) {
+            let value = if key.secret { "(hidden)" } else { value };
+            lines.push(format!("{origin}: {name}={value}"));
+        }
     }
-    for (name, setting) in honoured {
-        let value = if setting.key.secret {
-            "(hidden)"
-        } else {
-            &setting.value
-        };
-        let _ = match &setting.origin {
-            Origin::Arguments => writeln!(text, "  {name}={value}"),
-            origin => writeln!(text, "  {origin}: {name}={value}"),
-        };
-    }
+    lines
 }
 
-fn section(title: &str, notices: &[Notice], belongs: impl Fn(&Notice) -> bool, text: &mut String) {
-    let mut notices = notices.iter().filter(|notice| belongs(notice)).peekable();
-    if notices.peek().is_some() {
+fn section(title: &str, lines: &[impl Display], text: &mut String) {
+    if !lines.is_empty() {
         let _ = writeln!(text, "{title}");
     }
-    for notice in notices {
-        let _ = writeln!(text, "  {notice}");
+    for line in lines {
+        let _ = writeln!(text, "  {line}");
     }
 }

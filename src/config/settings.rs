@@ -7,31 +7,18 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::diagnostics::{ConfigError, Level, Notice, Origin};
+use crate::diagnostics::{Diagnostics, Level, Origin};
 use crate::keys::{self, Found, Key, Verdict};
 use crate::system_properties::SystemProperties;
-use crate::values;
+use crate::{Secret, values};
 
-/// Collects errors and notices.
-#[derive(Debug, Default)]
-pub struct Diagnostics {
-    pub errors: Vec<ConfigError>,
-    pub notices: Vec<Notice>,
-}
-
-impl Diagnostics {
-    pub fn warn(&mut self, origin: &Origin, text: impl Into<String>) {
-        self.notices.push(Notice::at(Level::Warn, origin, text));
-    }
-
-    pub fn general(&mut self, level: Level, text: impl Into<String>) {
-        self.notices.push(Notice::general(level, text));
-    }
-
-    pub fn error(&mut self, origin: &Origin, key: &str, message: impl Into<String>) {
-        self.errors.push(ConfigError::at(origin, key, message));
-    }
-}
+pub const MILLISECONDS: &str = "a number of milliseconds";
+pub const COUNT: &str = "a whole number";
+pub const BYTES: &str = "a number of bytes";
+pub const INT: RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
+pub const NATURAL: RangeInclusive<i64> = 0..=i32::MAX as i64;
+pub const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
+pub const LONG: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// The effective value of a key.
 #[derive(Debug, Clone)]
@@ -84,18 +71,21 @@ impl Settings {
             .map(|(name, setting)| (name.as_str(), setting))
     }
 
+    /// System properties first, then in the order of the file.
+    pub fn by_line(&self) -> Vec<(&str, &Setting)> {
+        let mut all: Vec<_> = self.iter().collect();
+        all.sort_by_key(|(_, setting)| setting.origin.line());
+        all
+    }
+
     /// All settings whose key starts with `prefix`, with the prefix stripped.
-    pub fn family(&self, prefix: &str) -> impl Iterator<Item = (&str, &Setting)> {
+    pub fn family(&self, prefix: &'static str) -> impl Iterator<Item = (&str, &Setting)> {
         let from = self.values.range(prefix.to_owned()..);
         from.map_while(move |(name, setting)| Some((name.strip_prefix(prefix)?, setting)))
     }
 
     fn take_line(&mut self, line: RawSetting, diagnostics: &mut Diagnostics) {
-        let RawSetting {
-            key: spelling,
-            value,
-            origin,
-        } = line;
+        let (spelling, value, origin) = (line.key, line.value, line.origin);
         // Java ignores such a line, so it must not take effect after a migration to this server.
         let unprefixed = spelling.strip_prefix("zookeeper.").and_then(keys::find);
         if let Some(Found { name, .. }) = unprefixed {
@@ -106,33 +96,21 @@ impl Settings {
             diagnostics.warn(&origin, text);
             return;
         }
-        let Some(found) = keys::find(&spelling) else {
-            diagnostics.warn(&origin, format!("{spelling}: {}", unknown(&spelling)));
-            return;
+        let Some(Found { key, name }) = keys::find(&spelling) else {
+            let text = format!("{spelling}: {}", unknown("key", &spelling));
+            return diagnostics.warn(&origin, text);
         };
-        let Found {
-            key,
-            name,
-            is_alias,
-        } = found;
+        let is_alias = name != spelling;
         if is_alias {
-            let text = format!("{spelling}: taken as {name}");
-            let notice = Notice::at(Level::Info, &origin, text);
-            diagnostics.notices.push(notice);
+            diagnostics.notice(Level::Info, &origin, format!("{spelling}: taken as {name}"));
         }
-        if let Some(earlier) = self.values.get(&name) {
-            let earlier_origin = &earlier.origin;
+        if let Some(earlier) = self.get(&name).map(|earlier| &earlier.origin) {
             if is_alias {
-                diagnostics.warn(
-                    &origin,
-                    format!("{spelling}: ignored, {name} is set at {earlier_origin}"),
-                );
-                return;
+                let text = format!("{spelling}: ignored, {name} is set at {earlier}");
+                return diagnostics.warn(&origin, text);
             }
-            diagnostics.warn(
-                &origin,
-                format!("{spelling}: set before at {earlier_origin}; the last value counts"),
-            );
+            let text = format!("{spelling}: set before at {earlier}; the last value counts");
+            diagnostics.warn(&origin, text);
         }
         if counts(key, &spelling, &origin, diagnostics) {
             self.values.insert(name, Setting { key, value, origin });
@@ -148,8 +126,8 @@ impl Settings {
             );
             diagnostics.general(Level::Warn, text);
         } else if let Some((property, value)) = crate::system_properties::definition(flag)
-            && let Some(Found { key, name, .. }) = keys::find_property(&property)
-            && matches!(key.verdict, Verdict::Honour | Verdict::EnsembleOnly)
+            && let Some(Found { key, name }) = keys::find_property(&property)
+            && key.is_read()
             && !self.values.contains_key(&name)
         {
             let text =
@@ -168,16 +146,13 @@ impl Settings {
 
     fn take_property(&mut self, property: &str, value: &str, diagnostics: &mut Diagnostics) {
         let origin = Origin::Property(property.to_owned());
-        let Some(Found { key, name, .. }) = keys::find_property(property) else {
+        let Some(Found { key, name }) = keys::find_property(property) else {
             if let Some(text) = unknown_property(property) {
                 diagnostics.warn(&origin, text);
             }
             return;
         };
-        if self.values.contains_key(&name) {
-            return;
-        }
-        if counts(key, property, &origin, diagnostics) {
+        if !self.values.contains_key(&name) && counts(key, property, &origin, diagnostics) {
             let value = value.to_owned();
             self.values.insert(name, Setting { key, value, origin });
         }
@@ -207,23 +182,17 @@ fn restricts_access(name: &str, value: &str) -> bool {
 
 /// Whether the value is used. Warns if the key has no effect.
 fn counts(key: &Key, spelling: &str, origin: &Origin, diagnostics: &mut Diagnostics) -> bool {
-    match key.verdict {
-        Verdict::Honour | Verdict::EnsembleOnly => true,
-        Verdict::Silent => false,
-        Verdict::NoEffect(reason) => {
-            diagnostics.warn(
-                origin,
-                format!("{spelling} has no effect in this server: {reason}"),
-            );
-            false
-        }
+    if let Verdict::NoEffect(reason) = key.verdict {
+        let text = format!("{spelling} has no effect in this server: {reason}");
+        diagnostics.warn(origin, text);
     }
+    key.is_read()
 }
 
-fn unknown(spelling: &str) -> String {
+fn unknown(what: &str, spelling: &str) -> String {
     match keys::nearest(spelling) {
-        Some(nearest) => format!("unknown key, it has no effect. Did you mean {nearest}?"),
-        None => "unknown key, it has no effect".to_owned(),
+        Some(nearest) => format!("unknown {what}, it has no effect. Did you mean {nearest}?"),
+        None => format!("unknown {what}, it has no effect"),
     }
 }
 
@@ -253,24 +222,13 @@ fn unknown_property(property: &str) -> Option<String> {
         return None;
     }
     let name = property.strip_prefix("zookeeper.").unwrap_or(property);
-    let text = match keys::find(name) {
-        Some(Found { key, name, .. }) => match key.property {
-            keys::Property::None => {
-                format!("no effect as a system property; put {name} into zoo.cfg")
-            }
-            keys::Property::Prefixed => {
-                format!("no effect under this name; the property is zookeeper.{name}")
-            }
-            keys::Property::Named(names) => {
-                format!("no effect under this name; the property is {}", names[0])
-            }
-        },
-        None => match keys::nearest(name) {
-            Some(nearest) => format!("unknown property, it has no effect. Did you mean {nearest}?"),
-            None => "unknown property, it has no effect".to_owned(),
-        },
+    let Some(Found { key, name }) = keys::find(name) else {
+        return Some(unknown("property", name));
     };
-    Some(text)
+    Some(match key.property_name(&name) {
+        Some(property) => format!("no effect under this name; the property is {property}"),
+        None => format!("no effect as a system property; put {name} into zoo.cfg"),
+    })
 }
 
 /// Reads typed values. An invalid value is an error if Java parses the key strictly. Where Java falls back to the
@@ -294,10 +252,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn setting(&mut self, name: &str) -> Option<&'a Setting> {
-        debug_assert!(
-            keys::find(name).is_some_and(|found| !found.is_alias),
-            "{name}"
-        );
+        debug_assert_eq!(keys::find(name).map(|key| key.name).as_deref(), Some(name));
         #[cfg(test)]
         self.asked.entry(name.to_owned()).or_default();
         self.settings.get(name)
@@ -310,41 +265,73 @@ impl<'a> Reader<'a> {
         self.setting(name)
     }
 
-    pub fn family(
-        &mut self,
-        prefix: &str,
-    ) -> impl Iterator<Item = (&'a str, &'a Setting)> + use<'a> {
+    pub fn family(&mut self, prefix: &'static str) -> Vec<(&'a str, &'a Setting)> {
         #[cfg(test)]
         self.asked.insert(format!("{prefix}*"), None);
-        let settings: Vec<_> = self.settings.family(prefix).collect();
-        settings.into_iter()
+        self.settings.family(prefix).collect()
     }
 
-    pub fn text(&mut self, name: &str) -> Option<String> {
-        self.setting(name).map(|setting| setting.value.clone())
+    /// Warns at the place where the key is set. A key that is not set gets no warning.
+    pub fn warn(&mut self, name: &str, text: impl Into<String>) {
+        if let Some(setting) = self.settings.get(name) {
+            self.diagnostics.warn(&setting.origin, text);
+        }
+    }
+
+    /// Reports an error at the place where the key is set, or else for the whole configuration.
+    pub fn error(&mut self, name: &str, why: impl Into<String>) {
+        match self.settings.get(name) {
+            Some(setting) => self.diagnostics.error(&setting.origin, name, why.into()),
+            None => self.diagnostics.general_error(why),
+        }
+    }
+
+    pub fn text(&mut self, name: &str) -> Option<&'a str> {
+        self.setting(name).map(|setting| setting.value.as_str())
     }
 
     /// `None` if the key is missing or its value is empty.
     pub fn nonempty(&mut self, name: &str) -> Option<String> {
-        self.text(name).filter(|value| !value.is_empty())
+        Some(self.text(name)?.to_owned()).filter(|value| !value.is_empty())
+    }
+
+    pub fn nonempty_or(&mut self, name: &str, default: &str) -> String {
+        self.nonempty(name).unwrap_or_else(|| default.to_owned())
+    }
+
+    pub fn secret(&mut self, name: &str) -> Option<Secret> {
+        self.nonempty(name).map(Secret::new)
+    }
+
+    pub fn positive(&mut self, name: &str, default: i64) -> u32 {
+        self.int(name, default, POSITIVE, COUNT) as u32
+    }
+
+    pub fn positive_ms(&mut self, name: &str, default: i64) -> u32 {
+        self.int(name, default, POSITIVE, MILLISECONDS) as u32
+    }
+
+    /// A negative number counts as 0.
+    pub fn count(&mut self, name: &str, default: i64) -> u32 {
+        self.int(name, default, INT, COUNT).max(0) as u32
+    }
+
+    /// `None` for 0 and for a negative number.
+    pub fn limit(&mut self, name: &str, default: i64, what: &str) -> Option<u32> {
+        let number = self.int(name, default, INT, what);
+        (number > 0).then_some(number as u32)
     }
 
     /// Reads an integer. `what` describes the value in messages ("a number of milliseconds").
-    pub fn int(
-        &mut self,
-        name: &str,
-        default: i64,
-        allowed: RangeInclusive<i64>,
-        what: &str,
-    ) -> i64 {
-        let range = bounds(&allowed);
-        self.parsed(name, default, &format!("{what}{range}"), |text| {
-            values::integer(text).filter(|number| allowed.contains(number))
+    pub fn int(&mut self, name: &str, default: i64, range: RangeInclusive<i64>, what: &str) -> i64 {
+        let expected = format!("{what}{}", bounds(&range));
+        self.parsed(name, default, &expected, |text| {
+            values::integer(text).filter(|number| range.contains(number))
         })
     }
 
-    pub fn decimal(&mut self, name: &str, default: f64, what: &str) -> f64 {
-        self.parsed(name, default, what, values::decimal)
+    pub fn decimal(&mut self, name: &str, default: f64) -> f64 {
+        self.parsed(name, default, "a number", values::decimal)
     }
 
     /// Reads a value with a custom parser.
@@ -361,12 +348,10 @@ impl<'a> Reader<'a> {
         if let Some(value) = parse(&setting.value) {
             return value;
         }
-        let message = format!(
-            "For input string: \"{}\": expected {expected}",
-            setting.value
-        );
+        let value = &setting.value;
+        let message = format!("For input string: \"{value}\": expected {expected}");
         if setting.key.is_strict() {
-            self.diagnostics.error(&setting.origin, name, message);
+            self.error(name, message);
         } else {
             let text = format!("{name}: {message}; the default of {default} is used");
             self.diagnostics.warn(&setting.origin, text);
@@ -386,35 +371,27 @@ impl<'a> Reader<'a> {
             if setting.key.is_strict() {
                 let message =
                     format!("Invalid option {value} for {name}. Choose 'true' or 'false.'");
-                self.diagnostics.error(&setting.origin, name, message);
+                self.error(name, message);
                 // Already reported. Guessing a value could only lead to misleading errors.
                 return default;
-            } else {
-                let text = format!("{name}: '{value}' counts as false. Choose true or false");
-                self.diagnostics.warn(&setting.origin, text);
             }
+            let text = format!("{name}: '{value}' counts as false. Choose true or false");
+            self.warn(name, text);
         }
         false
     }
 
     /// Whether the value is exactly `word`. For switches that use a word other than true or false.
     pub fn is_word(&mut self, name: &str, word: &str) -> bool {
-        let Some(setting) = self.setting(name) else {
-            return false;
-        };
+        let value = self.text(name).unwrap_or_default();
         let confusing = ["yes", "no", "true", "false", "on", "off", "0", "1"];
         let other = if word == "no" { "yes" } else { "no" };
-        if setting.value != word
-            && setting.value != other
-            && confusing.contains(&setting.value.to_ascii_lowercase().as_str())
-        {
-            let text = format!(
-                "{name}: only the exact word {word} changes anything, not '{}'",
-                setting.value
-            );
-            self.diagnostics.warn(&setting.origin, text);
+        if value != word && value != other && confusing.contains(&&*value.to_ascii_lowercase()) {
+            let text =
+                format!("{name}: only the exact word {word} changes anything, not '{value}'");
+            self.warn(name, text);
         }
-        setting.value == word
+        value == word
     }
 }
 

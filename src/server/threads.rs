@@ -137,7 +137,7 @@ fn start_writers(
         let pipeline = pipeline.clone();
         let retained = Retained {
             txns_min: hooks::scaled(config.retained_txns_min as usize) as u64,
-            ms_min: config.autopurge.interval_ms,
+            ms_min: config.log_retention_ms,
         };
         thread("checkpoint", move || {
             let checkpointer = pipeline.checkpointer(&state, &log_handle);

@@ -5,49 +5,45 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use super::{INT, MILLISECONDS, POSITIVE, is_membership, warn_of_relative};
-use crate::diagnostics::{ConfigError, Level};
-use crate::settings::{Reader, Setting};
+use crate::diagnostics::Level;
+use crate::membership::is_membership;
+use crate::settings::{INT, MILLISECONDS, POSITIVE, Reader};
 use crate::{ListenAddress, ServerLine, values};
 
 pub(super) fn directories(r: &mut Reader<'_>) -> (PathBuf, PathBuf) {
     for key in ["dataDir", "dataLogDir"] {
-        if let Some(Setting { value, origin, .. }) = r.setting(key) {
-            warn_of_relative(key, value, Some(origin), r.diagnostics);
+        if let Some(text) = r.text(key).and_then(warning_if_relative) {
+            r.warn(key, format!("{key}: {text}"));
         }
     }
     let Some(data_dir) = r.nonempty("dataDir") else {
-        r.diagnostics.errors.push(ConfigError::general(
-            "dataDir is not set: name the directory that keeps this server's data",
-        ));
+        let message = "dataDir is not set: name the directory that keeps this server's data";
+        r.diagnostics.general_error(message);
         return Default::default();
     };
-    let data_log_dir = r.nonempty("dataLogDir").unwrap_or_else(|| data_dir.clone());
+    let data_log_dir = r.nonempty_or("dataLogDir", &data_dir);
     (data_dir.into(), data_log_dir.into())
 }
 
+pub(super) fn warning_if_relative(path: &str) -> Option<String> {
+    let is_relative = !path.starts_with(['/', '.']);
+    is_relative.then(|| format!("{path} is relative. Prepend ./ to indicate that you're sure!"))
+}
+
 fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<ListenAddress> {
-    let errors_before = r.diagnostics.errors.len();
     let port = r.int(port_key, 0, 0..=65535, "a port number, 0 for none,") as u16;
-    let host = r
-        .setting(host_key)
-        .filter(|setting| !setting.value.is_empty());
-    // As in Java, `clientPort=0` means any free port.
-    let is_any = port_key == "clientPort" && r.setting(port_key).is_some();
-    match (port, host) {
-        // The port is invalid, which has already been reported.
-        (0, _) if r.diagnostics.errors.len() > errors_before => None,
-        (0, Some(host)) if !is_any => {
-            let message = format!("{host_key} is set but {port_key} is not set");
-            r.diagnostics.error(&host.origin, host_key, message);
-            None
-        }
-        (0, None) if !is_any => None,
-        (port, host) => {
-            let bare = host.map(|host| host.value.trim_start_matches('[').trim_end_matches(']'));
-            Some(ListenAddress::new(bare, port))
-        }
+    let host = r.text(host_key).filter(|host| !host.is_empty());
+    if r.diagnostics.has_error_in(|key| key == port_key) {
+        return None;
     }
+    // As in Java, `clientPort=0` means any free port.
+    let is_set = port != 0 || (port_key == "clientPort" && r.text(port_key).is_some());
+    if !is_set && host.is_some() {
+        let message = format!("{host_key} is set but {port_key} is not set");
+        r.error(host_key, message);
+    }
+    let bare = host.map(|host| host.trim_start_matches('[').trim_end_matches(']'));
+    is_set.then(|| ListenAddress::new(bare, port))
 }
 
 /// Java resolves host names before comparing addresses. This module cannot resolve, so a name matches any address.
@@ -73,24 +69,21 @@ pub(super) fn for_clients(
     // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. The older meaning applies wherever
     // another port is configured, or a reconfiguration can add one: a server meant for TLS only must not open a
     // plaintext port.
-    let has_other_port = r
-        .setting("secureClientPort")
-        .is_some_and(|port| values::integer(&port.value) != Some(0))
+    let secure_port = r.text("secureClientPort");
+    let has_other_port = secure_port.is_some_and(|port| values::integer(port) != Some(0))
         || own.is_some()
         || only.is_some_and(ServerLine::has_client_ports);
     let mut read = |key: &str, what: &str, part: fn(&ServerLine) -> Option<&ListenAddress>| {
         let from_file = listen_address(key, &format!("{key}Address"), r)
             .filter(|address| !has_other_port || address.port != 0);
         if let Some((own, line)) = own.and_then(|own| Some((own, part(own)?))) {
-            if let (Some(from_file), Some(setting)) = (&from_file, r.settings.get(key))
-                && !agrees(from_file, line)
-            {
+            if let Some(from_file) = from_file.filter(|from_file| !agrees(from_file, line)) {
                 let message = format!(
                     "{what} for this server (id = {}) in static config file is {from_file} \
                      is different from {what} found in dynamic file: {line}",
                     own.id
                 );
-                r.diagnostics.error(&setting.origin, key, message);
+                r.error(key, message);
             }
             return Some(line.clone());
         }
@@ -108,12 +101,8 @@ pub(super) fn for_clients(
     let secure = read("secureClientPort", "secure client address", |line| {
         line.secure_client.as_ref()
     });
-    let failed_port = r.diagnostics.errors.iter().any(|error| {
-        error
-            .key
-            .as_deref()
-            .is_some_and(|key| key.starts_with("clientPort") || is_membership(key))
-    });
+    let gives_port = |key: &str| key.starts_with("clientPort") || is_membership(key);
+    let failed_port = r.diagnostics.has_error_in(gives_port);
     if plain.is_none() && secure.is_none() && !failed_port {
         let text = "clientPort is not set, and no server line gives a client port: no client can connect. \
                     Set clientPort=2181";
@@ -123,11 +112,11 @@ pub(super) fn for_clients(
 }
 
 pub(super) fn session_times(r: &mut Reader<'_>) -> (u32, u32, u32) {
-    let tick_ms = match r.setting("tickTime") {
-        Some(setting) if values::integer(&setting.value) == Some(0) => {
+    let tick_ms = match r.text("tickTime").and_then(values::integer) {
+        Some(0) => {
             let message =
                 "tickTime is not set: 0 is not allowed, expected a number of milliseconds";
-            r.diagnostics.error(&setting.origin, "tickTime", message);
+            r.error("tickTime", message);
             3000
         }
         _ => r.int("tickTime", 3000, POSITIVE, MILLISECONDS),
@@ -137,20 +126,15 @@ pub(super) fn session_times(r: &mut Reader<'_>) -> (u32, u32, u32) {
         -1 => from_ticks(ticks),
         ms => ms.max(0),
     };
-    let (min, max) = (
-        bound("minSessionTimeout", 2),
-        bound("maxSessionTimeout", 20),
-    );
+    let min = bound("minSessionTimeout", 2);
+    let max = bound("maxSessionTimeout", 20);
     if min > max {
         let message = format!(
             "minSessionTimeout must not be larger than maxSessionTimeout ({min} > {max} ms)"
         );
-        let blamed = ["minSessionTimeout", "maxSessionTimeout"]
-            .into_iter()
-            .find_map(|key| Some((key, r.settings.get(key)?)));
-        match blamed {
-            Some((key, setting)) => r.diagnostics.error(&setting.origin, key, message),
-            None => r.diagnostics.errors.push(ConfigError::general(message)),
+        match r.text("minSessionTimeout") {
+            Some(_) => r.error("minSessionTimeout", message),
+            None => r.error("maxSessionTimeout", message),
         }
     }
     (tick_ms as u32, min as u32, max as u32)

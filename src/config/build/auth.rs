@@ -3,7 +3,7 @@
 //! Corresponds to Java's `ProviderRegistry` and `AuthenticationHelper`.
 
 use crate::settings::Reader;
-use crate::{Auth, EnforceAuth, Secret, values};
+use crate::{Auth, EnforceAuth, values};
 
 /// Java's names of the hashes that this server supports. `SHA-256` may also be written `SHA256`.
 const DIGESTS: &[&str] = &[
@@ -54,36 +54,13 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
     if has_tls {
         provider_classes.push(X509_CLASS.to_owned());
     }
-    let digest_algorithm = r
-        .nonempty("DigestAuthenticationProvider.digestAlg")
-        .unwrap_or_else(|| "SHA1".to_owned());
-    if !DIGESTS
-        .iter()
-        .flat_map(|known| [known.to_string(), known.replace("SHA-", "SHA")])
-        .any(|known| known.eq_ignore_ascii_case(&digest_algorithm))
-        && let Some(setting) = r.setting("DigestAuthenticationProvider.digestAlg")
-    {
-        let message = format!(
-            "'{digest_algorithm}' is not a known digest. Known ones: {}",
-            DIGESTS.join(", ")
-        );
-        r.diagnostics.error(
-            &setting.origin,
-            "DigestAuthenticationProvider.digestAlg",
-            message,
-        );
-    }
-    let mut sasl_super_users: Vec<String> = r.nonempty("superUser").into_iter().collect();
-    sasl_super_users.extend(
-        r.family("superUser.")
-            .map(|(_, setting)| setting.value.clone()),
-    );
+    let more_super_users = r.family("superUser.").into_iter();
+    let mut sasl_super_users = Vec::from_iter(r.nonempty("superUser"));
+    sasl_super_users.extend(more_super_users.map(|(_, setting)| setting.value.clone()));
     Auth {
         digest_enabled: r.boolean("DigestAuthenticationProvider.enabled", true),
-        digest_algorithm,
-        super_digest: r
-            .nonempty("DigestAuthenticationProvider.superDigest")
-            .map(Secret::new),
+        digest_algorithm: digest_algorithm(r),
+        super_digest: r.secret("DigestAuthenticationProvider.superDigest"),
         provider_classes,
         ensemble_names: r.nonempty("ensembleAuthName"),
         let_any_sasl_user_do: r.nonempty("letAnySaslUserDoX"),
@@ -91,6 +68,19 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
         sasl_super_users,
         allow_sasl_failed_clients: r.boolean("allowSaslFailedClients", false),
     }
+}
+
+fn digest_algorithm(r: &mut Reader<'_>) -> String {
+    const KEY: &str = "DigestAuthenticationProvider.digestAlg";
+    let name = r.nonempty_or(KEY, "SHA1");
+    let upper = name.to_ascii_uppercase();
+    let is_named = |known: &&str| *known == upper || known.replace("SHA-", "SHA") == upper;
+    if !DIGESTS.iter().any(is_named) {
+        let known = DIGESTS.join(", ");
+        let message = format!("'{name}' is not a known digest. Known ones: {known}");
+        r.error(KEY, message);
+    }
+    name
 }
 
 pub(super) fn enforce_auth(has_tls: bool, r: &mut Reader<'_>) -> EnforceAuth {
@@ -104,20 +94,11 @@ pub(super) fn enforce_auth(has_tls: bool, r: &mut Reader<'_>) -> EnforceAuth {
         };
     }
     let enabled = r.boolean("enforce.auth.enabled", false);
-    let listed = r
-        .text("enforce.auth.schemes")
-        .unwrap_or_default()
-        .to_lowercase();
-    let schemes: Vec<String> = values::list(&listed)
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
+    let listed = values::list(r.text("enforce.auth.schemes").unwrap_or_default());
+    let schemes: Vec<String> = listed.into_iter().map(str::to_lowercase).collect();
     if enabled && schemes.is_empty() {
         let message = "zookeeper.enforce.auth.enabled is true zookeeper.enforce.auth.schemes must be  configured.";
-        if let Some(setting) = r.setting("enforce.auth.enabled") {
-            r.diagnostics
-                .error(&setting.origin, "enforce.auth.enabled", message);
-        }
+        r.error("enforce.auth.enabled", message);
     }
     if enabled {
         check_schemes("enforce.auth.schemes", &schemes, has_tls, r);
@@ -129,7 +110,7 @@ pub(super) fn enforce_auth(has_tls: bool, r: &mut Reader<'_>) -> EnforceAuth {
 fn check_schemes(key: &str, schemes: &[String], has_tls: bool, r: &mut Reader<'_>) {
     let digest_enabled = r.boolean("DigestAuthenticationProvider.enabled", true);
     let is_registered = |wanted: &str, r: &mut Reader<'_>| {
-        r.family("authProvider.").any(|(_, provider)| {
+        r.family("authProvider.").iter().any(|(_, provider)| {
             let class = provider.value.strip_prefix(PACKAGE).unwrap_or_default();
             class.eq_ignore_ascii_case(&format!("{wanted}AuthenticationProvider"))
         })
@@ -142,9 +123,9 @@ fn check_schemes(key: &str, schemes: &[String], has_tls: bool, r: &mut Reader<'_
             "sasl" | "ensemble" => is_registered(scheme, r),
             _ => false,
         };
-        if !is_available && let Some(setting) = r.setting(key) {
+        if !is_available {
             let message = format!("Authentication scheme {scheme} is not available.");
-            r.diagnostics.error(&setting.origin, key, message);
+            r.error(key, message);
         }
     }
 }

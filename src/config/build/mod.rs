@@ -1,80 +1,113 @@
 //! Builds a `Config` from settings: all defaults, ranges and validation.
 //!
-//! Must not read files or know a key's alternative spellings. Corresponds to the body of Java's
+//! Leaves files to `load`, and a key's alternative spellings to `settings`. Corresponds to the body of Java's
 //! `QuorumPeerConfig.parseProperties` and to the static initialisers that read system properties.
 
 mod addresses;
 mod auth;
 pub(super) mod cluster;
+mod ignored;
 mod limits;
 mod operation;
 mod sasl;
 mod tls;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::ids::ServerId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::MembershipError;
 
-use crate::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
-use crate::load::{SourceFile, Sources};
-use crate::settings::{Diagnostics, RawSetting, Reader, Settings};
+use crate::diagnostics::{Diagnostics, Invalid, Level, Origin};
+use crate::load::{self, SourceFile, Sources};
+use crate::membership::{self, is_membership};
+use crate::settings::{
+    BYTES, COUNT, INT, MILLISECONDS, NATURAL, POSITIVE, RawSetting, Reader, Settings,
+};
 use crate::system_properties::SystemProperties;
 use crate::{
     Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, redact,
-    release,
 };
 
-const MILLISECONDS: &str = "a number of milliseconds";
-const TICKS: &str = "a number of ticks";
-const COUNT: &str = "a whole number";
-const BYTES: &str = "a number of bytes";
-const INT: std::ops::RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
-const POSITIVE: std::ops::RangeInclusive<i64> = 1..=i32::MAX as i64;
-const LONG: std::ops::RangeInclusive<i64> = i64::MIN..=i64::MAX;
+/// What the files tell apart from settings.
+#[derive(Default)]
+pub(crate) struct Files {
+    source: ConfigSource,
+    server_id: Option<i64>,
+    /// The version of the membership.
+    version: i64,
+    last_seen: Option<Membership>,
+    /// This server's line, in case the membership does not list it.
+    own: Option<ServerLine>,
+}
 
-pub(super) fn from_sources(
-    sources: &Sources,
-    properties: &SystemProperties,
-) -> Result<Loaded, Invalid> {
-    let mut diagnostics = Diagnostics::default();
-    let reading = format!("Reading configuration from: {}", sources.zoo_cfg.name);
-    diagnostics.general(Level::Info, reading);
-    warn_of_relative(
-        "the configuration file",
-        &sources.zoo_cfg.name,
-        None,
-        &mut diagnostics,
-    );
-    let settings = settings(sources, properties, &mut diagnostics);
-    let source = ConfigSource {
-        path: Some(PathBuf::from(&sources.zoo_cfg.name)),
-        text: String::from_utf8_lossy(&sources.zoo_cfg.bytes).into_owned(),
-        properties: Vec::new(),
-    };
-    let server_id = sources
-        .my_id
-        .as_ref()
-        .and_then(|file| my_id(file, &mut diagnostics));
-    let version = sources
-        .dynamic
-        .as_ref()
-        .map_or(0, |file| dynamic::version_of(&file.name));
-    let last_seen = sources
-        .next
-        .as_ref()
-        .and_then(|file| members_of(file, str::parse, &mut diagnostics));
-    let own = sources
-        .own
-        .as_ref()
-        .and_then(|file| members_of(file, Membership::part, &mut diagnostics));
-    let identity = Identity {
-        server_id,
-        unlisted: own.and_then(|mut own| own.servers.remove(&ServerId(server_id?))),
-    };
-    finish(source, identity, version, last_seen, &settings, diagnostics)
+impl Config {
+    /// Reads zoo.cfg and the files it names.
+    pub fn load(path: &Path, properties: &SystemProperties) -> Result<Loaded, Invalid> {
+        Config::from_sources(&load::read(path, Err)?, properties)
+    }
+
+    /// Like `load`, from files that have already been read.
+    pub fn from_sources(
+        sources: &Sources,
+        properties: &SystemProperties,
+    ) -> Result<Loaded, Invalid> {
+        let mut diagnostics = Diagnostics::default();
+        let SourceFile { name, bytes } = &sources.zoo_cfg;
+        diagnostics.general(Level::Info, format!("Reading configuration from: {name}"));
+        if let Some(text) = addresses::warning_if_relative(name) {
+            diagnostics.general(Level::Info, text);
+        }
+        let settings = settings(sources, properties, &mut diagnostics);
+        let server_id = my_id(sources, &mut diagnostics);
+        let last_seen = members_of(sources.next.as_ref(), str::parse, &mut diagnostics);
+        let own = members_of(sources.own.as_ref(), Membership::part, &mut diagnostics);
+        let dynamic = sources.dynamic.as_ref();
+        let files = Files {
+            source: ConfigSource {
+                path: Some(PathBuf::from(name)),
+                text: String::from_utf8_lossy(bytes).into_owned(),
+                properties: Vec::new(),
+            },
+            server_id,
+            version: dynamic.map_or(0, |file| dynamic::version_of(&file.name)),
+            last_seen,
+            own: own.and_then(|mut own| own.servers.remove(&ServerId(server_id?))),
+        };
+        finish(files, &settings, diagnostics)
+    }
+
+    /// The configuration for the arguments `<port> <dataDir> [tickTime] [maxClientCnxns]`.
+    pub fn positional(
+        arguments: &Positional,
+        properties: &SystemProperties,
+    ) -> Result<Loaded, Invalid> {
+        let connections = arguments.connections_per_ip_max.unwrap_or(0);
+        let given = [
+            ("dataDir", arguments.data_dir.clone()),
+            ("clientPort", arguments.port.to_string()),
+            ("tickTime", arguments.tick_ms.unwrap_or(3000).to_string()),
+            ("maxClientCnxns", connections.to_string()),
+        ];
+        from_arguments(given, properties, Diagnostics::default())
+    }
+
+    /// The configuration for no arguments: a standalone server on the loopback interface with its data in `./data`.
+    pub fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid> {
+        let given = [
+            ("dataDir", "./data"),
+            ("clientPort", "2181"),
+            ("clientPortAddress", "127.0.0.1"),
+            ("tickTime", "2000"),
+        ];
+        // A user who runs the program without arguments may have been looking for help.
+        let text = "no configuration file is given: this server keeps its data in ./data; \
+                    `ferrokeeper --help` lists the other commands";
+        let mut diagnostics = Diagnostics::default();
+        diagnostics.general(Level::Info, text);
+        from_arguments(given, properties, diagnostics)
+    }
 }
 
 /// Merges zoo.cfg, the dynamic file and the system properties, without validating the values.
@@ -95,81 +128,27 @@ pub(super) fn settings(
     Settings::resolve(given, properties, diagnostics)
 }
 
-pub(super) fn positional(
-    arguments: &Positional,
+fn from_arguments(
+    given: [(&str, impl Into<String>); 4],
     properties: &SystemProperties,
-) -> Result<Loaded, Invalid> {
-    let tick_ms = arguments.tick_ms.unwrap_or(3000).to_string();
-    let connections = arguments.connections_per_ip_max.unwrap_or(0).to_string();
-    let given = [
-        ("dataDir", arguments.data_dir.clone()),
-        ("clientPort", arguments.port.to_string()),
-        ("tickTime", tick_ms),
-        ("maxClientCnxns", connections),
-    ];
-    from_arguments(given, properties)
-}
-
-pub(super) fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid> {
-    let given = [
-        ("dataDir", "./data"),
-        ("clientPort", "2181"),
-        ("clientPortAddress", "127.0.0.1"),
-        ("tickTime", "2000"),
-    ];
-    let (config, mut notices) = from_arguments(
-        given.map(|(key, value)| (key, value.to_owned())),
-        properties,
-    )?;
-    // A user who runs the program without arguments may have been looking for help.
-    let text = "no configuration file is given: this server keeps its data in ./data; \
-                `ferrokeeper --help` lists the other commands";
-    notices.insert(0, Notice::general(Level::Info, text));
-    Ok((config, notices))
-}
-
-fn from_arguments<const N: usize>(
-    given: [(&str, String); N],
-    properties: &SystemProperties,
+    mut diagnostics: Diagnostics,
 ) -> Result<Loaded, Invalid> {
     let given = given.map(|(key, value)| RawSetting {
         key: key.to_owned(),
-        value,
+        value: value.into(),
         origin: Origin::Arguments,
     });
-    let mut diagnostics = Diagnostics::default();
     let settings = Settings::resolve(given.into(), properties, &mut diagnostics);
-    finish(
-        ConfigSource::default(),
-        Identity::default(),
-        0,
-        None,
-        &settings,
-        diagnostics,
-    )
-}
-
-/// The id and the address of this server.
-#[derive(Default)]
-struct Identity {
-    server_id: Option<i64>,
-    /// This server's line, if the membership does not list it.
-    unlisted: Option<ServerLine>,
+    finish(Files::default(), &settings, diagnostics)
 }
 
 fn finish(
-    source: ConfigSource,
-    identity: Identity,
-    version: i64,
-    last_seen: Option<Membership>,
+    files: Files,
     settings: &Settings,
     mut diagnostics: Diagnostics,
 ) -> Result<Loaded, Invalid> {
-    let mut reader = Reader::new(settings, &mut diagnostics);
-    let mut config = read(source, identity, version, &mut reader);
+    let mut config = read(files, &mut Reader::new(settings, &mut diagnostics));
     config.source.properties = redact::properties(settings);
-    config.last_seen = last_seen;
-    config.warn_unsupported(settings, &mut diagnostics);
     // Sorted by line. Messages without a line come first.
     diagnostics.errors.sort_by_key(|error| error.line);
     diagnostics.errors.dedup();
@@ -178,35 +157,23 @@ fn finish(
     if diagnostics.errors.is_empty() {
         Ok((config, diagnostics.notices))
     } else {
-        let Diagnostics { errors, notices } = diagnostics;
-        Err(Invalid { errors, notices })
+        Err(diagnostics)
     }
 }
 
 fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting> {
     let name: Arc<str> = file.name.as_str().into();
-    match properties::parse(&file.bytes) {
-        Ok(entries) => entries
-            .into_iter()
-            .map(|entry| RawSetting {
-                key: normalize_group_or_weight(&entry.key).unwrap_or(entry.key),
-                value: entry.value,
-                origin: Origin::File {
-                    name: name.clone(),
-                    line: entry.line,
-                },
-            })
-            .collect(),
-        Err(error) => {
-            let line = Some(error.line);
-            let error = ConfigError {
-                line,
-                ..ConfigError::in_file(&file.name, error.to_string())
-            };
-            diagnostics.errors.push(error);
-            Vec::new()
-        }
-    }
+    let entries = properties::parse(&file.bytes)
+        .map_err(|error| diagnostics.syntax_error(&name, error.line, error));
+    let lines = entries.into_iter().flatten().map(|entry| RawSetting {
+        key: normalize_group_or_weight(&entry.key).unwrap_or(entry.key),
+        value: entry.value,
+        origin: Origin::File {
+            name: name.clone(),
+            line: entry.line,
+        },
+    });
+    lines.collect()
 }
 
 /// Normalizes a key such as `groups.1`. Java looks only at the prefix and at the number after the dot, and all members
@@ -218,19 +185,10 @@ fn normalize_group_or_weight(key: &str) -> Option<String> {
     crate::values::integer(number).map(|_| format!("{family}.{number}"))
 }
 
-fn is_membership(key: &str) -> bool {
-    ["server.", "group.", "weight."]
-        .iter()
-        .any(|family| key.starts_with(family))
-}
-
 fn forbid_static_membership(given: &[RawSetting], diagnostics: &mut Diagnostics) {
-    for line in given.iter().filter(|line| is_membership(&line.key)) {
-        let message = format!(
-            "parameter: {} must be in a separate dynamic config file",
-            line.key
-        );
-        diagnostics.error(&line.origin, &line.key, message);
+    for RawSetting { key, origin, .. } in given.iter().filter(|line| is_membership(&line.key)) {
+        let message = format!("parameter: {key} must be in a separate dynamic config file");
+        diagnostics.error(origin, key, message);
     }
 }
 
@@ -246,32 +204,23 @@ fn drop_superseded(
         dynamic.name, sources.zoo_cfg.name
     );
     diagnostics.general(Level::Warn, text);
-    let id = sources.my_id.as_ref();
-    let id = id.and_then(|file| my_id(file, &mut Diagnostics::default()));
+    let id = my_id(sources, &mut Diagnostics::default());
+    let own_line = |text: &str| Membership::part(text).ok()?.servers.remove(&ServerId(id?));
+    let in_file = |file: &SourceFile| own_line(&String::from_utf8_lossy(&file.bytes));
+    let current = std::iter::once(dynamic).chain(&sources.own);
+    let mut own: Vec<ServerLine> = current.filter_map(in_file).collect();
     // Earlier server lines count too: a port that a reconfiguration removed from the line stays closed.
-    let first = given.iter().filter(|line| line.key.starts_with("server."));
-    let first =
-        first.filter_map(|line| Membership::part(&format!("{}={}", line.key, line.value)).ok());
-    let read = |file: &SourceFile| members_of(file, Membership::part, &mut Diagnostics::default());
-    let earlier = first.chain(sources.earlier.iter().filter_map(read));
-    let own: Vec<ServerLine> = [Some(dynamic), sources.own.as_ref()]
-        .into_iter()
-        .flatten()
-        .filter_map(read)
-        .filter_map(|mut members| members.servers.remove(&ServerId(id?)))
-        .collect();
-    let has_ports = own.iter().any(ServerLine::has_client_ports);
-    let earlier = earlier.filter_map(|mut members| members.servers.remove(&ServerId(id?)));
-    let own: Vec<ServerLine> = earlier.filter(|_| has_ports).chain(own).collect();
+    if own.iter().any(ServerLine::has_client_ports) {
+        let first = given.iter().filter(|line| line.key.starts_with("server."));
+        own.extend(first.filter_map(|line| own_line(&format!("{}={}", line.key, line.value))));
+        own.extend(sources.earlier.iter().filter_map(in_file));
+    }
     given.retain(|line| !dynamic::is_moved(&line.key, &own));
 }
 
 fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting> {
     let mut lines = lines_of(file, diagnostics);
-    lines.retain(|line| {
-        if is_membership(&line.key) {
-            return true;
-        }
+    for line in lines.extract_if(.., |line| !is_membership(&line.key)) {
         let message = match line.key.as_str() {
             "version" => {
                 "dynamic file shouldn't have version inside; the version is the suffix of the file name"
@@ -282,65 +231,37 @@ fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSet
             ),
         };
         diagnostics.error(&line.origin, &line.key, message);
-        false
-    });
+    }
     lines
 }
 
 fn members_of(
-    file: &SourceFile,
+    file: Option<&SourceFile>,
     read: fn(&str) -> Result<Membership, MembershipError>,
     diagnostics: &mut Diagnostics,
 ) -> Option<Membership> {
-    let members = read(&String::from_utf8_lossy(&file.bytes));
-    let wrong = |error: MembershipError| {
-        let error = ConfigError::in_file(&file.name, error.to_string());
-        diagnostics.errors.push(error);
-    };
-    members.map_err(wrong).ok()
+    let SourceFile { name, bytes } = file?;
+    let report = |error| diagnostics.general_error(format!("{name}: {error}"));
+    read(&String::from_utf8_lossy(bytes)).map_err(report).ok()
 }
 
-fn my_id(file: &SourceFile, diagnostics: &mut Diagnostics) -> Option<i64> {
-    let text = String::from_utf8_lossy(&file.bytes);
+fn my_id(sources: &Sources, diagnostics: &mut Diagnostics) -> Option<i64> {
+    let SourceFile { name, bytes } = sources.my_id.as_ref()?;
+    let text = String::from_utf8_lossy(bytes);
     let first = text.lines().next().unwrap_or_default();
-    let id = first.parse().ok();
-    if id.is_none() {
-        let message = format!("serverid {first} is not a number");
-        let error = ConfigError {
-            line: Some(1),
-            ..ConfigError::in_file(&file.name, message)
-        };
-        diagnostics.errors.push(error);
-    }
-    id
-}
-
-fn warn_of_relative(
-    what: &str,
-    path: &str,
-    origin: Option<&Origin>,
-    diagnostics: &mut Diagnostics,
-) {
-    if !path.starts_with(['/', '.']) {
-        let text = format!("{path} is relative. Prepend ./ to indicate that you're sure!");
-        match origin {
-            Some(origin) => diagnostics.warn(origin, format!("{what}: {text}")),
-            None => diagnostics.general(Level::Info, text),
-        }
-    }
+    let report = |_| diagnostics.syntax_error(name, 1, format!("serverid {first} is not a number"));
+    first.parse().map_err(report).ok()
 }
 
 /// Reads the whole configuration. Continues after an error, so that one run reports all errors.
-fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'_>) -> Config {
-    let Identity {
-        server_id,
-        unlisted,
-    } = identity;
+pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
+    let server_id = files.server_id;
     let (data_dir, data_log_dir) = addresses::directories(r);
     let standalone_enabled = r.boolean("standaloneEnabled", true);
-    let membership = cluster::membership(version, standalone_enabled, r);
+    let mut membership = membership::read(standalone_enabled, r);
+    membership.version = files.version;
     let listed = server_id.and_then(|id| membership.servers.get(&ServerId(id)));
-    let unlisted = unlisted.filter(|_| listed.is_none());
+    let unlisted = files.own.filter(|_| listed.is_none());
     let own = listed.or(unlisted
         .as_ref()
         .filter(|_| !is_enabled(InjectedBug::RemovedMemberRefused)));
@@ -350,74 +271,33 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
         let text = "Either no config or no quorum defined in config, running in standalone mode";
         r.diagnostics.general(Level::Warn, text);
     }
-    let (client_address, secure_client_address) = addresses::for_clients(
-        own,
-        release::only_member(&membership).filter(|_| server_id.is_none()),
-        r,
-    );
+    let first = membership.servers.values().next();
+    let only = first.filter(|_| membership.servers.len() == 1 && server_id.is_none());
+    let (client_address, secure_client_address) = addresses::for_clients(own, only, r);
     if let Some(address) = &client_address {
         let text = format!("clientPortAddress is {address}");
         r.diagnostics.general(Level::Info, text);
     }
     let (tick_ms, session_timeout_ms_min, session_timeout_ms_max) = addresses::session_times(r);
-    let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES) as u32;
-    let frame_bytes_extra = r.int(
-        "jute.maxbuffer.extrasize",
-        i64::from(frame_bytes_max),
-        0..=i64::from(i32::MAX),
-        BYTES,
-    ) as u32;
+    let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES);
+    let frame_bytes_extra = r.int("jute.maxbuffer.extrasize", frame_bytes_max, NATURAL, BYTES);
     let read_only_mode = r.boolean("readonlymode.enabled", false);
-    let flush_delay_ms = r.int("flushDelay", 0, 0..=i64::MAX, MILLISECONDS) as u64;
-    let write_queue_poll_ms_max = r.int(
-        "maxWriteQueuePollTime",
-        (flush_delay_ms / 3) as i64,
-        0..=i64::MAX,
-        MILLISECONDS,
-    ) as u64;
-    let backlog = r.int("clientPortListenBacklog", -1, INT, COUNT);
+    let flush_delay_ms = long_ms("flushDelay", 0, r);
     let skip_acl = r.is_word("skipACL", "yes");
     if skip_acl {
-        r.diagnostics.general(
-            Level::Warn,
-            "skipACL=\"yes\", ACL checks will be skipped: every client may do everything",
-        );
+        let text = "skipACL=\"yes\", ACL checks will be skipped: every client may do everything";
+        r.diagnostics.general(Level::Warn, text);
     }
     let force_sync = !r.is_word("forceSync", "no");
     if !force_sync {
-        r.diagnostics.general(
-            Level::Warn,
-            "forceSync=no: writes are acknowledged before they are on the disk, and a power failure LOSES them",
-        );
+        let text = "forceSync=no: writes are acknowledged before they are on the disk, and a power failure LOSES them";
+        r.diagnostics.general(Level::Warn, text);
     }
-    operation::check_known_class(
-        "serverCnxnFactory",
-        &["NIOServerCnxnFactory", "NettyServerCnxnFactory"],
-        "the built-in connection handling is used",
-        r,
-    );
-    operation::check_known_class(
-        "watchManagerName",
-        &["WatchManager", "WatchManagerOptimized"],
-        "the built-in watch manager is used",
-        r,
-    );
-    operation::check_known_class(
-        "audit.impl.class",
-        &["Slf4jAuditLogger", "Log4jAuditLogger"],
-        "with audit.enable=true audit records go to the server log",
-        r,
-    );
-    if r.int("electionAlg", 3, INT, COUNT) != 3
-        && let Some(setting) = r.setting("electionAlg")
-    {
-        r.diagnostics.error(
-            &setting.origin,
-            "electionAlg",
-            "Invalid electionAlg value. Only 3 is supported.",
-        );
+    ignored::check_classes(r);
+    if r.int("electionAlg", 3, INT, COUNT) != 3 {
+        let message = "Invalid electionAlg value. Only 3 is supported.";
+        r.error("electionAlg", message);
     }
-    let throttled_op_wait_time_ms = r.int("throttled_op_wait_time", 0, INT, MILLISECONDS);
     let reconfig_enabled = r.boolean("reconfigEnabled", false);
     let may_get_port = is_distributed && reconfig_enabled;
     let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
@@ -430,12 +310,12 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     let quorum_tls = tls::quorum(is_member, r);
     if let (true, None, Some(id)) = (is_member, own, server_id) {
         let message = format!("My id {id} not in the peer list: add a line server.{id}=...");
-        r.diagnostics.errors.push(ConfigError::general(message));
+        r.diagnostics.general_error(message);
     }
     let ensemble = cluster::ensemble(server_id, &membership, is_distributed, tick_ms, r);
-    limits::check_ineffective(r);
+    ignored::check_values(r);
     let config = Config {
-        source,
+        source: files.source,
         data_dir,
         data_log_dir,
         data_dir_autocreate: r.boolean("datadir.autocreate", true),
@@ -445,30 +325,24 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
         memory_limit_bytes: limits::memory_limit_bytes(r),
         client_address,
         secure_client_address,
-        listen_backlog: u32::try_from(backlog).ok().filter(|backlog| *backlog > 0),
+        listen_backlog: r.limit("clientPortListenBacklog", -1, COUNT),
         client_tcp_keepalive: r.boolean("clientTcpKeepAlive", false),
         tick_ms,
         session_timeout_ms_min,
         session_timeout_ms_max,
-        connections_per_ip_max: count("maxClientCnxns", 60, r),
-        connections_max: count("maxCnxns", 0, r),
-        sessionless_timeout_ms: r.int("nio.sessionlessCnxnTimeout", 10_000, POSITIVE, MILLISECONDS)
-            as u32,
+        connections_per_ip_max: r.count("maxClientCnxns", 60),
+        connections_max: r.count("maxCnxns", 0),
+        sessionless_timeout_ms: r.positive_ms("nio.sessionlessCnxnTimeout", 10_000),
         client_threads_min: r.int("nio.numSelectorThreads", 1, POSITIVE, COUNT) as usize,
-        global_outstanding_limit: r.int("globalOutstandingLimit", 1000, POSITIVE, COUNT) as u32,
-        frame_bytes_max,
-        frame_bytes_extra,
+        global_outstanding_limit: r.positive("globalOutstandingLimit", 1000),
+        frame_bytes_max: frame_bytes_max as u32,
+        frame_bytes_extra: frame_bytes_extra as u32,
         force_sync,
         flush_delay_ms,
-        write_queue_poll_ms_max,
-        batch_txns_max: r.int("maxBatchSize", 1000, POSITIVE, COUNT) as u32,
-        fsync_warning_threshold_ms: r.int(
-            "fsync.warningthresholdms",
-            1000,
-            0..=i64::MAX,
-            MILLISECONDS,
-        ) as u64,
-        autopurge: operation::autopurge(r),
+        write_queue_poll_ms_max: long_ms("maxWriteQueuePollTime", flush_delay_ms / 3, r),
+        batch_txns_max: r.positive("maxBatchSize", 1000),
+        fsync_warning_threshold_ms: long_ms("fsync.warningthresholdms", 1000, r),
+        log_retention_ms: operation::log_retention_ms(r),
         retained_txns_min: r.int("commitLogCount", 500, INT, COUNT).max(500) as u32,
         tree_digest_enabled: r.boolean("digest.enabled", true),
         close_session_txn_enabled: r.boolean("closeSessionTxn.enabled", true),
@@ -484,16 +358,14 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
         connection_throttle: limits::connection_throttle(r),
         large_request: limits::large_request(r),
         multi_read: limits::multi_read(r),
-        throttled_op_wait_time_ms: u32::try_from(throttled_op_wait_time_ms)
-            .ok()
-            .filter(|ms| *ms > 0),
+        throttled_op_wait_time_ms: r.limit("throttled_op_wait_time", 0, MILLISECONDS),
         read_only_mode,
         reconfig_enabled,
         standalone_enabled,
         server_id,
         membership,
         unlisted,
-        last_seen: None,
+        last_seen: files.last_seen,
         ensemble,
         client_tls,
         quorum_tls,
@@ -502,20 +374,15 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
         audit_enabled: r.boolean("audit.enable", false),
     };
     cluster::check_extended_server_ids(&config, r);
+    ignored::warn(&config, r);
+    if config.admin.enabled && !config.admin.is_address_explicit {
+        let text = "admin.serverAddress is not set: the AdminServer listens on 127.0.0.1 only";
+        r.diagnostics.general(Level::Info, text);
+    }
     config
 }
 
-/// Reads a count, clamping negative values to 0.
-fn count(name: &str, default: u32, r: &mut Reader<'_>) -> u32 {
-    r.int(name, i64::from(default), INT, COUNT).max(0) as u32
-}
-
-/// The keys that `read` uses, with their defaults, for tests of the key table.
-#[cfg(test)]
-pub(super) fn keys_read() -> std::collections::BTreeMap<String, Option<String>> {
-    let mut diagnostics = Diagnostics::default();
-    let settings = Settings::default();
-    let mut reader = Reader::new(&settings, &mut diagnostics);
-    read(ConfigSource::default(), Identity::default(), 0, &mut reader);
-    reader.asked
+/// Reads milliseconds that Java keeps in a `long`.
+fn long_ms(name: &str, default: u64, r: &mut Reader<'_>) -> u64 {
+    r.int(name, default as i64, 0..=i64::MAX, MILLISECONDS) as u64
 }

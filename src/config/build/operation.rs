@@ -3,12 +3,9 @@
 //! Corresponds to the settings handling in Java's `FourLetterCommands`, `DatadirCleanupManager`, `JettyAdminServer` and
 //! `MetricsProviderBootstrap`.
 
-use super::{COUNT, INT, MILLISECONDS, POSITIVE};
 use crate::diagnostics::Level;
-use crate::settings::Reader;
-use crate::{
-    Admin, Autopurge, FourLetterWhitelist, ListenAddress, Metrics, MetricsProvider, values,
-};
+use crate::settings::{COUNT, INT, Reader};
+use crate::{Admin, FourLetterWhitelist, ListenAddress, Metrics, MetricsProvider, values};
 
 const FOUR_LETTER_WORDS: &[&str] = &[
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
@@ -29,17 +26,14 @@ pub(super) fn four_letter_whitelist(
     if read_only_mode {
         whitelist.words.push("isro".to_owned());
     }
-    let Some(setting) = r.setting("4lw.commands.whitelist") else {
-        return whitelist;
-    };
-    for word in values::list(&setting.value) {
+    const KEY: &str = "4lw.commands.whitelist";
+    for word in values::list(r.text(KEY).unwrap_or_default()) {
         if word == "*" {
             whitelist.all = true;
         } else if HAND_OVER_WORDS.contains(&word) {
             whitelist.words.push(word.to_owned());
         } else if !FOUR_LETTER_WORDS.contains(&word) {
-            let text = format!("4lw.commands.whitelist: there is no command {word}");
-            r.diagnostics.warn(&setting.origin, text);
+            r.warn(KEY, format!("{KEY}: there is no command {word}"));
         } else if !whitelist.allows(word) {
             whitelist.words.push(word.to_owned());
         }
@@ -47,22 +41,18 @@ pub(super) fn four_letter_whitelist(
     whitelist
 }
 
-pub(super) fn autopurge(r: &mut Reader<'_>) -> Autopurge {
-    let retained = r.int("autopurge.snapRetainCount", 3, INT, COUNT);
-    if retained != 3
-        && let Some(setting) = r.setting("autopurge.snapRetainCount")
-    {
-        let text = if retained < 3 {
-            format!("Invalid autopurge.snapRetainCount: {retained}. Defaulting to 3")
-        } else {
-            "autopurge.snapRetainCount has no effect: only the current state and its transaction log are kept; use \
-             backups to keep more"
-                .to_owned()
-        };
-        r.diagnostics.warn(&setting.origin, text);
-    } else {
-        let text = "autopurge.snapRetainCount set to 3";
-        r.diagnostics.general(Level::Info, text);
+pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
+    let key = "autopurge.snapRetainCount";
+    match r.int(key, 3, INT, COUNT) {
+        count @ ..3 => r.warn(key, format!("Invalid {key}: {count}. Defaulting to 3")),
+        3 => r
+            .diagnostics
+            .general(Level::Info, format!("{key} set to 3")),
+        _ => {
+            let why =
+                "only the current state and its transaction log are kept; use backups to keep more";
+            r.warn(key, format!("{key} has no effect: {why}"));
+        }
     }
     let expected = "a number of hours, or a number with one of the units ms s m h d";
     let (key, parse) = ("autopurge.purgeInterval", values::hours_or_duration_ms);
@@ -82,7 +72,7 @@ pub(super) fn autopurge(r: &mut Reader<'_>) -> Autopurge {
         ),
     };
     r.diagnostics.general(Level::Info, text);
-    Autopurge { interval_ms }
+    interval_ms
 }
 
 /// Java's AdminServer listens on every address by default, which many people have reported as a problem.
@@ -92,8 +82,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
     let mut enabled = r.boolean("admin.enableServer", true);
     let host = r.nonempty("admin.serverAddress");
     let port = r.int("admin.serverPort", 8080, 0..=65535, "a port number") as u16;
-    let url = r.nonempty("admin.commandURL");
-    let url = url.as_deref().unwrap_or("/commands").trim_matches('/');
+    let url = r.nonempty_or("admin.commandURL", "/commands");
     let unified = r.boolean("admin.portUnification", false);
     let forced = r.boolean("admin.forceHttps", false);
     let needs_certificates = r.boolean("admin.needClientAuth", false);
@@ -106,29 +95,22 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
     let errors_before = r.diagnostics.errors.len();
     let tls = user.and_then(|user| super::tls::admin(user, needs_certificates, r));
     // As in Java, the server starts without the AdminServer if its settings are wrong.
-    for error in r.diagnostics.errors.split_off(errors_before) {
-        enabled = false;
-        let text = format!("the AdminServer is not started: {error}");
-        r.diagnostics.general(Level::Warn, text);
-    }
+    let consequence = "the AdminServer is not started";
+    enabled &= !r.diagnostics.tolerate(errors_before, consequence);
     let asking = tls.as_ref().filter(|_| needs_certificates);
     let users = asking.and_then(|tls| super::tls::admin_users(tls, r));
-    if user.is_none()
-        && enabled
-        && needs_certificates
-        && let Some(setting) = r.setting("admin.needClientAuth")
-    {
+    if user.is_none() && enabled && needs_certificates {
         let text =
             "admin.needClientAuth has no effect without admin.forceHttps or admin.portUnification";
-        r.diagnostics.warn(&setting.origin, text);
+        r.warn("admin.needClientAuth", text);
     }
     Admin {
         enabled,
         is_explicit: r.setting("admin.enableServer").is_some(),
         address: ListenAddress::new(Some(host.as_deref().unwrap_or(ADMIN_HOST)), port),
         is_address_explicit: host.is_some(),
-        command_url: format!("/{url}"),
-        idle_ms: r.int("admin.idleTimeout", 30_000, POSITIVE, MILLISECONDS) as u32,
+        command_url: format!("/{}", url.trim_matches('/')),
+        idle_ms: r.positive_ms("admin.idleTimeout", 30_000),
         accepts_plaintext: !forced,
         tls,
         users,
@@ -138,38 +120,31 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         allowed_hosts: r.nonempty("admin.allowedHosts").map_or(Vec::new(), |list| {
             list.split(',').map(|name| name.trim().to_owned()).collect()
         }),
-        rate_interval_ms: r.int(
-            "admin.rateLimiterIntervalInMS",
-            300_000,
-            POSITIVE,
-            MILLISECONDS,
-        ) as u32,
+        rate_interval_ms: r.positive_ms("admin.rateLimiterIntervalInMS", 300_000),
         trusts_forwarded_for: r.boolean("IPAuthenticationProvider.usexforwardedfor", false),
     }
 }
 
+const DEFAULT_PROVIDER: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
+const NULL_PROVIDER: &str = "org.apache.zookeeper.metrics.impl.NullMetricsProvider";
+const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 const HTTP_PORT: &str = "metricsProvider.httpPort";
 const HTTPS_PORT: &str = "metricsProvider.httpsPort";
 
 pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
-    let provider = match r.setting("metricsProvider.className") {
-        None => MetricsProvider::Default,
-        Some(setting) => match setting.value.as_str() {
-            "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider" => MetricsProvider::Default,
-            "org.apache.zookeeper.metrics.impl.NullMetricsProvider" => MetricsProvider::Null,
-            "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider" => {
-                MetricsProvider::Prometheus
-            }
-            other => {
-                let text = format!(
-                    "metricsProvider.className has no effect: the class {other} cannot be loaded, so only the built-in \
-                     metrics endpoints are available. For Prometheus choose \
-                     org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
-                );
-                r.diagnostics.warn(&setting.origin, text);
-                MetricsProvider::Default
-            }
-        },
+    const CLASS: &str = "metricsProvider.className";
+    let provider = match r.text(CLASS) {
+        None | Some(DEFAULT_PROVIDER) => MetricsProvider::Default,
+        Some(NULL_PROVIDER) => MetricsProvider::Null,
+        Some(PROMETHEUS) => MetricsProvider::Prometheus,
+        Some(other) => {
+            let text = format!(
+                "{CLASS} has no effect: the class {other} cannot be loaded, so only the built-in metrics endpoints \
+                 are available. For Prometheus choose {PROMETHEUS}"
+            );
+            r.warn(CLASS, text);
+            MetricsProvider::Default
+        }
     };
     let host = r.nonempty("metricsProvider.httpHost");
     let is_served = provider == MetricsProvider::Prometheus;
@@ -178,7 +153,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
             r.int(key, -1, -1..=65535, "a port number, -1 for none,")
         } else {
             // Java reads the port only for the Prometheus provider, and config templates leave it empty otherwise.
-            values::integer(&r.text(key)?)?
+            values::integer(r.text(key)?)?
         };
         u16::try_from(port).ok()
     });
@@ -187,7 +162,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         if https.is_none() && values::integer(&setting.value) == Some(-1) {
             let message =
                 "Either httpPort or httpsPort must be configured for Prometheus exporter.";
-            r.diagnostics.error(&setting.origin, HTTP_PORT, message);
+            r.error(HTTP_PORT, message);
         } else if http.is_some() && !accepts_plaintext {
             let text = format!(
                 "{HTTP_PORT} has no effect: only {HTTPS_PORT} is opened, as in ZooKeeper. If both are set to the same \
@@ -208,20 +183,5 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         exports_process_metrics: r
             .text("metricsProvider.exportJvmInfo")
             .is_none_or(|value| value.eq_ignore_ascii_case("true")),
-    }
-}
-
-/// Warns if a setting names a class that only a JVM could load. `instead` describes the fallback behaviour.
-pub(super) fn check_known_class(key: &str, known: &[&str], instead: &str, r: &mut Reader<'_>) {
-    let Some(setting) = r.setting(key).filter(|setting| !setting.value.is_empty()) else {
-        return;
-    };
-    let class = setting.value.rsplit('.').next().unwrap_or_default();
-    if !(known.contains(&class) && setting.value.starts_with("org.apache.zookeeper.")) {
-        let text = format!(
-            "{key} has no effect: the class {} cannot be loaded; {instead}",
-            setting.value
-        );
-        r.diagnostics.warn(&setting.origin, text);
     }
 }

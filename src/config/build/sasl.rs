@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use crate::settings::Reader;
-use crate::{Kerberos, QuorumSasl, Sasl, Secret};
+use crate::{Kerberos, QuorumSasl, Sasl};
 
 const FILE: &str = "java.security.auth.login.config";
 const CLIENTS_SECTION: &str = "sasl.serverconfig";
@@ -17,7 +17,7 @@ const SERVER: &str = "quorum.auth.serverRequireSasl";
 const PRINCIPAL: &str = "quorum.auth.kerberos.servicePrincipal";
 
 pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) -> Sasl {
-    let jaas_file = r.nonempty(FILE).map(|given| path(&given));
+    let jaas_file = path(FILE, r);
     // A standalone server has no peers to authenticate with.
     let members = members(r).filter(|_| is_member);
     if members.is_some() && jaas_file.is_none() {
@@ -25,7 +25,7 @@ pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) 
             "members have no accounts to authenticate with; add -D{FILE}=<file> with the sections QuorumServer and \
              QuorumLearner"
         );
-        refuse(ENABLE, message, r);
+        r.error(ENABLE, message);
     }
     let fips = r.setting(FIPS).map(|_| r.boolean(FIPS, false));
     let named = r.nonempty(CLIENTS_SECTION);
@@ -33,9 +33,7 @@ pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) 
         jaas_file,
         is_expected_of_clients: named.is_some() || sasl_is_enforced,
         clients_section: named.unwrap_or_else(|| "Server".to_owned()),
-        super_password: r
-            .nonempty("SASLAuthenticationProvider.superPassword")
-            .map(Secret::new),
+        super_password: r.secret("SASLAuthenticationProvider.superPassword"),
         kerberos: kerberos(r),
         members,
         fips,
@@ -44,41 +42,26 @@ pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) 
 
 fn kerberos(r: &mut Reader<'_>) -> Kerberos {
     Kerberos {
-        conf_file: r
-            .nonempty("java.security.krb5.conf")
-            .map(|given| path(&given)),
+        conf_file: path("java.security.krb5.conf", r),
         default_realm: r.nonempty("java.security.krb5.realm"),
-        name_rules: r
-            .text("security.auth_to_local")
-            .unwrap_or_else(|| "DEFAULT".to_owned()),
+        name_rules: r.text("security.auth_to_local").unwrap_or("DEFAULT").into(),
         removes_host: r.is_word("kerberos.removeHostFromPrincipal", "true"),
         removes_realm: r.is_word("kerberos.removeRealmFromPrincipal", "true"),
     }
 }
 
 /// The JVM also accepts a URL here, and a leading `=`, which means that no other file is used.
-fn path(given: &str) -> PathBuf {
-    let name = given.strip_prefix('=').unwrap_or(given);
+fn path(key: &str, r: &mut Reader<'_>) -> Option<PathBuf> {
+    let given = r.nonempty(key)?;
+    let name = given.strip_prefix('=').unwrap_or(&given);
     let name = name.strip_prefix("file:").unwrap_or(name);
     // file:///path
-    match name.strip_prefix("//") {
-        Some(local) if local.starts_with('/') => PathBuf::from(local),
-        _ => PathBuf::from(name),
-    }
+    let local = name.strip_prefix("//").filter(|path| path.starts_with('/'));
+    Some(local.unwrap_or(name).into())
 }
 
 fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
     let [enabled, learner, server] = [ENABLE, LEARNER, SERVER].map(|key| r.boolean(key, false));
-    let sections = [
-        ("quorum.auth.learner.saslLoginContext", "QuorumLearner"),
-        ("quorum.auth.server.saslLoginContext", "QuorumServer"),
-    ];
-    let [learner_section, server_section] =
-        sections.map(|(key, default)| r.nonempty(key).unwrap_or_else(|| default.to_owned()));
-    let service_principal = r
-        .nonempty(PRINCIPAL)
-        .unwrap_or_else(|| "zkquorum/localhost".to_owned());
-    let canonicalizes_hosts = r.boolean("kerberos.canonicalizeHostNames", false);
     let rules = [
         (!enabled && server, ENABLE, SERVER),
         (!enabled && learner, ENABLE, LEARNER),
@@ -87,20 +70,14 @@ fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
     // As in Java, only the first broken rule is reported.
     if let Some((_, missing, key)) = rules.into_iter().find(|(is_broken, ..)| *is_broken) {
         let message = format!("{missing} is disabled, so cannot enable {key}");
-        refuse(key, message, r);
+        r.error(key, message);
     }
     enabled.then_some(QuorumSasl {
         learner_requires: learner,
         server_requires: server,
-        learner_section,
-        server_section,
-        service_principal,
-        canonicalizes_hosts,
+        learner_section: r.nonempty_or("quorum.auth.learner.saslLoginContext", "QuorumLearner"),
+        server_section: r.nonempty_or("quorum.auth.server.saslLoginContext", "QuorumServer"),
+        service_principal: r.nonempty_or(PRINCIPAL, "zkquorum/localhost"),
+        canonicalizes_hosts: r.boolean("kerberos.canonicalizeHostNames", false),
     })
-}
-
-fn refuse(key: &str, message: String, r: &mut Reader<'_>) {
-    if let Some(setting) = r.settings.get(key) {
-        r.diagnostics.error(&setting.origin, key, message);
-    }
 }

@@ -5,9 +5,8 @@
 use std::path::Path;
 
 use super::auth::X509_CLASS;
-use super::{COUNT, INT, MILLISECONDS};
-use crate::diagnostics::{ConfigError, Level, Notice, Origin};
-use crate::settings::{Diagnostics, Reader};
+use crate::diagnostics::{Diagnostics, Level};
+use crate::settings::{COUNT, INT, MILLISECONDS, Reader};
 use crate::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, Secret, StoreFormat, Tls, TlsProtocols,
     TlsStore, values,
@@ -22,10 +21,6 @@ struct Names {
     client_key_store: Option<&'static str>,
     server_trust_store: Option<&'static str>,
     prefix: &'static str,
-    /// The default of `clientHostnameVerification`.
-    verifies_clients: bool,
-    /// The default of `allowReverseDnsLookup`, as in ZooKeeper 3.9.
-    reverse_lookup_by_default: bool,
     /// Whether this server also opens connections, in which case a trust store is always required.
     dials: bool,
     /// Overrides `clientAuth`.
@@ -38,8 +33,6 @@ const CLIENT: Names = Names {
     client_key_store: Some("ssl.client.keyStore"),
     server_trust_store: Some("ssl.server.trustStore"),
     prefix: "ssl",
-    verifies_clients: false,
-    reverse_lookup_by_default: false,
     dials: false,
     client_auth: None,
 };
@@ -49,8 +42,6 @@ const QUORUM: Names = Names {
     client_key_store: Some("ssl.quorum.client.keyStore"),
     server_trust_store: Some("ssl.quorum.server.trustStore"),
     prefix: "ssl.quorum",
-    verifies_clients: true,
-    reverse_lookup_by_default: true,
     dials: true,
     client_auth: None,
 };
@@ -62,7 +53,7 @@ pub(super) fn client(
     r: &mut Reader<'_>,
 ) -> Option<ClientTls> {
     let unified = is_unified("client.portUnification", &CLIENT, r);
-    let handshakes_max = r.int("netty.server.outstandingHandshake.limit", -1, INT, COUNT);
+    let handshakes_max = r.limit("netty.server.outstandingHandshake.limit", -1, COUNT);
     let early_drop = r.boolean("netty.server.earlyDropSecureConnectionHandshakes", false);
     let reload = r.boolean("client.certReload", false);
     let user = match (has_secure_port, unified) {
@@ -74,19 +65,16 @@ pub(super) fn client(
     let user = user.or(is_spare.then_some("ssl.keyStore.location"));
     let errors_before = r.diagnostics.errors.len();
     check_provider(user.is_some(), r);
-    let mut tls = set(&CLIENT, user, reload, r);
-    if is_spare {
-        for error in r.diagnostics.errors.split_off(errors_before) {
-            tls = None;
-            let text = format!("a reconfiguration cannot open a secure port here: {error}");
-            r.diagnostics.general(Level::Warn, text);
-        }
+    let tls = set(&CLIENT, user, reload, r);
+    let consequence = "a reconfiguration cannot open a secure port here";
+    if is_spare && r.diagnostics.tolerate(errors_before, consequence) {
+        return None;
     }
     Some(ClientTls {
         tls: tls?,
         is_spare,
         unified,
-        handshakes_max: u32::try_from(handshakes_max).ok().filter(|max| *max > 0),
+        handshakes_max,
         early_drop,
     })
 }
@@ -96,13 +84,9 @@ fn is_unified(key: &str, names: &Names, r: &mut Reader<'_>) -> bool {
     let is_wanted = r.boolean(key, false);
     let store = format!("{}.location", names.key_store);
     let has_store = r.settings.get(&store).is_some();
-    if is_wanted
-        && !has_store
-        && let Some(setting) = r.setting(key)
-    {
+    if is_wanted && !has_store {
         let text = format!("{key}: only plaintext is accepted, because {store} is not set");
-        let notice = Notice::at(Level::Warn, &setting.origin, text);
-        r.diagnostics.notices.push(notice);
+        r.warn(key, text);
     }
     is_wanted && has_store
 }
@@ -124,8 +108,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
         .filter(|setting| setting.value.eq_ignore_ascii_case("true"))
     {
         let text = "fips-mode: interpreted as in ZooKeeper; this server's cryptography is not FIPS 140 validated";
-        let notice = Notice::at(Level::Info, &setting.origin, text);
-        r.diagnostics.notices.push(notice);
+        r.diagnostics.notice(Level::Info, &setting.origin, text);
     }
     Some(QuorumTls {
         tls: tls?,
@@ -139,7 +122,6 @@ pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) ->
     let names = Names {
         client_key_store: None,
         server_trust_store: None,
-        verifies_clients: false,
         dials: false,
         client_auth: Some(if needs_certificates {
             ClientAuth::Need
@@ -165,10 +147,7 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     // `client` has already reported any errors in these keys.
     let mut reported = Diagnostics::default();
     let r = &mut Reader::new(r.settings, &mut reported);
-    let mut stores = CLIENT
-        .server_trust_store
-        .into_iter()
-        .chain([CLIENT.trust_store]);
+    let mut stores = [CLIENT.server_trust_store?, CLIENT.trust_store].into_iter();
     let Some(key) = stores.find(|key| r.nonempty(&format!("{key}.location")).is_some()) else {
         return Some(admin.clone());
     };
@@ -193,30 +172,23 @@ pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     let protocols = protocols(ENABLED, ENABLED, is_used, r);
     let cipher_suites = cipher_suites("metricsProvider.ssl.ciphersuites", protocols, is_used, r);
     let [needs, wants] = [NEED, WANT].map(|key| {
-        let Some(setting) = r.setting(key) else {
-            return true;
-        };
-        let is = |word| setting.value.eq_ignore_ascii_case(word);
+        let value = r.text(key).unwrap_or("true");
+        let is = |word| value.eq_ignore_ascii_case(word);
         if is_used && !is("true") && !is("false") {
-            let text = format!(
-                "{key}: '{}' counts as false. Choose true or false",
-                setting.value
-            );
-            r.diagnostics.warn(&setting.origin, text);
+            let text = format!("{key}: '{value}' counts as false. Choose true or false");
+            r.warn(key, text);
         }
         is("true")
     });
     let user = user?;
-    let origin = &r.setting(user)?.origin;
     if r.nonempty(&format!("{KEYS}.location")).is_none() {
-        let message = format!("{KEYS}.location is not set");
-        r.diagnostics.error(origin, user, message);
+        r.error(user, format!("{KEYS}.location is not set"));
     }
     if needs && r.nonempty(&format!("{TRUST}.location")).is_none() {
         let message = format!(
             "{TRUST}.location is not set; set it, or {NEED}=false for clients without certificates"
         );
-        r.diagnostics.error(origin, user, message);
+        r.error(user, message);
     }
     let client_auth = match (needs, wants && trust_store.is_some()) {
         (true, _) => ClientAuth::Need,
@@ -249,103 +221,59 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let trust_store = store(names.trust_store, is_used, r);
     let [client_key_store, server_trust_store] =
         [names.client_key_store, names.server_trust_store].map(|key| store(key?, is_used, r));
-    // An invalid location has already been reported, so it counts as set.
-    let is_set = |store: &str| r.settings.get(&format!("{store}.location")).is_some();
-    let (has_key_store, has_trust_store) = (is_set(names.key_store), is_set(names.trust_store));
-    let [
-        protocol,
-        enabled,
-        suites,
-        auth,
-        detection,
-        server,
-        client,
-        lookup,
-        crl,
-        ocsp,
-        supplier,
-    ] = [
-        "protocol",
-        "enabledProtocols",
-        "ciphersuites",
-        "clientAuth",
-        "handshakeDetectionTimeoutMillis",
-        "hostnameVerification",
-        "clientHostnameVerification",
-        "allowReverseDnsLookup",
-        "crl",
-        "ocsp",
-        "context.supplier.class",
-    ]
-    .map(|key| format!("{}.{key}", names.prefix));
-    let protocols = protocols(&protocol, &enabled, is_used, r);
-    let cipher_suites = cipher_suites(&suites, protocols, is_used, r);
-    let configured = client_auth(&auth, is_used, r);
+    let key = |suffix: &str| format!("{}.{suffix}", names.prefix);
+    let is_quorum = names.prefix == QUORUM.prefix;
+    let protocols = protocols(&key("protocol"), &key("enabledProtocols"), is_used, r);
+    let cipher_suites = cipher_suites(&key("ciphersuites"), protocols, is_used, r);
+    let configured = client_auth(&key("clientAuth"), is_used, r);
     let client_auth = names.client_auth.unwrap_or(configured);
+    let detection = key("handshakeDetectionTimeoutMillis");
     let mut detection_ms = r.int(&detection, DETECTION_MS, INT, MILLISECONDS);
-    if detection_ms < 1
-        && is_used
-        && let Some(setting) = r.setting(&detection)
-    {
+    let verify_server_host = r.boolean(&key("hostnameVerification"), true);
+    let verifies_clients = r.boolean(&key("clientHostnameVerification"), is_quorum);
+    // The default is that of ZooKeeper 3.9.
+    let reverse_lookup = r.boolean(&key("allowReverseDnsLookup"), is_quorum);
+    let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
+    let crl = r.boolean(&key("crl"), crl_by_default);
+    let (ocsp, supplier) = (key("ocsp"), key("context.supplier.class"));
+    let (wants_ocsp, has_supplier) = (r.boolean(&ocsp, false), r.text(&supplier).is_some());
+
+    let user = user?;
+    if detection_ms < 1 {
         let text = format!("{detection}: {detection_ms} is not allowed; {DETECTION_MS} is used");
-        r.diagnostics.warn(&setting.origin, text);
+        r.warn(&detection, text);
         detection_ms = DETECTION_MS;
     }
-    let verify_server_host = r.boolean(&server, true);
-    let verify_client_host = r.boolean(&client, names.verifies_clients) && verify_server_host;
-    let reverse_lookup = r.boolean(&lookup, names.reverse_lookup_by_default);
-    let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
-    let crl = r.boolean(&crl, crl_by_default);
-    if r.boolean(&ocsp, false)
-        && is_used
-        && let Some(setting) = r.setting(&ocsp)
-    {
-        if crl {
-            let text = format!(
-                "{ocsp} has no effect: revocation is checked against the CRL that the certificate names"
-            );
-            r.diagnostics.warn(&setting.origin, text);
-        } else {
-            let message = format!(
-                "OCSP is not available in this server, and revoked certificates would be accepted; use {}.crl=true, \
-                 which checks the CRLs that certificates name",
-                names.prefix
-            );
-            r.diagnostics.error(&setting.origin, &ocsp, message);
-        }
+    if wants_ocsp && crl {
+        let why = "revocation is checked against the CRL that the certificate names";
+        r.warn(&ocsp, format!("{ocsp} has no effect: {why}"));
+    } else if wants_ocsp {
+        let message = format!(
+            "OCSP is not available in this server, and revoked certificates would be accepted; use {}=true, which \
+             checks the CRLs that certificates name",
+            key("crl")
+        );
+        r.error(&ocsp, message);
     }
-    if let Some(setting) = r.setting(&supplier).filter(|_| is_used) {
+    if has_supplier {
         let message = "this server cannot load Java classes, and ignoring this one could change which certificates are \
                        trusted; remove the setting";
-        r.diagnostics.error(&setting.origin, &supplier, message);
+        r.error(&supplier, message);
     }
-    let user = user?;
-    let origin = r.settings.get(user).map(|setting| setting.origin.clone());
-    let mut missing = |message: String| match &origin {
-        Some(origin) => r.diagnostics.error(origin, user, message),
-        None => r.diagnostics.errors.push(ConfigError::general(message)),
-    };
-    if key_store.is_none() && !has_key_store {
-        missing(format!(
-            "Keystore is required for SSL server: {}.location is not set",
-            names.key_store
-        ));
+    // An invalid location has already been reported, so it counts as set.
+    let (keys, trust) = (key("keyStore.location"), key("trustStore.location"));
+    if r.text(&keys).is_none() {
+        let message = format!("Keystore is required for SSL server: {keys} is not set");
+        r.error(user, message);
     }
     let needs_trust =
         (client_auth != ClientAuth::None && server_trust_store.is_none()) || names.dials;
-    if trust_store.is_none() && !has_trust_store && needs_trust {
-        missing(format!(
-            "{}.location is not set, so no certificate can be verified; set it{}",
-            names.trust_store,
-            if names.prefix == QUORUM.prefix {
-                String::new()
-            } else {
-                format!(
-                    ", or {}.clientAuth=none for clients without certificates",
-                    names.prefix
-                )
-            }
-        ));
+    if needs_trust && r.text(&trust).is_none() {
+        let mut message = format!("{trust} is not set, so no certificate can be verified; set it");
+        if !is_quorum {
+            message += ", or ssl.clientAuth=none for clients without certificates";
+        }
+        r.error(user, message);
     }
     if r.diagnostics.errors.len() > before {
         return None;
@@ -359,11 +287,11 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
         cipher_suites,
         client_auth,
         verify_server_host,
-        verify_client_host,
+        verify_client_host: verifies_clients && verify_server_host,
         reverse_lookup,
         crl,
         detection_ms: detection_ms as u32,
-        resumes: names.prefix == CLIENT.prefix,
+        resumes: !is_quorum,
         reload,
     })
 }
@@ -379,36 +307,22 @@ fn store_with(
     is_used: bool,
     r: &mut Reader<'_>,
 ) -> Option<TlsStore> {
-    let location = r
-        .setting(&format!("{key}.location"))
-        .filter(|setting| !setting.value.is_empty());
-    let password = r.text(&format!("{key}.password")).unwrap_or_default();
-    let kind = r
-        .setting(&format!("{key}.type"))
-        .filter(|setting| !setting.value.is_empty());
-    let location = location.filter(|_| is_used)?;
-    let path = Path::new(&location.value);
-    let (name, origin): (&str, &Origin) = match kind {
-        Some(kind) => (&kind.value, &kind.origin),
-        None => {
-            let extension = path.extension().and_then(|e| e.to_str());
-            let name = match extension.unwrap_or_default() {
-                "jks" => "JKS",
-                "pem" => "PEM",
-                "p12" => "PKCS12",
-                "bcfks" => "BCFKS",
-                _ => {
-                    let message = format!(
-                        "Unable to auto-detect store file type from file name: {}. It has to end in .jks, .p12 \
-                         or .pem, or {key}.type has to say JKS, PKCS12 or PEM",
-                        location.value
-                    );
-                    let key = format!("{key}.location");
-                    r.diagnostics.error(&location.origin, &key, message);
-                    return None;
-                }
-            };
-            (name, &location.origin)
+    let (location_key, type_key) = (format!("{key}.location"), format!("{key}.type"));
+    let password = r.nonempty_or(&format!("{key}.password"), "");
+    let kind = r.nonempty(&type_key);
+    let location = r.nonempty(&location_key).filter(|_| is_used)?;
+    let path = Path::new(&location);
+    let (name, named_by) = match (kind.as_deref(), path.extension().and_then(|e| e.to_str())) {
+        (Some(kind), _) => (kind, &type_key),
+        (None, Some("p12")) => ("PKCS12", &location_key),
+        (None, Some(extension @ ("jks" | "pem" | "bcfks"))) => (extension, &location_key),
+        (None, _) => {
+            let message = format!(
+                "Unable to auto-detect store file type from file name: {location}. It has to end in .jks, .p12 or \
+                 .pem, or {type_key} has to say JKS, PKCS12 or PEM"
+            );
+            r.error(&location_key, message);
+            return None;
         }
     };
     let format = match name.to_uppercase().as_str() {
@@ -422,8 +336,8 @@ fn store_with(
                     .to_owned(),
                 _ => format!("'{name}' is not known: choose JKS, PKCS12 or PEM"),
             };
-            let key = format!("{key}.type");
-            r.diagnostics.error(origin, &key, message);
+            let origin = &r.setting(named_by)?.origin;
+            r.diagnostics.error(origin, &type_key, message);
             return None;
         }
     };
@@ -439,55 +353,38 @@ fn store_with(
 
 /// `enabledProtocols` lists the protocol versions. If that key is unset, `protocol` gives the highest version.
 fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -> TlsProtocols {
-    let mut protocols = TlsProtocols {
-        v1_2: false,
-        v1_3: false,
-    };
-    let newest = r.setting(protocol);
-    let listed = r.setting(enabled).or(newest);
-    let key = if r.settings.get(enabled).is_some() {
-        enabled
-    } else {
-        protocol
-    };
+    let listed = r.text(enabled);
+    let key = if listed.is_some() { enabled } else { protocol };
+    let mut names = values::list(listed.or(r.text(protocol)).unwrap_or_default());
+    if listed.is_none() && names.contains(&"TLS") {
+        names.clear();
+    }
     let mut broken = Vec::new();
-    let mut names = listed.map_or_else(Vec::new, |setting| values::list(&setting.value));
-    if r.settings.get(enabled).is_none() {
-        // TLSv1.3 also enables 1.2, as Java's context of that name does.
-        if names.contains(&"TLSv1.3") {
-            names.push("TLSv1.2");
-        }
-        if names.contains(&"TLS") {
-            names = vec!["TLSv1.3", "TLSv1.2"];
-        }
-    }
-    for name in &names {
+    for name in names.iter().filter(|_| is_used) {
         match *name {
-            "TLSv1.2" => protocols.v1_2 = true,
-            "TLSv1.3" => protocols.v1_3 = true,
+            "TLSv1.2" | "TLSv1.3" => {}
             "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello" | "SSLv2" => broken.push(*name),
-            other => {
-                if let Some(setting) = listed.filter(|_| is_used) {
-                    let message = format!("'{other}' is not known: choose from TLSv1.3, TLSv1.2");
-                    r.diagnostics.error(&setting.origin, key, message);
-                }
-            }
+            _ => r.error(
+                key,
+                format!("'{name}' is not known: choose from TLSv1.3, TLSv1.2"),
+            ),
         }
     }
-    if let Some(setting) = listed.filter(|_| is_used && !broken.is_empty()) {
+    if !broken.is_empty() {
         let text = format!(
             "{key}: insecure and ignored: {}. Peers that support neither TLSv1.3 nor TLSv1.2 cannot connect",
             broken.join(", ")
         );
-        r.diagnostics.warn(&setting.origin, text);
+        r.warn(key, text);
     }
-    if !protocols.v1_2 && !protocols.v1_3 {
-        protocols = TlsProtocols {
-            v1_2: true,
-            v1_3: true,
-        };
+    let v1_3 = names.contains(&"TLSv1.3");
+    // As the highest version, TLSv1.3 also enables 1.2, as Java's context of that name does.
+    let v1_2 = names.contains(&"TLSv1.2") || (v1_3 && listed.is_none());
+    let names_neither = !v1_2 && !v1_3;
+    TlsProtocols {
+        v1_2: v1_2 || names_neither,
+        v1_3: v1_3 || names_neither,
     }
-    protocols
 }
 
 fn cipher_suites(
@@ -503,14 +400,9 @@ fn cipher_suites(
     let (known, unknown): (Vec<&str>, Vec<&str>) = listed
         .iter()
         .partition(|name| CIPHER_SUITES.contains(*name));
-    let is_of_1_3 = |name: &&str| !name.contains("_WITH_");
-    let usable = known.iter().any(|name| {
-        if is_of_1_3(name) {
-            protocols.v1_3
-        } else {
-            protocols.v1_2
-        }
-    });
+    let is_of_1_2 = |name: &&str| name.contains("_WITH_");
+    let usable = (protocols.v1_2 && known.iter().any(is_of_1_2))
+        || (protocols.v1_3 && !known.iter().all(is_of_1_2));
     let all = CIPHER_SUITES.join(", ");
     if !usable {
         let text = format!(
@@ -531,21 +423,14 @@ fn cipher_suites(
 }
 
 fn client_auth(key: &str, is_used: bool, r: &mut Reader<'_>) -> ClientAuth {
-    let Some(setting) = r.setting(key) else {
-        return ClientAuth::Need;
-    };
-    match setting.value.to_uppercase().as_str() {
+    let value = r.text(key).filter(|_| is_used).unwrap_or_default();
+    match value.to_uppercase().as_str() {
         "" | "NEED" => ClientAuth::Need,
         "WANT" => ClientAuth::Want,
         "NONE" => ClientAuth::None,
         _ => {
-            if is_used {
-                let message = format!(
-                    "'{}' is not known: choose none, want or need",
-                    setting.value
-                );
-                r.diagnostics.error(&setting.origin, key, message);
-            }
+            let message = format!("'{value}' is not known: choose none, want or need");
+            r.error(key, message);
             ClientAuth::Need
         }
     }
@@ -553,23 +438,15 @@ fn client_auth(key: &str, is_used: bool, r: &mut Reader<'_>) -> ClientAuth {
 
 /// Checks the class that authenticates clients: only the standard one is supported.
 fn check_provider(is_used: bool, r: &mut Reader<'_>) {
-    let Some(setting) = r.setting("ssl.authProvider") else {
+    let Some(scheme) = r.text("ssl.authProvider") else {
         return;
     };
-    let scheme = setting.value.as_str();
-    let class = r
-        .family("authProvider.")
-        .find(|(suffix, _)| *suffix == scheme)
-        .map(|(_, provider)| provider.value.as_str());
-    let is_known = match class {
-        None => scheme == "x509",
-        Some(class) => class == X509_CLASS,
-    };
+    let class = r.settings.get(&format!("authProvider.{scheme}"));
+    let is_known = class.map_or(scheme == "x509", |class| class.value == X509_CLASS);
     if is_used && !is_known {
         let message = format!(
             "No auth provider configured for the SSL authentication scheme '{scheme}'. Only x509 is available"
         );
-        r.diagnostics
-            .error(&setting.origin, "ssl.authProvider", message);
+        r.error("ssl.authProvider", message);
     }
 }

@@ -5,7 +5,7 @@
 
 mod table;
 
-pub(crate) use table::SECTIONS;
+pub(crate) use table::{JAVA_FILES, RESPONSE_CACHE, SECTIONS, THROTTLE_SHUTDOWN};
 
 pub fn all() -> impl Iterator<Item = &'static Key> {
     SECTIONS.iter().flat_map(|(_, keys)| *keys)
@@ -16,8 +16,13 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
 pub enum Verdict {
     /// Read into `Config`.
     Honour,
-    /// Read into `Config`, but unused in standalone mode, as in Java.
-    EnsembleOnly,
+    /// The value must be valid for Java, but has no effect. Keys with the same reason share one warning.
+    OnlyChecked(&'static str),
+    /// A member warns of any value but Java's default. A standalone server ignores the key, as in Java.
+    IgnoredByMembers {
+        default: &'static str,
+        reason: &'static str,
+    },
     /// Accepted with a warning that gives this reason.
     NoEffect(&'static str),
     /// Accepted without a warning: the key is meant for a JVM or a client.
@@ -35,20 +40,7 @@ pub enum Property {
     Named(&'static [&'static str]),
 }
 
-/// The feature that a key belongs to. A release may lack some features.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Feature {
-    Core,
-    Tls,
-    Audit,
-    /// The format of Java's own log and snapshot files.
-    JavaFiles,
-    /// The part of request throttling that only matters when the server stops.
-    ThrottleShutdown,
-    ResponseCache,
-}
-
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Key {
     /// The spelling in zoo.cfg. `x.*` means every key that begins with `x.`.
     pub name: &'static str,
@@ -56,12 +48,9 @@ pub struct Key {
     /// Documented spellings that Java does not recognize in zoo.cfg.
     pub aliases: &'static [&'static str],
     pub verdict: Verdict,
-    pub feature: Feature,
     /// The value is a password or password hash, and is never printed.
     pub secret: bool,
-    /// The description in the handbook's reference. Empty for a key without effect.
-    pub about: &'static str,
-    /// The default in words, where the value that `build` passes to the reader would not explain the default.
+    /// The default for the handbook, where the value that `build` passes to the reader would not explain the default.
     pub default: Option<&'static str>,
 }
 
@@ -84,6 +73,20 @@ impl Key {
         self.property == Property::None
     }
 
+    /// Whether `build` gets to see the value.
+    pub fn is_read(&self) -> bool {
+        !matches!(self.verdict, Verdict::NoEffect(_) | Verdict::Silent)
+    }
+
+    /// The system property for `name`, which is this key or a member of its family.
+    pub fn property_name(&self, name: &str) -> Option<String> {
+        match self.property {
+            Property::None => None,
+            Property::Prefixed => Some(format!("zookeeper.{name}")),
+            Property::Named(names) => Some(names.first()?.to_string()),
+        }
+    }
+
     fn has_property(&self, property: &str) -> bool {
         match self.property {
             Property::None => false,
@@ -95,57 +98,41 @@ impl Key {
     }
 }
 
-/// A known key, with the spelling that was used.
+/// A known key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     pub key: &'static Key,
     /// The canonical spelling, which `build` uses.
     pub name: String,
-    pub is_alias: bool,
 }
 
-impl PartialEq for &'static Key {
-    fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(*self, *other)
-    }
+fn found(key: &'static Key, name: &str) -> Found {
+    let name = name.to_owned();
+    Found { key, name }
 }
-impl Eq for &'static Key {}
 
 /// Finds a key by its spelling in zoo.cfg. Exact names win over families.
 pub fn find(given: &str) -> Option<Found> {
-    let found = |key, name: &str, is_alias| Found {
-        key,
-        name: name.to_owned(),
-        is_alias,
-    };
     let exact = all().find(|key| key.name == given);
     if let Some(key) = exact.or_else(|| longest_family(given)) {
-        return Some(found(key, given, false));
+        return Some(found(key, given));
     }
     let alias = all().find(|key| {
         key.aliases.contains(&given)
             || matches!(key.property, Property::Named(names) if names.contains(&given))
     })?;
-    Some(found(alias, alias.name, true))
+    Some(found(alias, alias.name))
 }
 
 /// Finds a key by the full name of its Java system property.
 pub fn find_property(property: &str) -> Option<Found> {
     let named = all().find(|key| key.family().is_none() && key.has_property(property));
     if let Some(key) = named {
-        return Some(Found {
-            key,
-            name: key.name.to_owned(),
-            is_alias: false,
-        });
+        return Some(found(key, key.name));
     }
     let name = property.strip_prefix("zookeeper.")?;
     let key = longest_family(name).filter(|key| key.has_property(property))?;
-    Some(Found {
-        key,
-        name: name.to_owned(),
-        is_alias: false,
-    })
+    Some(found(key, name))
 }
 
 fn longest_family(given: &str) -> Option<&'static Key> {
@@ -157,27 +144,10 @@ fn longest_family(given: &str) -> Option<&'static Key> {
 pub fn nearest(given: &str) -> Option<&'static str> {
     let spellings = all().flat_map(|key| std::iter::once(&key.name).chain(key.aliases));
     let candidates = spellings.filter(|spelling| !spelling.ends_with('*'));
-    let (distance, best) = candidates
-        .map(|spelling| (edit_distance(given, spelling), *spelling))
-        .min()?;
+    let lower: String = given.to_lowercase().chars().take(200).collect();
+    let distance = |spelling: &str| strsim::levenshtein(&lower, &spelling.to_lowercase());
+    let (distance, best) = candidates.map(|one| (distance(one), *one)).min()?;
     (distance <= 1 + given.chars().count() / 3).then_some(best)
-}
-
-/// Case-insensitive Levenshtein distance.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().take(200).flat_map(char::to_lowercase).collect();
-    let b: Vec<char> = b.chars().flat_map(char::to_lowercase).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]
@@ -212,7 +182,6 @@ mod tests {
     #[test]
     fn aliases_and_properties() {
         let throttle = find("connectionMaxTokens").unwrap();
-        assert!(throttle.is_alias);
         assert_eq!(throttle.name, "connection_throttle_tokens");
         assert_eq!(
             find_property("zookeeper.connection_throttle_tokens")

@@ -158,17 +158,13 @@ fn dynamic_files() {
 fn membership_in_canonical_form() {
     let text = "initLimit=5\nsyncLimit=2\nserver.10=c:1:2;2181\nserver.2=b:1:2:observer\nserver.1=a:1:2\n\
                 group.1=1:10\nweight.10=0";
-    let mut diagnostics = settings::Diagnostics::default();
+    let mut diagnostics = diagnostics::Diagnostics::default();
     let settings = build::settings(
         &sources(text),
         &SystemProperties::default(),
         &mut diagnostics,
     );
-    let membership = membership::read(
-        release::membership_settings(&settings),
-        false,
-        &mut diagnostics,
-    );
+    let membership = membership::read(true, &mut Reader::new(&settings, &mut diagnostics));
     assert_eq!(diagnostics.errors, []);
     assert_eq!(
         membership.to_string(),
@@ -314,14 +310,11 @@ fn told_to_a_member(text: &str) -> (String, String) {
 }
 
 #[test]
-fn every_ensemble_key_is_read_or_warned_about() {
-    let asked = build::keys_read();
-    for key in keys::all().filter(|key| key.verdict == Verdict::EnsembleOnly) {
-        let is_named = release::why_unsupported(key).is_some();
-        assert!(is_named || asked.contains_key(key.name), "{}", key.name);
+fn only_members_warn_of_ignored_ensemble_keys() {
+    for key in keys::all().filter(|key| matches!(key.verdict, Verdict::IgnoredByMembers { .. })) {
         let (errors, notices) = told_to_a_member(&format!("{}=1", key.name));
         let is_told = format!("{errors}{notices}").contains(&format!("./zoo.cfg:8: {}", key.name));
-        assert!(is_told || !is_named, "{}: {errors} {notices}", key.name);
+        assert!(is_told, "{}: {errors} {notices}", key.name);
         // A standalone server does not use the key, as in Java.
         let alone = match try_read(&format!("{BASE}{}=1", key.name), "") {
             Ok((_, notices)) => notices,

@@ -144,7 +144,9 @@ fn every_key_behaves_as_the_table_says() {
         let is_different = |line: &str| line.split(": ").next() == Some(key.as_str());
         // As in Java, a standalone server ignores ensemble settings.
         let is_of_use = members
-            || keys::find(key).is_some_and(|known| known.key.verdict != Verdict::EnsembleOnly);
+            || keys::find(key).is_some_and(|known| {
+                !matches!(known.key.verdict, Verdict::IgnoredByMembers { .. })
+            });
         let fate = if is_of_use && DIFFERENT.lines().map(str::trim).any(is_different) {
             Warns
         } else {
@@ -230,7 +232,7 @@ fn contract_covers_the_key_table() {
             || name.starts_with("metricsProvider.")
     };
     let others: Vec<&str> = keys::all()
-        .filter(|key| matches!(key.verdict, Verdict::Honour | Verdict::EnsembleOnly))
+        .filter(|key| !matches!(key.verdict, Verdict::NoEffect(_) | Verdict::Silent))
         .map(|key| key.name)
         .filter(|name| !known(name))
         .collect();

@@ -194,7 +194,7 @@ fn every_alias_sets_its_key() {
         for alias in key.aliases {
             let found = keys::find(alias).unwrap();
             assert_eq!(
-                (found.name.as_str(), found.is_alias),
+                (found.name.as_str(), found.name != *alias),
                 (key.name, true),
                 "{alias}"
             );

@@ -11,8 +11,11 @@ mod sources;
 mod tls;
 mod values;
 
+use std::collections::BTreeMap;
+
 use super::*;
-use crate::keys::{Feature, Verdict};
+use crate::keys::Verdict;
+use crate::settings::{Reader, Settings};
 
 const BASE: &str = "dataDir=/d\nclientPort=2181\n";
 
@@ -81,11 +84,19 @@ fn only_error(text: &str) -> String {
     all.remove(0)
 }
 
+/// The keys that `build` reads, with their defaults.
+fn keys_read() -> BTreeMap<String, Option<String>> {
+    let (settings, mut diagnostics) = (Settings::default(), Default::default());
+    let mut reader = Reader::new(&settings, &mut diagnostics);
+    build::read(Default::default(), &mut reader);
+    reader.asked
+}
+
 #[test]
 fn every_honoured_key_is_read() {
-    let asked = build::keys_read();
+    let asked = keys_read();
     let unread: Vec<&str> = keys::all()
-        .filter(|key| key.verdict == Verdict::Honour && !release::is_unsupported(key.feature))
+        .filter(|key| key.verdict == Verdict::Honour)
         .map(|key| key.name)
         .filter(|name| !asked.contains_key(*name))
         .collect();
@@ -120,17 +131,16 @@ fn every_silent_key_is_silent() {
 
 #[test]
 fn keys_of_unsupported_features_warn_or_fail() {
-    let absent = keys::all()
-        .filter(|key| release::is_unsupported(key.feature) && key.verdict == Verdict::Honour);
+    let absent = keys::all().filter(|key| matches!(key.verdict, Verdict::OnlyChecked(_)));
     for key in absent {
         // A disabled feature gives no warning, so enable it.
-        let switch = match key.feature {
-            Feature::ThrottleShutdown => "request_throttle_max_requests=5",
+        let switch = match key.verdict {
+            Verdict::OnlyChecked(keys::THROTTLE_SHUTDOWN) => "request_throttle_max_requests=5",
             _ => "",
         };
         let name = key.name.replace('*', "x");
-        let value = match key.feature {
-            Feature::ThrottleShutdown => "5",
+        let value = match key.verdict {
+            Verdict::OnlyChecked(keys::THROTTLE_SHUTDOWN) => "5",
             _ => "true",
         };
         let text = match name.as_str() {

@@ -1,4 +1,5 @@
-//! Generates the handbook's reference of settings from the key table, and fails if the page differs.
+//! Generates the handbook's reference of settings from the key table, and fails if the page differs. Only the meanings
+//! are written by hand, in the page itself.
 //! `UPDATE_HANDBOOK=1 cargo test -p ferrokeeper-config reference` rewrites the page.
 
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use crate::keys::{Key, Property, SECTIONS};
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../handbook/settings.md");
 
 const INTRODUCTION: &str = "\
-<!-- Generated from src/config/keys/table.rs: UPDATE_HANDBOOK=1 cargo test -p ferrokeeper-config reference -->
+<!-- All but the meanings is generated: UPDATE_HANDBOOK=1 cargo test -p ferrokeeper-config reference -->
 # Settings
 
 These are all the settings of `zoo.cfg`. The server reads the file when it starts, so a change needs a restart. Check
@@ -23,7 +24,7 @@ prefix `zookeeper.`.
 
 #[test]
 fn page_matches_the_key_table() {
-    let page = generate();
+    let page = generate(&std::fs::read_to_string(PAGE).unwrap());
     if std::env::var_os("UPDATE_HANDBOOK").is_some() {
         std::fs::write(PAGE, &page).unwrap();
     }
@@ -31,14 +32,25 @@ fn page_matches_the_key_table() {
         std::fs::read_to_string(PAGE).unwrap() == page,
         "{PAGE} is out of date: its first line says how to update it"
     );
+    assert!(!page.contains(UNDESCRIBED), "{PAGE} lacks a meaning");
 }
 
-fn generate() -> String {
-    let defaults = build::keys_read();
+const UNDESCRIBED: &str = "UNDESCRIBED";
+
+/// The last cell of the key's row, without the aliases.
+fn meaning<'a>(key: &Key, page: &'a str) -> Option<&'a str> {
+    let start = format!("| `{}`", key.name);
+    let row = page.lines().find(|row| row.starts_with(&start))?;
+    let (_, cell) = row.strip_suffix(" |")?.rsplit_once(" | ")?;
+    cell.split(" Also `").next()
+}
+
+fn generate(old_page: &str) -> String {
+    let defaults = keys_read();
     let mut page = INTRODUCTION.to_owned();
     for (heading, keys) in SECTIONS {
         writeln!(page, "\n## {heading}\n").unwrap();
-        if keys.iter().any(|key| key.about.is_empty()) {
+        if *heading == "Settings without effect" {
             without_effect(keys, &mut page);
             continue;
         }
@@ -64,7 +76,8 @@ fn generate() -> String {
             writeln!(
                 page,
                 "| `{}`{mark} | {default} | {}{aliases} |",
-                key.name, key.about
+                key.name,
+                meaning(key, old_page).unwrap_or(UNDESCRIBED)
             )
             .unwrap();
         }
@@ -97,7 +110,9 @@ fn without_effect(keys: &[Key], page: &mut String) {
 
 fn why_ignored(key: &Key) -> Option<&'static str> {
     match key.verdict {
-        Verdict::NoEffect(reason) => Some(reason),
-        _ => release::why_unsupported(key),
+        Verdict::NoEffect(reason)
+        | Verdict::OnlyChecked(reason)
+        | Verdict::IgnoredByMembers { reason, .. } => Some(reason),
+        Verdict::Honour | Verdict::Silent => None,
     }
 }

@@ -189,19 +189,16 @@ fn values_reach_their_fields() {
         (21, 0)
     );
     assert_eq!(c.data_log_dir, PathBuf::from("/l"));
-    assert_eq!(c.autopurge.interval_ms, Some(5_400_000));
+    assert_eq!(c.log_retention_ms, Some(5_400_000));
     assert_eq!(c.retained_txns_min, 1000);
 }
 
 #[test]
 fn autopurge_is_on_unless_it_is_set_to_0() {
-    assert_eq!(read("").0.autopurge.interval_ms, Some(0));
+    assert_eq!(read("").0.log_retention_ms, Some(0));
+    assert_eq!(read("autopurge.purgeInterval=0").0.log_retention_ms, None);
     assert_eq!(
-        read("autopurge.purgeInterval=0").0.autopurge.interval_ms,
-        None
-    );
-    assert_eq!(
-        read("autopurge.purgeInterval=2").0.autopurge.interval_ms,
+        read("autopurge.purgeInterval=2").0.log_retention_ms,
         Some(7_200_000)
     );
     let loaded = read("autopurge.snapRetainCount=2");

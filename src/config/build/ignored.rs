@@ -1,0 +1,79 @@
+//! Settings that Java obeys and this server does not. They only cause a warning. Settings that would be dangerous to
+//! ignore (encryption, authentication) are rejected where they are read.
+
+use crate::Config;
+use crate::keys::{JAVA_FILES, RESPONSE_CACHE, THROTTLE_SHUTDOWN, Verdict};
+use crate::settings::{COUNT, INT, LONG, POSITIVE, Reader, Setting};
+
+/// Checks that the values are valid for Java.
+pub(super) fn check_values(r: &mut Reader<'_>) {
+    const KILOBYTES: &str = "a number of kilobytes";
+    r.int("preAllocSize", 65_536, POSITIVE, KILOBYTES);
+    r.int("snapCount", 100_000, INT, COUNT);
+    r.int("snapSizeLimitInKb", 4_194_304, LONG, KILOBYTES);
+    r.int("txnLogSizeLimitInKb", -1, LONG, KILOBYTES);
+    r.boolean("snapshot.trust.empty", true);
+    r.boolean("serializeLastProcessedZxid.enabled", true);
+    r.count("maxResponseCacheSize", 0);
+    r.count("maxGetChildrenResponseCacheSize", 0);
+    r.count("request_throttler.shutdownTimeout", 0);
+}
+
+/// Warns of classes that only a JVM could load.
+pub(super) fn check_classes(r: &mut Reader<'_>) {
+    let mut check = |key: &str, known: [&str; 2], instead: &str| {
+        let Some(class) = r.nonempty(key) else { return };
+        let name = class.rsplit('.').next().unwrap_or_default();
+        if !(known.contains(&name) && class.starts_with("org.apache.zookeeper.")) {
+            let text =
+                format!("{key} has no effect: the class {class} cannot be loaded; {instead}");
+            r.warn(key, text);
+        }
+    };
+    check(
+        "serverCnxnFactory",
+        ["NIOServerCnxnFactory", "NettyServerCnxnFactory"],
+        "the built-in connection handling is used",
+    );
+    check(
+        "watchManagerName",
+        ["WatchManager", "WatchManagerOptimized"],
+        "the built-in watch manager is used",
+    );
+    check(
+        "audit.impl.class",
+        ["Slf4jAuditLogger", "Log4jAuditLogger"],
+        "with audit.enable=true audit records go to the server log",
+    );
+}
+
+pub(super) fn warn(config: &Config, r: &mut Reader<'_>) {
+    for (name, setting) in r.settings.iter().filter(|_| config.is_distributed()) {
+        if let Verdict::IgnoredByMembers { default, reason } = setting.key.verdict
+            && !setting.value.eq_ignore_ascii_case(default)
+        {
+            r.warn(name, format!("{name} has no effect: {reason}"));
+        }
+    }
+    warn_once(JAVA_FILES, r);
+    if config.request_throttle.requests_max > 0 {
+        warn_once(THROTTLE_SHUTDOWN, r);
+    }
+    warn_once(RESPONSE_CACHE, r);
+}
+
+/// One warning for all settings that have no effect for this reason.
+fn warn_once(reason: &'static str, r: &mut Reader<'_>) {
+    let mut ignored = r.settings.by_line();
+    ignored.retain(|(_, Setting { key, value, .. })| {
+        // A disabled feature needs no warning.
+        key.verdict == Verdict::OnlyChecked(reason) && !value.eq_ignore_ascii_case("false")
+    });
+    let Some(((first, _), others)) = ignored.split_first() else {
+        return;
+    };
+    let verb = if others.is_empty() { "has" } else { "have" };
+    let located = |(name, setting): &(&str, &Setting)| format!(", {name} ({})", setting.origin);
+    let others: String = others.iter().map(located).collect();
+    r.warn(first, format!("{first}{others} {verb} no effect: {reason}"));
+}
