@@ -16,9 +16,9 @@ use pipeline::sasl::Mechanism;
 use security::kerberos::local_name::LocalNames;
 use security::kerberos::principal::Principal;
 use security::kerberos::{self, Acceptor, Initiator, Source};
+use security::sasl::Accounts;
 use security::sasl::jaas::{Credentials, Jaas, KeytabLogin, Offer};
 use security::sasl::service_name::ServiceName;
-use security::sasl::{Accounts, Password};
 
 use crate::error::ServerError;
 
@@ -103,11 +103,9 @@ fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
     if config.fips == Some(true) {
         return Mechanism::RefusedByFips;
     }
-    if let Some(password) = &config.super_password {
-        // As in Java, the override applies only if the file lists the user.
-        if accounts.password_of(SUPER).is_some() {
-            accounts.set(SUPER, Password::new(password.reveal().to_owned()));
-        }
+    // As in Java, the override applies only if the file lists the user.
+    if let (Some(password), Some(listed)) = (&config.super_password, accounts.get_mut(SUPER)) {
+        listed.clone_from(password);
     }
     Mechanism::DigestMd5(accounts)
 }
@@ -117,13 +115,8 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
     let (service, acceptor) = acceptor(login, default_realm.as_deref(), place)?;
     // If no default realm is configured, use the server's own realm.
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
-    let Kerberos {
-        name_rules,
-        removes_host,
-        removes_realm,
-        ..
-    } = config;
-    let names = LocalNames::new(name_rules, &default_realm, *removes_host, *removes_realm)
+    let (host, realm) = (config.removes_host, config.removes_realm);
+    let names = LocalNames::new(&config.name_rules, &default_realm, host, realm)
         .map_err(|e| unusable("security.auth_to_local", e))?;
     tracing::info!(
         "Clients authenticate by Kerberos as {service}, with the keys of {}",
@@ -206,10 +199,8 @@ fn peer_auth(
         hosts: Arc::new(MemberHosts::new(members.canonicalizes_hosts)),
     };
     if auth.uses_digest_md5() && config.fips == Some(true) {
-        return Err(ServerError::Config(format!(
-            "{}: members authenticate by DIGEST-MD5, which fips-mode=true refuses; set fips-mode=false, or use Kerberos",
-            path.display()
-        )));
+        let why = "members authenticate by DIGEST-MD5, which fips-mode=true refuses; set fips-mode=false, or use Kerberos";
+        return Err(unusable(path.display(), why));
     }
     Ok(Arc::new(auth))
 }
@@ -330,14 +321,14 @@ mod tests {
         let Some(Mechanism::DigestMd5(clients)) = found.clients else {
             panic!("no accounts");
         };
-        assert_eq!(clients.password_of("super").unwrap().reveal(), "other");
-        assert_eq!(clients.password_of("bob").unwrap().reveal(), "b");
+        assert_eq!(clients.get("super").unwrap().reveal(), "other");
+        assert_eq!(clients.get("bob").unwrap().reveal(), "b");
         let members = found.members.unwrap();
         assert!(
             matches!(&members.learner, Some(LearnerMechanism::DigestMd5(login)) if login.user == "test")
         );
         assert!(
-            matches!(&members.server, ServerMechanism::DigestMd5(all) if all.password_of("test").is_some())
+            matches!(&members.server, ServerMechanism::DigestMd5(all) if all.contains_key("test"))
         );
         assert!(!members.is_required);
     }

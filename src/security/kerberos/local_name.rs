@@ -9,16 +9,16 @@
 //! The first matching rule wins. Corresponds to Java's `KerberosName` and the part of `SaslServerCallbackHandler` that
 //! builds the id. Patterns use the `regex-lite` crate; Java regex features that the crate lacks are rejected.
 
-use nom::branch::alt;
-use nom::bytes::complete::{is_not, tag, take_while};
-use nom::character::complete::{char, digit1, multispace0};
-use nom::combinator::{all_consuming, map, map_res, opt, recognize, value};
-use nom::multi::many0;
-use nom::sequence::{delimited, preceded, terminated};
-use nom::{IResult, Parser};
-use regex_lite::Regex;
+use regex_lite::{Captures, Regex};
 
 use super::principal::Principal;
+
+/// The syntax of one rule, as in Java.
+const RULE: &str = r"(?x)^(?:DEFAULT|RULE:
+    \[(?<components>\d+):(?<format>[^\]]*)\]
+    (?:\((?<fits>[^)]*)\))?
+    (?:s/(?<from>[^/]*)/(?<to>[^/]*)/(?<everywhere>g)?)?
+)";
 
 /// The configuration for mapping principals to ids.
 #[derive(Clone, Debug)]
@@ -48,30 +48,15 @@ struct Pattern {
 struct Substitution {
     from: Regex,
     to: Vec<Piece>,
-    everywhere: bool,
+    /// How many matches are replaced; 0: all.
+    limit: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
-    Text(String),
+    Literal(char),
     /// In a format, a name component (0 is the realm). In a replacement, a capture group (0 is the whole match).
     Number(usize),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RuleError {
-    #[error("Invalid rule: {0:?}; rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g")]
-    Syntax(String),
-    #[error("${number} in {text:?}: out of range, the maximum is ${most}")]
-    Number {
-        number: usize,
-        most: usize,
-        text: String,
-    },
-    #[error("a $ in {0:?} is not followed by a number")]
-    NoNumber(String),
-    #[error("invalid pattern {pattern:?}: {why}")]
-    Pattern { pattern: String, why: String },
 }
 
 /// A client asked to act as another principal, which is not allowed.
@@ -95,7 +80,7 @@ impl LocalNames {
         default_realm: &str,
         removes_host: bool,
         removes_realm: bool,
-    ) -> Result<LocalNames, RuleError> {
+    ) -> Result<LocalNames, String> {
         Ok(LocalNames {
             rules: parse(rules)?,
             default_realm: default_realm.to_owned(),
@@ -118,233 +103,122 @@ impl LocalNames {
                 asserted: other.to_owned(),
             });
         }
-        let Some(mut id) = self.short_name(client) else {
-            return Ok(LocalName {
-                id: whole,
-                rule_matched: false,
-            });
-        };
+        let mapped = self.map(client);
+        Ok(LocalName {
+            rule_matched: mapped.is_some(),
+            id: mapped.unwrap_or(whole),
+        })
+    }
+
+    /// Also returns `None` if the first matching rule yields a name with a host or realm; later rules are not tried.
+    fn map(&self, client: &Principal) -> Option<String> {
+        let is_local = client.realm() == self.default_realm;
+        let short_name = self.rules.iter().find_map(|rule| match rule {
+            Rule::Default => is_local.then(|| client.primary().to_owned()),
+            Rule::Pattern(pattern) => pattern.apply(client),
+        });
+        let mut id = short_name.filter(|name| !name.contains(['/', '@']))?;
         if let Some(host) = client.instance().filter(|_| self.keeps_host) {
             id = format!("{id}/{host}");
         }
         if self.keeps_realm {
             id = format!("{id}@{}", client.realm());
         }
-        Ok(LocalName {
-            id,
-            rule_matched: true,
-        })
-    }
-
-    /// Also returns `None` if the first matching rule yields a name with a host or realm; later rules are not tried.
-    fn short_name(&self, client: &Principal) -> Option<String> {
-        let made = self
-            .rules
-            .iter()
-            .find_map(|rule| self.apply(rule, client))?;
-        (!made.contains(['/', '@'])).then_some(made)
-    }
-
-    fn apply(&self, rule: &Rule, client: &Principal) -> Option<String> {
-        let pattern = match rule {
-            Rule::Default => {
-                return (client.realm() == self.default_realm).then(|| client.primary().to_owned());
-            }
-            Rule::Pattern(pattern) => pattern,
-        };
-        if client.components().len() != pattern.components {
-            return None;
-        }
-        let component = |number: usize| match number {
-            0 => Some(client.realm()),
-            number => client.components().get(number - 1).map(String::as_str),
-        };
-        let base = filled(&pattern.format, component);
-        if pattern
-            .fits
-            .as_ref()
-            .is_some_and(|fits| !fits.is_match(&base))
-        {
-            return None;
-        }
-        Some(match &pattern.substitution {
-            Some(substitution) => substitution.apply(&base),
-            None => base,
-        })
+        Some(id)
     }
 }
 
-impl Substitution {
-    fn apply(&self, base: &str) -> String {
-        let most = if self.everywhere { usize::MAX } else { 1 };
-        let (mut out, mut done) = (String::new(), 0);
-        for groups in self.from.captures_iter(base).take(most) {
-            // Group 0 is the whole match, so it always exists.
-            let Some(whole) = groups.get(0) else { break };
-            out += &base[done..whole.start()];
-            out += &filled(&self.to, |number| {
-                groups.get(number).map(|group| group.as_str())
-            });
-            done = whole.end();
+impl Pattern {
+    fn new(components: usize, rule: &Captures<'_>) -> Result<Pattern, String> {
+        let part = |name| rule.name(name).map(|found| found.as_str());
+        let regex = |pattern: &str, whole: &str| {
+            Regex::new(whole).map_err(|why| format!("invalid pattern {pattern:?}: {why}"))
+        };
+        let substitution = part("from").map(|from| {
+            let from = regex(from, from)?;
+            let to = pieces(&rule["to"], from.captures_len() - 1, true);
+            let limit = if part("everywhere").is_some() { 0 } else { 1 };
+            to.map(|to| Substitution { from, to, limit })
+        });
+        let fits = part("fits").map(|fits| regex(fits, &format!("^(?:{fits})$")));
+        Ok(Pattern {
+            components,
+            format: pieces(&rule["format"], components, false)?,
+            fits: fits.transpose()?,
+            substitution: substitution.transpose()?,
+        })
+    }
+
+    fn apply(&self, client: &Principal) -> Option<String> {
+        let base = filled(&self.format, |number| match number {
+            0 => Some(client.realm()),
+            number => client.components().get(number - 1).map(String::as_str),
+        });
+        let fits = self.fits.as_ref().is_none_or(|fits| fits.is_match(&base));
+        if client.components().len() != self.components || !fits {
+            return None;
         }
-        out + &base[done..]
+        let Some(Substitution { from, to, limit }) = &self.substitution else {
+            return Some(base);
+        };
+        let to = |groups: &Captures<'_>| filled(to, |number| Some(groups.get(number)?.as_str()));
+        Some(from.replacen(&base, *limit, to).into_owned())
     }
 }
 
 fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> String {
     let piece = |piece: &Piece| match piece {
-        Piece::Text(text) => text.clone(),
+        Piece::Literal(c) => c.to_string(),
         Piece::Number(number) => value_of(*number).unwrap_or_default().to_owned(),
     };
     pieces.iter().map(piece).collect()
 }
 
-/// A parsed rule whose patterns are not compiled yet.
-enum RawRule<'a> {
-    Default,
-    Pattern {
-        components: usize,
-        format: &'a str,
-        fits: Option<&'a str>,
-        substitution: Option<(&'a str, &'a str, bool)>,
-    },
+fn parse(text: &str) -> Result<Vec<Rule>, String> {
+    const EXPECTED: &str = "rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g";
+    let syntax = Regex::new(RULE).expect("the pattern is valid");
+    let (mut rules, mut rest) = (Vec::new(), text.trim_ascii_start());
+    while !rest.is_empty() {
+        let invalid = || format!("Invalid rule: {rest:?}; {EXPECTED}");
+        let rule = syntax.captures(rest).ok_or_else(invalid)?;
+        rules.push(match rule.name("components").map(|n| n.as_str().parse()) {
+            None => Rule::Default,
+            Some(Ok(components)) => Rule::Pattern(Box::new(Pattern::new(components, &rule)?)),
+            Some(Err(_)) => return Err(invalid()),
+        });
+        rest = rest[rule[0].len()..].trim_ascii_start();
+    }
+    Ok(rules)
 }
 
-fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
-    let rules = terminated(many0(preceded(multispace0, rule)), multispace0);
-    let (_, written) = all_consuming(rules)
-        .parse(text)
-        .map_err(|error| match error {
-            nom::Err::Error(e) | nom::Err::Failure(e) => RuleError::Syntax(e.input.to_owned()),
-            nom::Err::Incomplete(_) => unreachable!("complete parsers never return Incomplete"),
-        })?;
-    written.into_iter().map(compiled).collect()
-}
-
-fn rule(text: &str) -> IResult<&str, RawRule<'_>> {
-    let until = |end: char| take_while(move |c| c != end);
-    let components = map_res(digit1, str::parse);
-    let head = delimited(
-        tag("RULE:["),
-        (components, char(':'), until(']')),
-        char(']'),
-    );
-    let fits = opt(delimited(char('('), until(')'), char(')')));
-    let substitution = (
-        preceded(tag("s/"), until('/')),
-        preceded(char('/'), until('/')),
-        preceded(char('/'), map(opt(char('g')), |found| found.is_some())),
-    );
-    alt((
-        value((), tag("DEFAULT")).map(|()| RawRule::Default),
-        (head, fits, opt(substitution)).map(|((components, _, format), fits, substitution)| {
-            RawRule::Pattern {
-                components,
-                format,
-                fits,
-                substitution,
+/// In a format, all digits after a `$` belong to the number. A replacement follows Java's `Matcher.appendReplacement`:
+/// `\` escapes the next character, and `$n` consumes further digits only while they form a valid group number.
+fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, String> {
+    let no_number = || format!("a $ in {text:?} is not followed by a number");
+    let digit = |c: char| Some(c.to_digit(10)? as usize);
+    let (mut pieces, mut rest) = (Vec::new(), text.chars().peekable());
+    while let Some(next) = rest.next() {
+        pieces.push(match next {
+            '\\' if is_replacement => Piece::Literal(rest.next().ok_or_else(no_number)?),
+            '$' => {
+                let mut number = rest.next().and_then(digit).ok_or_else(no_number)?;
+                while let Some(digit) = rest.peek().copied().and_then(digit)
+                    && (!is_replacement || number * 10 + digit <= most)
+                {
+                    number = number.saturating_mul(10).saturating_add(digit);
+                    rest.next();
+                }
+                if number > most {
+                    return Err(format!(
+                        "${number} in {text:?}: out of range, the maximum is ${most}"
+                    ));
+                }
+                Piece::Number(number)
             }
-        }),
-    ))
-    .parse(text)
-}
-
-fn compiled(rule: RawRule<'_>) -> Result<Rule, RuleError> {
-    let RawRule::Pattern {
-        components,
-        format,
-        fits,
-        substitution,
-    } = rule
-    else {
-        return Ok(Rule::Default);
-    };
-    let regex = |pattern: &str, whole: String| {
-        Regex::new(&whole).map_err(|e| RuleError::Pattern {
-            pattern: pattern.to_owned(),
-            why: e.to_string(),
-        })
-    };
-    let substitution = substitution.map(|(from, to, everywhere)| {
-        let from = regex(from, from.to_owned())?;
-        let to = replacement(to, from.captures_len() - 1)?;
-        Ok(Substitution {
-            from,
-            to,
-            everywhere,
-        })
-    });
-    Ok(Rule::Pattern(Box::new(Pattern {
-        components,
-        format: template(format, components)?,
-        fits: fits
-            .map(|fits| regex(fits, format!("^(?:{fits})$")))
-            .transpose()?,
-        substitution: substitution.transpose()?,
-    })))
-}
-
-/// `$n` is a component. All digits after the `$` belong to the number.
-fn template(text: &str, most: usize) -> Result<Vec<Piece>, RuleError> {
-    let number = preceded(char('$'), map_res(digit1, str::parse::<usize>));
-    let plain = map(is_not("$"), |text: &str| Piece::Text(text.to_owned()));
-    let (rest, pieces) = pieces(alt((plain, map(number, Piece::Number))), text);
-    if !rest.is_empty() {
-        return Err(RuleError::NoNumber(text.to_owned()));
+            other => Piece::Literal(other),
+        });
     }
-    in_range(pieces, most, text)
-}
-
-/// Follows Java's `Matcher.appendReplacement`: `\` escapes the next character, and `$n` consumes further digits only
-/// while they form a valid group number.
-fn replacement(text: &str, groups: usize) -> Result<Vec<Piece>, RuleError> {
-    let plain = map(recognize(is_not("$\\")), |text: &str| {
-        Piece::Text(text.to_owned())
-    });
-    let escaped = preceded(char('\\'), nom::character::complete::anychar);
-    let escaped = map(escaped, |c| Piece::Text(c.to_string()));
-    let group = move |text| group(text, groups);
-    let (rest, pieces) = pieces(alt((plain, escaped, group)), text);
-    if !rest.is_empty() {
-        return Err(RuleError::NoNumber(text.to_owned()));
-    }
-    in_range(pieces, groups, text)
-}
-
-fn group(text: &str, groups: usize) -> IResult<&str, Piece> {
-    let (after, digits) = preceded(char('$'), digit1).parse(text)?;
-    let (mut number, mut taken) = (0, 0);
-    for digit in digits.bytes().map(|digit| usize::from(digit - b'0')) {
-        let longer = number * 10 + digit;
-        if taken > 0 && longer > groups {
-            break;
-        }
-        (number, taken) = (longer, taken + 1);
-    }
-    let remaining = digits.len() - taken + after.len();
-    Ok((&text[text.len() - remaining..], Piece::Number(number)))
-}
-
-fn pieces<'a>(
-    one: impl Parser<&'a str, Output = Piece, Error = nom::error::Error<&'a str>>,
-    text: &'a str,
-) -> (&'a str, Vec<Piece>) {
-    many0(one).parse(text).unwrap_or((text, Vec::new()))
-}
-
-fn in_range(pieces: Vec<Piece>, most: usize, text: &str) -> Result<Vec<Piece>, RuleError> {
-    let beyond = pieces.iter().find_map(|piece| match piece {
-        Piece::Number(number) if *number > most => Some(*number),
-        _ => None,
-    });
-    match beyond {
-        Some(number) => Err(RuleError::Number {
-            number,
-            most,
-            text: text.to_owned(),
-        }),
-        None => Ok(pieces),
-    }
+    Ok(pieces)
 }
 
 #[cfg(test)]
@@ -459,9 +333,7 @@ mod tests {
             ),
             ("RULE:[1:$1](a(?=b)", "invalid pattern \"a(?=b\""),
         ] {
-            let error = LocalNames::new(rules, "R", false, false)
-                .unwrap_err()
-                .to_string();
+            let error = LocalNames::new(rules, "R", false, false).unwrap_err();
             assert!(error.starts_with(expected), "{rules}: {error}");
         }
     }

@@ -19,14 +19,8 @@ pub enum PrincipalError {
 impl Principal {
     /// Parses a name from a configuration file or a ticket. A name without a realm gets `default_realm`.
     pub fn parse(text: &str, default_realm: Option<&str>) -> Result<Principal, PrincipalError> {
-        let (name, realm) = match text.split_once('@') {
-            Some((name, realm)) => (name, realm),
-            None => {
-                let realm =
-                    default_realm.ok_or_else(|| PrincipalError::NoRealm(text.to_owned()))?;
-                (text, realm)
-            }
-        };
+        let parts = text.split_once('@').or(Some(text).zip(default_realm));
+        let (name, realm) = parts.ok_or_else(|| PrincipalError::NoRealm(text.to_owned()))?;
         let principal = Principal {
             components: name.split('/').map(str::to_owned).collect(),
             realm: realm.to_owned(),

@@ -13,6 +13,7 @@
 
 mod directives;
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use md5::{Digest, Md5};
 
 use self::directives::{Directives, quoted};
@@ -134,7 +135,7 @@ impl Server {
         }
         let proof = given.one("response")?;
         let authorization = given.at_most_one("authzid")?;
-        let password = accounts.password_of(user);
+        let password = accounts.get(user);
         let password = password.ok_or_else(|| Refusal::UnknownUser(user.to_owned()))?;
         let secret = Secret {
             user,
@@ -272,24 +273,16 @@ struct Secret<'a> {
 impl Secret<'_> {
     /// `method` is AUTHENTICATE for the client's digest and empty for the server's (RFC 2831, 2.1.2.1 and 2.1.3).
     fn proof(&self, method: &str) -> String {
-        let mut a1 = Md5::new();
-        a1.update(self.login());
-        a1.update(format!(":{}:{}", self.nonce, self.cnonce));
-        if let Some(other) = self.authorization {
-            a1.update(format!(":{other}"));
-        }
-        let a1 = hex(a1);
-        let a2 = hex(Md5::new_with_prefix(format!("{method}:{}", self.uri)));
         let Secret { nonce, cnonce, .. } = self;
-        hex(Md5::new_with_prefix(format!(
-            "{a1}:{nonce}:{NONCE_COUNT}:{cnonce}:{QOP}:{a2}"
-        )))
-    }
-
-    /// Each part is hashed in ISO 8859-1 if possible, even if it was sent in UTF-8.
-    fn login(&self) -> impl AsRef<[u8]> + use<> {
-        let parts = [self.user, self.realm, self.password].map(narrow);
-        Md5::digest(parts.join(&b':'))
+        // Each part is hashed in ISO 8859-1 if possible, even if it was sent in UTF-8.
+        let login = [self.user, self.realm, self.password].map(narrow);
+        let mut a1 = Md5::digest(login.join(&b':')).to_vec();
+        a1.extend(format!(":{nonce}:{cnonce}").bytes());
+        if let Some(other) = self.authorization {
+            a1.extend(format!(":{other}").bytes());
+        }
+        let (a1, a2) = (md5_hex(a1), md5_hex(format!("{method}:{}", self.uri)));
+        md5_hex(format!("{a1}:{nonce}:{NONCE_COUNT}:{cnonce}:{QOP}:{a2}"))
     }
 }
 
@@ -298,17 +291,13 @@ fn narrow(text: &str) -> Vec<u8> {
     narrow.unwrap_or_else(|_| text.as_bytes().to_vec())
 }
 
-fn hex(hash: Md5) -> String {
-    let digits = |byte: u8| {
-        [byte >> 4, byte & 15].map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
-    };
-    hash.finalize().into_iter().flat_map(digits).collect()
+fn md5_hex(input: impl AsRef<[u8]>) -> String {
+    format!("{:032x}", u128::from_be_bytes(Md5::digest(input).into()))
 }
 
 /// Constant-time comparison: the duration does not depend on where the strings differ.
 fn constant_time_eq(given: &str, expected: &str) -> bool {
-    let differences = given.bytes().zip(expected.bytes()).map(|(a, b)| a ^ b);
-    given.len() == expected.len() && differences.fold(0, |all, one| all | one) == 0
+    verify_slices_are_equal(given.as_bytes(), expected.as_bytes()).is_ok()
 }
 
 /// Text that is not valid UTF-8 is read as ISO 8859-1.

@@ -16,13 +16,12 @@ use std::fmt;
 use std::path::PathBuf;
 
 use nom::branch::alt;
-use nom::bytes::complete::{is_not, tag, take_until, take_while1};
-use nom::character::complete::{anychar, char, multispace1, not_line_ending, satisfy};
-use nom::combinator::{cut, map, value, verify};
-use nom::error::ErrorKind;
-use nom::multi::{fold_many_m_n, fold_many0, many0, many0_count};
+use nom::bytes::complete::{tag, take_until, take_while_m_n, take_while1};
+use nom::character::complete::{char, multispace1, none_of, not_line_ending};
+use nom::combinator::{cut, map, map_res, recognize, value, verify};
+use nom::multi::{many0, many0_count};
 use nom::sequence::{delimited, preceded, separated_pair, terminated};
-use nom::{IResult, Parser};
+use nom::{Finish, IResult, Parser};
 
 use super::{Accounts, Login, Password};
 use crate::kerberos::Source;
@@ -131,36 +130,23 @@ impl Jaas {
     }
 
     pub fn parse(text: &str) -> Result<Jaas, JaasError> {
-        let line_at = |rest: &str| 1 + text[..text.len() - rest.len()].matches('\n').count();
-        let sections = match terminated(many0(section), filler).parse(text) {
-            Ok(("", sections)) => sections,
-            Ok((rest, _)) => {
-                let line = line_at(rest);
-                return Err(JaasError::Syntax {
-                    line,
-                    what: "a section should begin here: Name { ... };",
-                });
-            }
-            Err(nom::Err::Error(e) | nom::Err::Failure(e)) => {
-                let line = line_at(e.input);
-                return Err(JaasError::Syntax {
-                    line,
-                    what: "not of the form Name { module.Class required option=\"value\"; };",
-                });
-            }
-            Err(nom::Err::Incomplete(_)) => {
-                unreachable!("complete parsers never return Incomplete")
-            }
+        let syntax = |rest: &str, what| {
+            let line = 1 + text[..text.len() - rest.len()].matches('\n').count();
+            JaasError::Syntax { line, what }
         };
-        let mut jaas = Jaas {
-            sections: BTreeMap::new(),
-        };
-        for (name, section) in sections {
-            if jaas.sections.insert(name.clone(), section).is_some() {
+        let malformed = "not of the form Name { module.Class required option=\"value\"; };";
+        let parsed = terminated(many0(section), filler).parse(text).finish();
+        let (rest, listed) = parsed.map_err(|e| syntax(e.input, malformed))?;
+        if !rest.is_empty() {
+            return Err(syntax(rest, "a section should begin here: Name { ... };"));
+        }
+        let mut sections = BTreeMap::new();
+        for (name, modules) in listed {
+            if sections.insert(name.clone(), Section { modules }).is_some() {
                 return Err(JaasError::Repeated(name));
             }
         }
-        Ok(jaas)
+        Ok(Jaas { sections })
     }
 
     /// An empty section is treated as missing, as in the JDK.
@@ -195,14 +181,6 @@ pub enum Credentials {
 }
 
 impl Section {
-    /// Fails if an option value contains `${`, which the JDK would expand as a property.
-    fn check_values(&self) -> Result<(), SectionError> {
-        match self.options().find(|(_, value)| value.contains("${")) {
-            Some((name, _)) => Err(SectionError::Expansion(name.clone())),
-            None => Ok(()),
-        }
-    }
-
     /// The mechanism that a server offers: Kerberos if the section has the Kerberos login module.
     pub fn offer(&self) -> Result<Offer, SectionError> {
         let Some(kerberos) = self.kerberos()? else {
@@ -246,7 +224,10 @@ impl Section {
         if let Some(other) = self.modules.iter().find(is_unknown) {
             return Err(SectionError::UnknownModule(other.name.clone()));
         }
-        self.check_values()?;
+        // The JDK would expand a property.
+        if let Some((name, _)) = self.options().find(|(_, value)| value.contains("${")) {
+            return Err(SectionError::Expansion(name.clone()));
+        }
         Ok(self.modules.iter().find(|module| module.name == KERBEROS))
     }
 
@@ -261,11 +242,9 @@ impl Section {
 
     /// The options `username` and `password`.
     fn login(&self) -> Result<Login, SectionError> {
-        let find = |wanted: &str| {
+        let find = |wanted: &str| -> Result<String, SectionError> {
             let found = self.options().find(|(name, _)| *name == wanted);
-            found
-                .map(|(_, value)| value.clone())
-                .ok_or(SectionError::NoLogin)
+            Ok(found.ok_or(SectionError::NoLogin)?.1.clone())
         };
         Ok(Login {
             user: find("username")?,
@@ -278,42 +257,18 @@ impl Section {
     }
 }
 
-fn section(text: &str) -> IResult<&str, (String, Section)> {
+fn section(text: &str) -> IResult<&str, (String, Vec<Module>)> {
     let body = delimited(sign('{'), many0(module), cut((sign('}'), sign(';'))));
-    map((text_value, body), |(name, modules)| {
-        (name, Section { modules })
-    })
-    .parse(text)
+    (text_value, body).parse(text)
 }
 
 fn module(text: &str) -> IResult<&str, Module> {
-    let options = fold_many0(option, BTreeMap::new, |mut options, (name, value)| {
-        options.insert(name, value);
-        options
-    });
-    map(
-        (text_value, cut(flag), options, cut(sign(';'))),
-        |(name, (), options, _)| Module { name, options },
-    )
-    .parse(text)
-}
-
-fn flag(text: &str) -> IResult<&str, ()> {
     let flags = ["required", "requisite", "sufficient", "optional"];
-    let is_flag = |word: &String| flags.iter().any(|flag| word.eq_ignore_ascii_case(flag));
-    let (rest, word) = text_value(text)?;
-    if is_flag(&word) {
-        Ok((rest, ()))
-    } else {
-        Err(nom::Err::Error(nom::error::Error::new(
-            text,
-            ErrorKind::Tag,
-        )))
-    }
-}
-
-fn option(text: &str) -> IResult<&str, (String, String)> {
-    separated_pair(text_value, sign('='), cut(text_value)).parse(text)
+    let is_flag = |word: &str| flags.iter().any(|flag| word.eq_ignore_ascii_case(flag));
+    let name = terminated(text_value, cut(verify(text_value, is_flag)));
+    let option = separated_pair(text_value, sign('='), cut(text_value));
+    let options = terminated(many0(option).map(BTreeMap::from_iter), cut(sign(';')));
+    map((name, options), |(name, options)| Module { name, options }).parse(text)
 }
 
 /// A word or a quoted string, after spaces and comments.
@@ -328,17 +283,9 @@ fn word(text: &str) -> IResult<&str, &str> {
 
 /// A quoted string with the escapes of Java's `StreamTokenizer`. The string must end on the same line.
 fn string(text: &str) -> IResult<&str, String> {
-    let plain = map(is_not("\"\\\r\n"), str::to_owned);
-    let escape = preceded(
-        char('\\'),
-        alt((octal, named, verify(anychar, |c| !matches!(c, '\r' | '\n')))),
-    );
-    let inside = fold_many0(
-        alt((plain, map(escape, String::from))),
-        String::new,
-        |all, part| all + &part,
-    );
-    delimited(char('"'), inside, char('"')).parse(text)
+    let escape = preceded(char('\\'), alt((octal, named, none_of("\r\n"))));
+    let inside = many0(alt((none_of("\"\\\r\n"), escape)));
+    delimited(char('"'), inside.map(String::from_iter), char('"')).parse(text)
 }
 
 fn named(text: &str) -> IResult<&str, char> {
@@ -356,23 +303,11 @@ fn named(text: &str) -> IResult<&str, char> {
 
 /// Up to three digits if the first one is at most 3, otherwise two, so that the value fits into a byte.
 fn octal(text: &str) -> IResult<&str, char> {
-    let digits = if text.starts_with(['0', '1', '2', '3']) {
-        3
-    } else {
-        2
+    let byte = |digits_max| {
+        let digits = take_while_m_n(1, digits_max, |c: char| c.is_digit(8));
+        map_res(digits, |digits| u8::from_str_radix(digits, 8))
     };
-    let digit = satisfy(|c| c.is_digit(8));
-    let number = fold_many_m_n(
-        1,
-        digits,
-        digit,
-        || 0_u8,
-        |all, c| {
-            all.wrapping_mul(8)
-                .wrapping_add(c.to_digit(8).unwrap_or(0) as u8)
-        },
-    );
-    map(number, char::from).parse(text)
+    map(alt((byte(3), byte(2))), char::from).parse(text)
 }
 
 fn sign<'a>(
@@ -384,12 +319,7 @@ fn sign<'a>(
 fn filler(text: &str) -> IResult<&str, usize> {
     let line = (tag("//"), not_line_ending);
     let block = (tag("/*"), take_until("*/"), tag("*/"));
-    many0_count(alt((
-        value((), multispace1),
-        value((), line),
-        value((), block),
-    )))
-    .parse(text)
+    many0_count(alt((multispace1, recognize(line), recognize(block)))).parse(text)
 }
 
 #[cfg(test)]
@@ -423,7 +353,7 @@ Other { a.B optional; };
     fn sections() {
         let jaas = Jaas::parse(FILE).unwrap();
         let server = jaas.section("Server").unwrap().accounts();
-        let password = |user| server.password_of(user).map(Password::reveal);
+        let password = |user: &str| server.get(user).map(Password::reveal);
         assert_eq!(password("super"), Some("admin \"secret\"\\"));
         assert_eq!(password("bob"), Some("bobsecret"));
         assert_eq!(password("tab"), Some("a\tbA\0"));
@@ -533,8 +463,8 @@ Other { a.B optional; };
         let Offer::DigestMd5(accounts) = section.offer().unwrap() else {
             panic!("no accounts");
         };
-        assert_eq!(accounts.password_of("c").unwrap().reveal(), "d");
-        assert!(accounts.password_of("a").is_none());
+        assert_eq!(accounts.get("c").unwrap().reveal(), "d");
+        assert!(!accounts.contains_key("a"));
         assert_eq!(section.login().unwrap().user, "a");
     }
 

@@ -14,51 +14,14 @@ pub mod jaas;
 pub mod service_name;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// A password, which is never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Password(String);
-
-impl Password {
-    pub fn new(text: String) -> Password {
-        Password(text)
-    }
-
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Password(..)")
-    }
-}
+pub use config::Secret as Password;
 
 /// The users that may authenticate, with their passwords.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Accounts(BTreeMap<String, Password>);
-
-impl Accounts {
-    pub fn password_of(&self, user: &str) -> Option<&Password> {
-        self.0.get(user)
-    }
-
-    /// Sets a user's password, adding the user if necessary.
-    pub fn set(&mut self, user: &str, password: Password) {
-        self.0.insert(user.to_owned(), password);
-    }
-}
-
-impl FromIterator<(String, Password)> for Accounts {
-    fn from_iter<I: IntoIterator<Item = (String, Password)>>(accounts: I) -> Accounts {
-        Accounts(accounts.into_iter().collect())
-    }
-}
+pub type Accounts = BTreeMap<String, Password>;
 
 /// The credentials with which this process authenticates to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]

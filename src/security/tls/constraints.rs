@@ -21,12 +21,8 @@ pub fn allow_common_name(chain: &[X509]) -> bool {
         return true;
     };
     let has_type = |name: &&GeneralName<'_>| name.tag == tag;
-    if leaf
-        .extensions
-        .alternative_names
-        .iter()
-        .any(|name| has_type(&name))
-    {
+    let mut alternatives = leaf.extensions.alternative_names.iter();
+    if alternatives.any(|name| name.tag == tag) {
         return true;
     }
     let contains_host = |subtree: &GeneralName<'_>| contains(subtree, &host);

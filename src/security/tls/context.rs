@@ -4,15 +4,14 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 
 use base::locks::{Mutex, RwLock};
 use config::{ClientAuth, Tls, TlsProtocols, TlsStore};
-use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
@@ -21,7 +20,7 @@ use super::revocation::CrlCache;
 use super::session::Session;
 use super::session_cache::Resumable;
 use super::store::{self, KeyEntry, StoreError};
-use super::trust::{ClientVerifier, Purpose, ServerVerifier, Trust};
+use super::trust::{ClientVerifier, Purpose, Trust};
 use super::x509::Certificate;
 use super::{ciphers, names};
 use crate::dns::reverse_lookup;
@@ -70,7 +69,7 @@ impl Current {
 
 /// Identifies a file and its content, after following symlinks. The stamp changes when the file is replaced, and also
 /// when its owner or mode changes, which may make the file readable.
-type Stamp = Option<(u64, u64, u64, i64, i64)>;
+type Stamp = Option<(u64, u64, u64, (i64, i64))>;
 
 impl Context {
     pub fn new(settings: Tls) -> Result<Context, StoreError> {
@@ -116,9 +115,9 @@ impl Context {
         host: Option<&str>,
         trust: &Current,
     ) -> Result<(), String> {
-        let trust = match host {
-            Some(_) => &trust.trust_in_servers,
-            None => &trust.trust,
+        let (trust, verifies) = match host {
+            Some(_) => (&trust.trust_in_servers, self.settings.verify_server_host),
+            None => (&trust.trust, self.settings.verify_client_host),
         };
         // The handshake has already decided whether a peer without a certificate is allowed.
         if self.settings.crl
@@ -127,10 +126,6 @@ impl Context {
         {
             self.lists.check(chain, trust)?;
         }
-        let verifies = match host {
-            Some(_) => self.settings.verify_server_host,
-            None => self.settings.verify_client_host,
-        };
         match chain.first().filter(|_| verifies) {
             Some(own) => self.check_host(own, address, host),
             None => Ok(()),
@@ -175,33 +170,19 @@ impl Context {
 }
 
 fn stamps(settings: &Tls) -> Vec<Stamp> {
-    let of_store = |store: &TlsStore| [Some(store.path.clone()), store.password_path.clone()];
-    settings
-        .stores()
-        .flat_map(of_store)
-        .flatten()
-        .map(|path| stamp(&path))
-        .collect()
-}
-
-fn stamp(path: &Path) -> Stamp {
-    let about = std::fs::metadata(path).ok()?;
-    Some((
-        about.dev(),
-        about.ino(),
-        about.len(),
-        about.ctime(),
-        about.ctime_nsec(),
-    ))
+    let stamp = |path| {
+        let about = std::fs::metadata(path).ok()?;
+        let changed = (about.ctime(), about.ctime_nsec());
+        Some((about.dev(), about.ino(), about.len(), changed))
+    };
+    let stores = settings.stores();
+    let files = stores.flat_map(|store| store.password_path.iter().chain([&store.path]));
+    files.map(stamp).collect()
 }
 
 fn load(settings: &Tls) -> Result<Current, StoreError> {
-    let provider = provider(&settings.cipher_suites);
-    let keys_of =
-        |store: &TlsStore| Keys::new(store, store::read_keys(store)?, &provider).map(Arc::new);
     let trust_of = |store: &TlsStore| {
-        let known = provider.signature_verification_algorithms;
-        let trust = new_trust(store, store::read_trusted(store)?, known)?;
+        let trust = new_trust(store, store::read_trusted(store)?)?;
         for subject in trust.implicit_cas() {
             tracing::warn!(
                 "{}: {subject} is a self-signed version 1 certificate, so it counts as a CA and can issue any name. \
@@ -209,18 +190,15 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
                 store.path.display()
             );
         }
-        Ok(Arc::new(trust))
+        Ok(trust)
     };
-    let keys = keys_of(&settings.key_store)?;
+    let keys = Keys::read(&settings.key_store)?;
     let client_keys = match &settings.client_key_store {
-        Some(store) => keys_of(store)?,
+        Some(store) => Keys::read(store)?,
         None => keys.clone(),
     };
-    let own = keys
-        .0
-        .iter()
-        .chain(&client_keys.0)
-        .flat_map(|key| &key.cert);
+    let all_keys = keys.0.iter().chain(&client_keys.0);
+    let own = all_keys.flat_map(|key| &key.cert);
     let validities = own.filter_map(|der| Some(Certificate::parse(der)?.validity));
     let validities = validities.collect();
     let trust_in_servers = settings.trust_store.as_ref().map(trust_of).transpose()?;
@@ -228,19 +206,17 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         Some(store) => Some(trust_of(store)?),
         None => trust_in_servers.clone(),
     };
-    let versions = versions(settings.protocols);
-    let unusable = |e: rustls::Error| store_error(&settings.key_store, e.to_string());
+    let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
+    let unusable = |e: rustls::Error| store::error(&settings.key_store, e.to_string());
 
-    let server = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&versions)
+    let server = ServerConfig::builder_with_provider(provider(suites))
+        .with_protocol_versions(&versions(protocols))
         .map_err(unusable)?;
-    let server = match (&trust, settings.client_auth) {
-        (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => server
-            .with_client_cert_verifier(Arc::new(ClientVerifier {
-                trust: trust.clone(),
-                wanted,
-            })),
-        _ => server.with_client_cert_verifier(Arc::new(NoClientAuth)),
+    let server = match (trust.clone(), settings.client_auth) {
+        (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => {
+            server.with_client_cert_verifier(Arc::new(ClientVerifier { trust, wanted }))
+        }
+        _ => server.with_no_client_auth(),
     };
     let mut server = server.with_cert_resolver(keys);
     let resumable = Arc::<Resumable>::default();
@@ -251,24 +227,11 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         server.session_storage = Arc::new(NoServerSessionStorage {});
     }
 
-    let client = match &trust_in_servers {
-        None => None,
-        Some(trust) => {
-            let client = ClientConfig::builder_with_provider(provider)
-                .with_protocol_versions(&versions)
-                .map_err(unusable)?
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(ServerVerifier {
-                    trust: trust.clone(),
-                }));
-            let mut client = client.with_client_cert_resolver(client_keys);
-            client.resumption = Resumption::disabled();
-            Some(Arc::new(client))
-        }
-    };
+    let client = trust_in_servers.clone();
+    let client = client.map(|trust| client_of(Some(client_keys), trust, protocols, suites));
     Ok(Current {
         server: Arc::new(server),
-        client,
+        client: client.transpose().map_err(unusable)?,
         trust,
         trust_in_servers,
         resumable,
@@ -283,8 +246,10 @@ pub fn for_client(
     protocols: TlsProtocols,
     cipher_suites: &[String],
 ) -> Result<Arc<ClientConfig>, StoreError> {
-    let trusted = store::read_trusted(trust_store)?;
-    client_of(key_store, (trust_store, trusted), protocols, cipher_suites)
+    let trust = new_trust(trust_store, store::read_trusted(trust_store)?)?;
+    let keys = key_store.map(Keys::read).transpose()?;
+    client_of(keys, trust, protocols, cipher_suites)
+        .map_err(|e| store::error(trust_store, e.to_string()))
 }
 
 /// Builds a client configuration for connecting to the server that has these settings. Trusts only the key store's
@@ -294,33 +259,25 @@ pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let own = store::read_keys(store)?
         .into_iter()
         .filter_map(|key| key.chain.into_iter().next());
+    let trust = new_trust(store, own.collect())?;
+    let keys = Keys::read(settings.client_key_store.as_ref().unwrap_or(store))?;
     let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
-    let shown = settings.client_key_store.as_ref().unwrap_or(store);
-    client_of(Some(shown), (store, own.collect()), protocols, suites)
+    client_of(Some(keys), trust, protocols, suites).map_err(|e| store::error(store, e.to_string()))
 }
 
 fn client_of(
-    key_store: Option<&TlsStore>,
-    (trust_store, trusted): (&TlsStore, Vec<CertificateDer<'static>>),
+    keys: Option<Arc<Keys>>,
+    trust: Arc<Trust>,
     protocols: TlsProtocols,
     cipher_suites: &[String],
-) -> Result<Arc<ClientConfig>, StoreError> {
-    let provider = provider(cipher_suites);
-    let known = provider.signature_verification_algorithms;
-    let trust = new_trust(trust_store, trusted, known)?;
-    let client = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&versions(protocols))
-        .map_err(|e| store_error(trust_store, e.to_string()))?
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let client = ClientConfig::builder_with_provider(provider(cipher_suites))
+        .with_protocol_versions(&versions(protocols))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ServerVerifier {
-            trust: Arc::new(trust),
-        }));
-    let mut client = match key_store {
+        .with_custom_certificate_verifier(trust);
+    let mut client = match keys {
         None => client.with_no_client_auth(),
-        Some(store) => {
-            let keys = Keys::new(store, store::read_keys(store)?, &provider)?;
-            client.with_client_cert_resolver(Arc::new(keys))
-        }
+        Some(keys) => client.with_client_cert_resolver(keys),
     };
     client.resumption = Resumption::disabled();
     Ok(Arc::new(client))
@@ -329,10 +286,11 @@ fn client_of(
 fn new_trust(
     store: &TlsStore,
     trusted: Vec<CertificateDer<'static>>,
-    known: WebPkiSupportedAlgorithms,
-) -> Result<Trust, StoreError> {
+) -> Result<Arc<Trust>, StoreError> {
     warn_if_malformed(store, &trusted, "the certificates that it has issued");
-    Trust::new(trusted, known).map_err(|reason| store_error(store, reason))
+    let known = aws_lc_rs::default_provider().signature_verification_algorithms;
+    let trust = Trust::new(trusted, known).map_err(|reason| store::error(store, reason))?;
+    Ok(Arc::new(trust))
 }
 
 /// Java reads some certificates that AWS-LC does not. `refused` says what fails as a result.
@@ -355,21 +313,9 @@ fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
 }
 
 fn versions(protocols: TlsProtocols) -> Vec<&'static SupportedProtocolVersion> {
-    [
-        (protocols.v1_3, &version::TLS13),
-        (protocols.v1_2, &version::TLS12),
-    ]
-    .into_iter()
-    .filter_map(|(is_on, version)| is_on.then_some(version))
-    .collect()
-}
-
-fn store_error(store: &TlsStore, reason: String) -> StoreError {
-    StoreError {
-        key: format!("{}.location", store.key),
-        file: store.path.clone(),
-        reason,
-    }
+    let v1_3 = protocols.v1_3.then_some(&version::TLS13);
+    let v1_2 = protocols.v1_2.then_some(&version::TLS12);
+    v1_3.into_iter().chain(v1_2).collect()
 }
 
 /// The keys of a store. Which one is used depends on the signature schemes that the peer supports.
@@ -377,24 +323,20 @@ fn store_error(store: &TlsStore, reason: String) -> StoreError {
 struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl Keys {
-    fn new(
-        store: &TlsStore,
-        entries: Vec<KeyEntry>,
-        provider: &CryptoProvider,
-    ) -> Result<Keys, StoreError> {
+    fn read(store: &TlsStore) -> Result<Arc<Keys>, StoreError> {
         let mut keys = Vec::new();
         let mut why = Vec::new();
-        for KeyEntry { name, key, chain } in entries {
+        for KeyEntry { name, key, chain } in store::read_keys(store)? {
             warn_if_malformed(store, &chain, "a chain that needs it");
-            match certified(key, chain, provider) {
+            match certified(key, chain) {
                 Ok(key) => keys.push(Arc::new(key)),
                 Err(e) => why.push(format!("the key '{name}' cannot be used: {e}")),
             }
         }
         if keys.is_empty() {
-            Err(store_error(store, why.join("; ")))
+            Err(store::error(store, why.join("; ")))
         } else {
-            Ok(Keys(keys))
+            Ok(Arc::new(Keys(keys)))
         }
     }
 
@@ -409,10 +351,8 @@ impl Keys {
 fn certified(
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
-    provider: &CryptoProvider,
 ) -> Result<CertifiedKey, String> {
-    let key = provider.key_provider.load_private_key(key);
-    let key = key.map_err(|e| e.to_string())?;
+    let key = aws_lc_rs::sign::any_supported_type(&key).map_err(|e| e.to_string())?;
     let own = chain.first().ok_or("it has no certificate")?;
     let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
     match key.public_key() {
@@ -427,7 +367,7 @@ impl ResolvesServerCert for Keys {
     }
 }
 
-impl rustls::client::ResolvesClientCert for Keys {
+impl ResolvesClientCert for Keys {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.choose(schemes)
     }

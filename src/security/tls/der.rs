@@ -111,25 +111,12 @@ pub fn only(bytes: &[u8], tag: u8) -> Option<Element<'_>> {
     reader.take(tag).filter(|_| reader.is_empty())
 }
 
-/// Encodes an element.
-#[cfg(test)]
-pub(super) fn written(tag: u8, contents: &[&[u8]]) -> Vec<u8> {
-    let contents = contents.concat();
-    let length = contents.len();
-    let digits = length.to_be_bytes();
-    let digits = &digits[(length.leading_zeros() / 8) as usize..];
-    let length = match length {
-        0..=0x7f => vec![length as u8],
-        _ => [&[0x80 | digits.len() as u8], digits].concat(),
-    };
-    [&[tag], &length[..], &contents].concat()
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::tls::tests::written;
 
     #[test]
     fn truncated_elements_and_non_minimal_lengths_are_rejected() {

@@ -22,19 +22,14 @@ const PROTECTOR: [u8; 12] = [
 
 /// With an empty password the digest is not checked, and only certificates, which are not secret, can be read.
 pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
-    let password = utf16(password);
+    // Java hashes the two bytes of each UTF-16 unit.
+    let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let (content, digest) = file
         .split_at_checked(file.len().wrapping_sub(DIGEST_BYTES))
         .ok_or("the file is truncated")?;
-    if !password.is_empty() {
-        let expected = Sha1::new()
-            .chain_update(&password)
-            .chain_update(WHITENER)
-            .chain_update(content)
-            .finalize();
-        if expected[..] != *digest {
-            return Err("the password is wrong, or the file was damaged".to_owned());
-        }
+    let expected = Sha1::digest([&password[..], WHITENER, content].concat());
+    if !password.is_empty() && expected[..] != *digest {
+        return Err("the password is wrong, or the file was damaged".to_owned());
     }
     let mut input = Input(content);
     if input.take(4)? != MAGIC {
@@ -76,12 +71,7 @@ struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self
-            .0
-            .split_at_checked(count)
-            .ok_or("the file is truncated")?;
-        self.0 = rest;
-        Ok(taken)
+        Ok(self.0.split_off(..count).ok_or("the file is truncated")?)
     }
 
     fn u32(&mut self) -> Result<u32, String> {
@@ -109,11 +99,6 @@ impl<'a> Input<'a> {
         }
         Ok(CertificateDer::from(self.bytes()?.to_vec()))
     }
-}
-
-/// Java hashes the two bytes of each UTF-16 unit.
-fn utf16(password: &str) -> Vec<u8> {
-    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
 /// SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor stream, digest } }

@@ -3,7 +3,6 @@
 //! The text matches Java's `X500Principal.getName()` byte for byte, because ACLs contain subjects. Hosts are matched as
 //! in `ZKHostnameVerifier`.
 
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use super::der::Element;
@@ -32,42 +31,23 @@ const BMP: u8 = 30;
 
 /// The certificate's subject in RFC 2253 form, with the most specific RDN first.
 pub fn subject_of(certificate: &[u8]) -> Result<String, String> {
-    Ok(rfc2253(&parse(certificate)?.subject))
+    let parts = parse(certificate)?.subject.parts.into_iter().rev();
+    let parts = parts.map(|part| Vec::from_iter(part.iter().map(rfc2253)).join("+"));
+    Ok(Vec::from_iter(parts.skip_while(String::is_empty)).join(","))
 }
 
 fn parse(certificate: &[u8]) -> Result<Certificate<'_>, String> {
     Certificate::parse(certificate).ok_or_else(|| "the certificate cannot be read".to_owned())
 }
 
-fn rfc2253(name: &Name<'_>) -> String {
-    let mut text = String::new();
-    for part in name.parts().rev() {
-        if !text.is_empty() {
-            text.push(',');
-        }
-        for (n, attribute) in part.iter().enumerate() {
-            if n > 0 {
-                text.push('+');
-            }
-            put_attribute(&mut text, attribute);
-        }
+fn rfc2253(Attribute { kind, value }: &Attribute<'_>) -> String {
+    let keyword = KEYWORDS.iter().find(|(known, _)| known == kind);
+    let name = keyword.map_or(kind.as_str(), |(_, keyword)| keyword);
+    let hex = value.whole.iter().map(|byte| format!("{byte:02x}"));
+    match keyword.and_then(|_| string_of(value)) {
+        Some(text) => format!("{name}={}", escaped(&text)),
+        None => format!("{name}=#{}", String::from_iter(hex)),
     }
-    text
-}
-
-fn put_attribute(text: &mut String, attribute: &Attribute<'_>) {
-    let kind = kind_of(attribute);
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == kind);
-    text.push_str(keyword.map_or(&kind, |(_, keyword)| keyword));
-    text.push('=');
-    match keyword.and_then(|_| string_of(&attribute.value)) {
-        Some(value) => put_escaped(text, &value),
-        None => put_hex(text, &attribute.value),
-    }
-}
-
-fn kind_of(attribute: &Attribute<'_>) -> String {
-    x509::dotted(attribute.kind).unwrap_or_default()
 }
 
 /// `None` if Java does not read the value as a string. Java 17 decodes every string type as UTF-8, even BMPString and
@@ -77,32 +57,17 @@ fn string_of(value: &Element<'_>) -> Option<String> {
     is_string.then(|| String::from_utf8_lossy(value.contents).into_owned())
 }
 
-fn put_escaped(text: &mut String, value: &str) {
-    let is_blank = |c: char| c == ' ' || c == '\r';
-    let mut escaped = String::with_capacity(value.len());
-    for c in value.chars() {
-        match c {
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', c]),
-            '\0' => escaped.push_str("\\00"),
-            _ => escaped.push(c),
-        }
-    }
-    let rest = escaped.trim_start_matches(is_blank);
-    let leading = escaped.len() - rest.len();
-    let inner = rest.trim_end_matches(is_blank);
-    let ends = |blanks: &str| -> String { blanks.chars().flat_map(|c| ['\\', c]).collect() };
-    text.push_str(&ends(&escaped[..leading]));
-    text.push_str(inner);
-    text.push_str(&ends(&rest[inner.len()..]));
-}
-
-/// Appends the value's whole DER encoding in hex.
-fn put_hex(text: &mut String, value: &Element<'_>) {
-    text.push('#');
-    for byte in value.whole {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
+/// Blanks are escaped only at the two ends.
+fn escaped(value: &str) -> String {
+    const BLANKS: [char; 2] = [' ', '\r'];
+    let start = value.len() - value.trim_start_matches(BLANKS).len();
+    let inner = start..value.trim_end_matches(BLANKS).len();
+    let escape = |(at, c): (usize, char)| match c {
+        '\0' => "\\00".to_owned(),
+        _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) => format!("\\{c}"),
+        _ => c.to_string(),
+    };
+    value.char_indices().map(escape).collect()
 }
 
 /// Checks that a certificate is valid for a host: by the alternative names or, if there are none, by the common name.
@@ -143,8 +108,8 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
 
 /// The most specific common name.
 pub(super) fn common_name(subject: &Name<'_>) -> Option<String> {
-    let all = subject.parts().flatten();
-    let common = all.filter(|one| kind_of(one) == COMMON_NAME);
+    let all = subject.parts.iter().flatten();
+    let common = all.filter(|one| one.kind == COMMON_NAME);
     common.filter_map(|one| string_of(&one.value)).next_back()
 }
 
@@ -166,8 +131,7 @@ fn matches(host: &str, pattern: &str) -> bool {
     let Some((before, after)) = pattern.split_once('*') else {
         return host == pattern;
     };
-    host.len() >= before.len() + after.len()
-        && host.starts_with(before)
-        && host.ends_with(after)
-        && !host[before.len()..host.len() - after.len()].contains('.')
+    let rest = host.strip_prefix(before);
+    let matched = rest.and_then(|rest| rest.strip_suffix(after));
+    matched.is_some_and(|matched| !matched.contains('.'))
 }

@@ -3,9 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::contents::{Contents, KeyEntry};
 use super::pbes2::{self, Refused};
@@ -20,10 +18,10 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
                 certificates.push(CertificateDer::from(der));
             }
-            "PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(der))),
+            "PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs8(der.into())),
             "ENCRYPTED PRIVATE KEY" => keys.push(decrypt(&der, password)?),
-            "RSA PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs1(PrivatePkcs1KeyDer::from(der))),
-            "EC PRIVATE KEY" => keys.push(PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(der))),
+            "RSA PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs1(der.into())),
+            "EC PRIVATE KEY" => keys.push(PrivateKeyDer::Sec1(der.into())),
             _ => {}
         }
     }
@@ -44,18 +42,15 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
     }
     let info = EncryptedPrivateKeyInfoRef::try_from(der)
         .map_err(|e| format!("the encrypted private key cannot be read: {e}"))?;
-    let key = pbes2::open(
-        &info.encryption_algorithm,
-        password,
-        info.encrypted_data.as_bytes(),
-    );
+    let sealed = info.encrypted_data.as_bytes();
+    let key = pbes2::open(&info.encryption_algorithm, password, sealed);
     let key = key.map_err(|refused| match refused {
         Refused::TooMuchWork => "the private key is too expensive to decrypt; encrypt it with fewer iterations",
         Refused::WrongPassword => {
             "the password does not decrypt the private key (or its cipher is not PBES2 with AES or 3DES)"
         }
     })?;
-    Ok(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)))
+    Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
 
 /// The decoded bytes of each BEGIN/END section, with its label. Lines outside a section are ignored.

@@ -5,7 +5,7 @@ use cbc::Decryptor;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use des::TdesEde3;
-use hmac::Hmac;
+use hmac::{Mac, SimpleHmac};
 use pkcs8::pkcs5::EncryptionScheme;
 use rc2::Rc2;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -44,23 +44,15 @@ const TRUSTED: [u8; 12] = [
 
 pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let mut found = Found::default();
-    find(file, password, &mut found)?;
-    Ok(found.contents())
-}
-
-fn find(file: &[u8], password: &str, found: &mut Found) -> Result<(), Reason> {
     let mut store = list(file).ok_or(DAMAGED)?;
     let version = store.number();
     let (kind, mut content) = store.any().and_then(content).ok_or(DAMAGED)?;
     if version != Some(3) || kind != DATA {
-        return Err(UNKNOWN);
+        return Err(UNKNOWN.into());
     }
     let safes = content.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
     if !store.is_empty() {
-        let mac = store
-            .enter(SEQUENCE)
-            .and_then(|mac| MacData::parse(mac, password));
-        mac.ok_or(DAMAGED)?.check(safes)?;
+        check_mac(store.enter(SEQUENCE).ok_or(DAMAGED)?, password, safes)?;
     }
     for safe in list(safes).and_then(Reader::all).ok_or(DAMAGED)? {
         let (kind, mut content) = self::content(safe).ok_or(DAMAGED)?;
@@ -72,13 +64,13 @@ fn find(file: &[u8], password: &str, found: &mut Found) -> Result<(), Reason> {
             opened = decrypt(algorithm, sealed, password)?;
             &opened
         } else {
-            return Err(UNKNOWN);
+            return Err(UNKNOWN.into());
         };
         for bag in list(bags).and_then(Reader::all).ok_or(DAMAGED)? {
             found.add(bag, password)?;
         }
     }
-    Ok(())
+    Ok(found.contents())
 }
 
 fn list(bytes: &[u8]) -> Option<Reader<'_>> {
@@ -113,11 +105,9 @@ fn decrypt(algorithm: Element<'_>, sealed: &[u8], password: &str) -> Result<Vec<
             });
         }
         [12, 1, older] => {
-            let secret = parts.enter(SEQUENCE).and_then(|mut parameters| {
-                let salt = parameters.take(OCTET_STRING)?.contents;
-                Some(Secret::new(password, salt, parameters.number()?))
-            });
-            let secret = secret.ok_or(DAMAGED)?.within_limits()?;
+            let mut parameters = parts.enter(SEQUENCE).ok_or(DAMAGED)?;
+            let salt = parameters.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
+            let secret = Secret::new(password, salt, parameters.number().ok_or(DAMAGED)?)?;
             match older {
                 3 => secret.open::<TdesEde3>(24, sealed),
                 5 => secret.open::<Rc2>(16, sealed),
@@ -142,21 +132,16 @@ const FOR_IV: u8 = 2;
 const FOR_MAC: u8 = 3;
 
 impl<'a> Secret<'a> {
-    fn new(password: &str, salt: &'a [u8], rounds: u32) -> Secret<'a> {
+    fn new(password: &str, salt: &'a [u8], rounds: u32) -> Result<Secret<'a>, Reason> {
+        if rounds > ROUNDS_MAX {
+            return Err(TOO_MUCH_WORK);
+        }
         let units = password.encode_utf16().chain([0]);
-        Secret {
+        Ok(Secret {
             password: units.flat_map(u16::to_be_bytes).collect(),
             salt,
             rounds,
-        }
-    }
-
-    fn within_limits(self) -> Result<Secret<'a>, Reason> {
-        if self.rounds <= ROUNDS_MAX {
-            Ok(self)
-        } else {
-            Err(TOO_MUCH_WORK)
-        }
+        })
     }
 
     /// RFC 7292, appendix B.2.
@@ -189,6 +174,12 @@ impl<'a> Secret<'a> {
         out
     }
 
+    fn verifies<D: Digest + BlockSizeUser>(&self, content: &[u8], expected: &[u8]) -> bool {
+        let key = self.derive::<D>(FOR_MAC, <D as Digest>::output_size());
+        let mac = SimpleHmac::<D>::new_from_slice(&key);
+        mac.is_ok_and(|mac| mac.chain_update(content).verify_slice(expected).is_ok())
+    }
+
     fn open<C: BlockCipherDecrypt + KeyInit>(
         &self,
         key_bytes: usize,
@@ -201,61 +192,28 @@ impl<'a> Secret<'a> {
     }
 }
 
-/// The store's MAC, which verifies the password and the file's integrity.
-struct MacData<'a> {
-    hash: &'a [u8],
-    expected: &'a [u8],
-    secret: Secret<'a>,
-}
-
-impl<'a> MacData<'a> {
-    /// SEQUENCE { algorithm, expected }, salt, rounds
-    fn parse(mut mac: Reader<'a>, password: &str) -> Option<MacData<'a>> {
-        let mut info = mac.enter(SEQUENCE)?;
-        let hash = info.enter(SEQUENCE)?.take(OBJECT_IDENTIFIER)?.contents;
-        let expected = info.take(OCTET_STRING)?.contents;
-        let salt = mac.take(OCTET_STRING)?.contents;
-        let rounds = if mac.is_empty() { 1 } else { mac.number()? };
-        Some(MacData {
-            hash,
-            expected,
-            secret: Secret::new(password, salt, rounds),
-        })
-    }
-
-    fn check(mut self, content: &[u8]) -> Result<(), Reason> {
-        self.secret = self.secret.within_limits()?;
-        let is_right = match self.hash {
-            [0x2b, 0x0e, 0x03, 0x02, 0x1a] => self.is_of::<Sha1, Hmac<Sha1>>(content),
-            [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
-                1 => self.is_of::<Sha256, Hmac<Sha256>>(content),
-                2 => self.is_of::<Sha384, Hmac<Sha384>>(content),
-                3 => self.is_of::<Sha512, Hmac<Sha512>>(content),
-                4 => self.is_of::<Sha224, Hmac<Sha224>>(content),
-                5 => self.is_of::<Sha512_224, Hmac<Sha512_224>>(content),
-                6 => self.is_of::<Sha512_256, Hmac<Sha512_256>>(content),
-                _ => return Err(UNKNOWN),
-            },
+/// Verifies the password and the file's integrity. `mac` is: SEQUENCE { algorithm, expected }, salt, rounds
+fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), Reason> {
+    let mut info = mac.enter(SEQUENCE).ok_or(DAMAGED)?;
+    let mut algorithm = info.enter(SEQUENCE).ok_or(DAMAGED)?;
+    let expected = info.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
+    let salt = mac.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
+    let rounds = mac.is_empty().then_some(1).or_else(|| mac.number());
+    let secret = Secret::new(password, salt, rounds.ok_or(DAMAGED)?)?;
+    let is_right = match algorithm.take(OBJECT_IDENTIFIER).ok_or(DAMAGED)?.contents {
+        [0x2b, 0x0e, 0x03, 0x02, 0x1a] => secret.verifies::<Sha1>(content, expected),
+        [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
+            1 => secret.verifies::<Sha256>(content, expected),
+            2 => secret.verifies::<Sha384>(content, expected),
+            3 => secret.verifies::<Sha512>(content, expected),
+            4 => secret.verifies::<Sha224>(content, expected),
+            5 => secret.verifies::<Sha512_224>(content, expected),
+            6 => secret.verifies::<Sha512_256>(content, expected),
             _ => return Err(UNKNOWN),
-        };
-        if is_right {
-            Ok(())
-        } else {
-            Err(WRONG_PASSWORD)
-        }
-    }
-
-    fn is_of<D: Digest + BlockSizeUser, M: hmac::Mac + KeyInit>(&self, content: &[u8]) -> bool {
-        let key = self
-            .secret
-            .derive::<D>(FOR_MAC, <D as Digest>::output_size());
-        let mac = <M as KeyInit>::new_from_slice(&key);
-        mac.is_ok_and(|mac| {
-            mac.chain_update(content)
-                .verify_slice(self.expected)
-                .is_ok()
-        })
-    }
+        },
+        _ => return Err(UNKNOWN),
+    };
+    is_right.then_some(()).ok_or(WRONG_PASSWORD)
 }
 
 /// The contents of a store's bags, each with its attributes.
@@ -274,10 +232,14 @@ struct BagAttributes {
 }
 
 impl BagAttributes {
-    /// SEQUENCE { type, SET of values } for each attribute
-    fn parse(attributes: Reader<'_>) -> Option<BagAttributes> {
-        let mut attrs = BagAttributes::default();
-        for attribute in attributes.all()? {
+    /// A bag may end with a SET, which has a SEQUENCE { type, SET of values } for each attribute.
+    fn parse(bag: Element<'_>) -> Option<BagAttributes> {
+        let (mut attrs, mut bag) = (BagAttributes::default(), list(bag.whole)?);
+        let (_kind, _value) = (bag.any()?, bag.any()?);
+        if bag.is_empty() {
+            return Some(attrs);
+        }
+        for attribute in bag.enter(SET)?.all()? {
             let mut attribute = list(attribute.whole)?;
             let kind = attribute.take(OBJECT_IDENTIFIER)?.contents;
             let value = attribute.enter(SET)?.any();
@@ -299,28 +261,16 @@ impl Found {
     /// SEQUENCE { type, [0] value, SET of attributes }
     fn add(&mut self, bag: Element<'_>, password: &str) -> Result<(), Reason> {
         let (kind, mut value) = content(bag).ok_or(DAMAGED)?;
-        let attributes = || {
-            let mut bag = list(bag.whole)?;
-            bag.any()?;
-            bag.any()?;
-            if bag.is_empty() {
-                Some(BagAttributes::default())
-            } else {
-                BagAttributes::parse(bag.enter(SET)?)
-            }
-        };
-        let attrs = attributes().ok_or(DAMAGED)?;
+        let attrs = BagAttributes::parse(bag).ok_or(DAMAGED)?;
         match kind {
             [12, 10, 1, 1] => {
                 let key = value.take(SEQUENCE).ok_or(DAMAGED)?;
                 self.keys.push((attrs, key.whole.to_vec()));
             }
             [12, 10, 1, 2] => {
-                let parts = value.enter(SEQUENCE);
-                let parts = parts.and_then(|mut key| {
-                    Some((key.take(SEQUENCE)?, key.take(OCTET_STRING)?.contents))
-                });
-                let (algorithm, sealed) = parts.ok_or(DAMAGED)?;
+                let mut key = value.enter(SEQUENCE).ok_or(DAMAGED)?;
+                let algorithm = key.take(SEQUENCE).ok_or(DAMAGED)?;
+                let sealed = key.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
                 self.keys
                     .push((attrs, decrypt(algorithm, sealed, password)?));
             }
@@ -385,8 +335,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::tls::der::{INTEGER, written};
-    use crate::tls::tests::certificates;
+    use crate::tls::der::INTEGER;
+    use crate::tls::tests::{certificates, written};
 
     const PKCS: [u8; 7] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01];
 

@@ -230,7 +230,7 @@ fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
             return Err("not a regular file".to_owned());
         }
         let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
-        bounded(file)?
+        bounded(file).map_err(|e| e.to_string())?
     } else if let Some(rest) = place.strip_prefix("http://") {
         http(rest, until)?
     } else {
@@ -248,17 +248,13 @@ fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
     Crl::parse(&list).ok_or_else(|| NO_LIST.to_owned())
 }
 
-fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
+fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes);
-    match read {
-        Err(e) => Err(e.to_string()),
-        Ok(n) if n as u64 > LIST_BYTES_MAX => Err(format!(
-            "the CRL is larger than {} MiB",
-            LIST_BYTES_MAX >> 20
-        )),
-        Ok(_) => Ok(bytes),
+    if from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > LIST_BYTES_MAX {
+        let why = format!("the CRL is larger than {} MiB", LIST_BYTES_MAX >> 20);
+        return Err(io::Error::other(why));
     }
+    Ok(bytes)
 }
 
 /// Fetches `host[:port]/path`. As in Java, follows redirects only to HTTP URLs.
@@ -269,7 +265,7 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
             Some(at) => rest.split_at(at),
             None => (&*rest, "/"),
         };
-        let answer = exchange(authority, path, until)?;
+        let answer = exchange(authority, path, until).map_err(|e| e.to_string())?;
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
         let Ok(httparse::Status::Complete(body)) = head.parse(&answer) else {
@@ -306,17 +302,14 @@ fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
 }
 
 /// Returns the whole response. Uses HTTP/1.0, so the connection closes after one response.
-fn exchange(authority: &str, path: &str, until: Instant) -> Result<Vec<u8>, String> {
+fn exchange(authority: &str, path: &str, until: Instant) -> io::Result<Vec<u8>> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
         _ => format!("{authority}:80"),
     };
-    let addresses = resolve(with_port, until).map_err(|e| e.to_string())?;
-    let mut stream = connect(&addresses, until).map_err(|e| e.to_string())?;
+    let mut stream = connect(&resolve(with_port, until)?, until)?;
     let request = format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\nConnection: close\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
-        .map_err(|e| e.to_string())?;
+    stream.write_all(request.as_bytes())?;
     bounded(stream)
 }
 

@@ -80,12 +80,8 @@ impl Session {
 
     /// Continues the handshake as far as the socket allows.
     pub fn handshake(&self, raw: &mut (impl Read + Write)) -> io::Result<Handshake> {
-        let mut state = self.state.lock();
-        let State {
-            connection,
-            handshake_bytes,
-            ..
-        } = &mut *state;
+        let state = &mut *self.state.lock();
+        let connection = &mut state.connection;
         loop {
             if !send_records(connection, raw)? {
                 return Ok(Handshake::Writable);
@@ -93,14 +89,14 @@ impl Session {
             if !connection.is_handshaking() {
                 return Ok(Handshake::Done);
             }
-            if *handshake_bytes > HANDSHAKE_BYTES_MAX {
+            if state.handshake_bytes > HANDSHAKE_BYTES_MAX {
                 let why = "the TLS handshake is too long";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
             match connection.read_tls(raw) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(n) => {
-                    *handshake_bytes += n;
+                    state.handshake_bytes += n;
                     process(connection, raw)?;
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Handshake::Readable),
@@ -113,36 +109,29 @@ impl Session {
     /// Reads plaintext. Returns 0 at EOF, and `WouldBlock` if the socket is drained. After `Interrupted` the caller
     /// must yield to its other connections before reading on.
     pub fn read(&self, raw: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
-        RECORDS.with_borrow_mut(|records| self.read_through(raw, records, out))
-    }
-
-    fn read_through(
-        &self,
-        raw: &mut (impl Read + Write),
-        records: &mut [u8],
-        out: &mut [u8],
-    ) -> io::Result<usize> {
-        loop {
-            let mut state = self.state.lock();
-            if let Some(done) = state.take_plain(raw, &[], out)? {
-                return Ok(done);
+        RECORDS.with_borrow_mut(|records| {
+            loop {
+                let mut state = self.state.lock();
+                if let Some(done) = state.take_plain(raw, &[], out)? {
+                    return Ok(done);
+                }
+                if state.overhead > OVERHEAD_BYTES_MAX {
+                    state.overhead = 0;
+                    return Err(io::ErrorKind::Interrupted.into());
+                }
+                // Only one thread reads, so reading the socket needs no lock.
+                drop(state);
+                let n = match raw.read(records) {
+                    Ok(0) => return Ok(0),
+                    Ok(n) => n,
+                    Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
+                    Err(e) => return Err(e),
+                };
+                if let Some(done) = self.state.lock().take_plain(raw, &records[..n], out)? {
+                    return Ok(done);
+                }
             }
-            if state.overhead > OVERHEAD_BYTES_MAX {
-                state.overhead = 0;
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            // Only one thread reads, so reading the socket needs no lock.
-            drop(state);
-            let n = match raw.read(records) {
-                Ok(0) => return Ok(0),
-                Ok(n) => n,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                Err(e) => return Err(e),
-            };
-            if let Some(done) = self.state.lock().take_plain(raw, &records[..n], out)? {
-                return Ok(done);
-            }
-        }
+        })
     }
 
     /// Reads buffered data that did not fit into an earlier read. `None` if there is none.
@@ -190,9 +179,7 @@ impl Session {
 
     /// The peer's certificate chain, leaf first.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
-        let state = self.state.lock();
-        let chain = state.connection.peer_certificates()?;
-        Some(chain.iter().map(|one| one.clone().into_owned()).collect())
+        Some(self.state.lock().connection.peer_certificates()?.to_vec())
     }
 
     /// Whether this connection resumes an earlier TLS session. If so, the peer's certificates are those from the
@@ -206,12 +193,9 @@ impl Session {
         let state = self.state.lock();
         let version = state.connection.protocol_version();
         let suite = state.connection.negotiated_cipher_suite();
-        let version = version.and_then(|v| v.as_str().map(str::to_owned));
-        format!(
-            "{} {}",
-            version.unwrap_or_default(),
-            suite.map_or_else(String::new, |s| format!("{:?}", s.suite()))
-        )
+        let version = version.and_then(|v| v.as_str()).unwrap_or_default();
+        let suite = suite.and_then(|s| s.suite().as_str()).unwrap_or_default();
+        format!("{version} {suite}")
     }
 }
 

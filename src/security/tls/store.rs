@@ -71,10 +71,8 @@ fn read(store: &TlsStore) -> Result<Contents, StoreError> {
     let contents = match store.format {
         StoreFormat::Pem => pem::read(&file, &password),
         // As in Java, the format is detected from the content: Java's tools write PKCS12 into files named .jks.
-        StoreFormat::Jks | StoreFormat::Pkcs12 if file.starts_with(&jks::MAGIC) => {
-            jks::read(&file, &password)
-        }
-        StoreFormat::Jks | StoreFormat::Pkcs12 if file.starts_with(&jks::JCEKS_MAGIC) => Err(
+        _ if file.starts_with(&jks::MAGIC) => jks::read(&file, &password),
+        _ if file.starts_with(&jks::JCEKS_MAGIC) => Err(
             "JCEKS is not supported; convert it with keytool -importkeystore -deststoretype PKCS12"
                 .to_owned(),
         ),
@@ -114,7 +112,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-fn error(store: &TlsStore, reason: impl Into<String>) -> StoreError {
+pub(super) fn error(store: &TlsStore, reason: impl Into<String>) -> StoreError {
     StoreError {
         key: format!("{}.location", store.key),
         file: store.path.clone(),

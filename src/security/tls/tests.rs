@@ -721,3 +721,16 @@ fn stores_are_read_again_when_they_change() {
         "what was good stays"
     );
 }
+
+/// Encodes a DER element.
+pub(super) fn written(tag: u8, contents: &[&[u8]]) -> Vec<u8> {
+    let contents = contents.concat();
+    let length = contents.len();
+    let digits = length.to_be_bytes();
+    let digits = &digits[(length.leading_zeros() / 8) as usize..];
+    let length = match length {
+        0..=0x7f => vec![length as u8],
+        _ => [&[0x80 | digits.len() as u8], digits].concat(),
+    };
+    [&[tag], &length[..], &contents].concat()
+}

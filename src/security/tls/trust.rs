@@ -57,10 +57,8 @@ impl Trust {
         let (mut stored, mut anchors, mut hints) = (Vec::new(), Vec::new(), Vec::new());
         for (n, der) in certificates.iter().enumerate() {
             let certificate = parse(der).map_err(|e| format!("certificate {}: {e}", n + 1))?;
-            stored.push((certificate.subject.der().to_vec(), certificate.key.to_vec()));
-            hints.push(DistinguishedName::in_sequence(
-                certificate.subject.contents(),
-            ));
+            stored.push((certificate.subject.der.to_vec(), certificate.key.to_vec()));
+            hints.push(DistinguishedName::from(certificate.subject.der.to_vec()));
             anchors.extend(X509::parse(der).filter(X509::is_ca));
         }
         if hints.iter().map(|hint| hint.as_ref().len()).sum::<usize>() > HINT_BYTES_MAX {
@@ -111,7 +109,7 @@ impl Trust {
     /// purpose, so servers can exchange self-signed certificates.
     fn is_in_store(&self, certificate: &Certificate<'_>) -> bool {
         let mut stored = self.stored.iter();
-        stored.any(|(subject, key)| subject == certificate.subject.der() && key == certificate.key)
+        stored.any(|(subject, key)| subject == certificate.subject.der && key == certificate.key)
     }
 
     fn verify(
@@ -146,43 +144,6 @@ impl Trust {
             }
         }
         Err(why.into())
-    }
-
-    /// Checks that the peer holds the private key. rustls's own function for this accepts only version 3 certificates.
-    fn check_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let (kind, key) =
-            split_key(parse(certificate)?.key).ok_or(CertificateError::BadEncoding)?;
-        let mut schemes = self.known.mapping.iter();
-        let (_, algorithms) = schemes
-            .find(|(scheme, _)| *scheme == signed.scheme)
-            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        // A TLS 1.2 scheme does not name the key's curve.
-        let algorithm = algorithms
-            .iter()
-            .find(|one| one.public_key_alg_id().as_ref() == kind);
-        match algorithm.map(|one| one.verify_signature(key, message, signed.signature())) {
-            Some(Ok(())) => Ok(HandshakeSignatureValid::assertion()),
-            _ => Err(CertificateError::BadSignature.into()),
-        }
-    }
-
-    fn check_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(
-            message,
-            &parse(certificate)?.key.into(),
-            signed,
-            &self.known,
-        )
     }
 }
 
@@ -255,10 +216,9 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let checked = self
-            .trust
-            .check(end_entity, intermediates, Purpose::Client, now);
-        checked.map(|()| ClientCertVerified::assertion())
+        self.trust
+            .check(end_entity, intermediates, Purpose::Client, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -267,7 +227,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.check_tls12_signature(message, cert, dss)
+        self.trust.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -276,7 +236,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.check_tls13_signature(message, cert, dss)
+        self.trust.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -285,12 +245,7 @@ impl ClientCertVerifier for ClientVerifier {
 }
 
 /// Verifies the certificate of a server that this one dials.
-#[derive(Debug)]
-pub struct ServerVerifier {
-    pub trust: Arc<Trust>,
-}
-
-impl ServerCertVerifier for ServerVerifier {
+impl ServerCertVerifier for Trust {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -299,32 +254,43 @@ impl ServerCertVerifier for ServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let checked = self
-            .trust
-            .check(end_entity, intermediates, Purpose::Server, now);
-        checked.map(|()| ServerCertVerified::assertion())
+        self.check(end_entity, intermediates, Purpose::Server, now)?;
+        Ok(ServerCertVerified::assertion())
     }
 
+    /// Checks that the peer holds the private key. rustls's own function for this accepts only version 3 certificates.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
         cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
+        signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.check_tls12_signature(message, cert, dss)
+        let (kind, key) = split_key(parse(cert)?.key).ok_or(CertificateError::BadEncoding)?;
+        let mut schemes = self.known.mapping.iter();
+        let (_, algorithms) = schemes
+            .find(|(scheme, _)| *scheme == signed.scheme)
+            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        // A TLS 1.2 scheme does not name the key's curve.
+        let algorithm = algorithms
+            .iter()
+            .find(|one| one.public_key_alg_id().as_ref() == kind);
+        match algorithm.map(|one| one.verify_signature(key, message, signed.signature())) {
+            Some(Ok(())) => Ok(HandshakeSignatureValid::assertion()),
+            _ => Err(CertificateError::BadSignature.into()),
+        }
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
+        signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.check_tls13_signature(message, cert, dss)
+        verify_tls13_signature_with_raw_key(message, &parse(cert)?.key.into(), signed, &self.known)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.known.supported_schemes()
+        self.known.supported_schemes()
     }
 }
 

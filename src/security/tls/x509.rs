@@ -47,14 +47,18 @@ pub const DNS: u8 = plain_field(2);
 const URI: u8 = plain_field(6);
 pub const ADDRESS: u8 = plain_field(7);
 
-/// A distinguished name, with the most general RDN first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Name<'a>(Element<'a>);
+/// A distinguished name.
+#[derive(Clone, Debug)]
+pub struct Name<'a> {
+    pub der: &'a [u8],
+    /// The RDNs, the most general first. Each has one or more attributes.
+    pub parts: Vec<Vec<Attribute<'a>>>,
+}
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Attribute<'a> {
-    /// An object identifier.
-    pub kind: &'a [u8],
+    /// An object identifier, in dotted notation.
+    pub kind: String,
     pub value: Element<'a>,
 }
 
@@ -67,7 +71,7 @@ impl<'a> Certificate<'a> {
         let _issuer = inner.take(SEQUENCE)?;
         let mut validity = inner.enter(SEQUENCE)?;
         let validity = time(validity.any()?)?..=time(validity.any()?)?;
-        let subject = Name::parse(inner.take(SEQUENCE)?)?;
+        let subject = name_of(inner.take(SEQUENCE)?)?;
         let key = inner.take(SEQUENCE)?.whole;
         let extensions = match inner.all()?.iter().find(|rest| rest.tag == field(3)) {
             Some(list) => Extensions::parse(Reader::new(list.contents).enter(SEQUENCE)?)?,
@@ -163,47 +167,25 @@ fn lists(points: Reader<'_>) -> Option<Vec<&str>> {
     Some(found)
 }
 
-impl<'a> Name<'a> {
-    /// Validates all RDNs up front, so that reading them later cannot fail.
-    fn parse(sequence: Element<'a>) -> Option<Name<'a>> {
-        for part in Reader::new(sequence.contents).all()? {
-            if part.tag != SET {
-                return None;
-            }
-            for attribute in Reader::new(part.contents).all()? {
-                dotted(attribute_of(attribute)?.kind)?;
-            }
-        }
-        Some(Name(sequence))
+fn name_of(sequence: Element<'_>) -> Option<Name<'_>> {
+    let (der, mut rest) = (sequence.whole, Reader::new(sequence.contents));
+    let mut parts = Vec::new();
+    while !rest.is_empty() {
+        let attributes = rest.enter(SET)?.all()?.into_iter().map(attribute_of);
+        parts.push(attributes.collect::<Option<_>>()?);
     }
-
-    pub fn der(&self) -> &'a [u8] {
-        self.0.whole
-    }
-
-    pub fn contents(&self) -> &'a [u8] {
-        self.0.contents
-    }
-
-    /// The name's RDNs. Each has one or more attributes.
-    pub fn parts(&self) -> impl DoubleEndedIterator<Item = Vec<Attribute<'a>>> + use<'a> {
-        let parts = Reader::new(self.0.contents).all().unwrap_or_default();
-        parts.into_iter().map(|part| {
-            let attributes = Reader::new(part.contents).all().unwrap_or_default();
-            attributes.into_iter().filter_map(attribute_of).collect()
-        })
-    }
+    Some(Name { der, parts })
 }
 
 fn attribute_of(element: Element<'_>) -> Option<Attribute<'_>> {
     let mut attribute = Reader::new(only(element.whole, SEQUENCE)?.contents);
-    let kind = attribute.take(OBJECT_IDENTIFIER)?.contents;
+    let kind = dotted(attribute.take(OBJECT_IDENTIFIER)?.contents)?;
     let value = attribute.any()?;
     attribute.is_empty().then_some(Attribute { kind, value })
 }
 
 /// Formats an OID in dotted notation.
-pub fn dotted(identifier: &[u8]) -> Option<String> {
+fn dotted(identifier: &[u8]) -> Option<String> {
     let mut text = String::new();
     let mut number: u128 = 0;
     for byte in identifier {
@@ -240,7 +222,7 @@ mod tests {
     fn certificate_fields_are_parsed() {
         let der = der("server");
         let server = Certificate::parse(&der).unwrap();
-        assert_eq!(server.subject.parts().count(), 2);
+        assert_eq!(server.subject.parts.len(), 2);
         let names = server.extensions.alternative_names.iter();
         let names: Vec<_> = names.map(|name| (name.tag, name.contents)).collect();
         let v6 = std::net::Ipv6Addr::LOCALHOST.octets();
@@ -287,8 +269,8 @@ mod tests {
                 let at = at.index(der.len());
                 der[at] = byte;
                 if let Some(changed) = Certificate::parse(&der) {
-                    for attribute in changed.subject.parts().flatten() {
-                        prop_assert!(dotted(attribute.kind).is_some());
+                    for attribute in changed.subject.parts.iter().flatten() {
+                        prop_assert!(!attribute.kind.is_empty());
                     }
                 }
                 prop_assert!(Certificate::parse(&der[..cut.index(der.len())]).is_none());

@@ -1,10 +1,10 @@
 //! Lists of `name=value`, the format of challenges and responses (RFC 2831, 7.1).
 
 use nom::branch::alt;
-use nom::bytes::complete::{is_not, take_while, take_while1};
-use nom::character::complete::{anychar, char};
-use nom::combinator::{map, verify};
-use nom::multi::{fold_many0, separated_list1};
+use nom::bytes::complete::{take_while, take_while1};
+use nom::character::complete::{anychar, char, multispace0 as blank, none_of};
+use nom::combinator::map;
+use nom::multi::{many0, separated_list1};
 use nom::sequence::{delimited, preceded, separated_pair};
 use nom::{IResult, Parser};
 
@@ -23,8 +23,7 @@ impl Directives {
 
     /// The first value of a name that may occur several times.
     pub(super) fn first(&self, name: &str) -> Option<&str> {
-        let mut all = self.all(name);
-        all.next()
+        self.all(name).next()
     }
 
     pub(super) fn at_most_one(&self, name: &'static str) -> Result<Option<&str>, Refusal> {
@@ -48,28 +47,14 @@ impl Directives {
 
 /// Quotes and escapes the text.
 pub(super) fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for c in text.chars() {
-        if matches!(c, '"' | '\\') {
-            out.push('\\');
-        }
-        out.push(c);
-    }
-    out.push('"');
-    out
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 /// Several commas may follow one another, because a list may have empty elements.
 fn list(text: &str) -> IResult<&str, Vec<(String, String)>> {
-    let separator = (blank, char(','), take_while(|c| c == ',' || is_blank(c)));
-    let leading = take_while(|c| c == ',' || is_blank(c));
-    delimited(
-        leading,
-        separated_list1(separator, directive),
-        take_while(|c| c == ',' || is_blank(c)),
-    )
-    .parse(text)
+    let gap = || take_while(|c| ", \t\r\n".contains(c));
+    let directives = separated_list1((blank, char(','), gap()), directive);
+    delimited(gap(), directives, gap()).parse(text)
 }
 
 fn directive(text: &str) -> IResult<&str, (String, String)> {
@@ -79,26 +64,12 @@ fn directive(text: &str) -> IResult<&str, (String, String)> {
 }
 
 fn token(text: &str) -> IResult<&str, &str> {
-    take_while1(|c: char| !is_blank(c) && !c.is_control() && !",=\"".contains(c)).parse(text)
+    take_while1(|c: char| !c.is_control() && !" ,=\"".contains(c)).parse(text)
 }
 
 fn string(text: &str) -> IResult<&str, String> {
-    let plain = map(is_not("\"\\"), str::to_owned);
-    let escaped = map(preceded(char('\\'), anychar), String::from);
-    let inside = fold_many0(
-        verify(alt((plain, escaped)), |part: &String| !part.is_empty()),
-        String::new,
-        |all, part| all + &part,
-    );
-    delimited(char('"'), inside, char('"')).parse(text)
-}
-
-fn blank(text: &str) -> IResult<&str, &str> {
-    take_while(is_blank).parse(text)
-}
-
-fn is_blank(c: char) -> bool {
-    matches!(c, ' ' | '\t' | '\r' | '\n')
+    let inside = many0(alt((none_of("\"\\"), preceded(char('\\'), anychar))));
+    delimited(char('"'), inside.map(String::from_iter), char('"')).parse(text)
 }
 
 #[cfg(test)]
