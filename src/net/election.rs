@@ -7,7 +7,6 @@
 //! it may be the one that noticed the connection loss. The smaller server sends its id, and the larger server dials
 //! back.
 
-mod address;
 mod ask;
 mod connection;
 mod dial;
@@ -15,6 +14,7 @@ mod inbox;
 mod listen;
 mod peers;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -67,12 +67,26 @@ pub struct ElectionNetConfig {
     pub auth: Option<Arc<PeerAuth>>,
 }
 
+/// The election addresses of each listed server, best first.
+type Addresses = BTreeMap<ServerId, Vec<String>>;
+
 impl ElectionNetConfig {
-    /// Tells the authentication, which the quorum port shares, who the members are.
-    fn authorize(&self, committed: &Membership, last_seen: Option<&Membership>) {
+    /// Also tells the authentication, which the quorum port shares, who the members are.
+    fn adopt(&self, committed: &Membership, last_seen: Option<&Membership>) -> Addresses {
         if let Some(auth) = &self.auth {
             auth.hosts.set(committed, last_seen);
         }
+        let mut all = Addresses::new();
+        let configs = std::iter::once(committed).chain(last_seen);
+        for (id, line) in configs.flat_map(|config| &config.servers) {
+            let known = all.entry(*id).or_default();
+            for address in line.addresses.iter().map(PeerAddress::election) {
+                if !known.contains(&address) {
+                    known.push(address);
+                }
+            }
+        }
+        all
     }
 }
 
@@ -105,12 +119,9 @@ struct Shared {
 }
 
 struct Configs {
-    committed: Membership,
-    last_seen: Option<Membership>,
+    addresses: Addresses,
     /// The addresses where this server listens, or tries to.
     listens: Vec<PeerAddress>,
-    /// The addresses that this server advertises in greetings.
-    own_addresses: Vec<String>,
 }
 
 /// Why the election port cannot be opened.
@@ -131,24 +142,21 @@ impl ElectionNet {
     pub async fn start(
         config: ElectionNetConfig,
     ) -> Result<(ElectionNet, ElectionInbox), ElectionNetError> {
-        let listed = address::own(&config.committed, config.last_seen.as_ref(), config.id);
-        let unlisted = config.unlisted.as_ref();
-        let own = listed
-            .or_else(|| unlisted.map(|own| own.addresses.clone()))
-            .ok_or(ElectionNetError::NotListed(config.id))?;
-        config.authorize(&config.committed, config.last_seen.as_ref());
-        let listeners = listen::bind_all(&own, &config).await?;
+        let (committed, last_seen) = (&config.committed, config.last_seen.as_ref());
+        let line = committed.servers.get(&config.id);
+        let line = line.or_else(|| last_seen?.servers.get(&config.id));
+        let own = line.or(config.unlisted.as_ref());
+        let own = own.ok_or(ElectionNetError::NotListed(config.id))?;
         let configs = Configs {
-            committed: config.committed.clone(),
-            last_seen: config.last_seen.clone(),
-            own_addresses: address::advertised(&own, config.multiple_addresses),
-            listens: own,
+            addresses: config.adopt(committed, last_seen),
+            listens: own.addresses.clone(),
         };
-        let (ring, inbox) = inbox::new();
+        let listeners = listen::bind_all(&own.addresses, &config).await?;
+        let inbox = ElectionInbox::default();
         let shared = Arc::new(Shared {
             peers: Mutex::new(Peers::new(config.id)),
             configs: Mutex::new(configs),
-            inbox: ring,
+            inbox: inbox.shared.clone(),
             handshakes: ConnectionSlots::new(HANDSHAKES_MAX),
             listening: Mutex::default(),
             is_stopped: AtomicBool::new(false),
@@ -189,20 +197,17 @@ impl ElectionNet {
         let id = self.shared.config.id;
         self.shared.peers.lock().drop_stale_messages();
         let mut configs = self.shared.configs.lock();
-        self.shared.config.authorize(committed, last_seen);
-        configs.committed = committed.clone();
-        configs.last_seen = last_seen.cloned();
+        configs.addresses = self.shared.config.adopt(committed, last_seen);
         // A server that is no longer listed keeps its port open: others may still send queries, and the server may be
         // listed again.
-        let has_moved = |now: &Vec<PeerAddress>| {
-            let before = configs.listens.iter().map(PeerAddress::election);
-            !before.eq(now.iter().map(PeerAddress::election))
-        };
-        let now = configs.own(id).filter(has_moved);
-        if let Some(now) = now {
-            configs.listens.clone_from(&now);
+        let line = committed.servers.get(&id);
+        let before = configs.listens.iter().map(PeerAddress::election);
+        if let Some(own) = line.or_else(|| last_seen?.servers.get(&id))
+            && !before.eq(own.addresses.iter().map(PeerAddress::election))
+        {
+            configs.listens.clone_from(&own.addresses);
             drop(configs);
-            listen::rebind(self.shared.clone(), now);
+            listen::rebind(self.shared.clone(), own.addresses.clone());
         }
     }
 
@@ -256,17 +261,12 @@ impl Shared {
 }
 
 impl Configs {
-    fn own(&self, id: ServerId) -> Option<Vec<PeerAddress>> {
-        address::own(&self.committed, self.last_seen.as_ref(), id)
-    }
-
     fn addresses(&self, id: ServerId) -> Vec<String> {
-        address::of(&self.committed, self.last_seen.as_ref(), id)
+        self.addresses.get(&id).cloned().unwrap_or_default()
     }
 
     fn is_listed(&self, id: ServerId) -> bool {
-        let mut configs = std::iter::once(&self.committed).chain(self.last_seen.as_ref());
-        configs.any(|config| config.servers.contains_key(&id))
+        self.addresses.contains_key(&id)
     }
 }
 

@@ -3,11 +3,12 @@
 //!
 //! Must not know the socket type.
 
-use std::io;
 use std::net::IpAddr;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use security::tls::session::Handshake;
+use rustls::pki_types::UnixTime;
+use security::tls::context::{Context, Current};
+use security::tls::session::Session;
 
 use crate::fair_semaphore::FairSemaphore;
 use crate::io_thread;
@@ -17,25 +18,32 @@ const STEPS_MAX: usize = 4;
 /// This many addresses get one spare permit each.
 const SPARE_STEPS_MAX: usize = 8;
 
-pub struct Handshakes(LazyLock<FairSemaphore>);
-
-pub static OF_CLIENTS: Handshakes = Handshakes::new();
+/// Runs the steps of handshakes. A step goes as far as the socket allows, and never waits for the peer.
+pub static OF_CLIENTS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 /// For members and HTTP, which must not queue behind thousands of clients.
-pub(super) static OF_OTHERS: Handshakes = Handshakes::new();
+pub(super) static OF_OTHERS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 
-impl Handshakes {
-    const fn new() -> Handshakes {
-        Handshakes(LazyLock::new(|| {
-            FairSemaphore::new(io_thread::count(STEPS_MAX), SPARE_STEPS_MAX)
-        }))
-    }
+fn pool() -> FairSemaphore {
+    FairSemaphore::new(io_thread::count(STEPS_MAX), SPARE_STEPS_MAX)
+}
 
-    /// Runs `step`, which advances a handshake as far as the socket allows and never waits for the peer.
-    pub async fn step(
-        &self,
-        remote: IpAddr,
-        step: impl FnOnce() -> io::Result<Handshake> + Send + 'static,
-    ) -> io::Result<Handshake> {
-        self.0.run(remote, step).await?
+/// The checks that follow every handshake: a resumed session's certificate, revocation, and the host name. `current` is
+/// what the handshake used, and `dialled` is `None` for an inbound connection.
+pub async fn check_peer(
+    pool: &FairSemaphore,
+    context: &Arc<Context>,
+    current: Arc<Current>,
+    session: Option<&Session>,
+    remote: IpAddr,
+    dialled: Option<&str>,
+) -> Result<(), String> {
+    let session = session.ok_or("the connection does not use TLS")?;
+    current.check_resumed(session, UnixTime::now())?;
+    let chain = session.peer_certificates().unwrap_or_default();
+    if chain.is_empty() || !context.checks_peers() {
+        return Ok(());
     }
+    let (context, host) = (context.clone(), dialled.map(str::to_owned));
+    let check = move || context.check_peer(&chain, remote, host.as_deref(), &current);
+    pool.run(remote, check).await.map_err(|e| e.to_string())?
 }

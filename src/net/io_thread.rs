@@ -25,12 +25,17 @@ pub fn count(min: usize) -> usize {
 
 /// Builds the single-threaded runtime of one I/O thread.
 pub fn runtime() -> io::Result<Runtime> {
-    let idle = Arc::new(SharedIdleState::new());
-    let (begin_idle, end_idle) = (idle.clone(), idle.clone());
+    // Only the thread itself takes the lock.
+    let idle = Arc::new(Mutex::new(IdleState {
+        policy: ParkPolicy::new(Instant::now()),
+        wanted: false,
+        waker: None,
+    }));
+    let (parking, waking) = (idle.clone(), idle.clone());
     let runtime = Builder::new_current_thread()
         .enable_all()
-        .on_thread_park(move || begin_idle.begin_idle())
-        .on_thread_unpark(move || end_idle.end_idle())
+        .on_thread_park(move || parking.lock().begin_idle())
+        .on_thread_unpark(move || waking.lock().policy.end_idle(Instant::now()))
         .build()?;
     runtime.spawn(spin(idle));
     Ok(runtime)
@@ -53,9 +58,7 @@ pub fn worked() {
     WORK.set(WORK.get() + 1);
 }
 
-/// This thread's spin-or-park state. Only the thread itself takes the lock.
-struct SharedIdleState(Mutex<IdleState>);
-
+/// This thread's spin-or-park state.
 struct IdleState {
     policy: ParkPolicy,
     /// Tells the `spin` task to spin.
@@ -63,50 +66,30 @@ struct IdleState {
     waker: Option<Waker>,
 }
 
-impl SharedIdleState {
-    fn new() -> SharedIdleState {
-        SharedIdleState(Mutex::new(IdleState {
-            policy: ParkPolicy::new(Instant::now()),
-            wanted: false,
-            waker: None,
-        }))
-    }
-
-    fn begin_idle(&self) {
-        let mut state = self.0.lock();
+impl IdleState {
+    fn begin_idle(&mut self) {
         let now = Instant::now();
-        if state.policy.begin_idle(now, WORK.get(), thread_cpu) {
-            state.wanted = true;
-            if let Some(waker) = &state.waker {
+        if self.policy.begin_idle(now, WORK.get(), thread_cpu) {
+            self.wanted = true;
+            if let Some(waker) = &self.waker {
                 waker.wake_by_ref();
             }
         }
     }
 
-    fn end_idle(&self) {
-        self.0.lock().policy.end_idle(Instant::now());
-    }
-
-    fn record_spin(&self, took: Duration, in_vain: bool) {
-        self.0.lock().policy.record_spin(took, WORK.get(), in_vain);
-    }
-
-    fn poll_wanted(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut state = self.0.lock();
-        if std::mem::take(&mut state.wanted) {
+    fn poll_wanted(&mut self, cx: &Context<'_>) -> Poll<()> {
+        if std::mem::take(&mut self.wanted) {
             return Poll::Ready(());
         }
-        if state.waker.is_none() {
-            state.waker = Some(cx.waker().clone());
-        }
+        self.waker.get_or_insert_with(|| cx.waker().clone());
         Poll::Pending
     }
 }
 
 /// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most [`SPIN_TIME`].
-async fn spin(idle: Arc<SharedIdleState>) {
+async fn spin(idle: Arc<Mutex<IdleState>>) {
     loop {
-        poll_fn(|cx| idle.poll_wanted(cx)).await;
+        poll_fn(|cx| idle.lock().poll_wanted(cx)).await;
         let (began, before) = (Instant::now(), WORK.get());
         let in_vain = loop {
             // Runs all ready tasks and polls the sockets.
@@ -120,7 +103,8 @@ async fn spin(idle: Arc<SharedIdleState>) {
             // Lets other threads use this core first.
             std::thread::yield_now();
         };
-        idle.record_spin(began.elapsed(), in_vain);
+        let took = began.elapsed();
+        idle.lock().policy.record_spin(took, WORK.get(), in_vain);
     }
 }
 

@@ -11,13 +11,16 @@ pub mod listener;
 mod names;
 mod park;
 pub mod peer_auth;
+mod peer_security;
 pub mod peer_stream;
 pub mod quorum;
-pub mod reach;
+mod reach;
 pub mod resolve;
 pub mod slots;
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::fair_semaphore::FairSemaphore;
 
@@ -41,4 +44,13 @@ pub trait FourLetterHandler: Send + Sync {
 
     /// Returns the text to send before closing. `first` must be a complete command.
     fn respond(&self, first: &[u8], remote: std::net::SocketAddr) -> String;
+}
+
+/// Fails with `TimedOut` unless `work` completes in time.
+pub async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(time, work).await?
+}
+
+fn denied(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, why.into())
 }

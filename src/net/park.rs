@@ -56,6 +56,7 @@ impl Cost {
     }
 }
 
+#[derive(Default)]
 struct Window {
     cpu: Duration,
     work: u64,
@@ -69,7 +70,7 @@ impl ParkPolicy {
     pub fn new(now: Instant) -> ParkPolicy {
         ParkPolicy {
             mode: Mode::Park,
-            window: Window::new(Duration::ZERO, 0),
+            window: Window::default(),
             reevaluate_at: now,
             holds: HOLDS.0,
             in_vain_at: None,
@@ -103,8 +104,8 @@ impl ParkPolicy {
     }
 
     fn judge(&mut self, now: Instant, work: u64, cpu: Duration) {
-        let next = Window::new(cpu, work);
-        let done = std::mem::replace(&mut self.window, next);
+        let done = std::mem::take(&mut self.window);
+        (self.window.cpu, self.window.work) = (cpu, work);
         let cost = Cost {
             time: cpu.saturating_sub(done.cpu),
             work: work.saturating_sub(done.work),
@@ -136,18 +137,6 @@ impl ParkPolicy {
         self.reevaluate_at = now + self.holds;
         self.holds = (self.holds * 2).min(HOLDS.1);
         self.mode = mode;
-    }
-}
-
-impl Window {
-    fn new(cpu: Duration, work: u64) -> Window {
-        Window {
-            cpu,
-            work,
-            idle_periods: 0,
-            in_vain: 0,
-            idle_time: Duration::ZERO,
-        }
     }
 }
 

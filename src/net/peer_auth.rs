@@ -17,10 +17,15 @@ use security::sasl::{Accounts, Login, gssapi, nonce};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use self::kerberos::{KerberosLearner, KerberosServer, MemberHosts};
+use crate::denied;
 
 /// Active Directory's limit for a Kerberos token, whose ticket lists the groups of the principal.
 const TOKEN_BYTES_MAX: usize = 48_000;
 const HEADER_BYTES: usize = 16;
+
+pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// How this member authenticates to other members, and how other members authenticate to this one.
 #[derive(Clone, Debug)]
@@ -74,10 +79,12 @@ impl PeerAuth {
     }
 
     /// Authenticates after connecting to `host`. Nothing may be sent on the stream before this is done.
-    pub async fn prove<S>(&self, stream: &mut S, host: &str, remote: SocketAddr) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub async fn prove(
+        &self,
+        stream: &mut impl Stream,
+        host: &str,
+        remote: SocketAddr,
+    ) -> io::Result<()> {
         let Some(learner) = &self.learner else {
             tracing::debug!("Skipping SASL authentication as quorum.auth.learnerRequireSasl=false");
             return Ok(());
@@ -90,46 +97,31 @@ impl PeerAuth {
                     .await
             }
         };
-        match proved {
-            Ok(()) => {
-                tracing::info!(
-                    "Successfully completed the authentication using SASL. server addr: {remote}, status: SUCCESS"
-                );
-                Ok(())
-            }
-            Err(error) => Err(denied(format!(
-                "SASL authentication against server addr {remote} failed: {error}"
-            ))),
+        if let Err(error) = proved {
+            let why = format!("SASL authentication against server addr {remote} failed: {error}");
+            return Err(denied(why));
         }
+        tracing::info!(
+            "Successfully completed the authentication using SASL. server addr: {remote}, status: SUCCESS"
+        );
+        Ok(())
     }
 
     /// Authenticates the peer after accepting. `read` holds bytes that were already read. Returns any bytes that follow
     /// the exchange.
-    pub async fn ask<S>(
+    pub async fn ask(
         &self,
-        stream: &mut S,
+        stream: &mut impl Stream,
         mut read: BytesMut,
         remote: SocketAddr,
-    ) -> io::Result<BytesMut>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        let answered = match is_exchange(stream, &mut read).await {
-            Ok(true) => self
-                .exchange_as_server(stream, &mut read, remote)
-                .await
-                .map(Some),
-            Ok(false) => Ok(None),
-            Err(error) => Err(AuthError::Io(error)),
-        };
-        match answered {
+    ) -> io::Result<BytesMut> {
+        match self.exchange_as_server(stream, &mut read, remote).await {
             Ok(Some(user)) => tracing::info!(
                 "Successfully completed the authentication using SASL. learner addr: {remote}, user: {user}"
             ),
             Ok(None) if self.is_required => {
-                return Err(denied(
-                    "Learner not trying to authenticate and authentication is required".to_owned(),
-                ));
+                let why = "Learner not trying to authenticate and authentication is required";
+                return Err(denied(why));
             }
             Ok(None) => {}
             Err(error) if self.is_required => {
@@ -145,16 +137,17 @@ impl PeerAuth {
         Ok(read)
     }
 
-    /// Returns the authenticated user. On failure, sends an error status to the peer.
-    async fn exchange_as_server<S>(
+    /// Returns the authenticated user, or `None` if the peer skips the exchange.
+    /// On failure, sends an error status to the peer.
+    async fn exchange_as_server(
         &self,
-        stream: &mut S,
+        stream: &mut impl Stream,
         read: &mut BytesMut,
         remote: SocketAddr,
-    ) -> Result<String, AuthError>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Result<Option<String>, AuthError> {
+        if !is_exchange(stream, read).await? {
+            return Ok(None);
+        }
         let verified = match &self.server {
             ServerMechanism::DigestMd5(accounts) => {
                 let verified = challenge_and_verify(stream, read, accounts).await;
@@ -168,7 +161,7 @@ impl PeerAuth {
         match verified {
             Ok((user, answer)) => {
                 send(stream, QuorumAuthPacket::SUCCESS, answer.as_deref()).await?;
-                Ok(user)
+                Ok(Some(user))
             }
             Err(error) => {
                 send(stream, QuorumAuthPacket::ERROR, Some(b"")).await.ok();
@@ -178,10 +171,7 @@ impl PeerAuth {
     }
 }
 
-async fn respond_to_challenge<S>(stream: &mut S, login: &Login) -> Result<(), AuthError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn respond_to_challenge(stream: &mut impl Stream, login: &Login) -> Result<(), AuthError> {
     let challenge = round_trip(stream, b"", QuorumAuthPacket::IN_PROGRESS).await?;
     let client = Client::new(Service::MEMBERS, login, nonce().map_err(io::Error::other)?);
     let (response, reply) = client.respond(&challenge)?;
@@ -190,10 +180,11 @@ where
 }
 
 /// Sends a learner's token, and returns the server's token if the server responds with the status `expected`.
-async fn round_trip<S>(stream: &mut S, token: &[u8], expected: i32) -> Result<Vec<u8>, AuthError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn round_trip(
+    stream: &mut impl Stream,
+    token: &[u8],
+    expected: i32,
+) -> Result<Vec<u8>, AuthError> {
     send(stream, QuorumAuthPacket::IN_PROGRESS, Some(token)).await?;
     let response = receive(stream, &mut BytesMut::new()).await?;
     if response.status != expected {
@@ -204,14 +195,11 @@ where
     Ok(response.token.unwrap_or_default())
 }
 
-async fn challenge_and_verify<S>(
-    stream: &mut S,
+async fn challenge_and_verify(
+    stream: &mut impl Stream,
     read: &mut BytesMut,
     accounts: &Accounts,
-) -> Result<(String, Vec<u8>), AuthError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<(String, Vec<u8>), AuthError> {
     let first = receive(stream, read).await?;
     if first.token.is_some_and(|token| !token.is_empty()) {
         return Err(AuthError::Protocol(
@@ -219,12 +207,8 @@ where
         ));
     }
     let server = Server::new(Service::MEMBERS, nonce().map_err(io::Error::other)?);
-    send(
-        stream,
-        QuorumAuthPacket::IN_PROGRESS,
-        Some(&server.challenge()),
-    )
-    .await?;
+    let challenge = server.challenge();
+    send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&challenge)).await?;
     let response = receive(stream, read).await?;
     let verified = server.verify(&response.token.unwrap_or_default(), accounts)?;
     let verified = verified.reject_impersonation()?;
@@ -232,10 +216,7 @@ where
 }
 
 /// Whether the stream begins with an authentication exchange, or skips it. Consumes nothing.
-async fn is_exchange<S: AsyncRead + Unpin>(
-    stream: &mut S,
-    read: &mut BytesMut,
-) -> io::Result<bool> {
+async fn is_exchange(stream: &mut impl Stream, read: &mut BytesMut) -> io::Result<bool> {
     let magic = QuorumAuthPacket::MAGIC.to_be_bytes();
     loop {
         let known = read.len().min(magic.len());
@@ -252,11 +233,7 @@ async fn is_exchange<S: AsyncRead + Unpin>(
     }
 }
 
-async fn send<S: AsyncWrite + Unpin>(
-    stream: &mut S,
-    status: i32,
-    token: Option<&[u8]>,
-) -> io::Result<()> {
+async fn send(stream: &mut impl Stream, status: i32, token: Option<&[u8]>) -> io::Result<()> {
     let packet = QuorumAuthPacket {
         magic: QuorumAuthPacket::MAGIC,
         status,
@@ -268,10 +245,7 @@ async fn send<S: AsyncWrite + Unpin>(
 }
 
 /// Consumes exactly one message: bytes that follow the exchange may have arrived already.
-async fn receive<S>(stream: &mut S, read: &mut BytesMut) -> Result<Message, AuthError>
-where
-    S: AsyncRead + Unpin,
-{
+async fn receive(stream: &mut impl Stream, read: &mut BytesMut) -> Result<Message, AuthError> {
     fill(stream, read, HEADER_BYTES).await?;
     let (magic, status, length) = (read.get_i64(), read.get_i32(), read.get_i32());
     if magic != QuorumAuthPacket::MAGIC {
@@ -293,10 +267,7 @@ where
 }
 
 /// Reads until `read` has this many bytes.
-async fn fill<S>(stream: &mut S, read: &mut BytesMut, length: usize) -> io::Result<()>
-where
-    S: AsyncRead + Unpin,
-{
+async fn fill(stream: &mut impl Stream, read: &mut BytesMut, length: usize) -> io::Result<()> {
     while read.len() < length {
         let missing = (length - read.len()) as u64;
         if stream.take(missing).read_buf(read).await? == 0 {
@@ -304,10 +275,6 @@ where
         }
     }
     Ok(())
-}
-
-fn denied(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
 #[cfg(test)]

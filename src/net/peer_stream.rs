@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, Re
 use tokio::net::TcpStream;
 
 use crate::handshakes;
+pub use crate::peer_security::PeerSecurity;
 
 #[derive(Clone)]
 pub struct PeerStream(Arc<Inner>);
@@ -101,7 +102,7 @@ impl PeerStream {
                 Some(session) => session.handshake(&mut Raw(same.tcp())),
                 None => Ok(Handshake::Done),
             };
-            match handshakes::OF_OTHERS.step(remote, step).await? {
+            match handshakes::OF_OTHERS.run(remote, step).await?? {
                 Handshake::Done => return Ok(stream),
                 Handshake::Readable => stream.tcp().readable().await?,
                 Handshake::Writable => stream.tcp().writable().await?,
@@ -230,45 +231,6 @@ impl AsyncWrite for PeerStream {
             tls.end(&mut Raw(&self.0.tcp));
         }
         Poll::Ready(SockRef::from(&self.0.tcp).shutdown(std::net::Shutdown::Write))
-    }
-}
-
-/// Whether connections between servers use TLS. Inbound connections may be allowed both TLS and plaintext.
-#[derive(Clone, Default)]
-pub struct PeerSecurity(Option<Arc<dyn Handshaker>>);
-
-/// Does the TLS handshakes of outbound and inbound connections.
-pub trait Handshaker: Send + Sync {
-    fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> HandshakeFuture<'a>;
-    fn accepted(&self, tcp: TcpStream) -> HandshakeFuture<'_>;
-}
-
-pub type HandshakeFuture<'a> = Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send + 'a>>;
-
-impl PeerSecurity {
-    pub fn new(securing: Arc<dyn Handshaker>) -> PeerSecurity {
-        PeerSecurity(Some(securing))
-    }
-
-    /// `host` is the name or address that was used to connect.
-    pub async fn dialled(&self, tcp: TcpStream, host: &str) -> io::Result<PeerStream> {
-        match &self.0 {
-            None => Ok(PeerStream::plain(tcp)),
-            Some(securing) => securing.dialled(tcp, host).await,
-        }
-    }
-
-    pub async fn accepted(&self, tcp: TcpStream) -> io::Result<PeerStream> {
-        match &self.0 {
-            None => Ok(PeerStream::plain(tcp)),
-            Some(securing) => securing.accepted(tcp).await,
-        }
-    }
-}
-
-impl std::fmt::Debug for PeerSecurity {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if self.0.is_some() { "Tls" } else { "Plain" })
     }
 }
 

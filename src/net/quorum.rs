@@ -55,8 +55,6 @@ const GREETING_BYTES_MAX: usize = 4096;
 /// Limit on snapshot and history chunks generated concurrently. The same number of sources get one spare permit each. A
 /// chunk in progress holds a thread and memory, even after its link has closed.
 const CONCURRENT_CHUNKS_MAX: usize = 8;
-/// Delay after a failed accept, for example when descriptors are exhausted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A newly elected leader may not be listening yet. Java retries four times, after the configured delay. Here shorter
 /// delays come first, because both servers usually decide at the same time. Together they are longer than the 200 ms
 /// that a Java server waits after its last message before deciding.
@@ -269,13 +267,10 @@ pub struct LinkLimits {
 }
 
 async fn within<T>(limit: Duration, done: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    match tokio::time::timeout(limit, done).await {
-        Ok(done) => done,
-        Err(_) => Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("no progress for {limit:?} during synchronisation"),
-        )),
-    }
+    tokio::time::timeout(limit, done).await.map_err(|_| {
+        let why = format!("no progress for {limit:?} during synchronisation");
+        io::Error::new(io::ErrorKind::TimedOut, why)
+    })?
 }
 
 /// Turns a batch of encoded packets with stubs into the complete packets.
@@ -608,19 +603,10 @@ pub async fn accept(
 ) {
     let mut trouble = RepeatFilter::default();
     loop {
-        match crate::descriptors::accept(&listener).await {
-            Ok((stream, mut remote)) => {
-                remote.set_ip(remote.ip().to_canonical());
-                if let Some(slot) = slots.silent.enter(remote.ip()) {
-                    begin(stream, remote, slot);
-                }
-            }
-            Err(e) => {
-                if trouble.should_log(&e.to_string(), Instant::now()) {
-                    tracing::warn!("cannot accept on the quorum port: {e}");
-                }
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
+        let (stream, mut remote) = crate::listener::accept(&listener, "quorum", &mut trouble).await;
+        remote.set_ip(remote.ip().to_canonical());
+        if let Some(slot) = slots.silent.enter(remote.ip()) {
+            begin(stream, remote, slot);
         }
     }
 }
@@ -650,9 +636,7 @@ impl Dialling {
             let secured = async {
                 let tcp = connected?;
                 let remote = tcp.peer_addr()?;
-                let securing = security.dialled(tcp, host);
-                let secured = tokio::time::timeout(connect_timeout, securing).await;
-                let stream = secured.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+                let stream = crate::within(connect_timeout, security.dialled(tcp, host)).await?;
                 Ok((stream, remote))
             };
             match secured.await {
@@ -672,24 +656,19 @@ pub async fn dial(
 ) -> io::Result<(PeerStream, SocketAddr)> {
     let pause = dialling.pause;
     let attempts = async {
-        let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
         let short = SHORT_PAUSES_MS.map(Duration::from_millis);
         let short = short.into_iter().filter(|short| *short < pause);
-        let pauses = short.chain(std::iter::repeat_n(pause, DIAL_PAUSES));
-        for pause in std::iter::once(Duration::ZERO).chain(pauses) {
+        for pause in short.chain(std::iter::repeat_n(pause, DIAL_PAUSES)) {
+            if let Ok(connected) = dialling.once(hosts, security).await {
+                return Ok(connected);
+            }
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            match dialling.once(hosts, security).await {
-                Ok(connected) => return Ok(connected),
-                Err(e) => last = e,
-            }
         }
-        Err(last)
+        dialling.once(hosts, security).await
     };
-    tokio::time::timeout(dialling.limit, attempts)
-        .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    crate::within(dialling.limit, attempts).await
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::names;
+use crate::{names, within};
 
 /// Each address gets this head start over the next. So if the first one connects, the others do not see a connection
 /// that closes immediately.
@@ -76,11 +76,8 @@ impl<'a, A: Address> Tries<'a, A> {
         if let Some((_, tcp)) = self.answered.take() {
             return Some((address, Ok(tcp)));
         }
-        let connected = tokio::time::timeout(self.connect_timeout, address.connect()).await;
-        Some((
-            address,
-            connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
-        ))
+        let connected = within(self.connect_timeout, address.connect()).await;
+        Some((address, connected))
     }
 }
 
@@ -89,45 +86,29 @@ async fn first_to_answer<A: Address>(
     limit: Duration,
 ) -> Option<(usize, TcpStream)> {
     let head_start = HEAD_START.min(limit / (2 * addresses.len() as u32));
-    let attempts = addresses
-        .iter()
-        .enumerate()
-        .map(|(place, address)| async move {
-            // Even a zero sleep waits for the timer, and on a busy machine the head start may be over by then.
-            if place > 0 {
-                tokio::time::sleep(head_start * place as u32).await;
-            }
-            let tcp = address.connect().await.ok()?;
-            Some((place, tcp))
-        });
-    let first = first_of(attempts.collect());
-    tokio::time::timeout(limit, first).await.ok().flatten()
-}
-
-/// The first successful result. `None` if all attempts failed.
-async fn first_of<T, F: Future<Output = Option<T>>>(attempts: Vec<F>) -> Option<T> {
-    let mut attempts: Vec<Pin<Box<F>>> = attempts.into_iter().map(Box::pin).collect();
-    poll_fn(|cx| {
-        let mut found = None;
-        attempts.retain_mut(|attempt| {
-            if found.is_some() {
-                return true;
-            }
+    let attempt = |place: usize| async move {
+        // Even a zero sleep waits for the timer, and on a busy machine the head start may be over by then.
+        if place > 0 {
+            tokio::time::sleep(head_start * place as u32).await;
+        }
+        Some((place, addresses[place].connect().await.ok()?))
+    };
+    let mut pending: Vec<_> = (0..addresses.len()).map(attempt).map(Box::pin).collect();
+    let first = poll_fn(|cx| {
+        for mut attempt in std::mem::take(&mut pending) {
             match attempt.as_mut().poll(cx) {
-                Poll::Ready(result) => {
-                    found = result;
-                    false
-                }
-                Poll::Pending => true,
+                Poll::Pending => pending.push(attempt),
+                Poll::Ready(None) => {}
+                connected => return connected,
             }
-        });
-        if found.is_some() || attempts.is_empty() {
-            Poll::Ready(found.take())
+        }
+        if pending.is_empty() {
+            Poll::Ready(None)
         } else {
             Poll::Pending
         }
-    })
-    .await
+    });
+    tokio::time::timeout(limit, first).await.ok().flatten()
 }
 
 #[cfg(test)]

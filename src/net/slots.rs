@@ -119,14 +119,7 @@ impl ConnectionSlot {
     pub async fn pause(&self) -> io::Result<()> {
         self.waits(true);
         tokio::task::yield_now().await;
-        self.waits(false);
-        let is_kept = self
-            .places
-            .taken
-            .lock()
-            .by_number
-            .contains_key(&self.number);
-        if is_kept {
+        if self.waits(false) {
             Ok(())
         } else {
             Err(io::ErrorKind::ConnectionAborted.into())
@@ -143,13 +136,16 @@ impl ConnectionSlot {
         self.waits(false);
     }
 
-    fn waits(&self, does: bool) {
+    /// Returns false if the slot was evicted.
+    fn waits(&self, does: bool) -> bool {
         let mut taken = self.places.taken.lock();
         taken.clock += 1;
         let now = taken.clock;
-        if let Some(entry) = taken.by_number.get_mut(&self.number) {
-            entry.waits_since = does.then_some(now);
-        }
+        let Some(entry) = taken.by_number.get_mut(&self.number) else {
+            return false;
+        };
+        entry.waits_since = does.then_some(now);
+        true
     }
 }
 

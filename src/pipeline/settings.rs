@@ -41,8 +41,6 @@ pub struct Settings {
     /// `None`: SASL is disabled.
     pub sasl: Option<SaslSettings>,
     pub group_commit: GroupCommitSettings,
-    pub container_check_ms: u64,
-    pub container_per_minute: u64,
     pub large_request_threshold: usize,
     pub large_request_bytes_max: usize,
     /// `None`: disabled.
@@ -128,8 +126,6 @@ pub fn settings(config: &Config) -> Settings {
             write_queue_poll_ms: config.write_queue_poll_ms_max,
             batch_max: config.batch_txns_max as usize,
         },
-        container_check_ms: u64::from(config.container.check_interval_ms),
-        container_per_minute: u64::from(config.container.deletions_per_minute_max),
         large_request_threshold: config
             .large_request
             .bytes_min

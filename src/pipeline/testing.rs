@@ -90,8 +90,6 @@ pub fn settings() -> Settings {
             write_queue_poll_ms: 0,
             batch_max: 1000,
         },
-        container_check_ms: 60_000,
-        container_per_minute: 10_000,
         large_request_threshold: usize::MAX,
         large_request_bytes_max: usize::MAX,
         request_throttle: None,

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use pipeline::{Pipeline, Settings};
+use pipeline::Pipeline;
 
 pub(super) struct Containers {
     interval: Duration,
@@ -16,16 +16,16 @@ pub(super) struct Containers {
 }
 
 impl Containers {
-    pub fn new(settings: &Settings, now: Instant) -> Containers {
-        let is_off = settings.container_check_ms == 0 || settings.container_per_minute == 0;
-        let interval = if is_off {
+    pub fn new(settings: &config::Container, now: Instant) -> Containers {
+        let per_minute = u64::from(settings.deletions_per_minute_max);
+        let interval = if per_minute == 0 {
             Duration::from_secs(365 * 24 * 3600)
         } else {
-            Duration::from_millis(settings.container_check_ms)
+            Duration::from_millis(settings.check_interval_ms.into())
         };
         Containers {
             interval,
-            pause: Duration::from_millis(60_000 / settings.container_per_minute.max(1)),
+            pause: Duration::from_millis(60_000 / per_minute.max(1)),
             outdated: Vec::new().into_iter(),
             next_look: now + interval,
             next: now + interval,

@@ -34,12 +34,7 @@ pub(crate) fn load(
     tracing::info!("memory limit: {} MiB", total_bytes >> 20);
     crate::footprint::avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config).within_memory(settings.memory.rocksdb.limit());
-    let (store, tree) = if has_other_voter(config) {
-        let (store, restoring) = storage::repair::open(&storage, || restoring(config))?;
-        finish(config, store, restoring)?
-    } else {
-        open_store(config, &storage)?
-    };
+    let (store, tree) = open_store(config, &storage)?;
     let opened = store.opened;
     let (pipeline, checkpoints) = Pipeline::new(tree, rules, settings);
     tracing::info!(
@@ -106,26 +101,13 @@ pub(crate) fn open_store(
     config: &Config,
     storage: &StorageConfig,
 ) -> Result<(Storage, Tree), ServerError> {
-    let mut restoring = restoring(config);
-    let store = storage::open(storage, &mut restoring)?;
-    finish(config, store, restoring)
-}
-
-/// Whether another voter can replace damaged data.
-pub(crate) fn has_other_voter(config: &Config) -> bool {
-    let mut voters = config.membership.voters();
-    config.is_distributed() && voters.any(|voter| Some(voter.id.0) != config.server_id)
-}
-
-fn restoring(config: &Config) -> Restoring {
-    Restoring::new(config.extended_types_enabled, config.tree_digest_enabled)
-}
-
-fn finish(
-    config: &Config,
-    store: Storage,
-    restoring: Restoring,
-) -> Result<(Storage, Tree), ServerError> {
+    let empty = || Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
+    let (store, restoring) = if has_other_voter(config) {
+        storage::repair::open(storage, empty)?
+    } else {
+        let mut restoring = empty();
+        (storage::open(storage, &mut restoring)?, restoring)
+    };
     if store.epochs.is_restored() && !config.is_distributed() {
         return Err(ServerError::Config(
             "the data was restored for an ensemble, and a standalone server would revive its sessions and their \
@@ -139,4 +121,10 @@ fn finish(
     }
     check_types(&tree).map_err(ServerError::Config)?;
     Ok((store, tree))
+}
+
+/// Whether another voter can replace damaged data.
+pub(crate) fn has_other_voter(config: &Config) -> bool {
+    let mut voters = config.membership.voters();
+    config.is_distributed() && voters.any(|voter| Some(voter.id.0) != config.server_id)
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use base::{hooks, logging};
+use config::Config;
 use pipeline::{Pipeline, Role};
 use quorum::QuorumPeer;
 
@@ -23,23 +24,6 @@ const POSITIONS_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a leader rejects writes on a nearly full disk before stepping down. A checkpoint may free space in the
 /// meantime.
 const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
-
-/// Runs until `stop` is set and the thread is unparked.
-pub(crate) fn run(
-    pipeline: &Pipeline,
-    member: Option<&Arc<QuorumPeer>>,
-    stop: &AtomicBool,
-    handshake_timeout: Duration,
-    alarms: AlarmMonitor,
-    data_dir: DataDirMonitor,
-) {
-    let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout, alarms, data_dir);
-    while !stop.load(Ordering::Relaxed) {
-        let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
-        std::thread::park_timeout(housekeeper.until_due(pipeline).min(until_overdue));
-        housekeeper.act(pipeline, member);
-    }
-}
 
 /// Does the periodic work that may block on the disk, until `stop` is set and the thread is unparked.
 pub(crate) fn write_files(
@@ -68,10 +52,10 @@ pub(crate) fn write_files(
 
 /// Periodic work: expires sessions, closes connections without a handshake, deletes empty containers and expired
 /// TTL znodes, and polls for alarms.
-struct Housekeeper {
+pub(crate) struct Housekeeper {
     containers: Containers,
     alarms: AlarmMonitor,
-    data_dir: DataDirMonitor,
+    pub data_dir: DataDirMonitor,
     handshake_timeout: Duration,
     next_sweep: Instant,
     /// Whether the startup code has been dropped from memory.
@@ -82,18 +66,13 @@ struct Housekeeper {
 }
 
 impl Housekeeper {
-    fn new(
-        pipeline: &Pipeline,
-        handshake_timeout: Duration,
-        alarms: AlarmMonitor,
-        data_dir: DataDirMonitor,
-    ) -> Housekeeper {
-        let now = Instant::now();
+    pub fn new(config: &Config, alarms: AlarmMonitor) -> Housekeeper {
+        let (now, tick) = (Instant::now(), Duration::from_millis(config.tick_ms.into()));
         Housekeeper {
-            containers: Containers::new(pipeline.settings(), now),
+            containers: Containers::new(&config.container, now),
             alarms,
-            data_dir,
-            handshake_timeout,
+            data_dir: DataDirMonitor::new(tick * config.ensemble.sync_limit_ticks),
+            handshake_timeout: Duration::from_millis(config.sessionless_timeout_ms.into()),
             next_sweep: now + SWEEP,
             settled: false,
             last_had_space: now,
@@ -101,24 +80,26 @@ impl Housekeeper {
         }
     }
 
-    fn until_due(&self, pipeline: &Pipeline) -> Duration {
-        let now = Instant::now();
-        let due = pipeline
-            .session_tracker()
-            .until_expiry()
-            .min(self.next_sweep.saturating_duration_since(now))
-            .min(self.containers.next.saturating_duration_since(now));
-        due.max(Duration::from_millis(1))
+    /// Runs until `stop` is set and the thread is unparked.
+    pub fn run(mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>, stop: &AtomicBool) {
+        while !stop.load(Ordering::Relaxed) {
+            let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
+            std::thread::park_timeout(self.until_due(pipeline).min(until_overdue));
+            pipeline.session_tracker().expire_sessions();
+            let now = Instant::now();
+            if now >= self.next_sweep {
+                self.next_sweep = now + SWEEP;
+                self.sweep(pipeline, member, now);
+            }
+            self.containers.act(pipeline, now);
+        }
     }
 
-    fn act(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>) {
-        pipeline.session_tracker().expire_sessions();
-        let now = Instant::now();
-        if now >= self.next_sweep {
-            self.next_sweep = now + SWEEP;
-            self.sweep(pipeline, member, now);
-        }
-        self.containers.act(pipeline, now);
+    fn until_due(&self, pipeline: &Pipeline) -> Duration {
+        let next = self.next_sweep.min(self.containers.next);
+        let due = next.saturating_duration_since(Instant::now());
+        let due = due.min(pipeline.session_tracker().until_expiry());
+        due.max(Duration::from_millis(1))
     }
 
     fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>, now: Instant) {

@@ -106,7 +106,7 @@ fn serve<Stop: Future<Output = ()>>(
     let sasl = sasl::accounts(&config.sasl)?;
     let settings = pipeline_settings(config, sasl.clients);
     let tls = TlsContexts::new(config)?;
-    let listen = ports::listen_settings(config, &tls)?;
+    let listen = ports::client_addresses(config)?;
 
     on_phase(Phase::Loading)?;
     let (pipeline, stores, writers) = data::load(config, rules, settings)?;
@@ -124,8 +124,9 @@ fn serve<Stop: Future<Output = ()>>(
 
     on_phase(Phase::Serving { is_damaged })?;
     let threads = Threads::start(config, &pipeline, member.as_ref(), writers, &tls)?;
-    let listeners = ports::open_for_clients(config, listen, &threads.loops, &pipeline, &status)
-        .or_else(|error| on_phase(Phase::Stopped(&pipeline.tree())).and(Err(error)))?;
+    let listeners =
+        ports::open_for_clients(config, listen, &tls, &threads.loops, &pipeline, &status)
+            .or_else(|error| on_phase(Phase::Stopped(&pipeline.tree())).and(Err(error)))?;
     audit_start(config);
     match member.zip(inbox) {
         Some((member, inbox)) => member.begin(inbox, listeners),

@@ -1,5 +1,6 @@
 //! Queries the other members on behalf of a tool, with the certificates and the SASL login of this server.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -23,12 +24,10 @@ pub fn ask_all(
     let net = Arc::new(quorum::election_config(config, own, security, auth));
     let limit = net.connect_timeout + net.handshake_timeout;
     let configs = std::iter::once(&config.membership).chain(&config.last_seen);
-    let mut others: Vec<ServerId> = configs
+    let others: BTreeSet<ServerId> = configs
         .flat_map(|members| members.servers.keys().copied())
         .filter(|id| *id != own)
         .collect();
-    others.sort_unstable();
-    others.dedup();
 
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let ask = |id: &ServerId| {

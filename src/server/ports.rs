@@ -1,5 +1,6 @@
 //! Opens the ports for clients and operators. The quorum peer opens its own.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use admin::admin_server::dashboard::members;
@@ -8,7 +9,6 @@ use admin::metrics_port;
 use admin::status::{Status, status};
 use base::process;
 use config::{Config, ListenAddress};
-use net::listener::{BACKLOG, ListenSettings};
 use net::resolve::resolve;
 use pipeline::Pipeline;
 use quorum::{Listeners, QuorumPeer};
@@ -65,32 +65,28 @@ pub(crate) fn open_admin(
 
 pub(crate) fn open_for_clients(
     config: &Config,
-    listen: Vec<Listen>,
+    [plain_at, secure_at]: [Option<Resolved>; 2],
+    tls: &TlsContexts,
     loops: &Arc<Loops>,
     pipeline: &Arc<Pipeline>,
     status: &Arc<Status>,
 ) -> Result<ClientPorts, ServerError> {
-    let mut listeners = ClientPorts {
-        dashboard: status.dashboard.get().map(|url| browsable_url(url)),
-        ..ClientPorts::default()
-    };
-    for Listen {
-        address,
-        settings,
-        security,
-    } in listen
-    {
-        let is_secure = matches!(security, Security::Tls(_));
-        let at = settings.address;
-        let (loops, pipeline) = (loops.clone(), pipeline.clone());
-        let opened = ClientPort::open(address, settings, security, loops, pipeline, status.clone());
-        let opened = opened.map_err(|error| ServerError::Listen { address: at, error })?;
-        if is_secure {
-            listeners.secure = Some(opened)
-        } else {
-            listeners.plain = Some(opened)
+    let open = |at: Option<Resolved>, security| {
+        let port = ClientPort::new(config, security, loops, pipeline, status.clone());
+        if let Some((name, address)) = at {
+            let opened = port.open(name, address);
+            opened.map_err(|error| ServerError::Listen { address, error })?;
         }
-    }
+        Ok::<_, ServerError>(port)
+    };
+    let is_unified = config.client_tls.as_ref().is_some_and(|tls| tls.unified);
+    let unified = tls.clients.clone().filter(|_| is_unified);
+    let secure = tls.clients.clone().map(Security::Tls);
+    let listeners = ClientPorts {
+        plain: open(plain_at, unified.map_or(Security::Plain, Security::Either))?,
+        secure: secure.map(|tls| open(secure_at, tls)).transpose()?,
+        dashboard: status.dashboard.get().map(|url| browsable_url(url)),
+    };
     if let Some(own) = config.own_line() {
         listeners.follow(own);
     }
@@ -108,46 +104,17 @@ fn browsable_url(url: &str) -> String {
     }
 }
 
-/// The settings of one client port.
-pub(crate) struct Listen {
-    /// `None`: closed, until a reconfiguration opens it.
-    address: Option<ListenAddress>,
-    settings: ListenSettings,
-    security: Security,
-}
+/// A configured address, and the address to bind.
+type Resolved = (ListenAddress, SocketAddr);
 
-pub(crate) fn listen_settings(
-    config: &Config,
-    tls: &TlsContexts,
-) -> Result<Vec<Listen>, ServerError> {
-    let unified = config.client_tls.as_ref().is_some_and(|tls| tls.unified);
-    let tls = tls.clients.clone();
-    let plain = tls.clone().filter(|_| unified);
-    let plain = (
-        &config.client_address,
-        plain.map_or(Security::Plain, Security::Either),
-    );
-    let secure = tls.map(|tls| (&config.secure_client_address, Security::Tls(tls)));
-    if secure.is_none() && config.secure_client_address.is_some() {
-        return Err(ServerError::Config(
-            "a secure port without certificates".to_owned(),
-        ));
+/// The addresses without and with TLS. A port that has none is closed until a reconfiguration opens it.
+pub(crate) fn client_addresses(config: &Config) -> Result<[Option<Resolved>; 2], ServerError> {
+    if config.client_tls.is_none() && config.secure_client_address.is_some() {
+        let why = "a secure port without certificates";
+        return Err(ServerError::Config(why.to_owned()));
     }
-    let mut listen = Vec::new();
-    for (address, security) in [plain].into_iter().chain(secure) {
-        let resolved = address.as_ref().map(resolve).transpose()?;
-        let settings = ListenSettings {
-            address: resolved.unwrap_or(([0; 4], 0).into()),
-            backlog: config.listen_backlog.unwrap_or(BACKLOG),
-            per_ip_max: config.connections_per_ip_max as usize,
-            total_max: config.connections_max as usize,
-            keepalive: config.client_tcp_keepalive,
-        };
-        listen.push(Listen {
-            address: address.clone(),
-            settings,
-            security,
-        });
-    }
-    Ok(listen)
+    let resolved = |name: &ListenAddress| resolve(name).map(|address| (name.clone(), address));
+    let plain = config.client_address.as_ref().map(resolved);
+    let secure = config.secure_client_address.as_ref().map(resolved);
+    Ok([plain.transpose()?, secure.transpose()?])
 }

@@ -199,7 +199,8 @@ fn peer_auth(
         hosts: Arc::new(MemberHosts::new(members.canonicalizes_hosts)),
     };
     if auth.uses_digest_md5() && config.fips == Some(true) {
-        let why = "members authenticate by DIGEST-MD5, which fips-mode=true refuses; set fips-mode=false, or use Kerberos";
+        let why = "members authenticate by DIGEST-MD5, which fips-mode=true refuses; set fips-mode=false, or use \
+                   Kerberos";
         return Err(unusable(path.display(), why));
     }
     Ok(Arc::new(auth))

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use base::hooks;
 use base::process::thread;
@@ -15,11 +14,11 @@ use quorum::QuorumPeer;
 use storage::fatal;
 
 use crate::alarms::AlarmMonitor;
+use crate::client_log;
 use crate::client_port::loops::Loops;
 use crate::data::Writers;
-use crate::data_dir::DataDirMonitor;
+use crate::housekeeping::{Housekeeper, write_files};
 use crate::tls::TlsContexts;
-use crate::{client_log, housekeeping};
 
 pub(crate) struct Threads {
     pipeline: Arc<Pipeline>,
@@ -45,35 +44,18 @@ impl Threads {
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
         let (sync, checkpoint) = start_writers(config, pipeline, writers)?;
-        let tick = Duration::from_millis(config.tick_ms.into());
-        let data_dir = DataDirMonitor::new(tick * config.ensemble.sync_limit_ticks);
-        let writing_since = data_dir.writing_since.clone();
+        let housekeeper = Housekeeper::new(config, alarms);
+        let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {
             let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
-            let handshake_timeout = Duration::from_millis(config.sessionless_timeout_ms.into());
-            thread("clock", move || {
-                housekeeping::run(
-                    &pipeline,
-                    member.as_ref(),
-                    &stop,
-                    handshake_timeout,
-                    alarms,
-                    data_dir,
-                )
-            })?
+            let run = move || housekeeper.run(&pipeline, member.as_ref(), &stop);
+            thread("clock", run)?
         };
         let files = {
             let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
             let client_log = client_log::Writer::new(&config.data_dir);
-            thread("files", move || {
-                housekeeping::write_files(
-                    &pipeline,
-                    member.as_ref(),
-                    &stop,
-                    client_log,
-                    &writing_since,
-                )
-            })?
+            let run = move || write_files(&pipeline, member.as_ref(), &stop, client_log, &since);
+            thread("files", run)?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
         let mut periodic = vec![housekeeping, files];
@@ -120,15 +102,10 @@ fn start_writers(
     pipeline: &Arc<Pipeline>,
     writers: Writers,
 ) -> io::Result<(JoinHandle<()>, JoinHandle<()>)> {
-    let Writers {
-        log,
-        state,
-        checkpoints,
-    } = writers;
-    let log_handle = log.handle();
+    let log_handle = writers.log.handle();
     let sync = {
         let pipeline = pipeline.clone();
-        thread("disk", move || match pipeline.sync.run(log) {
+        thread("disk", move || match pipeline.sync.run(writers.log) {
             Ok(log) => drop(log),
             Err(e) => fatal(&e),
         })?
@@ -140,8 +117,8 @@ fn start_writers(
             ms_min: config.log_retention_ms,
         };
         thread("checkpoint", move || {
-            let checkpointer = pipeline.checkpointer(&state, &log_handle);
-            if let Err(e) = checkpointer.run(&checkpoints, retained) {
+            let checkpointer = pipeline.checkpointer(&writers.state, &log_handle);
+            if let Err(e) = checkpointer.run(&writers.checkpoints, retained) {
                 fatal(&e);
             }
         })?

@@ -2,28 +2,23 @@
 //! or on SIGHUP.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use config::{ClientTls, Config, QuorumTls};
+use config::{Config, QuorumTls};
 use net::fair_semaphore::FairSemaphore;
-use net::peer_stream::{HandshakeFuture, Handshaker, PeerSecurity, PeerStream};
+use net::peer_stream::PeerSecurity;
 use net::slots::ConnectionSlots;
-use rustls::pki_types::ServerName;
-use security::tls::context::{Context, Current};
-use tokio::net::TcpStream;
+use security::tls::context::Context;
 
 use crate::client_port::transport::{CHECKS_MAX, ClientSecurity};
 use crate::error::ServerError;
 
 /// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Concurrent checks of other servers' certificates. The same number of sources get one spare permit each.
-const PEER_CHECKS_MAX: usize = 32;
 
 /// The TLS settings of all ports.
 pub struct TlsContexts {
@@ -80,64 +75,36 @@ impl TlsContexts {
         };
         let clients = match &config.client_tls {
             None => None,
-            Some(ClientTls {
-                tls,
-                handshakes_max,
-                early_drop,
-                is_spare,
-                ..
-            }) => match context("clients", tls) {
-                Err(e) if *is_spare => {
+            Some(own) => match context("clients", &own.tls) {
+                Err(e) if own.is_spare => {
                     tracing::warn!("a reconfiguration cannot open a secure port here: {e}");
                     None
                 }
                 context => Some(Arc::new(ClientSecurity {
                     context: context?,
-                    handshakes: handshakes_max.map(|max| ConnectionSlots::new(max as usize)),
+                    handshakes: own.handshakes_max.map(|n| ConnectionSlots::new(n as usize)),
                     checks: FairSemaphore::new(CHECKS_MAX, CHECKS_MAX),
-                    early_drop: *early_drop,
+                    early_drop: own.early_drop,
                 })),
             },
         };
         let peers = match &config.quorum_tls {
             None => PeerSecurity::default(),
-            Some(QuorumTls {
-                tls,
-                dials,
-                unified,
-            }) => {
-                tracing::info!(
-                    "{}",
-                    match dials {
-                        true => "Using TLS encrypted quorum communication",
-                        false => "Using insecure (non-TLS) quorum communication",
-                    }
-                );
-                tracing::info!(
-                    "Port unification {}",
-                    if *unified { "enabled" } else { "disabled" }
-                );
-                PeerSecurity::new(Arc::new(Peers {
-                    context: context("other servers", tls)?,
-                    checks: FairSemaphore::new(PEER_CHECKS_MAX, PEER_CHECKS_MAX),
-                    dials: *dials,
-                    unified: *unified,
-                }))
+            Some(own) => {
+                log_quorum_mode(own);
+                PeerSecurity::new(context("other servers", &own.tls)?, own.dials, own.unified)
             }
         };
-        // As in Java, the server then runs without the AdminServer.
-        let missed = |e: &ServerError| tracing::warn!("Problem starting AdminServer: {e}");
-        let admin = config.admin.tls.as_ref();
-        let admin = admin.and_then(|tls| context("the AdminServer", tls).inspect_err(missed).ok());
-        let missed = |e: &ServerError| {
-            tracing::warn!("AdminServer users cannot authenticate by certificate: {e}")
+        let mut optional = |what, tls: Option<&config::Tls>, consequence: &str| {
+            let warn = |e| tracing::warn!("{consequence}: {e}");
+            context(what, tls?).map_err(warn).ok()
         };
+        // As in Java, the server then runs without the AdminServer.
+        let consequence = "Problem starting AdminServer";
+        let admin = optional("the AdminServer", config.admin.tls.as_ref(), consequence);
         let users = config.admin.users.as_ref().filter(|_| admin.is_some());
-        let admin_users = users.and_then(|tls| {
-            context("users of the AdminServer", tls)
-                .inspect_err(missed)
-                .ok()
-        });
+        let consequence = "AdminServer users cannot authenticate by certificate";
+        let admin_users = optional("users of the AdminServer", users, consequence);
         let metrics = config.metrics.tls.as_ref();
         let metrics = metrics.map(|tls| context("metrics", tls)).transpose()?;
         Ok(TlsContexts {
@@ -178,118 +145,21 @@ impl TlsContexts {
     }
 }
 
-/// TLS for connections between servers.
-struct Peers {
-    context: Arc<Context>,
-    checks: FairSemaphore,
-    dials: bool,
-    unified: bool,
+fn log_quorum_mode(tls: &QuorumTls) {
+    if tls.dials {
+        tracing::info!("Using TLS encrypted quorum communication");
+    } else {
+        tracing::info!("Using insecure (non-TLS) quorum communication");
+    }
+    let unification = if tls.unified { "enabled" } else { "disabled" };
+    tracing::info!("Port unification {unification}");
 }
-
-impl Handshaker for Peers {
-    fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> HandshakeFuture<'a> {
-        Box::pin(async move {
-            if !self.dials {
-                return Ok(PeerStream::plain(tcp));
-            }
-            let remote = tcp.peer_addr()?;
-            let current = self.context.current();
-            let client = current.client.clone();
-            let client = client.ok_or_else(|| io::Error::other("there is no trust store"))?;
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            let name = ServerName::try_from(host.to_owned())
-                .unwrap_or_else(|_| ServerName::IpAddress(remote.ip().into()));
-            let stream = PeerStream::connect(tcp, client, name).await?;
-            self.check(&stream, remote.ip(), Some(host), current)
-                .await?;
-            tracing::info!(
-                "SSL handshake complete with {remote} - {}",
-                stream.negotiated()
-            );
-            Ok(stream)
-        })
-    }
-
-    fn accepted(&self, tcp: TcpStream) -> HandshakeFuture<'_> {
-        Box::pin(async move {
-            let remote = tcp.peer_addr()?;
-            if !self.speaks_tls(&tcp, remote).await? {
-                if self.unified {
-                    tracing::info!("Accepted plaintext connection from {remote}");
-                    return Ok(PeerStream::plain(tcp));
-                }
-                return Err(io::Error::other("Blocked insecure connection attempt"));
-            }
-            let current = self.context.current();
-            let stream = PeerStream::accept(tcp, current.server.clone()).await?;
-            let address = remote.ip().to_canonical();
-            self.check(&stream, address, None, current).await?;
-            tracing::info!(
-                "Accepted TLS connection from {remote} - {}",
-                stream.negotiated()
-            );
-            Ok(stream)
-        })
-    }
-}
-
-/// The TLS record types, and the major version byte.
-const RECORDS: std::ops::RangeInclusive<u8> = 20..=24;
-const TLS_MAJOR: u8 = 3;
-
-impl Peers {
-    /// Peeks at the first bytes to detect TLS. A peer that sends nothing until the timeout is assumed to speak
-    /// plaintext.
-    async fn speaks_tls(&self, tcp: &TcpStream, remote: SocketAddr) -> io::Result<bool> {
-        let limit = Duration::from_millis(self.context.settings().detection_ms.into());
-        let look = async {
-            let mut first = [0; 2];
-            loop {
-                match tcp.peek(&mut first).await? {
-                    // With one byte buffered the socket stays readable, so poll for the second byte.
-                    1 if RECORDS.contains(&first[0]) => tokio::time::sleep(PEEK_AGAIN).await,
-                    0 | 1 => return Ok(false),
-                    _ => return Ok(RECORDS.contains(&first[0]) && first[1] == TLS_MAJOR),
-                }
-            }
-        };
-        match tokio::time::timeout(limit, look).await {
-            Ok(found) => found,
-            Err(_) => {
-                tracing::warn!(
-                    "Socket mode detection of {remote} timed out after {} ms, assuming PLAINTEXT",
-                    limit.as_millis()
-                );
-                Ok(false)
-            }
-        }
-    }
-
-    async fn check(
-        &self,
-        stream: &PeerStream,
-        address: IpAddr,
-        host: Option<&str>,
-        current: Arc<Current>,
-    ) -> io::Result<()> {
-        if !self.context.checks_peers() {
-            return Ok(());
-        }
-        let (context, host) = (self.context.clone(), host.map(str::to_owned));
-        let chain = stream.peer_certificates().unwrap_or_default();
-        let check = move || context.check_peer(&chain, address, host.as_deref(), &current);
-        let checked = self.checks.run(address, check).await?;
-        checked.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))
-    }
-}
-
-/// Poll interval for a connection that has sent only one byte.
-const PEEK_AGAIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::io::{Read, Write};
+    use std::net::SocketAddr;
 
     use config::{SourceFile, Sources, SystemProperties};
     use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};

@@ -10,7 +10,7 @@ use bytes::{Buf, BytesMut};
 use proto::election::QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{ElectionNet, ElectionNetConfig, Shared, address, dial};
+use super::{ElectionNet, ElectionNetConfig, Shared, dial};
 use crate::peer_stream::PeerStream;
 use crate::reach::Tries;
 
@@ -45,9 +45,8 @@ impl ElectionNet {
 impl ElectionNetConfig {
     /// Like [`ElectionNet::ask`], for a process that has no election port.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
-        self.authorize(&self.committed, self.last_seen.as_ref());
-        let addresses = address::of(&self.committed, self.last_seen.as_ref(), member);
-        ask_at(self, &addresses).await
+        let mut addresses = self.adopt(&self.committed, self.last_seen.as_ref());
+        ask_at(self, addresses.entry(member).or_default()).await
     }
 }
 

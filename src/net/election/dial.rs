@@ -10,7 +10,7 @@ use base::ids::ServerId;
 use base::logging::RepeatFilter;
 use bytes::BytesMut;
 use proto::election::{Greeting, GreetingVersion};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -19,6 +19,7 @@ use crate::fair_semaphore::FairSemaphore;
 use crate::peer_auth::PeerAuth;
 use crate::peer_stream::PeerStream;
 use crate::reach::{Address, Connecting, Tries};
+use crate::within;
 
 /// Delay between attempts to reach a member.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -164,17 +165,8 @@ async fn greet(
     stream: TcpStream,
 ) -> io::Result<PeerStream> {
     let mut stream = secured(&shared.config, address, stream).await?;
-    let greeting = Greeting {
-        server_id: shared.config.id.0,
-        addresses: shared.configs.lock().own_addresses.clone(),
-        version: if shared.config.multiple_addresses {
-            GreetingVersion::V2
-        } else {
-            GreetingVersion::V1
-        },
-    };
     let mut bytes = BytesMut::new();
-    greeting.encode(&mut bytes);
+    greeting(shared).encode(&mut bytes);
     // A single write, because Java reads the greeting with one call.
     within(shared.config.handshake_timeout, stream.write_all(&bytes)).await?;
     // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been
@@ -187,6 +179,21 @@ async fn greet(
         within(limit, prove(auth, &mut stream, address)).await?;
     }
     Ok(stream)
+}
+
+pub(super) fn greeting(shared: &Shared) -> Greeting {
+    let own = &shared.configs.lock().listens;
+    let (version, count) = if shared.config.multiple_addresses {
+        (GreetingVersion::V2, own.len())
+    } else {
+        (GreetingVersion::V1, 1)
+    };
+    Greeting {
+        server_id: shared.config.id.0,
+        // Host names are not resolved: the result could be wrong for other servers, or become stale.
+        addresses: own.iter().take(count).map(|at| at.election()).collect(),
+        version,
+    }
 }
 
 pub(super) async fn prove(
@@ -214,13 +221,6 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    match tokio::time::timeout(time, work).await {
-        Ok(done) => done,
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
-    }
-}
-
 pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -228,8 +228,5 @@ pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::R
     // By default TCP would retransmit for 15 minutes with growing backoff, and be slow to notice that the network is
     // back.
     socket.set_tcp_user_timeout(Some(config.handshake_timeout))?;
-    if config.tcp_keepalive {
-        socket.set_tcp_keepalive(&TcpKeepalive::new())?;
-    }
-    Ok(())
+    socket.set_keepalive(config.tcp_keepalive)
 }

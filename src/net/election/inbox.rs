@@ -30,13 +30,9 @@ pub(super) struct SharedInbox {
 }
 
 /// The receiving end of the inbox. There is a single consumer.
+#[derive(Default)]
 pub struct ElectionInbox {
-    ring: Arc<SharedInbox>,
-}
-
-pub(super) fn new() -> (Arc<SharedInbox>, ElectionInbox) {
-    let ring = Arc::<SharedInbox>::default();
-    (ring.clone(), ElectionInbox { ring })
+    pub(super) shared: Arc<SharedInbox>,
 }
 
 impl SharedInbox {
@@ -69,13 +65,13 @@ impl ElectionInbox {
             if let Some(first) = self.next_of_members() {
                 return first;
             }
-            if self.ring.arrived.lock().unlisted.is_empty() {
-                self.ring.wake.notified().await;
+            if self.shared.arrived.lock().unlisted.is_empty() {
+                self.shared.wake.notified().await;
                 continue;
             }
             tokio::time::sleep(UNLISTED_DELAY).await;
             let member = self.next_of_members();
-            let stranger = || self.ring.arrived.lock().unlisted.pop_front();
+            let stranger = || self.shared.arrived.lock().unlisted.pop_front();
             if let Some(first) = member.or_else(stranger) {
                 return first;
             }
@@ -83,7 +79,7 @@ impl ElectionInbox {
     }
 
     fn next_of_members(&self) -> Option<(ServerId, Notification)> {
-        self.ring.arrived.lock().members.pop_front()
+        self.shared.arrived.lock().members.pop_front()
     }
 }
 
@@ -108,7 +104,8 @@ mod tests {
 
     #[tokio::test]
     async fn members_have_priority_over_unlisted_servers() {
-        let (ring, mut inbox) = new();
+        let mut inbox = ElectionInbox::default();
+        let ring = inbox.shared.clone();
         ring.put(ServerId(1), said(1), true);
         ring.put(ServerId(2), said(1), true);
         for round in 0..1000 {

@@ -16,14 +16,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peers::Tie;
-use super::{ElectionNetConfig, ElectionNetError, Shared, address, ask, dial};
+use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial};
 use crate::peer_stream::is_probe;
 use crate::{listener, names};
 
 /// Delay between bind attempts: the port of a server that has just exited may stay in use for a while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// Delay after a failed accept, when descriptors or memory are exhausted.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 pub(super) async fn bind_all(
     own: &[PeerAddress],
@@ -74,8 +72,6 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
 pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
     shared.runtime.clone().spawn(async move {
         shared.accept_on(Vec::new());
-        let advertised = address::advertised(&own, shared.config.multiple_addresses);
-        shared.configs.lock().own_addresses = advertised;
         let for_ever = ElectionNetConfig {
             bind_attempts_max: 0,
             ..shared.config.clone()
@@ -94,37 +90,22 @@ pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
 pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<Notify>) {
     let mut trouble = RepeatFilter::default();
     loop {
-        let accepted = tokio::select! {
-            accepted = crate::descriptors::accept(&listener) => accepted,
+        let (stream, remote) = tokio::select! {
+            accepted = listener::accept(&listener, "election", &mut trouble) => accepted,
             () = stop.notified() => return,
-        };
-        let (stream, remote) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                if trouble.should_log(&error.to_string(), Instant::now()) {
-                    tracing::warn!("cannot accept on the election port: {error}");
-                }
-                tokio::time::sleep(ACCEPT_RETRY).await;
-                continue;
-            }
         };
         let Some(slot) = shared.handshakes.enter(remote.ip()) else {
             continue;
         };
         let shared = shared.clone();
         shared.runtime.clone().spawn(async move {
-            let limit = shared.config.handshake_timeout;
-            match slot
-                .wait(limit, read_greeting(&shared, stream, remote))
-                .await
-            {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::TimedOut => tracing::warn!(
-                    "closing the election connection of {remote}: timed out waiting for the handshake"
-                ),
-                Err(error) => {
-                    tracing::warn!("closing the election connection of {remote}: {error}")
-                }
+            let greeting = read_greeting(&shared, stream, remote);
+            if let Err(error) = slot.wait(shared.config.handshake_timeout, greeting).await {
+                let why = match error.kind() {
+                    io::ErrorKind::TimedOut => "timed out waiting for the handshake".to_owned(),
+                    _ => error.to_string(),
+                };
+                tracing::warn!("closing the election connection of {remote}: {why}");
             }
         });
     }
@@ -148,14 +129,11 @@ async fn read_greeting(
         if bytes.starts_with(&QUESTION) {
             return ask::answer(shared, stream, bytes, remote).await;
         }
-        if let Some(greeting) = Greeting::decode(&mut bytes).map_err(invalid)? {
+        if let Some(greeting) = Greeting::decode(&mut bytes).map_err(io::Error::other)? {
             break greeting;
         }
         if stream.read_buf(&mut bytes).await? == 0 {
-            return Err(io::Error::new(
-                io::ErrorKind::UnexpectedEof,
-                "end of stream in the initial message",
-            ));
+            return Err(io::Error::other("end of stream in the initial message"));
         }
     };
     tracing::debug!("{remote} identifies as server {}", greeting.server_id);
@@ -180,8 +158,4 @@ async fn read_greeting(
         }
     }
     Ok(())
-}
-
-fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }

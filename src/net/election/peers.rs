@@ -36,6 +36,14 @@ struct Slot {
     trouble: RepeatFilter,
 }
 
+impl Slot {
+    fn close(&mut self) {
+        if let Some(worker) = self.worker.take() {
+            worker.stop.notify_one();
+        }
+    }
+}
+
 /// Handle to an established connection.
 #[derive(Clone)]
 pub(super) struct Worker {
@@ -97,9 +105,7 @@ impl Peers {
     pub(super) fn disconnect(&mut self, peer: ServerId) {
         if let Some(slot) = self.slots.get_mut(&peer) {
             slot.last = None;
-            if let Some(worker) = slot.worker.take() {
-                worker.stop.notify_one();
-            }
+            slot.close();
         }
     }
 
@@ -155,13 +161,7 @@ impl Peers {
         if peer > self.id {
             return Tie::Keep(peer);
         }
-        if let Some(worker) = self
-            .slots
-            .get_mut(&peer)
-            .and_then(|slot| slot.worker.take())
-        {
-            worker.stop.notify_one();
-        }
+        self.slots.entry(peer).and_modify(Slot::close);
         Tie::DialBack
     }
 
@@ -177,17 +177,14 @@ impl Peers {
         if slot.waiting.is_none() {
             slot.waiting = slot.last.clone();
         }
-        if let Some(older) = slot.worker.replace(worker.clone()) {
-            older.stop.notify_one();
-        }
+        slot.close();
+        slot.worker = Some(worker.clone());
         worker.wake.notify_one();
         Some(worker)
     }
 
     pub(super) fn end_connection(&mut self, peer: ServerId, worker: &Worker) {
-        if self.is_current(peer, worker)
-            && let Some(slot) = self.slots.get_mut(&peer)
-        {
+        if let Some(slot) = self.slot_of(peer, worker) {
             slot.worker = None;
         }
         self.forget_if_unused(peer);
@@ -195,10 +192,7 @@ impl Peers {
 
     /// The next message for this connection.
     pub(super) fn next_frame(&mut self, peer: ServerId, worker: &Worker) -> Option<Bytes> {
-        if !self.is_current(peer, worker) {
-            return None;
-        }
-        let slot = self.slots.get_mut(&peer)?;
+        let slot = self.slot_of(peer, worker)?;
         let frame = slot.waiting.take()?;
         slot.last = Some(frame.clone());
         Some(frame)
@@ -210,10 +204,10 @@ impl Peers {
         }
     }
 
-    fn is_current(&self, peer: ServerId, worker: &Worker) -> bool {
-        let slot = self.slots.get(&peer);
-        let current = slot.and_then(|slot| slot.worker.as_ref());
-        current.is_some_and(|current| current.number == worker.number)
+    /// `None` if the connection has been closed or replaced.
+    fn slot_of(&mut self, peer: ServerId, worker: &Worker) -> Option<&mut Slot> {
+        let slot = self.slots.get_mut(&peer)?;
+        (slot.worker.as_ref()?.number == worker.number).then_some(slot)
     }
 
     /// Returns `None` if the limit on unlisted servers is reached and none can be evicted, because all are being

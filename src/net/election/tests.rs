@@ -194,7 +194,7 @@ async fn a_greeting_has_the_name_from_the_configuration() {
     let committed = format!("server.1=localhost:9:{own}").parse().unwrap();
     let (net, _inbox) = start(1, &committed).await;
     assert_eq!(
-        net.shared.configs.lock().own_addresses,
+        dial::greeting(&net.shared).addresses,
         [format!("localhost:{own}")]
     );
 }
@@ -297,7 +297,7 @@ async fn new_address_is_bound_and_advertised() {
     net.send(ServerId(2), &notification(2));
     assert_eq!(other_inbox.recv().await, (ServerId(1), notification(2)));
     assert_eq!(
-        net.shared.configs.lock().own_addresses,
+        dial::greeting(&net.shared).addresses,
         [format!("127.0.0.1:{moved}")]
     );
     assert!(

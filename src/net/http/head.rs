@@ -72,12 +72,13 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Head, usize)>, Refused> {
     };
     let target = origin_form(method, target)?;
     let headers: Vec<_> = request.headers.iter().map(header).collect();
-    let framing = framing(&headers, minor)?;
     let values = |name: &str| {
         let all = headers.iter().filter(move |(other, _)| other == name);
         all.map(|(_, value)| value.to_ascii_lowercase())
             .collect::<Vec<_>>()
     };
+    let (encodings, lengths) = (values("transfer-encoding"), values("content-length"));
+    let framing = framing(&encodings, &lengths, minor)?;
     if minor >= 1 && values("host").len() != 1 {
         return Err(BAD_REQUEST);
     }
@@ -125,13 +126,8 @@ fn header(field: &httparse::Header<'_>) -> (String, String) {
 }
 
 /// Rejects any ambiguous framing.
-fn framing(headers: &[(String, String)], minor: u8) -> Result<Framing, Refused> {
-    let values = |name: &str| {
-        let all = headers.iter().filter(move |(other, _)| other == name);
-        all.map(|(_, value)| value.as_str()).collect::<Vec<_>>()
-    };
-    let (encodings, lengths) = (values("transfer-encoding"), values("content-length"));
-    match (&encodings[..], &lengths[..]) {
+fn framing(encodings: &[String], lengths: &[String], minor: u8) -> Result<Framing, Refused> {
+    match (encodings, lengths) {
         // An HTTP/1.0 proxy forwards transfer encodings that it does not understand.
         ([_, ..], _) if minor == 0 => Err(BAD_REQUEST),
         ([], []) => Ok(Framing::Length(0)),

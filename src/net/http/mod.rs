@@ -18,12 +18,14 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::CertificateDer;
 use security::tls::context::Context;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::fair_semaphore::{FairSemaphore, Permit};
+use crate::handshakes::check_peer;
+use crate::listener::{self, ACCEPT_RETRY, BACKLOG};
 use crate::peer_stream::PeerStream;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
 
@@ -43,8 +45,6 @@ const UNREAD_BYTES_MAX: u64 = 64 << 10;
 const TRAILER_BYTES_MAX: usize = 8 << 10;
 /// Timeout for the first byte and the TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// Delay after a failed accept, when descriptors or memory are exhausted.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// HSTS: a browser that has used TLS once keeps using it.
 const STRICT_TRANSPORT: &str = "max-age=86400; includeSubDomains";
 
@@ -159,16 +159,8 @@ impl HttpPort {
         idle: Duration,
         site: Arc<dyn Site>,
     ) -> io::Result<HttpPort> {
-        let settings = crate::listener::ListenSettings {
-            address,
-            backlog: crate::listener::BACKLOG,
-            per_ip_max: 0,
-            total_max: 0,
-            keepalive: false,
-        };
-        let raw = crate::listener::bind(&settings)?;
         Ok(HttpPort {
-            listener: TcpListener::from_std(raw.into())?,
+            listener: TcpListener::from_std(listener::bind(address, BACKLOG, false)?.into())?,
             transport,
             users: None,
             idle,
@@ -280,20 +272,10 @@ impl HttpPort {
         };
         let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
-        let refused = |why| {
+        let (checks, ip) = (&self.checks, remote.ip());
+        if let Err(why) = check_peer(checks, context, current, stream.tls(), ip, None).await {
             tracing::warn!(%remote, "a certificate is not accepted: {why}");
-            io::Error::new(io::ErrorKind::PermissionDenied, why)
-        };
-        if let Some(session) = stream.tls() {
-            let checked = current.check_resumed(session, UnixTime::now());
-            checked.map_err(refused)?;
-        }
-        let chain = stream.peer_certificates().unwrap_or_default();
-        if context.checks_peers() && !chain.is_empty() {
-            let context = context.clone();
-            let check = move || context.check_peer(&chain, remote.ip(), None, &current);
-            let checked = self.checks.run(remote.ip(), check).await?;
-            checked.map_err(refused)?;
+            return Err(crate::denied(why));
         }
         Ok(Some(stream))
     }
@@ -344,23 +326,17 @@ impl Connection {
             permit: port.permits.take(request.remote.ip()),
             permits: &port.permits,
         };
-        let response = match &*head.method {
+        let mut response = match &*head.method {
             "TRACE" => Response::of_status(403),
             _ if body.permit.is_none() && !port.site.is_quick(head) => Response::of_status(503),
             _ => port.site.answer(&request, &mut body).await,
         };
         body.permit = None;
-        Connection::finish(head, body, response).await
-    }
-
-    /// Discards the rest of the body and sends the response. Returns whether another request may follow.
-    async fn finish(head: &Head, mut body: Body<'_>, mut response: Response) -> io::Result<bool> {
         let keeps_alive = head.keeps_alive && body.skip().await;
         if head.method == "HEAD" && matches!(response.content, Content::File(..)) {
             response.content = Content::Bytes(Bytes::new());
         }
-        body.connection
-            .send(response, head.method != "HEAD", keeps_alive)
+        self.send(response, head.method != "HEAD", keeps_alive)
             .await?;
         Ok(keeps_alive)
     }
@@ -395,16 +371,9 @@ impl Connection {
             Content::Bytes(bytes) => bytes.len() as u64,
             Content::File(_, len, _) => *len,
         };
-        let mut head = format!(
-            "HTTP/1.1 {} {}\r\n",
-            response.status,
-            reason(response.status)
-        );
-        let mut put = |name: &str, value: &str| {
-            for part in [name, ": ", value, "\r\n"] {
-                head.push_str(part);
-            }
-        };
+        let status = response.status;
+        let mut head = format!("HTTP/1.1 {status} {}\r\n", reason(status));
+        let mut put = |name: &str, value: &str| head.extend([name, ": ", value, "\r\n"]);
         for (name, value) in &response.headers {
             put(name, value);
         }
@@ -458,17 +427,8 @@ impl Connection {
         if self.stream.shutdown().await.is_err() {
             return;
         }
-        let stream = &mut self.stream;
-        let drain = async {
-            let mut rest = [0; 1024];
-            let mut read = 0;
-            while read < UNREAD_BYTES_MAX
-                && let Ok(n @ 1..) = stream.read(&mut rest).await
-            {
-                read += n as u64;
-            }
-            Ok(())
-        };
+        let (mut rest, mut sink) = (self.stream.take(UNREAD_BYTES_MAX), tokio::io::sink());
+        let drain = tokio::io::copy(&mut rest, &mut sink);
         let _ = self.slot.wait(Duration::from_secs(1), drain).await;
     }
 }
@@ -515,17 +475,15 @@ enum BodyState {
     Bytes(u64),
     /// A chunk-size line.
     Chunk,
+    /// The rest of a chunk, and then a CRLF.
     ChunkBytes(u64),
-    /// The CRLF after a chunk.
-    ChunkEnd,
     /// Lines after the last chunk, up to an empty one. They may take this many more bytes.
     Trailer(usize),
-    Nothing,
 }
 
 impl Body<'_> {
     pub fn is_empty(&self) -> bool {
-        matches!(self.left, BodyState::Bytes(0) | BodyState::Nothing)
+        self.left == BodyState::Bytes(0)
     }
 
     /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit while waiting for them.
@@ -550,54 +508,36 @@ impl Body<'_> {
         let bad = |Refused(_)| io::Error::from(io::ErrorKind::InvalidData);
         loop {
             let input = &mut self.connection.input;
-            match self.left {
-                BodyState::Nothing | BodyState::Bytes(0) => return Ok(None),
+            // The next state, and the length of the line that leads there.
+            let next = match &mut self.left {
+                BodyState::Bytes(0) => return Ok(None),
                 BodyState::ChunkBytes(0) => {
-                    self.left = BodyState::ChunkEnd;
-                    continue;
+                    let end = head::crlf_line(input, 0).map_err(bad)?;
+                    end.map(|(_, len)| (BodyState::Chunk, len))
                 }
-                BodyState::Bytes(left) | BodyState::ChunkBytes(left) if !input.is_empty() => {
-                    let len = left.min(input.len() as u64);
-                    let piece = input.split_to(len as usize).freeze();
-                    self.left = match self.left {
-                        BodyState::Bytes(_) => BodyState::Bytes(left - len),
-                        _ => BodyState::ChunkBytes(left - len),
-                    };
-                    return Ok(Some(piece));
+                BodyState::Bytes(_) | BodyState::ChunkBytes(_) if input.is_empty() => None,
+                BodyState::Bytes(left) | BodyState::ChunkBytes(left) => {
+                    let len = u64::min(*left, input.len() as u64);
+                    *left -= len;
+                    return Ok(Some(input.split_to(len as usize).freeze()));
                 }
-                BodyState::Chunk => {
-                    if let Some((len, line)) = head::chunk_line(input).map_err(bad)? {
-                        input.advance(line);
-                        self.left = match len {
-                            0 => BodyState::Trailer(TRAILER_BYTES_MAX),
-                            len => BodyState::ChunkBytes(len),
-                        };
-                        continue;
-                    }
-                }
-                BodyState::ChunkEnd => match &input[..] {
-                    [b'\r', b'\n', ..] => {
-                        input.advance(2);
-                        self.left = BodyState::Chunk;
-                        continue;
-                    }
-                    [] | [b'\r'] => {}
-                    _ => return Err(io::ErrorKind::InvalidData.into()),
+                BodyState::Chunk => match head::chunk_line(input).map_err(bad)? {
+                    Some((0, len)) => Some((BodyState::Trailer(TRAILER_BYTES_MAX), len)),
+                    line => line.map(|(chunk, len)| (BodyState::ChunkBytes(chunk), len)),
                 },
-                BodyState::Trailer(left) => {
-                    if let Some((line, len)) = head::crlf_line(input, left).map_err(bad)? {
-                        self.left = if line.is_empty() {
-                            BodyState::Nothing
-                        } else {
-                            BodyState::Trailer(left.saturating_sub(len))
-                        };
-                        input.advance(len);
-                        continue;
+                BodyState::Trailer(left) => match head::crlf_line(input, *left).map_err(bad)? {
+                    Some(([], len)) => Some((BodyState::Bytes(0), len)),
+                    line => {
+                        line.map(|(_, len)| (BodyState::Trailer(left.saturating_sub(len)), len))
                     }
-                }
-                BodyState::Bytes(_) | BodyState::ChunkBytes(_) => {}
+                },
+            };
+            if let Some((state, len)) = next {
+                self.left = state;
+                input.advance(len);
+            } else {
+                self.connection.read_more().await?;
             }
-            self.connection.read_more().await?;
         }
     }
 
@@ -619,16 +559,6 @@ impl Body<'_> {
         if self.owes_continue && !self.is_empty() {
             return false;
         }
-        let mut skipped = 0;
-        loop {
-            match self.next().await {
-                Ok(None) => return true,
-                Ok(Some(piece)) => skipped += piece.len() as u64,
-                Err(_) => return false,
-            }
-            if skipped > UNREAD_BYTES_MAX {
-                return false;
-            }
-        }
+        matches!(self.whole(UNREAD_BYTES_MAX as usize).await, Ok(Some(_)))
     }
 }

@@ -17,9 +17,8 @@ use security::kerberos::principal::Principal;
 use security::kerberos::{Acceptor, Initiator};
 use security::sasl::gssapi::{Client, ClientStep, Refusal, Server, Step};
 use security::sasl::service_name::ServiceName;
-use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::{AuthError, receive, round_trip, send};
+use super::{AuthError, Stream, receive, round_trip, send};
 use crate::fair_semaphore::FairSemaphore;
 
 /// Blocking threads of one direction that all peers share. When those are busy, this many peers get one more each.
@@ -44,16 +43,13 @@ impl KerberosLearner {
         }
     }
 
-    pub(super) async fn initiate<S>(
+    pub(super) async fn initiate(
         self: &Arc<Self>,
-        stream: &mut S,
+        stream: &mut impl Stream,
         hosts: &Arc<MemberHosts>,
         dialled: &str,
         remote: IpAddr,
-    ) -> Result<(), AuthError>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Result<(), AuthError> {
         let (learner, hosts, dialled) = (self.clone(), hosts.clone(), dialled.to_owned());
         let begin = move || {
             let host = learner.server.host(|| hosts.principal_host(&dialled));
@@ -65,25 +61,16 @@ impl KerberosLearner {
             let challenge = match round_trip(stream, &token, QuorumAuthPacket::IN_PROGRESS).await {
                 // A member that was reinstalled has a new key, and would reject this ticket until it expires.
                 Err(rejected @ AuthError::Protocol(_)) => {
-                    let learner = self.clone();
-                    let discard = move || {
-                        learner
-                            .initiator
-                            .discard_ticket(learner.server.service(), &host)
-                    };
-                    self.threads
-                        .run(remote, discard)
-                        .await?
-                        .map_err(Refusal::from)?;
+                    let own = self.clone();
+                    let discard = move || own.initiator.discard_ticket(own.server.service(), &host);
+                    let discarded = self.threads.run(remote, discard).await?;
+                    discarded.map_err(Refusal::from)?;
                     return Err(rejected);
                 }
                 other => other?,
             };
-            match self
-                .threads
-                .run(remote, move || client.step(&challenge))
-                .await??
-            {
+            let step = move || client.step(&challenge);
+            match self.threads.run(remote, step).await?? {
                 ClientStep::Continue(next, response) => (client, token) = (next, response),
                 ClientStep::Last(response) => break response,
             }
@@ -107,16 +94,13 @@ impl KerberosServer {
     }
 
     /// Returns the principal of an authorized member. The caller sends the final status.
-    pub(super) async fn accept<S>(
+    pub(super) async fn accept(
         self: &Arc<Self>,
-        stream: &mut S,
+        stream: &mut impl Stream,
         read: &mut BytesMut,
         hosts: &Arc<MemberHosts>,
         remote: IpAddr,
-    ) -> Result<String, AuthError>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Result<String, AuthError> {
         let token = receive(stream, read).await?.token.unwrap_or_default();
         let own = self.clone();
         let begin = move || Server::begin(&own.acceptor, &token);
@@ -126,10 +110,8 @@ impl KerberosServer {
                 Step::Continue(server, challenge) => {
                     send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&challenge)).await?;
                     let token = receive(stream, read).await?.token.unwrap_or_default();
-                    step = self
-                        .threads
-                        .run(remote, move || server.step(&token))
-                        .await??;
+                    let next = move || server.step(&token);
+                    step = self.threads.run(remote, next).await??;
                 }
                 Step::Proved {
                     client,
@@ -143,11 +125,8 @@ impl KerberosServer {
                 "a member must not act as another principal",
             ));
         }
-        if self
-            .threads
-            .run(remote, move || hosts.authorizes(&client))
-            .await?
-        {
+        let is_member = move || hosts.authorizes(&client);
+        if self.threads.run(remote, is_member).await? {
             Ok(name)
         } else {
             Err(AuthError::NotMember(name))

@@ -45,19 +45,6 @@ impl Loops {
         Ok((Arc::new(Loops { loops, next, stop }), threads))
     }
 
-    /// Serves connections on the given runtime, without dedicated threads.
-    #[cfg(test)]
-    pub fn inside(runtime: &Handle) -> Arc<Loops> {
-        let outbox = Arc::<Outbox>::default();
-        runtime.spawn(flush_outbox(outbox.clone()));
-        runtime.spawn(advance_watermark(outbox.clone()));
-        Arc::new(Loops {
-            loops: vec![(runtime.clone(), outbox)],
-            next: AtomicUsize::new(0),
-            stop: watch::channel(()).0,
-        })
-    }
-
     /// Spawns a task on the first I/O thread.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.loops[0].0.spawn(task).abort_handle()
@@ -121,6 +108,20 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
+
+    impl Loops {
+        /// Serves connections on the given runtime, without dedicated threads.
+        pub fn inside(runtime: &Handle) -> Arc<Loops> {
+            let outbox = Arc::<Outbox>::default();
+            runtime.spawn(flush_outbox(outbox.clone()));
+            runtime.spawn(advance_watermark(outbox.clone()));
+            Arc::new(Loops {
+                loops: vec![(runtime.clone(), outbox)],
+                next: AtomicUsize::new(0),
+                stop: watch::channel(()).0,
+            })
+        }
+    }
 
     #[test]
     fn connections_are_assigned_round_robin_and_dropped_on_stop() {

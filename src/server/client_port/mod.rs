@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use base::logging::RepeatFilter;
+use config::Config;
 use net::FourLetterHandler;
-use net::listener::{self, ListenSettings};
+use net::listener::{self, BACKLOG};
 use pipeline::Pipeline;
 use proto::membership::{ListenAddress, ServerLine};
 use socket2::Socket;
@@ -32,9 +33,14 @@ use crate::client_port::transport::Security;
 const BIND_RETRY: Duration = Duration::from_millis(500);
 
 pub struct ClientPort {
-    settings: ListenSettings,
+    /// Length of the accept queue.
+    backlog: u32,
+    keepalive: bool,
+    /// `maxClientCnxns` and `maxCnxns`. 0 means no limit.
+    per_ip_max: usize,
+    total_max: usize,
     security: Security,
-    counts: Arc<Counts>,
+    counts: Counts,
     loops: Arc<Loops>,
     pipeline: Arc<Pipeline>,
     commands: Arc<dyn FourLetterHandler>,
@@ -52,17 +58,23 @@ struct State {
 }
 
 /// The addresses at which this server can be reached.
-#[derive(Default)]
 pub struct ClientPorts {
-    pub plain: Option<Arc<ClientPort>>,
+    pub plain: Arc<ClientPort>,
     /// `None` without certificates.
     pub secure: Option<Arc<ClientPort>>,
     pub dashboard: Option<String>,
 }
 
+impl ClientPorts {
+    /// The addresses without and with TLS. `None` while a port is closed.
+    fn addresses(&self) -> [Option<ListenAddress>; 2] {
+        [Some(&self.plain), self.secure.as_ref()].map(|port| port?.state.lock().address.clone())
+    }
+}
+
 impl quorum::Listeners for ClientPorts {
     fn numbers(&self) -> [Option<u16>; 2] {
-        [&self.plain, &self.secure].map(|port| port.as_ref()?.number())
+        self.addresses().map(|address| Some(address?.port))
     }
 
     /// A line without client ports changes nothing, as in ZooKeeper 3.9.
@@ -70,9 +82,7 @@ impl quorum::Listeners for ClientPorts {
         if !own.has_client_ports() {
             return;
         }
-        if let Some(port) = &self.plain {
-            port.follow(own.client.as_ref());
-        }
+        self.plain.follow(own.client.as_ref());
         match (&self.secure, &own.secure_client) {
             (Some(port), address) => port.follow(address.as_ref()),
             (None, Some(address)) => tracing::error!(
@@ -86,14 +96,11 @@ impl quorum::Listeners for ClientPorts {
 
 impl fmt::Display for ClientPorts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = |port: &Option<Arc<ClientPort>>| port.as_ref()?.state.lock().address.clone();
-        match (address(&self.plain), address(&self.secure)) {
-            (Some(plain), None) => write!(f, "clients on {plain}")?,
-            (None, Some(secure)) => write!(f, "clients with TLS on {secure}")?,
-            (Some(plain), Some(secure)) => {
-                write!(f, "clients on {plain}, with TLS on {secure}")?;
-            }
-            (None, None) => f.write_str("no port for clients")?,
+        match self.addresses() {
+            [Some(plain), None] => write!(f, "clients on {plain}")?,
+            [None, Some(secure)] => write!(f, "clients with TLS on {secure}")?,
+            [Some(plain), Some(secure)] => write!(f, "clients on {plain}, with TLS on {secure}")?,
+            [None, None] => f.write_str("no port for clients")?,
         }
         match &self.dashboard {
             Some(url) => write!(f, "; dashboard {url}"),
@@ -103,33 +110,34 @@ impl fmt::Display for ClientPorts {
 }
 
 impl ClientPort {
-    /// Starts listening if `address` is set. `settings` holds the resolved address.
-    pub fn open(
-        address: Option<ListenAddress>,
-        settings: ListenSettings,
+    /// A closed port.
+    pub fn new(
+        config: &Config,
         security: Security,
-        loops: Arc<Loops>,
-        pipeline: Arc<Pipeline>,
+        loops: &Arc<Loops>,
+        pipeline: &Arc<Pipeline>,
         commands: Arc<dyn FourLetterHandler>,
-    ) -> io::Result<Arc<ClientPort>> {
-        let port = Arc::new(ClientPort {
-            settings,
+    ) -> Arc<ClientPort> {
+        Arc::new(ClientPort {
+            backlog: config.listen_backlog.unwrap_or(BACKLOG),
+            keepalive: config.client_tcp_keepalive,
+            per_ip_max: config.connections_per_ip_max as usize,
+            total_max: config.connections_max as usize,
             security,
-            counts: Arc::default(),
-            loops,
-            pipeline,
+            counts: Counts::default(),
+            loops: loops.clone(),
+            pipeline: pipeline.clone(),
             commands,
             state: Mutex::default(),
-        });
-        if address.is_some() {
-            let listener = listener::bind(&port.settings)?;
-            log_binding(&listener, port.settings.address, &port.security);
-            let accept = port.clone().accept(listener, port.settings.address);
-            let mut state = port.state.lock();
-            state.address = address;
-            state.accepting = Some(port.loops.spawn(accept));
-        }
-        Ok(port)
+        })
+    }
+
+    pub fn open(self: &Arc<Self>, address: ListenAddress, resolved: SocketAddr) -> io::Result<()> {
+        let accept = self.clone().accept(self.bind(resolved)?, resolved);
+        let mut state = self.state.lock();
+        state.address = Some(address);
+        state.accepting = Some(self.loops.spawn(accept));
+        Ok(())
     }
 
     /// Moves to the address from the `server.N` line as soon as that address is free. Closes the port if the line no
@@ -158,24 +166,14 @@ impl ClientPort {
             clients.retain(|client| client.is_secure() == is_secure);
             return clients.iter().for_each(|client| client.kill());
         };
-        let port = self.clone();
-        state.accepting = Some(self.loops.spawn(async move {
-            let (listener, at) = port.bind(&address).await;
-            log_binding(&listener, at, &port.security);
-            port.accept(listener, at).await;
-        }));
+        state.accepting = Some(self.loops.spawn(self.clone().accept_when_free(address)));
     }
 
-    /// `None` while the port is closed.
-    pub fn number(&self) -> Option<u16> {
-        self.state.lock().address.as_ref().map(|at| at.port)
-    }
-
-    async fn bind(&self, address: &ListenAddress) -> (Socket, SocketAddr) {
+    async fn accept_when_free(self: Arc<Self>, address: ListenAddress) {
         let mut trouble = RepeatFilter::default();
         loop {
-            match self.try_bind(address).await {
-                Ok(bound) => return bound,
+            match self.resolve_and_bind(address.clone()).await {
+                Ok((listener, resolved)) => return self.accept(listener, resolved).await,
                 Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
                     tracing::error!("cannot listen for clients on {address}, retrying: {error}");
                 }
@@ -185,42 +183,19 @@ impl ClientPort {
         }
     }
 
-    async fn try_bind(&self, address: &ListenAddress) -> io::Result<(Socket, SocketAddr)> {
-        let address = address.clone();
+    async fn resolve_and_bind(&self, address: ListenAddress) -> io::Result<(Socket, SocketAddr)> {
         let resolve = move || net::resolve::resolve(&address).map_err(io::Error::other);
-        let address = tokio::task::spawn_blocking(resolve).await??;
-        let settings = ListenSettings {
-            address,
-            ..self.settings.clone()
-        };
-        Ok((listener::bind(&settings)?, address))
+        let resolved = tokio::task::spawn_blocking(resolve).await??;
+        Ok((self.bind(resolved)?, resolved))
     }
 
-    async fn accept(self: Arc<Self>, listener: Socket, address: SocketAddr) {
-        let settings = ListenSettings {
-            address,
-            ..self.settings.clone()
-        };
-        accept::run(
-            listener,
-            settings,
-            self.counts.clone(),
-            self.loops.clone(),
-            self.pipeline.clone(),
-            self.commands.clone(),
-            self.security.clone(),
-        )
-        .await;
-    }
-}
-
-fn log_binding(listener: &Socket, pending_command: SocketAddr, security: &Security) {
-    let local = listener.local_addr().ok();
-    let address = local
-        .and_then(|local| local.as_socket())
-        .unwrap_or(pending_command);
-    match security {
-        Security::Tls(_) => tracing::info!("binding to port {address} (TLS)"),
-        _ => tracing::info!("binding to port {address}"),
+    fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
+        let listener = listener::bind(address, self.backlog, self.keepalive)?;
+        let address = listener.local_addr()?.as_socket().unwrap_or(address);
+        match self.security {
+            Security::Tls(_) => tracing::info!("binding to port {address} (TLS)"),
+            _ => tracing::info!("binding to port {address}"),
+        }
+        Ok(listener)
     }
 }

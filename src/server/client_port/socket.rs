@@ -13,7 +13,6 @@ use std::time::Duration;
 use net::{descriptors, handshakes};
 use pipeline::connection::client::Sink;
 use rustls::ServerConfig;
-use rustls::pki_types::CertificateDer;
 use security::tls::session::{Handshake, Session};
 use socket2::Socket as Raw;
 use tokio::io::Interest;
@@ -55,12 +54,9 @@ impl Writable {
 }
 
 /// The half that any thread may send through.
-struct Output(Arc<Raw>);
-
-/// Like `Output`, with TLS.
-struct TlsOutput {
+struct Output {
     raw: Arc<Raw>,
-    tls: Arc<Session>,
+    tls: Option<Arc<Session>>,
 }
 
 /// Registers the socket with this thread's reactor.
@@ -80,30 +76,14 @@ impl Socket {
     }
 
     pub fn output(&self) -> Box<dyn Sink> {
-        let raw = self.fd.get_ref().clone();
-        match &self.tls {
-            None => Box::new(Output(raw)),
-            Some(tls) => Box::new(TlsOutput {
-                raw,
-                tls: tls.clone(),
-            }),
-        }
+        let (raw, tls) = (self.fd.get_ref().clone(), self.tls.clone());
+        Box::new(Output { raw, tls })
     }
 
     /// Whether the peer closed without sending anything, as port probes do.
     pub async fn is_probe(&self) -> bool {
-        loop {
-            let Ok(mut ready) = self.fd.readable().await else {
-                return true;
-            };
-            let first = &mut [MaybeUninit::uninit()];
-            match ready.get_inner().recv_with_flags(first, libc::MSG_PEEK) {
-                Ok(n) => return n == 0,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return true,
-            }
-        }
+        let peek = |raw: &Arc<Raw>| raw.peek(&mut [MaybeUninit::uninit()]);
+        !matches!(self.fd.async_io(Interest::READABLE, peek).await, Ok(1..))
     }
 
     /// Peeks at the first bytes to detect a TLS handshake.
@@ -112,23 +92,14 @@ impl Socket {
             let mut ready = self.fd.readable().await?;
             let is_closed = ready.ready().is_read_closed();
             let mut first = [MaybeUninit::new(0); 2];
-            let flags = libc::MSG_PEEK;
-            match ready.get_inner().recv_with_flags(&mut first, flags) {
-                Ok(n) => {
-                    // SAFETY: both bytes were initialized above.
-                    let first = first.map(|byte| unsafe { byte.assume_init() });
-                    match (n, first) {
-                        // If the peer has closed, the socket stays ready and no second byte will arrive.
-                        (1, [HANDSHAKE_RECORD, _]) if !is_closed => ready.clear_ready(),
-                        (0 | 1, _) => return Ok(false),
-                        (_, [kind, major]) => {
-                            return Ok(kind == HANDSHAKE_RECORD && major == TLS_MAJOR);
-                        }
-                    }
-                }
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
+            let Ok(peeked) = ready.try_io(|fd| fd.get_ref().peek(&mut first)) else {
+                continue;
+            };
+            // SAFETY: both bytes were initialized above.
+            match (peeked?, first.map(|byte| unsafe { byte.assume_init() })) {
+                // If the peer has closed, the socket stays ready and no second byte will arrive.
+                (1, [HANDSHAKE_RECORD, _]) if !is_closed => ready.clear_ready(),
+                (_, first) => return Ok(first == [HANDSHAKE_RECORD, TLS_MAJOR]),
             }
         }
     }
@@ -141,26 +112,23 @@ impl Socket {
         let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();
         let step = || {
             let (session, raw) = (session.clone(), raw.clone());
-            handshakes::OF_CLIENTS.step(remote, move || session.handshake(&mut &*raw))
+            handshakes::OF_CLIENTS.run(remote, move || session.handshake(&mut &*raw))
         };
-        let mut waits_for = step().await?;
+        let mut waits_for = step().await??;
         loop {
             match waits_for {
                 Handshake::Done => break,
                 Handshake::Readable => {
                     let mut ready = self.fd.readable().await?;
-                    waits_for = step().await?;
+                    waits_for = step().await??;
                     if waits_for == Handshake::Readable {
                         ready.clear_ready();
                     }
                 }
                 Handshake::Writable => {
                     let room = watch(descriptors::dup_for_client(&raw)?, Interest::WRITABLE)?;
-                    let mut ready = room.writable().await?;
-                    waits_for = step().await?;
-                    if waits_for == Handshake::Writable {
-                        ready.clear_ready();
-                    }
+                    room.writable().await?.retain_ready();
+                    waits_for = step().await??;
                 }
             }
         }
@@ -170,11 +138,6 @@ impl Socket {
 
     pub fn tls(&self) -> Option<&Session> {
         self.tls.as_deref()
-    }
-
-    /// The peer's certificates, if any.
-    pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
-        self.tls.as_ref()?.peer_certificates()
     }
 
     /// Returns 0 at EOF.
@@ -307,40 +270,6 @@ impl Write for Metered<'_> {
     }
 }
 
-/// Bytes in the kernel's send queue that the peer has not acknowledged yet.
-fn under_way(raw: &Raw) -> usize {
-    let mut bytes: libc::c_int = 0;
-    // SAFETY: the ioctl only writes the given integer.
-    match unsafe { libc::ioctl(raw.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } {
-        0 => bytes as usize,
-        _ => 0,
-    }
-}
-
-impl Sink for TlsOutput {
-    fn try_send(&self, bytes: &[u8], _: bool) -> io::Result<usize> {
-        self.tls.try_write(&mut &*self.raw, bytes)
-    }
-
-    fn try_send_vectored(&self, slices: &[IoSlice<'_>], _: bool) -> io::Result<usize> {
-        self.tls.try_write_vectored(&mut &*self.raw, slices)
-    }
-
-    fn end(&self) {
-        self.tls.end(&mut &*self.raw);
-        // Fails if the peer has already closed.
-        let _ = self.raw.shutdown(Shutdown::Write);
-    }
-
-    fn under_way(&self) -> usize {
-        under_way(&self.raw)
-    }
-
-    fn is_secure(&self) -> bool {
-        true
-    }
-}
-
 /// `MSG_MORE` puts the FIN into the same segment as the last bytes.
 fn send_flags(last: bool) -> libc::c_int {
     libc::MSG_NOSIGNAL | if last { libc::MSG_MORE } else { 0 }
@@ -348,20 +277,39 @@ fn send_flags(last: bool) -> libc::c_int {
 
 impl Sink for Output {
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
-        self.0.send_with_flags(bytes, send_flags(last))
+        match &self.tls {
+            None => self.raw.send_with_flags(bytes, send_flags(last)),
+            Some(tls) => tls.try_write(&mut &*self.raw, bytes),
+        }
     }
 
     fn try_send_vectored(&self, slices: &[IoSlice<'_>], last: bool) -> io::Result<usize> {
-        self.0.send_vectored_with_flags(slices, send_flags(last))
+        match &self.tls {
+            None => self.raw.send_vectored_with_flags(slices, send_flags(last)),
+            Some(tls) => tls.try_write_vectored(&mut &*self.raw, slices),
+        }
     }
 
     fn end(&self) {
+        if let Some(tls) = &self.tls {
+            tls.end(&mut &*self.raw);
+        }
         // Fails if the peer has already closed.
-        let _ = self.0.shutdown(Shutdown::Write);
+        let _ = self.raw.shutdown(Shutdown::Write);
     }
 
+    /// Bytes in the kernel's send queue that the peer has not acknowledged yet.
     fn under_way(&self) -> usize {
-        under_way(&self.0)
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the ioctl only writes the given integer.
+        match unsafe { libc::ioctl(self.raw.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } {
+            0 => bytes as usize,
+            _ => 0,
+        }
+    }
+
+    fn is_secure(&self) -> bool {
+        self.tls.is_some()
     }
 }
 

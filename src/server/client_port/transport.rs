@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use datatree::auth::Id;
 use net::fair_semaphore::FairSemaphore;
+use net::handshakes::check_peer;
 use net::slots::ConnectionSlots;
 use pipeline::Pipeline;
-use rustls::pki_types::UnixTime;
 use security::tls::context::Context;
 use security::tls::names;
 
@@ -60,12 +60,6 @@ enum Refused {
     Untrusted(String),
 }
 
-impl From<io::Error> for Refused {
-    fn from(e: io::Error) -> Refused {
-        Refused::Io(e)
-    }
-}
-
 impl Security {
     /// Returns the socket and the identities from the client's certificate, or `None` if the connection must be closed.
     pub async fn begin(
@@ -111,15 +105,12 @@ impl ClientSecurity {
         is_either: bool,
         pipeline: &Pipeline,
     ) -> Result<(Socket, Vec<Id>), Refused> {
-        let speaks_tls = async {
-            if !is_either {
-                return Ok(true);
-            }
+        let speaks_tls = !is_either || {
             let found = tokio::time::timeout(HANDSHAKE_LIMIT, socket.begins_with_tls()).await;
             // A client that sends nothing at all is not reported as a failure.
-            found.map_err(|_| Refused::Quietly)?.map_err(Refused::Io)
+            found.map_err(|_| Refused::Quietly)?.map_err(Refused::Io)?
         };
-        if !speaks_tls.await? {
+        if !speaks_tls {
             let counter = if remote.ip().is_loopback() {
                 &pipeline.stats.non_mtls_local
             } else {
@@ -149,29 +140,19 @@ impl ClientSecurity {
             None => securing.await,
             Some(slot) => slot.wait(HANDSHAKE_LIMIT, securing).await,
         };
-        let secured = secured.inspect_err(|e| {
-            if e.kind() == io::ErrorKind::ConnectionAborted {
-                metrics.tls_handshake_exceeded.add(1);
-            }
-        })?;
-        let socket = secured.ok_or(Refused::Quietly)?;
+        if matches!(&secured, Err(e) if e.kind() == io::ErrorKind::ConnectionAborted) {
+            metrics.tls_handshake_exceeded.add(1);
+        }
+        let socket = secured.map_err(Refused::Io)?.ok_or(Refused::Quietly)?;
         drop(under_way);
-        let Some(chain) = socket.peer_certificates().filter(|chain| !chain.is_empty()) else {
+        let (session, ip) = (socket.tls(), remote.ip());
+        let checked = check_peer(&self.checks, &self.context, current, session, ip, None);
+        checked.await.map_err(Refused::Untrusted)?;
+        let chain = session.and_then(|session| session.peer_certificates());
+        let Some(chain) = chain.filter(|chain| !chain.is_empty()) else {
             // The client was not asked for a certificate, or needs none.
             return Ok((socket, Vec::new()));
         };
-        if let Some(session) = socket.tls() {
-            let checked = current.check_resumed(session, UnixTime::now());
-            checked.map_err(Refused::Untrusted)?;
-        }
-        if self.context.checks_peers() {
-            let (context, shown) = (self.context.clone(), chain.clone());
-            let check = move || context.check_peer(&shown, remote.ip(), None, &current);
-            let checked = self.checks.run(remote.ip(), check).await;
-            checked
-                .map_err(|e| Refused::Untrusted(e.to_string()))?
-                .map_err(Refused::Untrusted)?;
-        }
         let subject = names::subject_of(&chain[0]).map_err(Refused::Untrusted)?;
         let ids = pipeline.rules().providers.x509_ids(&subject);
         for id in &ids {
