@@ -6,37 +6,12 @@
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
+use clap::{CommandFactory, Parser, Subcommand, ValueHint};
 use client::shell;
 use config::Positional;
 use tools::Tool;
 
 use crate::handbook::{PAGES, Page};
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
-    Run {
-        start: Start,
-        /// The `key=value` of every `-D`, in order; for [`config::SystemProperties::new`].
-        definitions: Vec<String>,
-    },
-    CheckConfig {
-        file: PathBuf,
-        definitions: Vec<String>,
-    },
-    Tool {
-        tool: Tool,
-        definitions: Vec<String>,
-    },
-    /// The interactive client, which parses its own arguments.
-    Shell(shell::arguments::Arguments),
-    /// The load generator, which parses its own arguments.
-    Bench(Vec<OsString>),
-    /// Prints a shell completion script.
-    Completions { shell: String },
-    /// Writes the man pages to a directory.
-    Manual { to: PathBuf },
-}
 
 /// The source of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +29,16 @@ pub struct Stop {
     pub exit_code: u8,
 }
 
+impl Stop {
+    fn help(text: String) -> Stop {
+        Stop { text, exit_code: 0 }
+    }
+
+    pub fn invalid(text: String) -> Stop {
+        Stop { text, exit_code: 2 }
+    }
+}
+
 /// The usage line of the Java server, which scripts may match.
 pub const USAGE: &str =
     "Usage: ZooKeeperServerMain configfile | port datadir [ticktime] [maxcnxns]";
@@ -62,6 +47,7 @@ pub const USAGE: &str =
 #[derive(Parser)]
 #[command(
     name = "ferrokeeper",
+    version = crate::VERSION,
     args_conflicts_with_subcommands = true,
     after_help = format!(
         "-Dkey=value, anywhere on the command line, sets a Java system property of \
@@ -72,16 +58,16 @@ pub const USAGE: &str =
         PAGES.iter().map(|page| page.name).collect::<Vec<_>>().join(", ")
     )
 )]
-struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
-    action: Option<Action>,
+    command: Option<Command>,
     /// [zoo.cfg], or <port> <dataDir> [tickTime] [maxClientCnxns]
     #[arg(value_name = "CONFIG", allow_negative_numbers = true, value_hint = ValueHint::FilePath)]
     server: Vec<String>,
 }
 
-#[derive(Subcommand)]
-enum Action {
+#[derive(Subcommand, Debug, PartialEq, Eq)]
+pub enum Command {
     /// Run the server. This is the default command
     Server {
         /// [zoo.cfg], or <port> <dataDir> [tickTime] [maxClientCnxns]
@@ -89,16 +75,20 @@ enum Action {
         server: Vec<String>,
     },
     /// A client with the commands of zkCli.sh: see `cli --help`
-    Cli,
+    Cli {
+        #[arg(skip)]
+        words: Vec<OsString>,
+    },
     /// Measure how fast a server is: see `bench --help`
-    Bench,
+    Bench {
+        #[arg(skip)]
+        words: Vec<OsString>,
+    },
     #[command(flatten)]
     Tool(Tool),
     /// Commands for configuration files
-    Config {
-        #[command(subcommand)]
-        action: ConfigAction,
-    },
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Print a script that completes these commands in a shell: `source <(ferrokeeper completions bash)`
     Completions {
         #[arg(value_parser = ["bash", "fish", "zsh"])]
@@ -109,8 +99,8 @@ enum Action {
     Manual { to: PathBuf },
 }
 
-#[derive(Subcommand)]
-enum ConfigAction {
+#[derive(Subcommand, Debug, PartialEq, Eq)]
+pub enum ConfigCommand {
     /// Check a configuration file: show what is wrong, and which settings have no effect
     Check {
         /// The configuration file
@@ -118,65 +108,33 @@ enum ConfigAction {
     },
 }
 
-impl Command {
-    /// `arguments` starts with the program name; `version` is what `--version` prints.
-    pub fn parse<I>(arguments: I, version: &'static str) -> Result<Command, Stop>
-    where
-        I: IntoIterator,
-        I::Item: Into<OsString>,
-    {
-        let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-        if arguments.get(1).is_some_and(|word| word == "cli") {
-            return shell_command(&arguments[2..]);
-        }
-        if arguments.get(1).is_some_and(|word| word == "bench") {
-            return Ok(Command::Bench(arguments[2..].to_vec()));
-        }
-        if let [_, help, page, section @ ..] = arguments.as_slice()
-            && help == "help"
-            && let Some(stop) = handbook_command(&page.to_string_lossy(), section)
-        {
-            return Err(stop);
-        }
-        let (rest, definitions) = take_definitions(arguments.into_iter());
-        let parsed = Arguments::command()
-            .version(version)
-            .try_get_matches_from(with_server_option(rest))
-            .and_then(|matches| Arguments::from_arg_matches(&matches))
-            .map_err(|error| Stop {
-                text: error.to_string().trim_end().to_owned(),
-                exit_code: if error.use_stderr() { 2 } else { 0 },
-            })?;
-        let server = match parsed.action {
-            Some(Action::Config {
-                action: ConfigAction::Check { file },
-            }) => {
-                return Ok(Command::CheckConfig { file, definitions });
+/// `words` starts with the program name. Also returns the `key=value` of every `-D`, in order.
+pub fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
+    let rest = words.get(2..).unwrap_or_default().to_vec();
+    match (words.get(1).and_then(|word| word.to_str()), &rest[..]) {
+        // These two parse their own arguments.
+        (Some("cli"), _) => return Ok((Command::Cli { words: rest }, Vec::new())),
+        (Some("bench"), _) => return Ok((Command::Bench { words: rest }, Vec::new())),
+        (Some("help"), [page, section @ ..]) => {
+            if let Some(stop) = handbook_command(&page.to_string_lossy(), section) {
+                return Err(stop);
             }
-            Some(Action::Tool(tool)) => return Ok(Command::Tool { tool, definitions }),
-            Some(Action::Completions { shell }) => return Ok(Command::Completions { shell }),
-            Some(Action::Manual { to }) => return Ok(Command::Manual { to }),
-            Some(Action::Cli) => return shell_command(&[]),
-            Some(Action::Bench) => return Ok(Command::Bench(Vec::new())),
-            Some(Action::Server { server }) => server,
-            None => parsed.server,
-        };
-        Ok(Command::Run {
-            start: start(&server)?,
-            definitions,
-        })
+        }
+        _ => {}
     }
-}
-
-/// The command tree, for generating man pages.
-pub fn described(version: &'static str) -> clap::Command {
-    Arguments::command().version(version)
+    let definitions = take_definitions(&mut words);
+    let parsed = Arguments::try_parse_from(with_server_option(words));
+    let Arguments { command, server } = parsed.map_err(|error| Stop {
+        text: error.to_string().trim_end().to_owned(),
+        exit_code: if error.use_stderr() { 2 } else { 0 },
+    })?;
+    Ok((command.unwrap_or(Command::Server { server }), definitions))
 }
 
 /// The command tree for shell completion, including the client's commands.
-pub fn completed(version: &'static str) -> clap::Command {
+pub fn completed() -> clap::Command {
     let of_client = shell::commands().map(|(name, _)| clap::Command::new(name));
-    described(version).mut_subcommand("cli", |client| client.subcommands(of_client))
+    Arguments::command().mut_subcommand("cli", |client| client.subcommands(of_client))
 }
 
 /// `None` if `name` is not meant to be a page of the handbook.
@@ -184,62 +142,38 @@ fn handbook_command(name: &str, section: &[OsString]) -> Option<Stop> {
     let Some(page) = Page::find(name) else {
         let meant = misspelled(name, PAGES.iter().map(|page| clap::Command::new(page.name)))?;
         let text = format!("there is no help on {name}: did you mean {meant}?");
-        return Some(Stop { text, exit_code: 2 });
+        return Some(Stop::invalid(text));
     };
     let section = section.join(OsStr::new(" "));
     let section = section.to_string_lossy();
-    let found = if section.is_empty() {
-        Some(page.text())
-    } else {
-        page.section(&section)
-    };
-    Some(match found {
-        Some(text) => Stop { text, exit_code: 0 },
-        None => Stop {
-            text: format!(
-                "the page {name} has no section {section}. The sections are:\n  {}",
-                page.anchors().join("\n  ")
-            ),
-            exit_code: 2,
-        },
+    Some(match page.section(&section) {
+        _ if section.is_empty() => Stop::help(page.text()),
+        Some(text) => Stop::help(text),
+        None => Stop::invalid(format!(
+            "the page {name} has no section {section}. The sections are:\n  {}",
+            page.anchors().join("\n  ")
+        )),
     })
 }
 
 /// The client has the options of zkCli.sh, which clap cannot parse.
-fn shell_command(arguments: &[OsString]) -> Result<Command, Stop> {
-    let texts = arguments
-        .iter()
-        .map(|word| word.to_string_lossy().into_owned());
-    let asks_for_help = arguments
-        .first()
-        .is_some_and(|word| word == "--help" || word == "-h");
-    if asks_for_help {
-        return Err(Stop {
-            text: shell::arguments::USAGE.to_owned(),
-            exit_code: 0,
-        });
+pub fn shell_arguments(words: &[OsString]) -> Result<shell::arguments::Arguments, Stop> {
+    if matches!(words, [first, ..] if first == "--help" || first == "-h") {
+        return Err(Stop::help(shell::arguments::USAGE.to_owned()));
     }
-    match shell::arguments::Arguments::parse(texts) {
-        Ok(arguments) => Ok(Command::Shell(arguments)),
-        Err(text) => Err(Stop { text, exit_code: 2 }),
-    }
+    let words = words.iter().map(|word| word.to_string_lossy().into_owned());
+    shell::arguments::Arguments::parse(words).map_err(Stop::invalid)
 }
 
 /// Extracts `-Dkey=value` before clap parses the arguments. As on a java command line, definitions may appear anywhere.
-fn take_definitions(arguments: impl Iterator<Item = OsString>) -> (Vec<OsString>, Vec<String>) {
-    let mut rest = Vec::new();
-    let mut definitions = Vec::new();
-    for (at, argument) in arguments.enumerate() {
-        let definition = argument
-            .to_str()
-            .filter(|_| at > 0)
-            .and_then(|text| text.strip_prefix("-D"));
-        match definition.filter(|definition| !definition.is_empty()) {
-            Some(definition) => definitions.push(definition.to_owned()),
-            None => rest.push(argument),
-        }
-    }
-    (rest, definitions)
+fn take_definitions(words: &mut Vec<OsString>) -> Vec<String> {
+    let definition = |word: &OsString| {
+        let text = word.to_str()?.strip_prefix("-D")?;
+        (!text.is_empty()).then(|| text.to_owned())
+    };
+    let definitions = words.iter().filter_map(definition).collect();
+    words.retain(|word| definition(word).is_none());
+    definitions
 }
 
 /// Lets the habits from `cli` and `status` carry over to the other tools: `-server HOST`, `ensemble status`, and
@@ -278,12 +212,9 @@ pub fn no_such_command(word: &str) -> Option<Stop> {
     // Two-letter words are similar to too many commands.
     let looks_like_one = word.len() > 2 && !word.contains(['.', '/']);
     let meant = misspelled(word, []).filter(|_| looks_like_one)?;
-    Some(Stop {
-        text: format!(
-            "{word} is neither a command nor a configuration file: did you mean `ferrokeeper {meant}`?"
-        ),
-        exit_code: 2,
-    })
+    Some(Stop::invalid(format!(
+        "{word} is neither a command nor a configuration file: did you mean `ferrokeeper {meant}`?"
+    )))
 }
 
 pub fn start(arguments: &[String]) -> Result<Start, Stop> {
@@ -297,40 +228,32 @@ pub fn start(arguments: &[String]) -> Result<Start, Stop> {
         }
     };
     let port = number("port", port, 0, 65535).map_err(|e| no_such_command(port).unwrap_or(e))?;
-    let port = port as u16;
-    let int_max = i64::from(i32::MAX);
-    let tick_ms = rest
-        .first()
-        .map(|text| number("tickTime", text, 1, int_max));
-    // In Java every negative number means "no limit".
-    let connections = rest
-        .get(1)
-        .map(|text| number("maxClientCnxns", text, -int_max, int_max));
+    let optional = |at: usize, name, min| {
+        let parse = |text: &String| number(name, text, min, i32::MAX);
+        rest.get(at).map(parse).transpose()
+    };
     Ok(Start::Positional(Positional {
-        port,
+        port: port as u16,
         data_dir: data_dir.clone(),
-        tick_ms: tick_ms.transpose()?.map(|number| number as u32),
-        connections_per_ip_max: connections.transpose()?.map(|number| number.max(0) as u32),
+        tick_ms: optional(0, "tickTime", 1)?,
+        // In Java every negative number means "no limit".
+        connections_per_ip_max: optional(1, "maxClientCnxns", -i32::MAX)?,
     }))
 }
 
-fn number(name: &str, text: &str, min: i64, max: i64) -> Result<i64, Stop> {
-    let in_range = text
-        .parse()
-        .ok()
-        .filter(|number| (min..=max).contains(number));
-    in_range.ok_or_else(|| {
-        wrong(&format!(
+/// A negative number counts as 0.
+fn number(name: &str, text: &str, min: i32, max: i32) -> Result<u32, Stop> {
+    match text.parse::<i32>() {
+        Ok(number) if (min..=max).contains(&number) => Ok(number.max(0) as u32),
+        _ => Err(wrong(&format!(
             "{name}: For input string: \"{text}\": expected a whole number from {min} to {max}"
-        ))
-    })
+        ))),
+    }
 }
 
 fn wrong(what: &str) -> Stop {
-    Stop {
-        text: format!("Invalid arguments, exiting abnormally\n{what}\n{USAGE}"),
-        exit_code: 2,
-    }
+    let text = format!("Invalid arguments, exiting abnormally\n{what}\n{USAGE}");
+    Stop::invalid(text)
 }
 
 #[cfg(test)]
@@ -338,14 +261,25 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn parse(line: &str) -> Result<Command, Stop> {
+    fn with_definitions(line: &str) -> Result<(Command, Vec<String>), Stop> {
         let words = std::iter::once("ferrokeeper").chain(line.split_whitespace());
-        Command::parse(words, "1.2.3 (abc, 2020-02-02)")
+        super::parse(words.map(OsString::from).collect())
+    }
+
+    /// Also checks the arguments of the server and of the client, as `main` does.
+    fn parse(line: &str) -> Result<Command, Stop> {
+        let (command, _) = with_definitions(line)?;
+        match &command {
+            Command::Server { server } => drop(start(server)?),
+            Command::Cli { words } => drop(shell_arguments(words)?),
+            _ => {}
+        }
+        Ok(command)
     }
 
     fn started(line: &str) -> Start {
         match parse(line).unwrap() {
-            Command::Run { start, .. } => start,
+            Command::Server { server } => start(&server).unwrap(),
             other => panic!("{line}: {other:?}"),
         }
     }
@@ -381,29 +315,30 @@ mod tests {
             "-Da=1 z.cfg -Db",
             "z.cfg -Da=1 -Db",
         ] {
-            let Command::Run { start, definitions } = parse(line).unwrap() else {
-                panic!("{line}")
-            };
-            assert_eq!(start, Start::File("z.cfg".into()), "{line}");
+            let (_, definitions) = with_definitions(line).unwrap();
+            assert_eq!(started(line), Start::File("z.cfg".into()), "{line}");
             assert_eq!(definitions, ["a=1", "b"], "{line}");
         }
     }
 
     #[test]
     fn check_names_its_file() {
-        let expected = Command::CheckConfig {
+        let expected = Command::Config(ConfigCommand::Check {
             file: "z.cfg".into(),
-            definitions: vec!["a=1".into()],
-        };
-        assert_eq!(parse("config check z.cfg -Da=1"), Ok(expected));
+        });
+        assert_eq!(
+            with_definitions("config check z.cfg -Da=1"),
+            Ok((expected, vec!["a=1".into()]))
+        );
         assert_eq!(parse("config check").unwrap_err().exit_code, 2);
     }
 
     #[test]
     fn the_client_keeps_its_own_options() {
-        let Command::Shell(arguments) = parse("cli -server a:1 create /x -Dy").unwrap() else {
+        let Command::Cli { words } = parse("cli -server a:1 create /x -Dy").unwrap() else {
             panic!("no client")
         };
+        let arguments = shell_arguments(&words).unwrap();
         assert_eq!(arguments.server, "a:1");
         assert_eq!(arguments.command, ["create", "/x", "-Dy"]);
         assert_eq!(parse("cli --help").unwrap_err().exit_code, 0);
@@ -413,15 +348,17 @@ mod tests {
     #[test]
     fn the_load_generator_keeps_its_own_options() {
         let words = ["get", "--server", "a:1", "-d", "4"];
-        let expected = Command::Bench(words.map(OsString::from).to_vec());
+        let expected = Command::Bench {
+            words: words.map(OsString::from).to_vec(),
+        };
         assert_eq!(parse(&format!("bench {}", words.join(" "))), Ok(expected));
-        assert_eq!(parse("bench"), Ok(Command::Bench(Vec::new())));
+        assert_eq!(parse("bench"), Ok(Command::Bench { words: Vec::new() }));
         assert!(parse("--help").unwrap_err().text.contains("bench"));
     }
 
     #[test]
     fn command_tree_is_valid_and_completions_parse() {
-        completed("1.2.3").debug_assert();
+        completed().debug_assert();
         let expected = Command::Completions {
             shell: "bash".to_owned(),
         };
@@ -557,7 +494,7 @@ mod tests {
         }
         assert_eq!(
             parse("--version").unwrap_err().text,
-            "ferrokeeper 1.2.3 (abc, 2020-02-02)"
+            format!("ferrokeeper {}", crate::VERSION)
         );
     }
 }

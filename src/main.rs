@@ -10,7 +10,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use base::logging::{self, LogFormat};
-use cli::{Command, Start};
+use clap::CommandFactory;
+use cli::{Command, ConfigCommand, Start, Stop};
 use client::shell;
 use client::tls::Properties;
 use config::{Config, Invalid, Level, Notice, SystemProperties};
@@ -66,75 +67,61 @@ fn main() -> ExitCode {
     if java::is_called() {
         return java::main();
     }
-    match Command::parse(std::env::args_os(), VERSION) {
-        Ok(Command::Run { start, definitions }) => {
-            run(&start, &server_properties(&definitions), false)
+    execute().unwrap_or_else(print_stop)
+}
+
+fn execute() -> Result<ExitCode, Stop> {
+    let (command, definitions) = cli::parse(std::env::args_os().collect())?;
+    let properties = SystemProperties::new(variable, definitions.iter().map(String::as_str));
+    Ok(match command {
+        Command::Server { server } => {
+            let properties = properties.reporting_dropped(variable);
+            run(&cli::start(&server)?, &properties, false)
         }
-        Ok(Command::CheckConfig { file, definitions }) => {
-            let report = config::report::check(
-                &file,
-                &server_properties(&definitions),
-                server::files::check,
-            );
+        Command::Config(ConfigCommand::Check { file }) => {
+            let properties = properties.reporting_dropped(variable);
+            let report = config::report::check(&file, &properties, server::files::check);
             let _ = write!(io::stdout(), "{}", report.text);
-            if report.is_valid {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::from(INVALID)
-            }
+            ExitCode::from(if report.is_valid { 0 } else { INVALID })
         }
-        Ok(Command::Tool { tool, definitions }) => {
+        Command::Tool(tool) => {
             begin_logging("warn");
-            match client_properties(&definitions, None) {
-                Ok(client) => tools::run(&tool, &properties(&definitions), &client),
-                Err(why) => {
-                    eprintln!("{why}");
-                    ExitCode::from(INVALID)
-                }
-            }
+            let client = client_properties(&definitions, None).map_err(Stop::invalid)?;
+            tools::run(&tool, &properties, &client)
         }
-        Ok(Command::Shell(arguments)) => run_shell(arguments),
-        Ok(Command::Bench(arguments)) => ferrokeeper_bench::run("ferrokeeper bench", arguments),
-        Ok(Command::Completions { shell }) => {
+        Command::Cli { words } => run_shell(cli::shell_arguments(&words)?),
+        Command::Bench { words } => ferrokeeper_bench::run("ferrokeeper bench", words),
+        Command::Completions { shell } => {
+            let shell: clap_complete::Shell = shell.parse().map_err(Stop::invalid)?;
             let mut script = Vec::new();
-            if let Ok(shell) = shell.parse::<clap_complete::Shell>() {
-                let mut program = cli::completed(VERSION);
-                clap_complete::generate(shell, &mut program, "ferrokeeper", &mut script);
-            }
+            clap_complete::generate(shell, &mut cli::completed(), "ferrokeeper", &mut script);
             let _ = io::stdout().write_all(&script);
             ExitCode::SUCCESS
         }
-        Ok(Command::Manual { to }) => {
-            match clap_mangen::generate_to(cli::described(VERSION), &to) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(e) => {
-                    eprintln!("{}: {e}", to.display());
-                    ExitCode::from(UNEXPECTED)
-                }
-            }
-        }
-        Err(stop) if stop.exit_code == 0 => {
-            // The reader may close the pipe early.
-            let _ = writeln!(io::stdout(), "{}", stop.text);
+        Command::Manual { to } => {
+            clap_mangen::generate_to(cli::Arguments::command(), &to).map_err(|e| Stop {
+                text: format!("{}: {e}", to.display()),
+                exit_code: UNEXPECTED,
+            })?;
             ExitCode::SUCCESS
         }
-        Err(stop) => {
-            eprintln!("{}", stop.text);
-            ExitCode::from(stop.exit_code)
-        }
-    }
+    })
+}
+
+fn print_stop(Stop { text, exit_code }: Stop) -> ExitCode {
+    // The reader may close the pipe early.
+    let _ = match exit_code {
+        0 => writeln!(io::stdout(), "{text}"),
+        _ => writeln!(io::stderr(), "{text}"),
+    };
+    ExitCode::from(exit_code)
 }
 
 fn run_shell(arguments: shell::arguments::Arguments) -> ExitCode {
-    match client_properties(
-        &arguments.definitions,
-        arguments.client_configuration.as_deref(),
-    ) {
+    let file = arguments.client_configuration.as_deref();
+    match client_properties(&arguments.definitions, file) {
         Ok(properties) => shell::run(arguments, &properties),
-        Err(why) => {
-            eprintln!("{why}");
-            ExitCode::from(INVALID)
-        }
+        Err(why) => print_stop(Stop::invalid(why)),
     }
 }
 
@@ -151,28 +138,13 @@ fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }
 
-fn properties(definitions: &[String]) -> SystemProperties {
-    SystemProperties::new(variable, definitions.iter().map(String::as_str))
-}
-
-fn server_properties(definitions: &[String]) -> SystemProperties {
-    properties(definitions).reporting_dropped(variable)
-}
-
 /// The Java client's system properties, keyed without the `zookeeper.` prefix. `file` takes precedence.
 fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, String> {
-    let (client, jvm) = (variable("CLIENT_JVMFLAGS"), variable("JVMFLAGS"));
-    let from_flags = |text: &str| {
-        let definitions = text
-            .split_whitespace()
-            .filter_map(|word| word.strip_prefix("-D"));
-        definitions.map(str::to_owned).collect::<Vec<_>>()
-    };
-    let mut definitions = from_flags(&jvm);
-    definitions.extend(from_flags(&client));
-    definitions.extend(own.iter().cloned());
-    let mut pairs: Vec<(String, String)> = definitions
-        .iter()
+    let flags = ["JVMFLAGS", "CLIENT_JVMFLAGS"].map(variable).join(" ");
+    let mut pairs: Vec<(String, String)> = flags
+        .split_whitespace()
+        .filter_map(|flag| flag.strip_prefix("-D"))
+        .chain(own.iter().map(String::as_str))
         .filter_map(|definition| definition.split_once('='))
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
@@ -190,14 +162,8 @@ fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, 
 }
 
 fn begin_logging(level: &str) {
-    let shape = std::env::var("FERROKEEPER_LOG_FORMAT");
-    logging::begin(
-        level,
-        shape
-            .ok()
-            .and_then(|name| LogFormat::named(&name))
-            .unwrap_or(LogFormat::Text),
-    );
+    let format = LogFormat::named(&variable("FERROKEEPER_LOG_FORMAT"));
+    logging::begin(level, format.unwrap_or(LogFormat::Text));
 }
 
 fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> ExitCode {
@@ -205,8 +171,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         && !path.exists()
         && let Some(stop) = path.to_str().and_then(cli::no_such_command)
     {
-        eprintln!("{}", stop.text);
-        return ExitCode::from(stop.exit_code);
+        return print_stop(stop);
     }
     begin_logging("info");
     let loaded = match start {
@@ -214,32 +179,25 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         Start::Positional(arguments) => Config::positional(arguments, properties),
         Start::Embedded => Config::embedded(properties),
     };
-    let config = match loaded {
-        Ok((config, notices)) => {
-            if let Some(id) = config.server_id.filter(|_| config.is_distributed()) {
-                logging::set_my_id(id);
-            }
-            notices.iter().for_each(log);
-            if replaces_java {
-                java::warn_of_differences(&config);
-            }
-            config
-        }
+    let (config, notices) = match loaded {
+        Ok(loaded) => loaded,
         Err(invalid) => return ExitCode::from(refuse(&invalid)),
     };
-    server::run(
-        &config,
-        &mut switch::on_phase(&config, replaces_java),
-        explain,
-    )
+    if let Some(id) = config.server_id.filter(|_| config.is_distributed()) {
+        logging::set_my_id(id);
+    }
+    notices.iter().for_each(log);
+    if replaces_java {
+        java::warn_of_differences(&config);
+    }
+    let mut on_phase = switch::on_phase(&config, replaces_java);
+    server::run(&config, &mut on_phase, explain)
 }
 
 /// Prints why the server cannot start, and returns the exit code.
 fn explain(error: ServerError) -> u8 {
-    if let ServerError::Config(error) = error {
-        return refuse(&config::ConfigError::general(error).into());
-    }
     let (what, code) = match &error {
+        ServerError::Config(why) => return refuse(&config::ConfigError::general(why).into()),
         ServerError::Storage(error) => ("Unable to access datadir", error.exit_code() as u8),
         ServerError::Admin(server::OpenError::Admin { .. }) => {
             ("Unable to start AdminServer", ADMIN_SERVER)
