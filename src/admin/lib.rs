@@ -5,6 +5,7 @@
 //! `pools` limits the work.
 
 pub mod admin_server;
+mod backup;
 pub mod commands;
 pub mod duplicate;
 mod error;

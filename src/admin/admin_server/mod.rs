@@ -3,8 +3,7 @@
 //!
 //! Corresponds to Java's `JettyAdminServer`.
 
-mod auth;
-mod backup;
+pub(crate) mod auth;
 pub mod dashboard;
 mod host;
 mod limiter;
@@ -17,9 +16,9 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use crate::backup::Backup;
+pub(crate) use crate::backup::Taken;
 use auth::Denied;
-pub use backup::Backup;
-pub(crate) use backup::Taken;
 use base::alarms::{Alarm, AlarmKind};
 use base::json::Object;
 use config::{Admin, Config};

@@ -17,7 +17,7 @@ use storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use storage::view::View;
 use storage::{State, StorageConfig, StoreDirs};
 
-use super::auth::Denied;
+use crate::admin_server::auth::Denied;
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
