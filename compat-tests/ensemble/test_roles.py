@@ -60,6 +60,7 @@ def test_every_role_serves(start_scenario):
         assert set(data.decode().split("\n")) == lines | {"version=0"}
 
     learners = {"learners": "3", "synced_followers": "2", "synced_observers": "1"}
+    learners["peer_state"] = "leading - broadcast"
     eventually(lambda: f"{learners} in {leader.mntr()}", lambda: learners.items() <= leader.mntr().items())
     scenario.progress(20)
     scenario.finish()

@@ -17,8 +17,6 @@ use storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use storage::view::View;
 use storage::{State, StorageConfig, StoreDirs};
 
-use crate::admin_server::auth::Denied;
-
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -144,7 +142,7 @@ impl Backup {
     /// both trees are charged to the memory budget. Fails with [`io::ErrorKind::OutOfMemory`] if they do not fit.
     ///
     /// `authorized` is awaited after the upload, which may take so long that the tree has gained protected znodes.
-    pub(super) async fn restore(
+    pub(crate) async fn restore<Denied: Send + 'static>(
         &self,
         body: &mut Body<'_>,
         authorized: impl Future<Output = Result<(), Denied>>,

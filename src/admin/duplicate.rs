@@ -10,33 +10,29 @@ use std::time::Duration;
 use base::alarms::{Alarm, AlarmKind};
 use base::ids::ServerId;
 
+use crate::report::Report;
 use crate::status::Status;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-const PROCESS: &str = "Process: ";
-
-/// The line of a status report that tells processes apart: the server id, and a mark of the process.
-pub(crate) fn process_line(status: &Status) -> String {
-    format!("{PROCESS}{} {}\n", status.config.server_id, status.instance)
-}
 
 /// Asks until this process itself responds at its configured address.
 pub async fn watch(status: Arc<Status>) {
-    let Some(member) = status.member() else {
+    let Some(member) = &status.member else {
         return;
     };
-    let (id, own) = (status.config.server_id, process_line(&status));
-    let same_id = format!("{PROCESS}{id} ");
+    let id = status.server_id();
     loop {
         let response = tokio::time::timeout(INTERVAL, member.ask(ServerId(id))).await;
         let response = response.ok().and_then(Result::ok).unwrap_or_default();
-        let is_self = response.contains(&own);
+        let namesake = Report::from_lines(&response).filter(|report| report.id == Some(id));
+        let instance = namesake.and_then(|report| report.instance);
+        let is_self = instance == Some(status.instance);
         let alarms = &status.pipeline.alarms;
         let text = format!(
             "two processes have the myid {id}: another process responds at the election address of server {id}. Stop \
              this process, or correct its myid"
         );
-        let is_duplicate = !is_self && response.contains(&same_id);
+        let is_duplicate = !is_self && instance.is_some();
         if is_duplicate {
             alarms.raise(Alarm::new(AlarmKind::DuplicateId, text).about(ServerId(id)));
         } else {

@@ -1,98 +1,107 @@
 //! JSON in the format of Java's AdminServer: two-space indent, ` : ` between name and value, arrays of scalars on one
 //! line. Corresponds to Jackson's `DefaultPrettyPrinter`.
 
-use std::fmt::Write;
+use std::io::{self, Write};
 
 use base::java_text::Double;
-use base::json::{self, Json, Object};
+use serde::Serialize;
+use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
+use serde_json::{Serializer, Value};
 
-pub fn print(members: &Object) -> String {
-    let mut out = String::new();
-    object(members, 0, &mut out);
-    out
+pub(crate) fn print(value: &Value) -> String {
+    let mut out = Serializer::with_formatter(Vec::new(), Jackson::default());
+    value.serialize(&mut out).expect("a Vec takes everything");
+    String::from_utf8(out.into_inner()).expect("JSON is UTF-8")
 }
 
-fn value(value: &Json, depth: usize, out: &mut String) {
-    match value {
-        Json::Null => out.push_str("null"),
-        Json::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
-        Json::Int(value) => write!(out, "{value}").expect("a String takes everything"),
-        // JSON cannot represent infinity or NaN, so they are written as strings.
-        Json::Double(value) if !value.is_finite() => {
-            write!(out, "\"{}\"", Double(*value)).expect("a String takes everything");
+/// The members of two objects, in order.
+pub(crate) fn merged(mut first: Value, second: Value) -> Value {
+    if let (Value::Object(first), Value::Object(second)) = (&mut first, second) {
+        first.extend(second);
+    }
+    first
+}
+
+#[derive(Default)]
+struct Jackson {
+    indent: usize,
+    is_object_empty: bool,
+}
+
+impl Formatter for Jackson {
+    fn begin_array_value<W: ?Sized + Write>(&mut self, out: &mut W, first: bool) -> io::Result<()> {
+        out.write_all(if first { b" " } else { b", " })
+    }
+
+    fn end_array<W: ?Sized + Write>(&mut self, out: &mut W) -> io::Result<()> {
+        out.write_all(b" ]")
+    }
+
+    fn begin_object<W: ?Sized + Write>(&mut self, out: &mut W) -> io::Result<()> {
+        self.indent += 2;
+        self.is_object_empty = true;
+        out.write_all(b"{")
+    }
+
+    fn begin_object_key<W: ?Sized + Write>(&mut self, out: &mut W, first: bool) -> io::Result<()> {
+        self.is_object_empty = false;
+        let comma = if first { "" } else { "," };
+        write!(out, "{comma}\n{:1$}", "", self.indent)
+    }
+
+    fn begin_object_value<W: ?Sized + Write>(&mut self, out: &mut W) -> io::Result<()> {
+        out.write_all(b" : ")
+    }
+
+    fn end_object<W: ?Sized + Write>(&mut self, out: &mut W) -> io::Result<()> {
+        self.indent -= 2;
+        if std::mem::take(&mut self.is_object_empty) {
+            return out.write_all(b" }");
         }
-        Json::Double(value) => {
-            write!(out, "{}", Double(*value)).expect("a String takes everything")
-        }
-        Json::Text(value) => text(value, out),
-        Json::List(values) => list(values, depth, out),
-        Json::Object(members) => object(members, depth, out),
+        write!(out, "\n{:1$}}}", "", self.indent)
     }
-}
 
-fn list(values: &[Json], depth: usize, out: &mut String) {
-    out.push_str("[ ");
-    for (at, one) in values.iter().enumerate() {
-        if at > 0 {
-            out.push_str(", ");
-        }
-        value(one, depth, out);
-        if at + 1 == values.len() {
-            out.push(' ');
+    fn write_f64<W: ?Sized + Write>(&mut self, out: &mut W, value: f64) -> io::Result<()> {
+        write!(out, "{}", Double(value))
+    }
+
+    fn write_char_escape<W: ?Sized + Write>(
+        &mut self,
+        out: &mut W,
+        escape: CharEscape,
+    ) -> io::Result<()> {
+        match escape {
+            CharEscape::AsciiControl(byte) => write!(out, "\\u{byte:04X}"),
+            other => CompactFormatter.write_char_escape(out, other),
         }
     }
-    out.push(']');
-}
-
-fn object(members: &Object, depth: usize, out: &mut String) {
-    if members.is_empty() {
-        return out.push_str("{ }");
-    }
-    out.push('{');
-    for (at, (name, member)) in members.members().enumerate() {
-        out.push_str(if at > 0 { ",\n" } else { "\n" });
-        indent(depth + 1, out);
-        text(name, out);
-        out.push_str(" : ");
-        value(member, depth + 1, out);
-    }
-    out.push('\n');
-    indent(depth, out);
-    out.push('}');
-}
-
-fn indent(depth: usize, out: &mut String) {
-    for _ in 0..depth {
-        out.push_str("  ");
-    }
-}
-
-fn text(text: &str, out: &mut String) {
-    json::quoted(out, text).expect("a String takes everything");
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn output_matches_jackson() {
-        let inner = Object::default().with("zxid", 1i64).with("x", Json::Null);
-        let all = Object::default()
-            .with("text", "a \"b\" \\ /\n\t\u{1}\u{e4}")
-            .with("yes", true)
-            .with("avg", 0.0)
-            .with("nan", f64::NAN)
-            .with("none", Vec::<Json>::new())
-            .with("no_members", Object::default())
-            .with("ids", vec![1i64, -2])
-            .with("objects", vec![inner.clone(), inner.clone()])
-            .with("within", Object::default().with("list", vec![inner]));
+        let inner = json!({ "zxid": 1i64, "x": null });
+        let all = json!({
+            "text": "a \"b\" \\ /\n\t\u{1b}\u{e4}",
+            "yes": true,
+            "avg": 0.0,
+            "large": 1e7,
+            "none": Vec::<Value>::new(),
+            "no_members": json!({}),
+            "ids": vec![1i64, -2],
+            "objects": vec![inner.clone(), inner.clone()],
+            "within": json!({ "list": vec![inner] }),
+        });
         let expected = r#"{
-  "text" : "a \"b\" \\ /\n\t\u0001ä",
+  "text" : "a \"b\" \\ /\n\t\u001Bä",
   "yes" : true,
   "avg" : 0.0,
-  "nan" : "NaN",
+  "large" : 1.0E7,
   "none" : [ ],
   "no_members" : { },
   "ids" : [ 1, -2 ],

@@ -1,22 +1,50 @@
 //! The interface for operators and their tools: four-letter commands, the AdminServer with its dashboard, and the
 //! Prometheus port.
 //!
-//! [`commands`] and [`four_letter`] only format. [`status`] collects their data from the running server, and
-//! `pools` limits the work.
+//! [`Status`] is the running server, and [`report`] what a server says about itself. `four_letter`, `commands` and
+//! `metrics_port` format the same `gauges` and `listings`, and `pools` limits the work.
 
-pub mod admin_server;
+mod access;
+mod admin_server;
 mod backup;
-pub mod commands;
-pub mod duplicate;
+mod commands;
+mod duplicate;
 mod error;
-pub mod four_letter;
-pub mod json;
-pub mod metrics_port;
+mod four_letter;
+mod gauges;
+mod json;
+mod listings;
+mod metrics_port;
 mod pools;
-mod report;
+pub mod report;
 pub mod requests;
-pub mod runtime_metrics;
-pub mod stats;
-pub mod status;
+mod runtime_metrics;
+mod status;
+#[cfg(test)]
+mod testing;
 
+use std::sync::Arc;
+
+pub use admin_server::AdminServer;
+pub use backup::Backup;
 pub use error::OpenError;
+pub use metrics_port::open as open_metrics_port;
+pub use status::Status;
+
+/// Responds to the status queries of other members and to administrative requests, on the current runtime.
+pub fn serve(status: &Arc<Status>) {
+    if let Some(member) = &status.member {
+        let status = Arc::downgrade(status);
+        let response = move || {
+            let status = status.upgrade()?;
+            let mut report = status.report();
+            report.history = Some(status.member.as_ref()?.history_report());
+            Some(report.to_lines())
+        };
+        member.respond_with(Arc::new(move || response().unwrap_or_default()));
+    }
+    requests::serve(status);
+    if status.config.ensemble.listen_on_all_addresses {
+        tokio::spawn(duplicate::watch(status.clone()));
+    }
+}

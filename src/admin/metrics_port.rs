@@ -14,63 +14,35 @@ use base::memory::{Account, MemoryBudget};
 use base::metrics::{Value, Windows};
 use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use base::version;
-use config::{Config, MetricsProvider};
+use config::MetricsProvider;
 use net::fair_semaphore::FairSemaphore;
 use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use net::resolve::resolve;
 use security::tls::context::Context;
-use storage::{LogHandle, State};
 
 use crate::error::OpenError;
-use crate::four_letter::{self, ServerState, StatusSource};
+use crate::gauges::gauges;
+use crate::report::{Role, Summary};
 use crate::runtime_metrics;
 use crate::status::Status;
 
 const IDLE: Duration = Duration::from_secs(30);
 
-const STATES: [ServerState; 5] = [
-    ServerState::Standalone,
-    ServerState::Leader,
-    ServerState::Follower,
-    ServerState::Observer,
-    ServerState::ReadOnly,
-];
-
-struct Exporter {
-    status: Arc<Status>,
-    log: LogHandle,
-    state: Arc<State>,
-    exports_process_metrics: bool,
-    has_totals: bool,
-    windows: Mutex<Windows>,
-}
-
 /// Opens the port, if configured. A failure is fatal, as in Java.
 pub fn open(
-    config: &Config,
     context: Option<Arc<Context>>,
-    status: Arc<Status>,
-    log: LogHandle,
-    state: Arc<State>,
+    status: &Arc<Status>,
 ) -> Result<Option<HttpPort>, OpenError> {
-    let settings = &config.metrics;
+    let settings = &status.config.metrics;
     if settings.provider != MetricsProvider::Prometheus {
         return Ok(None);
     }
     let address = resolve(&settings.address)?;
     let exports_process_metrics = settings.exports_process_metrics;
-    let pool = status.pools.cheap.clone();
-    let exporter = Exporter {
-        status,
-        log,
-        state,
-        exports_process_metrics,
-        has_totals: settings.has_totals,
-        windows: Mutex::new(Windows::new(Instant::now())),
-    };
+    let (scraped, windows) = (status.clone(), Mutex::new(Windows::new(Instant::now())));
     let site = Scrapes {
-        text: Arc::new(move |wanted| exporter.text(wanted)),
-        pool,
+        text: Arc::new(move |wanted| text(&scraped, &windows, wanted)),
+        pool: status.pools.cheap.clone(),
     };
     let (transport, spoken) = match context {
         None => (Transport::Plain, "HTTP"),
@@ -89,81 +61,69 @@ pub fn open(
     Ok(Some(port))
 }
 
-impl Exporter {
-    fn text(&self, wanted: Vec<String>) -> String {
-        let mut out = Exposition::new(wanted, self.has_totals);
-        let state = self.status.state();
-        if state.is_some() {
-            let mut sink = |name: &str, value: Value| match value {
-                Value::Int(value) => out.gauge(name, value as f64),
-                Value::Float(value) => out.gauge(name, value),
-            };
-            four_letter::gauges(&*self.status, &mut sink);
-        }
-        let mut windows = self.windows.lock();
-        windows.begin(Instant::now());
-        self.status.metrics().expose(&mut windows, &mut out);
-        drop(windows);
-        self.own(state, &mut out);
-        if self.exports_process_metrics {
-            runtime_metrics::expose(&mut out);
-        }
-        out.text()
+fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> String {
+    let mut out = Exposition::new(wanted, status.config.metrics.has_totals);
+    let role = status.role();
+    let summary = status.summary(role);
+    if role.is_some() {
+        let mut sink = |name: &str, value: Value| match value {
+            Value::Int(value) => out.gauge(name, value as f64),
+            Value::Float(value) => out.gauge(name, value),
+        };
+        gauges(status, &summary, &mut sink);
     }
+    let metrics = status.metrics();
+    let mut windows = windows.lock();
+    windows.begin(Instant::now());
+    metrics.expose(&mut windows, &mut out);
+    drop(windows);
+    expose_own(status, role, &summary, &mut out);
+    if status.config.metrics.exports_process_metrics {
+        runtime_metrics::expose(&mut out);
+    }
+    out.text()
+}
 
-    /// Metrics that Java does not have.
-    fn own(&self, state: Option<ServerState>, out: &mut Exposition) {
-        out.family("server_state", Kind::Gauge);
-        for one in STATES {
-            let value = f64::from(u8::from(state == Some(one)));
-            out.sample("server_state", &[("state", one.name())], value);
-        }
-        let leads = matches!(state, Some(ServerState::Leader | ServerState::Standalone));
-        out.gauge("is_leader", f64::from(u8::from(leads)));
-        let build = "ferrokeeper_build_info";
-        out.family(build, Kind::Gauge);
-        let labels = [
-            ("version", env!("CARGO_PKG_VERSION")),
-            ("zookeeper_version", version::FULL),
-        ];
-        out.sample(build, &labels, 1.0);
-        let pipeline = &self.status.pipeline;
-        expose_alarms(&pipeline.alarms, out);
-        pipeline.stats.stages.expose(out);
-        expose_memory(pipeline.sample_memory(), out);
-        let queued: usize = pipeline
-            .connections
-            .all()
-            .iter()
-            .map(|client| client.queued())
-            .sum();
-        for (name, value) in [
-            ("ferrokeeper_queued_requests", queued as u64),
-            (
-                "ferrokeeper_waiting_bytes",
-                pipeline.prep.waiting_bytes() as u64,
-            ),
-            (
-                "ferrokeeper_nodes_near_client_limit",
-                pipeline.large_nodes.found().count as u64,
-            ),
-            (
-                "ferrokeeper_log_bytes_behind",
-                self.state.log_bytes_behind(),
-            ),
-        ] {
-            out.gauge(name, value as f64);
-        }
-        out.counter("ferrokeeper_slow_syncs_total", self.log.slow_syncs());
-        let repairs = pipeline.stats.repairs.load(Ordering::Relaxed);
-        out.counter("ferrokeeper_repairs_total", repairs);
-        let (log, state) = (self.log.metrics(), self.state.metrics());
-        for ((name, of_log), (_, of_state)) in log.into_iter().zip(state) {
-            let name = format!("ferrokeeper_rocksdb_{name}");
-            out.family(&name, Kind::Gauge);
-            out.sample(&name, &[("db", "log")], of_log as f64);
-            out.sample(&name, &[("db", "state")], of_state as f64);
-        }
+/// Metrics that Java does not have.
+fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut Exposition) {
+    out.family("server_state", Kind::Gauge);
+    for one in Role::ALL {
+        let value = f64::from(u8::from(role == Some(one)));
+        out.sample("server_state", &[("state", one.name())], value);
+    }
+    let leads = matches!(role, Some(Role::Leader | Role::Standalone));
+    out.gauge("is_leader", f64::from(u8::from(leads)));
+    let build = "ferrokeeper_build_info";
+    out.family(build, Kind::Gauge);
+    let labels = [
+        ("version", env!("CARGO_PKG_VERSION")),
+        ("zookeeper_version", version::FULL),
+    ];
+    out.sample(build, &labels, 1.0);
+    let pipeline = &status.pipeline;
+    expose_alarms(&pipeline.alarms, out);
+    pipeline.stats.stages.expose(out);
+    expose_memory(pipeline.sample_memory(), out);
+    let clients = pipeline.connections.all();
+    let queued: usize = clients.iter().map(|client| client.queued()).sum();
+    out.gauge("ferrokeeper_queued_requests", queued as f64);
+    let waiting_bytes = pipeline.prep.waiting_bytes();
+    out.gauge("ferrokeeper_waiting_bytes", waiting_bytes as f64);
+    out.gauge(
+        "ferrokeeper_nodes_near_client_limit",
+        summary.long_nodes as f64,
+    );
+    let bytes_behind = status.backup.state.log_bytes_behind();
+    out.gauge("ferrokeeper_log_bytes_behind", bytes_behind as f64);
+    out.counter("ferrokeeper_slow_syncs_total", status.log.slow_syncs());
+    let repairs = pipeline.stats.repairs.load(Ordering::Relaxed);
+    out.counter("ferrokeeper_repairs_total", repairs);
+    let (log, state) = (status.log.metrics(), status.backup.state.metrics());
+    for ((name, of_log), (_, of_state)) in log.into_iter().zip(state) {
+        let name = format!("ferrokeeper_rocksdb_{name}");
+        out.family(&name, Kind::Gauge);
+        out.sample(&name, &[("db", "log")], of_log as f64);
+        out.sample(&name, &[("db", "state")], of_state as f64);
     }
 }
 

@@ -1,99 +1,394 @@
-//! The response to the four-letter command `rprt`: one line of JSON, from which `ferrokeeper ensemble` makes a row.
+//! What a server says about itself: one record, which the server fills in and the dashboard and the tools read.
 //!
-//! A member that is looking or synchronising grants no session, so the report needs none. Anybody may therefore read
-//! the report, which must contain no znode path, no address of a client and no file name.
+//! | Question | Encoding | Who responds |
+//! |---|---|---|
+//! | `rprt` | one line of JSON | Ferrokeeper |
+//! | `srvr` | `Name: value` lines, with only the [`Summary`] | also Java |
+//! | a status query on the election port | some lines of `srvr`, and a few more | Ferrokeeper members |
+//!
+//! A member that is looking or synchronising grants no session, so none of these needs one. Anybody may therefore read
+//! the report, which must contain no hidden znode path, no address of a client and no file name.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::fmt::{self, Display};
+use std::str::FromStr;
+use std::time::Instant;
 
-use base::json::{Json, Object};
-use base::timestamp;
-use proto::membership::ListenAddress;
-use quorum::health::Position;
-use quorum::view::ServerState;
+use base::alarms::AlarmKind;
+use base::ids::{ServerId, Zxid};
+use base::timestamp::wall_ms;
+use proto::membership::address::listen_address;
+use proto::membership::{ListenAddress, Membership};
+use quorum::recovery::HistoryReport;
+pub use quorum::view::Role;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::four_letter::StatusSource;
-use crate::status::Status;
+pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+/// Label of an `srvr` line that appears only when such znodes exist.
+pub const LONG_NODES: &str = "Nodes nearly too long for clients";
+/// Limit on the absent members in the response to a status query, whose length is bounded.
+const ABSENCES_MAX: usize = 16;
 
-/// Contact with a quorum is renewed several times a second. After this long, the role is only a memory.
-const CONTACT_AGE_MAX: Duration = Duration::from_secs(2);
+/// `None` and empty stand for what the server does not tell.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The release of Ferrokeeper, or of ZooKeeper if the server is Java.
+    pub version: String,
+    #[serde(skip_serializing)]
+    pub is_java: bool,
+    /// Changes at a restart.
+    pub instance: Option<u64>,
+    pub state: State,
+    /// Why the server does not serve.
+    pub outage: Option<String>,
+    #[serde(serialize_with = "text", deserialize_with = "zxid")]
+    pub zxid: Option<Zxid>,
+    pub nodes: Option<u64>,
+    pub clients: Option<u64>,
+    /// A counter.
+    pub requests: Option<u64>,
+    /// Of the memory account for the tree. At the limit, writes are refused.
+    pub memory_used_bytes: Option<u64>,
+    pub memory_limit_bytes: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
+    pub disk_total_bytes: Option<u64>,
+    /// How long the current write to the log has taken so far.
+    pub log_wait_ms: u64,
+    pub alarms: Vec<Alarm>,
+    pub id: Option<i64>,
+    /// A member has its role before it serves. Never [`Role::ReadOnly`].
+    pub role: Option<Role>,
+    pub leader: Option<i64>,
+    /// The epoch in which the member serves.
+    pub epoch: Option<i64>,
+    /// The confirmed identity of the member's data.
+    pub ensemble: Option<String>,
+    /// How many znodes of a snapshot have arrived.
+    pub snapshot_nodes: Option<u64>,
+    pub reconfig_enabled: Option<bool>,
+    #[serde(serialize_with = "text", deserialize_with = "membership")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub membership: Option<Membership>,
+    pub client_addresses: Vec<Announced>,
 
-pub(crate) fn report(status: &Status) -> String {
-    let pipeline = &status.pipeline;
-    let position = status.member().map(|member| member.position());
-    let (zxid, nodes) = {
-        let tree = pipeline.tree();
-        (tree.last_zxid(), tree.node_count())
-    };
-    let connections = pipeline.connections.all();
-    let clients = connections
-        .iter()
-        .filter(|client| client.session().is_some());
-    let memory = &pipeline.sample_memory().tree;
-    let (disk_free, disk_total) = status.disk_space().unzip();
-    let alarms = status.alarms().into_iter().map(|(alarm, text)| {
-        Object::default()
-            .with("name", alarm.kind.name())
-            .with("severity", alarm.kind.severity().name())
-            .with("since", timestamp::iso_date(alarm.since_unix_ms))
-            .with("text", text)
-    });
-    let mut report = Object::default()
-        .with("version", env!("CARGO_PKG_VERSION"))
-        .with("instance", u64::from(status.instance))
-        .with("state", state(status, position.as_ref()))
-        .with("outage", status.outage())
-        .with("zxid", zxid.to_string())
-        .with("nodes", nodes)
-        .with("clients", clients.count())
-        .with("requests", pipeline.stats.received.get())
-        .with("memory_used_bytes", memory.used())
-        .with("memory_limit_bytes", memory.limit())
-        .with("disk_free_bytes", disk_free)
-        .with("disk_total_bytes", disk_total)
-        .with(
-            "log_wait_ms",
-            pipeline.sync.is_busy_for().as_millis() as u64,
-        )
-        .with("alarms", Vec::from_iter(alarms));
-    let Some((member, position)) = status.member().zip(position) else {
-        return Json::from(report.with("role", "standalone")).to_string();
-    };
-    let text = |address: Option<ListenAddress>| address.map(|address| address.to_string());
-    let addresses = member
-        .client_addresses()
-        .into_iter()
-        .map(|(id, addresses)| {
-            Object::default()
-                .with("id", id.0)
-                .with("plain", text(addresses.plain))
-                .with("secure", text(addresses.secure))
-        });
-    report.put("id", status.config.server_id);
-    report.put("role", position.role.map(ServerState::name));
-    report.put("leader", position.leader.map(|id| id.0));
-    report.put("epoch", position.epoch.map(|epoch| epoch.0));
-    report.put("ensemble", position.ensemble.map(|id| id.to_string()));
-    report.put("snapshot_nodes", position.snapshot_nodes);
-    report.put("reconfig_enabled", position.is_reconfig_enabled);
-    report.put("membership", position.membership.to_string());
-    report.put("client_addresses", Vec::from_iter(addresses));
-    Json::from(report).to_string()
+    // The rest is not in `rprt`.
+    #[serde(skip)]
+    pub summary: Option<Summary>,
+    #[serde(skip)]
+    pub is_drained: bool,
+    /// The dashboard's URL.
+    #[serde(skip)]
+    pub dashboard: Option<String>,
+    /// The members that this member has lost contact with, and when, by the reader's clock.
+    #[serde(skip)]
+    pub absences: Vec<(ServerId, i64)>,
+    #[serde(skip)]
+    pub history: Option<HistoryReport>,
+    #[serde(skip)]
+    pub received_at: Option<Instant>,
 }
 
-fn state(status: &Status, position: Option<&Position>) -> &'static str {
-    let contact_age = position.and_then(|position| position.contact_age);
-    match status.state() {
-        _ if status.is_stopping.load(Ordering::Relaxed) => "stopping",
-        Some(ServerState::ReadOnly) => "read-only",
-        None if position.is_some_and(|position| position.role.is_none()) => "looking",
-        None => "syncing",
-        // The pipeline takes up a role a moment after the state machine.
-        Some(ServerState::Follower | ServerState::Observer) if !status.serves_clients() => {
-            "syncing"
+/// The part of a report that takes constant time, as Java words and counts it in `srvr`, `mntr` and the metrics.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    /// With the revision and the date of the build.
+    pub version: Option<String>,
+    /// The name of a [`Role`]. In response to a status query also `looking` or `joining`.
+    pub mode: String,
+    pub zxid: Zxid,
+    /// Java counts the root twice: a fresh server has 5.
+    pub nodes: u64,
+    pub connections: u64,
+    pub outstanding: u64,
+    pub received: u64,
+    /// How many znodes are close to the size limit of clients.
+    pub long_nodes: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "String")]
+pub enum State {
+    Serving,
+    /// Takes part in the quorum, and keeps clients out.
+    Drained,
+    Syncing,
+    Looking,
+    ReadOnly,
+    /// Still has its role, but has not heard from a quorum for seconds.
+    NoContact,
+    Stopping,
+    /// All that Java says while looking or syncing. Also any state that a later release adds.
+    #[default]
+    NotServing,
+}
+
+impl State {
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Serving => "serving",
+            State::Drained => "drained",
+            State::Syncing => "syncing",
+            State::Looking => "looking",
+            State::ReadOnly => "read-only",
+            State::NoContact => "no contact",
+            State::Stopping => "stopping",
+            State::NotServing => "not serving",
         }
-        Some(_) if contact_age.is_some_and(|age| age > CONTACT_AGE_MAX) => "no contact",
-        Some(_) if status.pipeline.drain.is_on() => "drained",
-        Some(_) => "serving",
+    }
+}
+
+impl From<String> for State {
+    fn from(name: String) -> State {
+        use State::*;
+        let all = [
+            Serving, Drained, Syncing, Looking, ReadOnly, NoContact, Stopping,
+        ];
+        all.into_iter()
+            .find(|state| state.name() == name)
+            .unwrap_or_default()
+    }
+}
+
+impl Serialize for State {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_str(self.name())
+    }
+}
+
+/// Names are text, because a later release may add alarms. Displays as a line of `alrm`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Alarm {
+    pub name: String,
+    pub severity: String,
+    pub since: String,
+    pub text: String,
+}
+
+impl Alarm {
+    pub fn parse(line: &str) -> Option<Alarm> {
+        let (head, text) = line.strip_prefix("Alarm: ")?.split_once(": ")?;
+        let (name, rest) = head.split_once(' ')?;
+        let (severity, since) = rest.split_once(" since ")?;
+        Some(Alarm {
+            name: name.to_owned(),
+            severity: severity.to_owned(),
+            since: since.to_owned(),
+            text: text.to_owned(),
+        })
+    }
+}
+
+impl Display for Alarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Alarm: {} {}", self.name, self.severity)?;
+        write!(f, " since {}: {}", self.since, self.text)
+    }
+}
+
+/// Where a member has said that it listens for clients.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Announced {
+    pub id: i64,
+    #[serde(serialize_with = "text", deserialize_with = "address")]
+    pub plain: Option<ListenAddress>,
+    #[serde(serialize_with = "text", deserialize_with = "address")]
+    pub secure: Option<ListenAddress>,
+}
+
+impl Report {
+    /// Whether the server says that it is in step with a leader, or serves standalone.
+    pub fn is_in_quorum(&self) -> bool {
+        matches!(self.state, State::Serving | State::Drained)
+    }
+
+    pub(crate) fn mode(&self) -> &str {
+        self.summary.as_ref().map_or("not serving", |s| &s.mode)
+    }
+
+    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+        self.disk_free_bytes.zip(self.disk_total_bytes)
+    }
+
+    pub(crate) fn alarm_kinds(&self) -> impl Iterator<Item = AlarmKind> {
+        let kinds = AlarmKind::ALL.iter().copied();
+        kinds.filter(|kind| self.alarms.iter().any(|alarm| alarm.name == kind.name()))
+    }
+
+    /// This server's response to a status query.
+    pub(crate) fn to_lines(&self) -> String {
+        let (version, zxid) = (base::version::FULL, self.zxid.unwrap_or_default());
+        let mut text = format!("Zookeeper version: {version}\nZxid: {zxid}\n");
+        text += &format!("Mode: {}\n", self.mode());
+        if let Some((id, instance)) = self.id.zip(self.instance) {
+            text += &format!("Process: {id} {instance}\n");
+        }
+        if let Some((free, total)) = self.disk_space() {
+            text += &format!("Disk: {free} {total}\n");
+        }
+        if let Some(url) = &self.dashboard {
+            text += &format!("Dashboard: {url}\n");
+        }
+        if self.is_drained {
+            text += "Drained: true\n";
+        }
+        for kind in self.alarm_kinds() {
+            text += &format!("Alarm: {}\n", kind.name());
+        }
+        // Ages rather than times, because the members' clocks may differ.
+        for (id, since) in self.absences.iter().take(ABSENCES_MAX) {
+            text += &format!("Absent: {id} {}\n", wall_ms() - since);
+        }
+        text.extend(self.history.as_ref().map(HistoryReport::to_string));
+        text
+    }
+
+    /// Parses the response to `srvr` or to a status query. The input is untrusted.
+    pub fn from_lines(text: &str) -> Option<Report> {
+        if text.starts_with(NOT_SERVING) {
+            return Some(Report::default());
+        }
+        let values = |name: &'static str| {
+            text.lines()
+                .filter_map(move |line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+        };
+        let value = |name| values(name).next();
+        let number = |name| value(name).and_then(|text| text.parse().ok()).unwrap_or(0);
+        let summary = Summary {
+            version: value("Zookeeper version").map(str::to_owned),
+            mode: value("Mode")?.to_owned(),
+            zxid: parse_zxid(value("Zxid")?)?,
+            nodes: number("Node count"),
+            connections: number("Connections"),
+            outstanding: number("Outstanding"),
+            received: number("Received"),
+            long_nodes: number(LONG_NODES),
+        };
+        let (id, instance) = value("Process").and_then(pair).unzip();
+        let (disk_free_bytes, disk_total_bytes) = value("Disk").and_then(pair).unzip();
+        let alarm = |name: &str| Alarm {
+            name: name.to_owned(),
+            ..Alarm::default()
+        };
+        let absence = |(id, age_ms)| Some((ServerId(id), wall_ms().checked_sub_unsigned(age_ms)?));
+        let absences = values("Absent").filter_map(pair).filter_map(absence);
+        Some(Report {
+            id,
+            instance,
+            disk_free_bytes,
+            disk_total_bytes,
+            dashboard: value("Dashboard").map(str::to_owned),
+            is_drained: value("Drained") == Some("true"),
+            alarms: values("Alarm").map(alarm).collect(),
+            absences: absences.collect(),
+            history: HistoryReport::find(text),
+            ..summary.into()
+        })
+    }
+}
+
+impl From<Summary> for Report {
+    fn from(summary: Summary) -> Report {
+        let full = summary.version.as_deref().unwrap_or_default();
+        let (version, is_java) = match full.split_once("-ferrokeeper-") {
+            Some((_, own)) => (own.split(',').next(), false),
+            None => (full.split(['-', ',']).next(), true),
+        };
+        let is_named = |role: &Role| role.name() == summary.mode;
+        let (state, role) = match Role::ALL.into_iter().find(is_named) {
+            None => (State::NotServing, None),
+            Some(Role::ReadOnly) => (State::ReadOnly, None),
+            role => (State::Serving, role),
+        };
+        Report {
+            version: version.unwrap_or_default().to_owned(),
+            is_java,
+            state,
+            role,
+            // A Java leader's zxid has the new epoch from the start. A follower's need not.
+            epoch: (role == Some(Role::Leader)).then_some(summary.zxid.epoch().0),
+            zxid: Some(summary.zxid),
+            nodes: Some(summary.nodes),
+            // Not the connection that asks.
+            clients: Some(summary.connections.saturating_sub(1)),
+            requests: Some(summary.received),
+            summary: Some(summary),
+            ..Report::default()
+        }
+    }
+}
+
+fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
+    let (first, second) = text.split_once(' ')?;
+    first.parse().ok().zip(second.parse().ok())
+}
+
+fn parse_zxid(text: &str) -> Option<Zxid> {
+    let bits = u64::from_str_radix(text.trim_start_matches("0x"), 16).ok()?;
+    Some(Zxid(bits.cast_signed()))
+}
+
+fn text<S: Serializer>(value: &Option<impl Display>, out: S) -> Result<S::Ok, S::Error> {
+    value.as_ref().map(ToString::to_string).serialize(out)
+}
+
+fn zxid<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Zxid>, D::Error> {
+    let zxid = parse_zxid(&String::deserialize(input)?).map(Some);
+    zxid.ok_or_else(|| D::Error::custom("a zxid is hexadecimal, as 0x100000007"))
+}
+
+fn membership<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Membership>, D::Error> {
+    let membership = String::deserialize(input)?.parse();
+    membership.map(Some).map_err(D::Error::custom)
+}
+
+fn address<'de, D: Deserializer<'de>>(input: D) -> Result<Option<ListenAddress>, D::Error> {
+    let text = Option::<String>::deserialize(input)?;
+    Ok(text.as_deref().and_then(listen_address))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn java_is_read_from_srvr() {
+        let srvr = "Zookeeper version: 3.9.5-abc, built on x\nReceived: 9\nConnections: 3\nZxid: 0x200000005\n\
+                    Mode: leader\n";
+        let report = Report::from_lines(srvr).unwrap();
+        assert!(report.is_java && report.is_in_quorum() && report.version == "3.9.5");
+        assert_eq!((report.clients, report.epoch), (Some(2), Some(2)));
+        assert_eq!(
+            Report::from_lines(NOT_SERVING).unwrap().state,
+            State::NotServing
+        );
+        assert!(Report::from_lines("HTTP/1.1 400 Bad Request").is_none());
+    }
+
+    #[test]
+    fn encodings_are_those_of_earlier_releases() {
+        let json = concat!(
+            r#"{"version":"0.1.0","instance":7,"state":"no contact","outage":null,"zxid":"0x100000002","nodes":4,"#,
+            r#""clients":1,"requests":9,"memory_used_bytes":1,"memory_limit_bytes":2,"disk_free_bytes":3,"#,
+            r#""disk_total_bytes":4,"log_wait_ms":0,"alarms":[{"name":"a","severity":"b","since":"c","text":"d"}],"#,
+            r#""id":1,"role":"leader","leader":1,"epoch":1,"ensemble":"e","snapshot_nodes":null,"#,
+            r#""reconfig_enabled":true,"membership":"server.1=a:1:2:participant\nversion=0","#,
+            r#""client_addresses":[{"id":1,"plain":"0.0.0.0:2181","secure":null}]}"#,
+        );
+        let report: Report = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&report).unwrap(), json);
+        let lines = format!(
+            "Zookeeper version: {}\nZxid: 0x1\nMode: looking\nProcess: 1 7\nDisk: 5 10\n\
+             Dashboard: https://[::]:8080/\nDrained: true\nAlarm: no_quorum\n",
+            base::version::FULL
+        );
+        assert_eq!(Report::from_lines(&lines).unwrap().to_lines(), lines);
+    }
+
+    #[test]
+    fn later_releases_may_add_fields_and_states() {
+        let report: Report = serde_json::from_str(r#"{"state":"asleep","later":1}"#).unwrap();
+        assert_eq!(report.state, State::NotServing);
     }
 }

@@ -9,7 +9,6 @@ pub mod hooks;
 pub mod ids;
 pub mod injected_bug;
 pub mod java_text;
-pub mod json;
 pub mod locks;
 pub mod logging;
 pub mod memory;

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 pub use file::copy_to;
 use lossy_writer::LossyWriter;
 use rate_limit::CallSiteLimiter;
+use serde_json::json;
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -26,7 +27,6 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::json;
 use crate::timestamp;
 
 /// Set once the configuration is read.
@@ -200,17 +200,11 @@ impl Line<'_> {
         if let Some(id) = self.my_id {
             write!(out, ",\"myid\":{id}")?;
         }
-        for (name, value) in [("thread", self.thread), ("logger", self.logger)] {
-            write!(out, ",\"{name}\":")?;
-            json::quoted(out, value)?;
-        }
-        out.write_str(",\"message\":")?;
-        json::quoted(out, &self.said.message)?;
+        write!(out, ",\"thread\":{}", json!(self.thread))?;
+        write!(out, ",\"logger\":{}", json!(self.logger))?;
+        write!(out, ",\"message\":{}", json!(self.said.message))?;
         for (name, value) in &self.said.fields {
-            out.write_char(',')?;
-            json::quoted(out, name)?;
-            out.write_char(':')?;
-            json::quoted(out, value)?;
+            write!(out, ",{}:{}", json!(name), json!(value))?;
         }
         out.write_str("}\n")
     }

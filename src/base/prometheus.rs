@@ -79,10 +79,8 @@ impl Exposition {
         if !labels.is_empty() {
             self.text.push('{');
             for (label, value) in labels {
-                self.text.push_str(label);
-                self.text.push_str("=\"");
-                self.escaped(value);
-                self.text.push_str("\",");
+                let value = value.replace('\\', r"\\").replace('"', r#"\""#);
+                self.text += &format!("{label}=\"{}\",", value.replace('\n', r"\n"));
             }
             self.text.push('}');
         }
@@ -92,17 +90,6 @@ impl Exposition {
             value => Double(value).to_string(),
         };
         writeln!(self.text, " {value}").expect("a String takes everything");
-    }
-
-    fn escaped(&mut self, value: &str) {
-        for c in value.chars() {
-            match c {
-                '\\' => self.text.push_str("\\\\"),
-                '"' => self.text.push_str("\\\""),
-                '\n' => self.text.push_str("\\n"),
-                c => self.text.push(c),
-            }
-        }
     }
 
     /// Writes a family with one sample.

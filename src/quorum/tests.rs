@@ -317,7 +317,7 @@ async fn stopping_member_accepts_no_new_proposals() {
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(PATIENCE, follower.leader.read_to_end(&mut rest));
     ended.await.expect("the leader is left").unwrap();
-    assert_eq!(rest, [], "an answer to what came too late");
+    assert!(rest.is_empty(), "an answer to what came too late");
 
     follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use admin::admin_server::Backup;
+use admin::Backup;
 use config::Config;
 use datatree::ops::Rules;
 use datatree::tree::Tree;

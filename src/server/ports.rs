@@ -3,10 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use admin::admin_server::dashboard::members;
-use admin::admin_server::{AdminServer, Backup};
-use admin::metrics_port;
-use admin::status::{Status, status};
+use admin::{AdminServer, Backup, Status};
 use base::process;
 use config::{Config, ListenAddress};
 use net::resolve::resolve;
@@ -29,35 +26,12 @@ pub(crate) fn open_admin(
     member: Option<&Arc<QuorumPeer>>,
     log: LogHandle,
 ) -> Result<Arc<Status>, ServerError> {
-    let status = Arc::new(status(
-        config,
-        &backup.pipeline,
-        member.cloned(),
-        log.clone(),
-    ));
-    if let Some(member) = member {
-        let status = Arc::downgrade(&status);
-        let about = move || {
-            status
-                .upgrade()
-                .map_or_else(String::new, |s| members::about(&s))
-        };
-        member.respond_with(Arc::new(about));
-    }
-    let backup = Arc::new(backup);
-    if config.admin.snapshot_enabled {
-        admin::requests::backup::enable(&status, backup.clone(), log.clone());
-    }
-    admin::requests::serve(&status);
-    if config.ensemble.listen_on_all_addresses {
-        tokio::spawn(admin::duplicate::watch(status.clone()));
-    }
-    let state = backup.state.clone();
-    if let Some(port) = AdminServer::open(config, tls.admin.clone(), status.clone(), backup)? {
+    let status = Arc::new(Status::new(config, backup, member.cloned(), log));
+    admin::serve(&status);
+    if let Some(port) = AdminServer::open(tls.admin.clone(), &status)? {
         tokio::spawn(port.with_users(tls.admin_users.clone()).run());
     }
-    let context = tls.metrics.clone();
-    if let Some(port) = metrics_port::open(config, context, status.clone(), log, state)? {
+    if let Some(port) = admin::open_metrics_port(tls.metrics.clone(), &status)? {
         tokio::spawn(port.run());
     }
     Ok(status)

@@ -9,8 +9,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use admin::four_letter::StatusSource;
-use admin::status::Status;
+use admin::Status;
 use base::process::thread;
 use sd_notify::{NotifyState, notify};
 
@@ -78,7 +77,7 @@ fn report(channel: &Receiver<Arc<Status>>) -> io::Result<()> {
 
 /// The line that `systemctl status` shows.
 fn describe(status: &Status) -> String {
-    let mut text = match (status.outage(), status.state()) {
+    let mut text = match (status.outage(), status.role()) {
         (Some(outage), _) => outage,
         (None, Some(state)) => format!("serving ({})", state.name()),
         (None, None) => "not serving".to_owned(),

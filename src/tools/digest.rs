@@ -4,10 +4,10 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 
-use base::json::Json;
 use clap::Args;
 use datatree::auth::digest::{self, Algorithm};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
+use serde_json::json;
 
 use crate::error::{Error, Result, bail};
 use crate::output::Output;
@@ -49,7 +49,7 @@ pub(super) fn run(arguments: &DigestArgs) -> Result<()> {
     }
     let credentials = format!("{}:{password}", arguments.user);
     let id = digest::id_of(arguments.algorithm, &credentials);
-    let json = Json::object([("digest", id.as_str().into())]);
+    let json = json!({ "digest": id });
     arguments.output.print(id, json)
 }
 

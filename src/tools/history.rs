@@ -5,13 +5,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
-use base::json::Json;
 use base::timestamp;
 use clap::Args;
 use config::Config;
 use jute::{Text, from_slice};
 use proto::txn::*;
 use proto::{Acl, OpCode};
+use serde_json::json;
 use server::client_log::{self, ClientLogEntry};
 use storage::java::{self, JavaError};
 use storage::{LogHandle, StorageConfig, salvage};
@@ -108,18 +108,18 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
             SessionOrigin::AtServer(number) => (None, None, Some(i64::from(number))),
             SessionOrigin::Unknown => (None, None, None),
         };
-        return Json::object(vec![
-            ("time", time.into()),
-            ("zxid", format!("0x{:x}", header.zxid).into()),
-            ("session", format!("0x{:x}", header.client_id).into()),
-            ("cxid", header.cxid.into()),
-            ("op", change.op.into()),
-            ("path", change.path.clone().into()),
-            ("detail", change.detail.as_str().into()),
-            ("address", address.cloned().into()),
-            ("users", users.cloned().into()),
-            ("server", server.into()),
-        ])
+        return json!({
+            "time": time,
+            "zxid": format!("0x{:x}", header.zxid),
+            "session": format!("0x{:x}", header.client_id),
+            "cxid": header.cxid,
+            "op": change.op,
+            "path": change.path,
+            "detail": change.detail,
+            "address": address,
+            "users": users,
+            "server": server,
+        })
         .to_string();
     }
     let mut text = format!(

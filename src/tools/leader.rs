@@ -1,15 +1,14 @@
 //! `ferrokeeper ensemble leader`: asks any member for a hand-over of leadership, and waits until that member serves
 //! under the next leader.
 
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::json::Json;
 use clap::Args;
 use client::Client;
 use proto::ErrorCode;
 use proto::additions::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
+use serde_json::json;
 
 use crate::arguments::Environment;
 use crate::ensemble::report::State;
@@ -42,16 +41,8 @@ pub(super) fn run(arguments: &LeaderArgs, environment: &Environment) -> Result<(
         );
     }
     let leader = hand_over(&remote.session()?, arguments.to)?;
-    if remote.output.is_json() {
-        writeln!(
-            io::stdout(),
-            "{}",
-            Json::object([("leader", leader.into())])
-        )?;
-    } else {
-        writeln!(io::stdout(), "server {leader} is the leader")?;
-    }
-    Ok(())
+    let text = format!("server {leader} is the leader");
+    remote.output.print(text, json!({ "leader": leader }))
 }
 
 /// Returns the id of the new leader.

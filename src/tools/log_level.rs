@@ -1,14 +1,12 @@
 //! `ferrokeeper log-level`: shows the log level of the members, or raises the level for a limited time.
 
-use std::io::{self, Write};
 use std::time::Duration;
 
 use base::ids::ServerId;
-use base::json::{Json, Object};
 use base::logging::level::RAISED_MAX;
 use clap::Args;
-use client::{AdminError, Client};
 use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
+use serde_json::{Value, json};
 
 use crate::arguments::Environment;
 use crate::ensemble::survey::{Member, Survey};
@@ -71,15 +69,12 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
             Err(why) => failures.push(escaped(&format!("{}: {why}", member.name()))),
         }
     }
-    if remote.output.is_json() {
-        let members = Vec::from_iter(results.iter().map(|(member, result)| json(member, result)));
-        text = format!("{}\n", Json::object([("members", members.into())]));
-    }
-    let written = io::stdout().write_all(text.as_bytes());
+    let members = Vec::from_iter(results.iter().map(|(member, result)| json(member, result)));
+    let written = remote.output.print(text, json!({ "members": members }));
     if !failures.is_empty() {
         return Err(Error::failed(failures.join("\n")));
     }
-    Ok(written?)
+    written
 }
 
 fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>> {
@@ -106,12 +101,8 @@ fn ask(
     }
     let session = remote.session_at(std::slice::from_ref(member.serving_address()?));
     let client = session.map_err(|error| error.to_string())?;
-    send(&client, request).map_err(|e| e.to_string())
-}
-
-fn send(client: &Client, request: &LogLevelRequest) -> Result<LogLevelResponse, AdminError> {
-    let response = client.admin(AdminCommand::LOG_LEVEL, &jute::to_vec(request)?)?;
-    Ok(jute::from_slice(&response)?)
+    let response = client.ask(AdminCommand::LOG_LEVEL, request);
+    response.map_err(|e| e.to_string())
 }
 
 fn describe(state: &LogLevelResponse) -> String {
@@ -126,13 +117,15 @@ fn describe(state: &LogLevelResponse) -> String {
     format!("{level} for {left}, then {configured}")
 }
 
-fn json(member: &Member, result: &Result<LogLevelResponse, String>) -> Object {
-    let object = Object::default().with("id", member.id.map(|id| id.0));
+fn json(member: &Member, result: &Result<LogLevelResponse, String>) -> Value {
+    let id = member.id.map(|id| id.0);
     match result {
-        Ok(state) => object
-            .with("level", state.level.as_str())
-            .with("configured_level", state.configured.as_str())
-            .with("seconds_left", state.left_ms as f64 / 1000.0),
-        Err(why) => object.with("error", why.as_str()),
+        Ok(state) => json!({
+            "id": id,
+            "level": state.level,
+            "configured_level": state.configured,
+            "seconds_left": state.left_ms as f64 / 1000.0,
+        }),
+        Err(why) => json!({ "id": id, "error": why }),
     }
 }

@@ -205,7 +205,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    fn of_servers(servers: ConnectString, tls: Option<Arc<ClientTls>>) -> Remote {
+    pub fn of_servers(servers: ConnectString, tls: Option<Arc<ClientTls>>) -> Remote {
         Remote {
             servers,
             given_tls: tls.clone(),
@@ -349,7 +349,7 @@ impl Remote {
         })
     }
 
-    fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {
+    pub fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {
         let given = self.addresses();
         if addresses.iter().all(|address| given.contains(address)) {
             self.given_tls.clone()

@@ -3,18 +3,17 @@
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
 
-use admin::four_letter::LONG_NODES;
-use base::json::Json;
+use admin::report::{Alarm, LONG_NODES, Report};
 use clap::Args;
 use client::four_letter;
-use client::tls::{ClientTls, Properties};
+use client::tls::ClientTls;
+use serde_json::json;
 
 use crate::arguments::Environment;
-use crate::error::{Error, FAILED, Result, WRONG};
+use crate::error::{Error, Result, bail};
 use crate::output::Output;
-use crate::remote;
+use crate::remote::{self, Address, Remote};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct StatusArgs {
@@ -28,198 +27,109 @@ pub struct StatusArgs {
     output: Output,
 }
 
-/// A server's address and optional TLS settings.
-struct Server {
-    host: String,
-    port: u16,
-    tls: Option<Arc<ClientTls>>,
-}
-
 pub(super) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<()> {
     let server = arguments.server_option.as_ref();
-    let server = server.unwrap_or(&arguments.server);
-    let json = arguments.output.is_json();
-    let file = Path::new(server);
-    let servers = if file.is_file() {
-        vec![of_file(file, environment)?]
-    } else {
-        of_address(server, environment.client)?
-    };
+    let remote = open(server.unwrap_or(&arguments.server), environment)?;
+    let (addresses, json) = (remote.addresses(), arguments.output.is_json());
+    let tls = remote.tls_for(&addresses);
     let mut down = Vec::new();
-    for server in &servers {
-        if let Some(why) = server
-            .report(json)
-            .map_err(|e| stopped(e.to_string(), FAILED))?
-        {
-            down.push(match servers.len() {
-                1 => why,
-                _ => format!("{}:{}: {why}", server.host, server.port),
-            });
+    for Address { host, port } in &addresses {
+        match show(host, *port, tls.as_deref(), json).map_err(Error::failed)? {
+            Some(why) if addresses.len() > 1 => down.push(format!("{host}:{port}: {why}")),
+            why => down.extend(why),
         }
     }
     if down.is_empty() {
         return Ok(());
     }
     // Text output has already printed the reasons to stdout, as zkServer.sh does.
-    let said = if json { down.join("\n") } else { String::new() };
-    Err(stopped(said, FAILED))
+    let text = if json { down.join("\n") } else { String::new() };
+    Err(Error::failed(text))
 }
 
-const MODE: &str = "Mode:";
-const ALARM: &str = "Alarm: ";
-
-/// Parses `Alarm: NAME SEVERITY since TIME: TEXT`.
-fn alarm_as_json(line: &str) -> Option<Json> {
-    let (head, text) = line.strip_prefix(ALARM)?.split_once(": ")?;
-    let (name, rest) = head.split_once(' ')?;
-    let (severity, since) = rest.split_once(" since ")?;
-    Some(Json::object(vec![
-        ("name", name.into()),
-        ("severity", severity.into()),
-        ("since", since.into()),
-        ("text", text.into()),
-    ]))
-}
-
-fn stopped(text: impl Into<String>, exit_code: u8) -> Error {
-    Error::Exit {
-        text: text.into(),
-        exit_code,
+fn open(server: &str, environment: &Environment) -> Result<Remote> {
+    let tls = || ClientTls::new(environment.client).map_err(Error::wrong);
+    if !Path::new(server).is_file() {
+        return Ok(Remote::of_servers(remote::connect_string(server)?, tls()?));
     }
-}
-
-/// The servers of a connect string.
-fn of_address(server: &str, client: &Properties) -> Result<Vec<Server>> {
-    let parsed = remote::connect_string(server)?;
-    let tls = ClientTls::new(client).map_err(|why| stopped(why, WRONG))?;
-    let servers = parsed.servers.into_iter();
-    Ok(servers
-        .map(|(host, port)| Server {
-            host,
-            port,
-            tls: tls.clone(),
-        })
-        .collect())
-}
-
-/// The client port from a configuration file. With only a TLS port and no client TLS settings, uses the server's own
-/// key store and trust store.
-fn of_file(file: &Path, environment: &Environment) -> Result<Server> {
-    let config = environment.load(file)?;
-    let listeners = config.client_listeners();
-    let listener = listeners.first().ok_or_else(|| {
-        let text =
-            "Unable to find either secure or unsecure client port in any configs. Terminating.";
-        stopped(text, FAILED)
-    })?;
-    let host = if listener.address.is_wildcard() {
-        "localhost".to_owned()
-    } else {
-        listener.address.host.clone().unwrap_or_default()
+    let config = environment.load(Path::new(server))?;
+    let Some(is_secure) = config.client_listeners().first().map(|at| at.is_secure) else {
+        bail!("Unable to find either secure or unsecure client port in any configs. Terminating.");
     };
-    let port = listener.address.port;
-    let mut tls = None;
-    if let Some(settings) = config.client_tls.filter(|_| listener.is_secure) {
-        tls = ClientTls::new(environment.client).map_err(|why| stopped(why, WRONG))?;
-        if tls.is_none() {
-            let own = ClientTls::of_server(&settings.tls);
-            tls = Some(Arc::new(own.map_err(|e| stopped(e.to_string(), FAILED))?));
-        }
-    }
-    Ok(Server { host, port, tls })
+    // Like zkServer.sh, prefer the plain port whatever the client's settings say.
+    let Some(settings) = config.client_tls.as_ref().filter(|_| is_secure) else {
+        return Remote::of_file(&config, None);
+    };
+    let own = || ClientTls::of_server(&settings.tls).map(Into::into);
+    let tls = tls()?.map_or_else(own, Ok).map_err(Error::failed)?;
+    Remote::of_file(&config, Some(tls))
 }
 
-impl Server {
-    /// Prints the server's status. If the server is not serving, returns the reason and prints no JSON.
-    fn report(&self, json: bool) -> io::Result<Option<String>> {
-        let Server { host, port, tls } = self;
-        let mut out = io::stdout();
+/// Prints the server's status. If the server is not serving, returns the reason and prints no JSON.
+fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Result<Option<String>> {
+    let (mut out, is_secure) = (io::stdout(), tls.is_some());
+    if !json {
+        writeln!(
+            out,
+            "Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."
+        )?;
+    }
+    let ask = |word| four_letter::ask_with((host, port), tls, word);
+    let srvr = ask("srvr");
+    let report = srvr.as_deref().ok().and_then(Report::from_lines);
+    // Java logs a warning about a command that it does not know.
+    let alrm = match &report {
+        Some(report) if !report.is_java => ask("alrm").unwrap_or_default(),
+        _ => String::new(),
+    };
+    let alarms = Vec::from_iter(alrm.lines().filter_map(Alarm::parse));
+    let alarm_lines = String::from_iter(alarms.iter().map(|alarm| format!("\n{alarm}")));
+    let Some(summary) = report.as_ref().and_then(|report| report.summary.as_ref()) else {
+        let why = match report {
+            Some(_) => format!("Error contacting service: {}.", four_letter::outage(&alrm)),
+            None => explain(srvr, (host, port), is_secure),
+        };
         if !json {
-            let is_secure = tls.is_some();
-            writeln!(
-                out,
-                "Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."
-            )?;
+            writeln!(out, "{why}{alarm_lines}")?;
         }
-        let answer = self.ask("srvr");
-        // Java logs a warning about a command that it does not know.
-        let may_have_alarms = answer.as_ref().is_ok_and(|answer| {
-            answer.contains("-ferrokeeper-") || answer.starts_with(four_letter::NOT_SERVING)
+        return Ok(Some(why + &alarm_lines));
+    };
+    let long_nodes = (summary.long_nodes > 0).then(|| summary.long_nodes.to_string());
+    if json {
+        let line = json!({
+            "server": format!("{host}:{port}"),
+            "mode": summary.mode,
+            "version": summary.version,
+            "zxid": summary.zxid.to_string(),
+            "connections": summary.connections.to_string(),
+            "outstanding": summary.outstanding.to_string(),
+            "nodes": summary.nodes.to_string(),
+            "long_nodes": long_nodes,
+            "alarms": alarms,
         });
-        let report = may_have_alarms.then(|| self.ask("alrm").ok());
-        let report = report.flatten().unwrap_or_default();
-        let alarms = report.lines().filter(|line| line.starts_with(ALARM));
-        let answer = match self.if_serving(answer, &report) {
-            Ok(answer) => answer,
-            Err(why) => {
-                let why = alarms.fold(why, |text, alarm| format!("{text}\n{alarm}"));
-                if !json {
-                    writeln!(out, "{why}")?;
-                }
-                return Ok(Some(why));
-            }
-        };
-        let value = |name: &str| {
-            let value = answer.lines().find_map(|line| line.strip_prefix(name));
-            value.map(|value| value.trim().to_owned())
-        };
-        if !json {
-            writeln!(out, "Mode: {}", value(MODE).unwrap_or_default())?;
-            if let Some(count) = value(&format!("{LONG_NODES}:")) {
-                writeln!(
-                    out,
-                    "{LONG_NODES}: {count}. The server's log and its dashboard name them."
-                )?;
-            }
-            for alarm in alarms {
-                writeln!(out, "{alarm}")?;
-            }
-            return Ok(None);
-        }
-        let line = Json::object(vec![
-            ("server", format!("{host}:{port}").into()),
-            ("mode", value(MODE).into()),
-            ("version", value("Zookeeper version:").into()),
-            ("zxid", value("Zxid:").into()),
-            ("connections", value("Connections:").into()),
-            ("outstanding", value("Outstanding:").into()),
-            ("nodes", value("Node count:").into()),
-            ("long_nodes", value(&format!("{LONG_NODES}:")).into()),
-            (
-                "alarms",
-                Json::List(alarms.filter_map(alarm_as_json).collect()),
-            ),
-        ]);
         writeln!(out, "{line}")?;
-        Ok(None)
+    } else {
+        let long_nodes = long_nodes.map_or(String::new(), |count| {
+            format!("\n{LONG_NODES}: {count}. The server's log and its dashboard name them.")
+        });
+        writeln!(out, "Mode: {}{long_nodes}{alarm_lines}", summary.mode)?;
     }
+    Ok(None)
+}
 
-    /// Returns the response to `srvr` if the server is serving, or else a reason to show to the user. `alarms` is the
-    /// response to `alrm`.
-    fn if_serving(&self, answer: io::Result<String>, alarms: &str) -> Result<String, String> {
-        let why = match answer {
-            Ok(answer) if answer.lines().any(|line| line.starts_with(MODE)) => return Ok(answer),
-            Ok(answer) if answer.starts_with(four_letter::NOT_SERVING) => {
-                let why = four_letter::outage(alarms);
-                return Err(format!("Error contacting service: {why}."));
-            }
-            Ok(answer) => answer.lines().next().unwrap_or("no answer").to_owned(),
-            Err(e) if !four_letter::reached_server(&e) => {
-                return Err(format!(
-                    "Error contacting service. It is probably not running. ({e})"
-                ));
-            }
-            Err(e) => match four_letter::remedy(&e) {
-                Some(remedy) => return Err(format!("Error contacting service: {remedy}.")),
-                None => e.to_string(),
-            },
-        };
-        let told = four_letter::diagnose((&self.host, self.port), self.tls.is_some());
-        let why = told.unwrap_or_else(|| format!("the server is not serving requests ({why})"));
-        Err(format!("Error contacting service: {why}."))
-    }
-
-    fn ask(&self, word: &str) -> io::Result<String> {
-        four_letter::ask_with((&self.host, self.port), self.tls.as_deref(), word)
-    }
+/// Why `srvr` has brought no report.
+fn explain(srvr: io::Result<String>, address: (&str, u16), by_tls: bool) -> String {
+    let why = match srvr {
+        Ok(response) => response.lines().next().unwrap_or("no answer").to_owned(),
+        Err(e) if !four_letter::reached_server(&e) => {
+            return format!("Error contacting service. It is probably not running. ({e})");
+        }
+        Err(e) => match four_letter::remedy(&e) {
+            Some(remedy) => return format!("Error contacting service: {remedy}."),
+            None => e.to_string(),
+        },
+    };
+    let diagnosis = four_letter::diagnose(address, by_tls);
+    let why = diagnosis.unwrap_or_else(|| format!("the server is not serving requests ({why})"));
+    format!("Error contacting service: {why}.")
 }

@@ -133,7 +133,7 @@ mod tests {
             [1, 2, 3, 4]
         );
         assert_eq!(between(&proposals, z(1), z(3)), [2, 3]);
-        assert_eq!(between(&proposals, z(3), z(1)), []);
+        assert!(between(&proposals, z(3), z(1)).is_empty());
         proposals.commit(z(3));
         proposals.forget(z(2));
         assert_eq!(between(&proposals, z(0), z(9)), [3, 4]);

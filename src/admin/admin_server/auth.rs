@@ -2,11 +2,14 @@
 
 use std::net::IpAddr;
 
+use config::ClientAuth;
 use datatree::access::{Forbidden, NEEDS_SUPER_USER};
 use datatree::auth::{AuthOutcome, Id, Providers, scheme};
 use net::http::Request;
-use pipeline::Pipeline;
 use security::tls::names;
+
+use crate::access;
+use crate::status::Status;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Denied {
@@ -33,11 +36,8 @@ impl Denied {
     }
 }
 
-pub(super) fn identities(
-    request: &Request,
-    providers: &Providers,
-    trusts_forwarded_for: bool,
-) -> Result<Vec<Id>, Denied> {
+pub(super) fn identities(status: &Status, request: &Request) -> Result<Vec<Id>, Denied> {
+    let providers = &status.pipeline.rules().providers;
     let given = request.head.header("authorization");
     let given = given.ok_or(Denied::Missing)?;
     let (scheme, credential) = parts(given).ok_or(Denied::NotAuthenticated)?;
@@ -47,10 +47,10 @@ pub(super) fn identities(
             let subject = own.and_then(|own| names::subject_of(own).ok());
             subject.map_or(Vec::new(), |subject| providers.x509_ids(&subject))
         }
-        scheme::IP => vec![Providers::initial_id(address(
-            request,
-            trusts_forwarded_for,
-        ))],
+        scheme::IP => {
+            let address = address(request, status.config.admin.trusts_forwarded_for);
+            vec![Providers::initial_id(address)]
+        }
         _ => {
             let credential = credential.map(str::as_bytes);
             match providers.authenticate(Some(scheme), credential, request.remote.ip()) {
@@ -63,6 +63,15 @@ pub(super) fn identities(
         return Err(Denied::NotAuthenticated);
     }
     Ok(ids)
+}
+
+/// Whether this user could connect to a client port. No one else may read or write data over HTTP.
+pub(super) fn serves(status: &Status, request: &Request, ids: &[Id]) -> bool {
+    let [plain_port, _] = status.client_ports();
+    let only_tls = status.config.client_tls.as_ref().filter(|_| plain_port < 0);
+    let needs_certificate = only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);
+    let has_certificate = !needs_certificate || !request.certificates.is_empty();
+    access::is_super(ids) || has_certificate && access::is_served(&status.pipeline, ids)
 }
 
 /// Splits the header into a scheme and an optional credential, separated by one space.
@@ -85,21 +94,6 @@ fn address(request: &Request, trusts_forwarded_for: bool) -> IpAddr {
         .and_then(|list| list.rsplit(',').next())
         .and_then(|last| last.trim().parse().ok())
         .unwrap_or(remote)
-}
-
-pub(crate) fn is_super(ids: &[Id]) -> bool {
-    ids.iter().any(|id| &*id.scheme == scheme::SUPER)
-}
-
-/// Whether these identities would be accepted on the client port (`enforce.auth.*`). If not, they get no data over HTTP
-/// either. The super user is always accepted, because there is no SASL login over HTTP.
-pub(super) fn is_served(pipeline: &Pipeline, ids: &[Id]) -> bool {
-    let providers = &pipeline.rules().providers;
-    passes_enforcement(&pipeline.settings().enforced_schemes, providers, ids)
-}
-
-fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &[Id]) -> bool {
-    is_super(ids) || providers.satisfies_enforcement(enforced_schemes, ids)
 }
 
 #[cfg(test)]
@@ -129,27 +123,6 @@ mod tests {
         // HAProxy adds a separate header.
         let in_two = of("X-Forwarded-For: 10.0.0.9\r\nX-Forwarded-For: 192.0.2.1\r\n");
         assert_eq!(in_two, ["192.0.2.1", "10.0.0.1"]);
-    }
-
-    #[test]
-    fn enforced_auth_schemes_apply_to_http() {
-        let providers = Providers::new(Default::default()).expect("they are valid");
-        let ids = |all: &[&str]| -> Vec<Id> { all.iter().map(|s| Id::new(*s, "a")).collect() };
-        let (nobody, address, bob) = (ids(&[]), ids(&["ip"]), ids(&["digest"]));
-        let root = ids(&["super", "digest"]);
-        let may = |schemes: &[&str], ids: &[Id]| {
-            let schemes: Vec<String> = schemes.iter().map(|s| (*s).to_owned()).collect();
-            passes_enforcement(&schemes, &providers, ids)
-        };
-        assert!(may(&[], &nobody));
-        assert_eq!(
-            [&nobody, &address, &bob, &root].map(|ids| may(&["digest"], ids)),
-            [false, false, true, true]
-        );
-        assert_eq!(
-            [&nobody, &address, &bob, &root].map(|ids| may(&["sasl"], ids)),
-            [false, false, false, true]
-        );
     }
 
     #[test]

@@ -43,25 +43,24 @@ struct ResponseBuffer(Arc<Mutex<(Vec<u8>, Option<Waker>)>>);
 
 impl Sink for ResponseBuffer {
     fn try_send(&self, bytes: &[u8], _last: bool) -> io::Result<usize> {
-        let mut inner = self.0.lock();
-        inner.0.extend_from_slice(bytes);
-        let waker = inner.1.take();
-        drop(inner);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        self.0.lock().0.extend_from_slice(bytes);
+        self.wake();
         Ok(bytes.len())
     }
 
     fn end(&self) {
+        self.wake();
+    }
+}
+
+impl ResponseBuffer {
+    fn wake(&self) {
         let waker = self.0.lock().1.take();
         if let Some(waker) = waker {
             waker.wake();
         }
     }
-}
 
-impl ResponseBuffer {
     /// Returns the next complete frame. If there is none, `waker` is woken when more bytes arrive.
     fn take(&self, waker: &Waker) -> Option<Vec<u8>> {
         let mut inner = self.0.lock();
@@ -109,17 +108,12 @@ pub(super) async fn call(
         answers,
         outbox,
     };
-    let request = framed(|out| {
-        put(out, &RequestHeader { xid: XID, op });
-        put(out, record);
-    });
+    let request = framed(&(RequestHeader { xid: XID, op }, record));
     let exchange = async {
         line.begin().await?;
         let answer = line.ask(request).await;
-        let end = framed(|out| {
-            let op = OpCode::CLOSE_SESSION;
-            put(out, &RequestHeader { xid: XID + 1, op });
-        });
+        let op = OpCode::CLOSE_SESSION;
+        let end = framed(&RequestHeader { xid: XID + 1, op });
         // If this fails, the session expires.
         line.ask(end).await.ok();
         answer
@@ -130,18 +124,13 @@ pub(super) async fn call(
 
 impl LocalConnection {
     async fn begin(&self) -> Result<(), Failure> {
-        let greeting = framed(|out| {
-            put(
-                out,
-                &ConnectRequest {
-                    protocol_version: 0,
-                    last_zxid_seen: 0,
-                    time_out: SESSION_MS,
-                    session_id: SessionId::NONE.0,
-                    passwd: Buffer::from(proto::additions::drain::TOOL_PASSWORD),
-                    read_only: Trailing(Some(false)),
-                },
-            );
+        let greeting = framed(&ConnectRequest {
+            protocol_version: 0,
+            last_zxid_seen: 0,
+            time_out: SESSION_MS,
+            session_id: SessionId::NONE.0,
+            passwd: Buffer::from(proto::additions::drain::TOOL_PASSWORD),
+            read_only: Trailing(Some(false)),
         });
         self.say(greeting).await;
         let Ok(frame) = self.answer().await else {
@@ -213,9 +202,9 @@ impl LocalConnection {
     }
 }
 
-fn framed(fill: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+fn framed(record: &impl Serialize) -> Vec<u8> {
     let mut out = vec![0; 4];
-    fill(&mut out);
+    put(&mut out, record);
     let length = (out.len() - 4) as u32;
     out[..4].copy_from_slice(&length.to_be_bytes());
     out

@@ -3,8 +3,8 @@
 //!
 //! Corresponds to Java's `JettyAdminServer`.
 
-pub(crate) mod auth;
-pub mod dashboard;
+mod auth;
+mod dashboard;
 mod host;
 mod limiter;
 mod local_client;
@@ -16,12 +16,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::backup::Backup;
-pub(crate) use crate::backup::Taken;
 use auth::Denied;
-use base::alarms::{Alarm, AlarmKind};
-use base::json::Object;
-use config::{Admin, Config};
+use base::alarms::AlarmKind;
 use dashboard::Dashboard;
 use datatree::access::{Forbidden, Right};
 use host::Hosts;
@@ -32,11 +28,12 @@ use net::resolve::resolve;
 use net::slots::ConnectionSlots;
 use response::{HTML, JSON, TEXT, json, not_allowed};
 use security::tls::context::Context;
+use serde_json::json;
 
-use crate::commands::{self, Action, Command};
+use crate::commands::{self, Action, Command, Reply};
 use crate::error::OpenError;
-use crate::four_letter::{ServerState, StatusSource};
 use crate::json;
+use crate::report::{NOT_SERVING, Role};
 use crate::status::Status;
 
 const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an IP address, or list the name in \
@@ -45,11 +42,9 @@ const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an
 const SNAPSHOTS_SENT_MAX: usize = 2;
 
 pub struct AdminServer {
-    settings: Admin,
     hosts: Hosts,
     status: Arc<Status>,
-    backup: Arc<Backup>,
-    dashboard: Dashboard,
+    dashboard: Arc<Dashboard>,
     snapshots: Limiter,
     sent: Arc<ConnectionSlots>,
     restores: Limiter,
@@ -59,12 +54,10 @@ impl AdminServer {
     /// Opens the port, if configured. As in Java, a failure is fatal only for a standalone server on which the
     /// AdminServer was enabled explicitly.
     pub fn open(
-        config: &Config,
         context: Option<Arc<Context>>,
-        status: Arc<Status>,
-        backup: Arc<Backup>,
+        status: &Arc<Status>,
     ) -> Result<Option<HttpPort>, OpenError> {
-        let settings = config.admin.clone();
+        let (config, settings) = (&status.config, &status.config.admin);
         let is_without_its_certificates = settings.tls.is_some() && context.is_none();
         if !settings.enabled || is_without_its_certificates {
             return Ok(None);
@@ -77,33 +70,28 @@ impl AdminServer {
         };
         let idle = Duration::from_millis(settings.idle_ms.into());
         let interval = Duration::from_millis(settings.rate_interval_ms.into());
-        let (asked, url) = (settings.address.clone(), settings.command_url.clone());
+        let (asked, url) = (&settings.address, &settings.command_url);
         let must_start = settings.is_explicit && !config.is_distributed();
-        let published = status.clone();
         let server = AdminServer {
-            dashboard: Dashboard::new(status.clone(), config),
+            dashboard: Dashboard::new(status.clone()),
             hosts: Hosts::new(config),
-            settings,
-            status,
-            backup,
+            status: status.clone(),
             // Java interprets this setting as microseconds, and existing backup jobs rely on that.
             snapshots: Limiter::new(interval / 1000),
             sent: ConnectionSlots::new(SNAPSHOTS_SENT_MAX),
             restores: Limiter::new(interval),
         };
-        let opened = resolve(&asked)
-            .map_err(OpenError::from)
-            .and_then(|address| {
-                HttpPort::bind(address, transport, idle, Arc::new(server))
-                    .map_err(|error| OpenError::Admin { address, error })
-            });
+        let opened = resolve(asked).map_err(OpenError::from).and_then(|address| {
+            HttpPort::bind(address, transport, idle, Arc::new(server))
+                .map_err(|error| OpenError::Admin { address, error })
+        });
         let host = asked.host.as_deref().unwrap_or("0.0.0.0");
         match opened {
             Ok(port) => {
                 let number = port.local_addr().map_or(asked.port, |at| at.port());
                 if let Ok(at) = port.local_addr() {
                     let scheme = if is_tls { "https" } else { "http" };
-                    let _ = published.dashboard.set(format!("{scheme}://{at}/"));
+                    let _ = status.dashboard.set(format!("{scheme}://{at}/"));
                 }
                 tracing::info!(
                     "Started AdminServer on address {host}, port {number} and command URL {url}"
@@ -144,13 +132,14 @@ impl AdminServer {
         if let Some(response) = self.dashboard.respond(request, body).await {
             return response;
         }
-        let behind = match &*self.settings.command_url {
+        let command_url = &*self.status.config.admin.command_url;
+        let behind = match command_url {
             "/" => Some(&head.path[..]),
             url => head.path.strip_prefix(url),
         };
         match behind {
             Some("" | "/") if is_get || head.method == "POST" => {
-                Response::new(200, HTML, commands::links(&self.settings.command_url))
+                Response::new(200, HTML, commands::links(command_url))
             }
             Some(rest) if rest.starts_with('/') => self.command(&rest[1..], request, body).await,
             _ => Response::of_status(404),
@@ -160,14 +149,13 @@ impl AdminServer {
     /// Whether this server should get clients. Alarms do not count: all members may share a full disk or a full
     /// memory, and deletes must still arrive.
     fn readiness(&self) -> (bool, &'static str) {
-        let alarms = self.status.pipeline.alarms.list();
-        let is_synchronising = |alarm: &Alarm| alarm.kind == AlarmKind::Synchronising;
-        match self.status.state() {
-            None if alarms.iter().any(is_synchronising) => (false, "synchronising"),
+        let pipeline = &self.status.pipeline;
+        match self.status.role() {
+            None if pipeline.alarms.is_raised(AlarmKind::Synchronising) => (false, "synchronising"),
             None => (false, "not serving"),
-            Some(_) if !self.status.serves_clients() => (false, "leads, and serves no clients"),
-            Some(ServerState::ReadOnly) => (false, "read-only"),
-            Some(_) if self.status.pipeline.drain.is_on() => (false, "drained"),
+            Some(_) if !pipeline.serves_clients() => (false, "leads, and serves no clients"),
+            Some(Role::ReadOnly) => (false, "read-only"),
+            Some(_) if pipeline.drain.is_on() => (false, "drained"),
             Some(_) => (true, "ready"),
         }
     }
@@ -180,10 +168,10 @@ impl AdminServer {
         };
         let Some(command) = commands::find(name) else {
             let error = format!("Unknown command: {name}");
-            return json(200, &commands::bare(name, Some(&error)));
+            return bare(200, name, Some(&error));
         };
-        if command.needs_server && self.status.state().is_none() {
-            return json(200, &commands::bare(name, Some(commands::NOT_SERVING)));
+        if command.needs_server && self.status.role().is_none() {
+            return bare(200, name, Some(NOT_SERVING));
         }
         let right = match command.action {
             Action::Snapshot if is_streaming(request) => Some(Right::ReadTree),
@@ -199,7 +187,7 @@ impl AdminServer {
         if is_post != command.is_post() {
             let method = if command.is_post() { "POST" } else { "GET" };
             let error = format!("{} takes {method}", command.name());
-            let response = json(405, &commands::bare(command.name(), Some(&error)));
+            let response = bare(405, command.name(), Some(&error));
             return response.with("Allow", method);
         }
         match command.action {
@@ -220,62 +208,52 @@ impl AdminServer {
                 let list = self.reply(command, reply, request);
                 match self.status.pools.list(request.remote.ip(), list).await {
                     Ok(Ok(text)) => Response::new(200, JSON, text),
-                    Ok(Err(why)) => {
-                        json(503, &commands::bare(command.name(), Some(&why.to_string())))
-                    }
+                    Ok(Err(why)) => bare(503, command.name(), Some(&why.to_string())),
                     Err(_) => Response::of_status(500),
                 }
             }
             Action::Snapshot => self.snapshot(command, request).await,
             Action::Restore => self.restore(command, request, body).await,
             Action::Shed => match shed::shed(&self.status.pipeline, body).await {
-                Ok(done) => json(200, &commands::finished(done, command.name(), None)),
-                Err(why) => json(400, &commands::bare(command.name(), Some(why))),
+                Ok(done) => json(200, &commands::finished(done, command.name())),
+                Err(why) => bare(400, command.name(), Some(why)),
             },
             Action::Children => match self.dashboard.children(request).await {
-                Ok(list) => json(200, &commands::finished(list, command.name(), None)),
+                Ok(list) => json(200, &commands::finished(list, command.name())),
                 Err(denied) => deny(name, request, denied),
             },
         }
     }
 
-    /// Returns a closure that builds the response. The closure blocks: some commands take locks, and some stat many
-    /// files.
+    /// Returns a closure that builds the response.
     fn reply(
         &self,
-        command: &'static Command,
+        command: &Command,
         reply: Reply,
         request: &Request,
     ) -> impl FnOnce() -> String + Send + use<> {
         let (status, arguments) = (self.status.clone(), request.head.arguments.clone());
-        move || json::print(&commands::run(command, reply, &arguments, &*status))
+        let name = command.name();
+        move || json::print(&commands::finished(reply(&status, &arguments), name))
     }
 
     async fn authorize(&self, request: &Request, right: Right) -> Result<(), Denied> {
         let pipeline = self.status.pipeline.clone();
-        let ids = auth::identities(
-            request,
-            &pipeline.rules().providers,
-            self.settings.trusts_forwarded_for,
-        )?;
+        let ids = auth::identities(&self.status, request)?;
         let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
-        if !self.dashboard.serves(request, &ids) {
+        if !auth::serves(&self.status, request, &ids) {
             return refused;
         }
         let check = move || pipeline.user(&ids).authorize(right, pipeline.tree());
-        let checked = self
-            .status
-            .pools
-            .cheap
-            .run(request.remote.ip(), check)
-            .await;
+        let pool = &self.status.pools.cheap;
+        let checked = pool.run(request.remote.ip(), check).await;
         checked.map_or(refused, |result| result.map_err(Denied::Forbidden))
     }
 
     async fn snapshot(&self, command: &Command, request: &Request) -> Response {
-        let metrics = &self.status.metrics;
-        let without_members = |status| json(status, &commands::bare(command.name(), None));
-        if !self.settings.snapshot_enabled {
+        let metrics = &self.status.pipeline.stats.metrics;
+        let without_members = |status| bare(status, command.name(), None);
+        if !self.status.config.admin.snapshot_enabled {
             tracing::warn!("Snapshot command is disabled");
             return without_members(503);
         }
@@ -293,7 +271,7 @@ impl AdminServer {
         if streaming && slot.is_none() {
             return without_members(503);
         }
-        let backup = self.backup.clone();
+        let backup = self.status.backup.clone();
         let released = || self.status.pipeline.tree().released_protected_acls();
         let released_before = released();
         let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
@@ -330,14 +308,14 @@ impl AdminServer {
     }
 
     async fn restore(&self, command: &Command, request: &Request, body: &mut Body<'_>) -> Response {
-        let metrics = &self.status.metrics;
-        let without_members = |status| json(status, &commands::bare(command.name(), None));
-        if !self.settings.restore_enabled {
+        let metrics = &self.status.pipeline.stats.metrics;
+        let without_members = |status| bare(status, command.name(), None);
+        if !self.status.config.admin.restore_enabled {
             tracing::warn!("Restore command is disabled");
             return without_members(503);
         }
-        if let Some(why) = self.backup.refuses() {
-            return json(503, &commands::bare(command.name(), Some(why)));
+        if let Some(why) = self.status.backup.refuses() {
+            return bare(503, command.name(), Some(why));
         }
         if !self.restores.allow() {
             metrics.restore_rate_limited_count.increment();
@@ -345,21 +323,21 @@ impl AdminServer {
         }
         let began = std::time::Instant::now();
         let authorized = self.authorize(request, Right::ReplaceTree);
-        match self.backup.restore(body, authorized).await {
+        match self.status.backup.restore(body, authorized).await {
             Ok(Err(denied)) => deny(command.name(), request, denied),
             Ok(Ok(zxid)) => {
                 metrics
                     .restore_time
                     .record(began.elapsed().as_millis() as i64);
                 tracing::warn!("all data was replaced by a snapshot of zxid {zxid}");
-                let members = Object::default().with("last_zxid", zxid.0);
-                json(200, &commands::finished(members, command.name(), None))
+                let members = json!({ "last_zxid": zxid.0 });
+                json(200, &commands::finished(members, command.name()))
             }
             Err(e) => {
                 metrics.restore_error_count.increment();
                 tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
                 if e.kind() == std::io::ErrorKind::OutOfMemory {
-                    return json(500, &commands::bare(command.name(), Some(&e.to_string())));
+                    return bare(500, command.name(), Some(&e.to_string()));
                 }
                 without_members(500)
             }
@@ -375,10 +353,13 @@ fn is_streaming(request: &Request) -> bool {
 fn deny(command: &str, request: &Request, denied: Denied) -> Response {
     let why = denied.text();
     tracing::warn!(remote = %request.remote, "{command}: {why}");
-    json(denied.status(), &commands::bare(command, Some(why)))
+    bare(denied.status(), command, Some(why))
 }
 
-type Reply = fn(&dyn commands::AdminSource, &commands::Arguments, &mut Object);
+/// A response with only the common fields.
+fn bare(status: u16, command: &str, error: Option<&str>) -> Response {
+    json(status, &json!({ "command": command, "error": error }))
+}
 
 impl Site for AdminServer {
     fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
@@ -393,6 +374,11 @@ impl Site for AdminServer {
     }
 
     fn on_plaintext(&self) {
-        self.status.metrics.insecure_admin_count.increment();
+        self.status
+            .pipeline
+            .stats
+            .metrics
+            .insecure_admin_count
+            .increment();
     }
 }

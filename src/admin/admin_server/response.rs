@@ -1,7 +1,7 @@
 //! Building blocks for the responses of the AdminServer and the dashboard.
 
-use base::json::Object;
 use net::http::Response;
+use serde_json::{Value, json};
 
 use crate::json;
 
@@ -9,7 +9,7 @@ pub(super) const JSON: &str = "application/json";
 pub(super) const HTML: &str = "text/html;charset=utf-8";
 pub(super) const TEXT: &str = "text/plain;charset=utf-8";
 
-pub(super) fn json(status: u16, members: &Object) -> Response {
+pub(super) fn json(status: u16, members: &Value) -> Response {
     Response::new(status, JSON, json::print(members))
 }
 
@@ -17,8 +17,8 @@ pub(super) fn not_allowed(methods: &str) -> Response {
     Response::of_status(405).with("Allow", methods)
 }
 
-pub(super) fn error(why: &str) -> Object {
-    Object::default().with("error", why)
+pub(super) fn error(why: &str) -> Value {
+    json!({ "error": why })
 }
 
 /// A string, because JavaScript numbers would lose precision.

@@ -1,11 +1,7 @@
 //! Tests of the AdminServer over a real socket.
 #![allow(clippy::unwrap_used)]
 
-use pipeline::checkpoint::recovery::Restoring;
-use pipeline::testing::Rig;
 use std::net::SocketAddr;
-use storage::StorageConfig;
-use storage::snapshot::Limits;
 
 use net::FourLetterHandler;
 use net::fair_semaphore::{FairSemaphore, Permit};
@@ -13,41 +9,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::*;
-use crate::status::status;
-
-/// Long enough for a response that is not blocked to arrive.
-pub(super) const MOMENT: Duration = Duration::from_millis(100);
-
-/// The parts of a standalone server with its data in `dir`.
-pub(super) fn parts(dir: &std::path::Path) -> (Config, Arc<Status>, Backup) {
-    let file = dir.join("zoo.cfg");
-    let ports =
-        "clientPort=1\n4lw.commands.whitelist=*\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0";
-    std::fs::write(&file, format!("dataDir={}\n{ports}\n", dir.display())).unwrap();
-    let config = Config::load(&file, &Default::default()).unwrap().0;
-    let (storage, pipeline) = (StorageConfig::new(dir), Rig::new().pipeline);
-    let store = storage::open(&storage, &mut Restoring::new(false, false)).unwrap();
-    let status = status(&config, &pipeline, None, store.log.handle());
-    let backup = Backup {
-        pipeline,
-        state: store.state.into(),
-        storage,
-        places: None,
-        dir: dir.to_owned(),
-        limits: Limits {
-            field_bytes_max: config.field_bytes_max(),
-        },
-        extended_types: false,
-        has_digest: false,
-        is_busy: false.into(),
-    };
-    (config, Arc::new(status), backup)
-}
+use crate::testing::{MOMENT, standalone};
 
 /// Starts an AdminServer, and returns its status and address.
 fn start(dir: &std::path::Path) -> (Arc<Status>, SocketAddr) {
-    let (config, status, backup) = parts(dir);
-    let port = AdminServer::open(&config, None, status.clone(), Arc::new(backup));
+    let status = standalone(dir);
+    let port = AdminServer::open(None, &status);
     let port = port.unwrap().unwrap();
     let address = port.local_addr().unwrap();
     tokio::spawn(port.run());
@@ -100,7 +67,7 @@ async fn probes_bypass_both_pools() {
 #[test]
 fn four_letter_commands_share_the_pools() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, status, _backup) = parts(dir.path());
+    let status = standalone(dir.path());
     for (pool, words) in [
         (&status.pools.cheap, ["mntr", "stat", "cons"].as_slice()),
         (

@@ -1,4 +1,4 @@
-//! The AdminServer's commands: names, requirements and responses. Formatting only: the HTTP server checks permissions,
+//! The AdminServer's commands: names, requirements and responses. The HTTP server checks permissions,
 //! runs the command and sends the response.
 //!
 //! Corresponds to Java's `Commands`.
@@ -6,20 +6,22 @@
 mod replies;
 #[cfg(test)]
 mod tests;
-mod view;
 
-use base::json::{Json, Object};
-pub use view::{AdminSource, Arguments, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
+pub(crate) use replies::Arguments;
+use serde_json::{Value, json};
 
-pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+use crate::status::Status;
+
+/// May block: some commands take locks, and some stat many files.
+pub type Reply = fn(&Status, &Arguments) -> Value;
 
 /// How a command is executed.
 #[derive(Clone, Copy)]
 pub enum Action {
-    /// Needs only the data from [`AdminSource`].
-    Reply(fn(&dyn AdminSource, &Arguments, &mut Object)),
+    /// Needs only the [`Status`].
+    Reply(Reply),
     /// Like `Reply`, but clients can make the response arbitrarily large.
-    List(fn(&dyn AdminSource, &Arguments, &mut Object)),
+    List(Reply),
     /// `Snapshot` and `Restore` transfer binary data and need the tree and the disk.
     Snapshot,
     Restore,
@@ -51,32 +53,15 @@ impl Command {
     }
 }
 
-const fn command(
-    names: &'static [&'static str],
-    reply: fn(&dyn AdminSource, &Arguments, &mut Object),
-) -> Command {
-    Command {
-        names,
-        needs_server: true,
-        action: Action::Reply(reply),
-    }
+const fn command(names: &'static [&'static str], reply: Reply) -> Command {
+    serving(names, Action::Reply(reply))
 }
 
-const fn list(
-    names: &'static [&'static str],
-    reply: fn(&dyn AdminSource, &Arguments, &mut Object),
-) -> Command {
-    Command {
-        names,
-        needs_server: true,
-        action: Action::List(reply),
-    }
+const fn list(names: &'static [&'static str], reply: Reply) -> Command {
+    serving(names, Action::List(reply))
 }
 
-const fn always(
-    names: &'static [&'static str],
-    reply: fn(&dyn AdminSource, &Arguments, &mut Object),
-) -> Command {
+const fn always(names: &'static [&'static str], reply: Reply) -> Command {
     Command {
         names,
         needs_server: false,
@@ -84,7 +69,7 @@ const fn always(
     }
 }
 
-const fn binary(names: &'static [&'static str], action: Action) -> Command {
+const fn serving(names: &'static [&'static str], action: Action) -> Command {
     Command {
         names,
         needs_server: true,
@@ -93,14 +78,14 @@ const fn binary(names: &'static [&'static str], action: Action) -> Command {
 }
 
 /// An extension: lists the znodes that the client may read. Omitted from the index page, which matches Java's.
-static CHILDREN: Command = binary(&["children"], Action::Children);
+static CHILDREN: Command = serving(&["children"], Action::Children);
 
 /// Sorted by primary name, as on the index page.
 pub const COMMANDS: &[Command] = &[
     command(&["configuration", "conf", "config"], replies::configuration),
     command(
         &["connection_stat_reset", "crst"],
-        replies::connection_stat_reset,
+        replies::reset_connections,
     ),
     list(&["connections", "cons"], replies::connections),
     command(&["dirs"], replies::dirs),
@@ -108,25 +93,23 @@ pub const COMMANDS: &[Command] = &[
     always(&["environment", "env", "envi"], replies::environment),
     always(&["get_trace_mask", "gtmk"], replies::get_trace_mask),
     command(&["hash"], replies::hash),
-    command(
-        &["initial_configuration", "icfg"],
-        replies::initial_configuration,
-    ),
+    command(&["initial_configuration", "icfg"], replies::config_file),
     command(&["is_read_only", "isro"], replies::is_read_only),
     command(&["last_snapshot", "lsnp"], replies::last_snapshot),
     command(&["leader", "lead"], replies::leader),
     always(&["monitor", "mntr"], replies::monitor),
+    // This server keeps no statistics for observer connections.
     command(
         &["observer_connection_stat_reset", "orst"],
-        replies::observer_connection_stat_reset,
+        |_, _| json!({}),
     ),
     command(&["observers", "obsr"], replies::observers),
-    binary(&["restore", "rest"], Action::Restore),
-    command(&["ruok"], |_, _, _| {}),
+    serving(&["restore", "rest"], Action::Restore),
+    command(&["ruok"], |_, _| json!({})),
     command(&["server_stats", "srvr"], replies::server_stats),
     always(&["set_trace_mask", "stmk"], replies::set_trace_mask),
-    binary(&["shed_connections", "shed"], Action::Shed),
-    binary(&["snapshot", "snap"], Action::Snapshot),
+    serving(&["shed_connections", "shed"], Action::Shed),
+    serving(&["snapshot", "snap"], Action::Snapshot),
     command(&["stat_reset", "srst"], replies::stat_reset),
     list(&["stats", "stat"], replies::stats),
     always(&["system_properties", "sysp"], replies::system_properties),
@@ -144,31 +127,13 @@ pub fn find(name: &str) -> Option<&'static Command> {
         .find(|command| command.names.contains(&name))
 }
 
-/// A response with only the common fields, `command` and `error`.
-pub fn bare(name: &str, error: Option<&str>) -> Object {
-    finished(Object::default(), name, error)
-}
-
 /// Adds the common fields, `command` and `error`. An error set by the command is preserved.
-pub fn finished(mut members: Object, name: &str, error: Option<&str>) -> Object {
-    let has_own = members.get("error").is_some();
-    members.put("command", name);
-    if !has_own {
-        members.put("error", error.map_or(Json::Null, Json::from));
+pub fn finished(mut response: Value, name: &str) -> Value {
+    response["command"] = name.into();
+    if response.get("error").is_none() {
+        response["error"] = Value::Null;
     }
-    members
-}
-
-/// Runs a command that needs only the data from [`AdminSource`].
-pub fn run(
-    command: &Command,
-    reply: fn(&dyn AdminSource, &Arguments, &mut Object),
-    arguments: &Arguments,
-    source: &dyn AdminSource,
-) -> Object {
-    let mut members = Object::default();
-    reply(source, arguments, &mut members);
-    finished(members, command.name(), None)
+    response
 }
 
 /// The index page, with a link to every command.

@@ -1,19 +1,24 @@
-//! Builds each command's response, with the fields in Java's order.
+//! Builds each command's response, with the fields in Java's order. `json!` copies its values, so long lists are moved
+//! into their objects instead.
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::Ordering::Relaxed;
 
-use base::ids::Zxid;
+use base::ids::ServerId;
 use base::java_text::Address;
-use base::json::{Json, Object};
-use base::metrics::Value;
-use base::{process, version};
+use base::{metrics, process, version};
+use pipeline::connection::client::Client;
+use proto::membership::{HostText, PeerAddress};
+use serde_json::{Value, json};
 
-use super::view::{AdminSource, Arguments};
-use crate::four_letter::{
-    self, ConnectionSession, ConnectionView, ExpiryBucket, GlobalSessions, ServerState, WatchLine,
-};
-use crate::stats::Sizes;
+use crate::gauges;
+use crate::json::merged;
+use crate::listings::{self, Buckets, SessionStats};
+use crate::report::Role;
+use crate::status::Status;
+
+/// Arguments by name. If a name is repeated, the first value wins.
+pub(crate) type Arguments = HashMap<String, String>;
 
 /// Caps watch listings: a server may have millions of watches, and anyone may request the list.
 const WATCHES_MAX: usize = 500_000;
@@ -22,364 +27,296 @@ const DIGEST_VERSION: i64 = 2;
 /// Java's name for the state of a member without a leader.
 const LOOKING: &str = "leaderelection";
 
-pub(super) fn configuration(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let config = source.config();
-    out.put("client_port", config.client_port);
-    out.put("data_dir", config.data_dir);
-    out.put("data_log_dir", config.data_log_dir);
-    out.put("tick_time", config.tick_time_ms);
-    out.put("max_client_cnxns", config.client_connections_max);
-    out.put("min_session_timeout", config.session_timeout_ms_min);
-    out.put("max_session_timeout", config.session_timeout_ms_max);
-    out.put("server_id", config.server_id);
-    out.put("client_port_listen_backlog", config.listen_backlog);
+pub(super) fn configuration(status: &Status, _: &Arguments) -> Value {
+    let config = &status.config;
+    let [data_dir, log_dir] = status.directory_names();
+    json!({
+        "client_port": status.client_ports()[0],
+        "data_dir": data_dir,
+        "data_log_dir": log_dir,
+        "tick_time": config.tick_ms,
+        "max_client_cnxns": config.connections_per_ip_max,
+        "min_session_timeout": config.session_timeout_ms_min,
+        "max_session_timeout": config.session_timeout_ms_max,
+        "server_id": status.server_id(),
+        "client_port_listen_backlog": config.listen_backlog.map_or(-1, i64::from),
+    })
 }
 
-pub(super) fn connection_stat_reset(source: &dyn AdminSource, _: &Arguments, _: &mut Object) {
-    source.reset_connections();
+pub(super) fn reset_connections(status: &Status, _: &Arguments) -> Value {
+    status.reset_connections();
+    json!({})
 }
 
-pub(super) fn connections(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    put_connections(source, out, whole);
+pub(super) fn connections(status: &Status, _: &Arguments) -> Value {
+    list_connections(status, |client| {
+        // For a connection without a session, Java shows the initial field values.
+        let session = listings::session_stats(client).unwrap_or(SessionStats {
+            last_operation: "NA",
+            established: client.since_ms,
+            last_cxid: -1,
+            last_zxid: -1,
+            ..SessionStats::default()
+        });
+        merged(brief(client), json!(session))
+    })
 }
 
-fn put_connections(
-    source: &dyn AdminSource,
-    out: &mut Object,
-    describe: fn(&ConnectionView) -> Object,
-) {
-    let (mut plain, mut secure) = (Vec::new(), Vec::new());
-    source.all_connections(&mut |connection, is_secure| {
-        let list = if is_secure { &mut secure } else { &mut plain };
-        list.push(describe(&connection));
-    });
-    out.put("connections", plain);
-    out.put("secure_connections", secure);
-}
-
-fn brief(connection: &ConnectionView) -> Object {
-    // Java's address format, minus the leading slash of an address without a host name.
-    let address = Address(connection.peer).to_string();
-    Object::default()
-        .with("remote_socket_address", address.trim_start_matches('/'))
-        .with("interest_ops", i64::from(connection.interest_ops))
-        .with("outstanding_requests", connection.queued)
-        .with("packets_received", connection.received)
-        .with("packets_sent", connection.sent)
-}
-
-fn whole(connection: &ConnectionView) -> Object {
-    let out = brief(connection);
-    // For a connection without a session, Java shows the initial field values.
-    let none = ConnectionSession {
-        id: 0,
-        last_operation: "NA",
-        established_unix_ms: connection.since_unix_ms,
-        timeout_ms: 0,
-        last_xid: -1,
-        last_zxid: -1,
-        last_response_ms: 0,
-        last_latency_ms: 0,
-        latency_ms_min: 0,
-        latency_ms_avg: 0,
-        latency_ms_max: 0,
+fn list_connections(status: &Status, describe: fn(&Client) -> Value) -> Value {
+    let clients = status.pipeline.connections.all();
+    let list = |is_secure| {
+        let clients = clients.iter().filter(|c| c.is_secure() == is_secure);
+        Value::from_iter(clients.map(|client| describe(client)))
     };
-    let session = connection.session.as_ref().unwrap_or(&none);
-    out.with("session_id", session.id)
-        .with("last_operation", session.last_operation)
-        .with("established", session.established_unix_ms)
-        .with("session_timeout", session.timeout_ms)
-        .with("last_cxid", session.last_xid)
-        .with("last_zxid", session.last_zxid)
-        .with("last_response_time", session.last_response_ms)
-        .with("last_latency", session.last_latency_ms)
-        .with("min_latency", session.latency_ms_min)
-        .with("avg_latency", session.latency_ms_avg)
-        .with("max_latency", session.latency_ms_max)
+    Value::from_iter([
+        ("connections", list(false)),
+        ("secure_connections", list(true)),
+    ])
 }
 
-pub(super) fn dirs(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let (data, log) = source.directory_sizes();
-    out.put("datadir_size", data);
-    out.put("logdir_size", log);
+fn brief(client: &Client) -> Value {
+    json!({
+        // Java's address format, minus the leading slash of an address without a host name.
+        "remote_socket_address": Address(client.remote).to_string().trim_start_matches('/'),
+        "interest_ops": listings::interest_ops(client),
+        "outstanding_requests": client.queued(),
+        "packets_received": client.stats.received.load(Relaxed),
+        "packets_sent": client.stats.sent.load(Relaxed),
+    })
 }
 
-pub(super) fn dump(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let mut by_time: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
-    let mut add = |buckets: Vec<ExpiryBucket>| {
-        for bucket in buckets {
-            let sessions = by_time.entry(bucket.expires_unix_ms).or_default();
-            sessions.extend(bucket.sessions);
-        }
-    };
-    if let GlobalSessions::Expiring(buckets) = source.global_sessions() {
-        add(buckets);
+pub(super) fn dirs(status: &Status, _: &Arguments) -> Value {
+    let [data, log] = status.directory_sizes();
+    json!({ "datadir_size": data, "logdir_size": log })
+}
+
+pub(super) fn dump(status: &Status, _: &Arguments) -> Value {
+    let mut by_time = Buckets::<i64>::new();
+    let sessions = listings::expiring_sessions(&status.pipeline);
+    for (unix_ms, sessions) in sessions.into_iter().flatten().flatten() {
+        by_time.entry(unix_ms).or_default().extend(sessions);
     }
-    add(source.local_session_buckets().unwrap_or_default());
-    let mut times = Object::default();
-    for (unix_ms, sessions) in by_time {
-        times.put(unix_ms.to_string(), sessions);
-    }
-    out.put("expiry_time_to_session_ids", times);
-    let mut owners = Object::default();
-    for (session, paths) in source.ephemerals() {
-        owners.put(session.to_string(), paths);
-    }
-    out.put("session_id_to_ephemeral_paths", owners);
+    let ephemerals = listings::ephemerals(&status.pipeline, status.pools.listing_bytes_max());
+    let mut out = json!({ "expiry_time_to_session_ids": by_time });
+    out["session_id_to_ephemeral_paths"] = grouped(ephemerals, usize::MAX);
+    out
 }
 
-pub(super) fn environment(_: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    for (key, value) in process::environment() {
-        out.put(key, value);
-    }
+pub(super) fn environment(_: &Status, _: &Arguments) -> Value {
+    Value::from_iter(process::environment())
 }
 
-pub(super) fn get_trace_mask(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    out.put("tracemask", source.trace_mask());
+pub(super) fn get_trace_mask(status: &Status, _: &Arguments) -> Value {
+    json!({ "tracemask": status.trace_mask.load(Relaxed) })
 }
 
-pub(super) fn set_trace_mask(source: &dyn AdminSource, arguments: &Arguments, out: &mut Object) {
+pub(super) fn set_trace_mask(status: &Status, arguments: &Arguments) -> Value {
     const REQUIRED: &str = "setTraceMask requires long traceMask argument";
     let Some(given) = arguments.get("traceMask") else {
-        return out.put("error", REQUIRED);
+        return json!({ "error": REQUIRED });
     };
-    match given.parse::<i64>() {
-        Ok(mask) => {
-            source.set_trace_mask(mask);
-            out.put("tracemask", mask);
-        }
-        Err(_) => out.put("error", format!("{REQUIRED}, got {given}")),
-    }
+    let Ok(mask) = given.parse() else {
+        return json!({ "error": format!("{REQUIRED}, got {given}") });
+    };
+    status.trace_mask.store(mask, Relaxed);
+    json!({ "tracemask": mask })
 }
 
-pub(super) fn hash(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let digests = source.digests().into_iter().map(|(zxid, digest)| {
-        Object::default()
-            .with("zxid", zxid)
-            .with("digest_version", DIGEST_VERSION)
-            // Java prints a signed long.
-            .with("digest", digest.cast_signed())
+pub(super) fn hash(status: &Status, _: &Arguments) -> Value {
+    let digests = status.digests().into_iter().map(|(zxid, digest)| {
+        // Java prints a signed long.
+        json!({ "zxid": zxid, "digest_version": DIGEST_VERSION, "digest": digest.cast_signed() })
     });
-    out.put("digests", digests.collect::<Vec<_>>());
+    json!({ "digests": Value::from_iter(digests) })
 }
 
-pub(super) fn initial_configuration(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    out.put("initial_configuration", source.initial_configuration());
+pub(super) fn config_file(status: &Status, _: &Arguments) -> Value {
+    json!({ "initial_configuration": status.config.source.redacted_text() })
 }
 
-pub(super) fn is_read_only(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    out.put("read_only", source.state() == Some(ServerState::ReadOnly));
+pub(super) fn is_read_only(status: &Status, _: &Arguments) -> Value {
+    json!({ "read_only": status.role() == Some(Role::ReadOnly) })
 }
 
-pub(super) fn last_snapshot(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let last = source.last_snapshot();
-    let zxid = last.map_or(-1, |snapshot| snapshot.zxid);
-    out.put("zxid", format!("{zxid:x}"));
-    out.put("timestamp", last.map_or(-1, |snapshot| snapshot.unix_s));
+pub(super) fn last_snapshot(status: &Status, _: &Arguments) -> Value {
+    let last = status.pipeline.checkpoints.last();
+    let (zxid, unix_s) = last.map_or((-1, -1), |last| (last.zxid.0, last.unix_ms / 1000));
+    json!({ "zxid": format!("{zxid:x}"), "timestamp": unix_s })
 }
 
-pub(super) fn leader(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let leader = source.leader();
-    let Some(leader) = leader.filter(|_| source.state() != Some(ServerState::ReadOnly)) else {
-        return out.put("error", "server is not initialized");
+pub(super) fn leader(status: &Status, _: &Arguments) -> Value {
+    let Some(peer) = status.peer() else {
+        return json!({ "error": "server is not initialized" });
     };
-    out.put("is_leader", leader.is_self);
-    out.put("leader_id", leader.id);
-    out.put("leader_ip", leader.address);
+    let line = peer.leader.and_then(|id| peer.membership.servers.get(&id));
+    json!({
+        "is_leader": peer.leader == Some(ServerId(status.server_id())),
+        "leader_id": peer.leader.map_or(-1, |id| id.0),
+        "leader_ip": line.and_then(|line| line.addresses.first()).map_or("", |at| &at.host),
+    })
 }
 
-pub(super) fn monitor(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    out.put("version", version::FULL);
-    let state = source.state();
-    out.put("server_state", state.map_or(LOOKING, ServerState::name));
-    if let Some(peer_state) = source.peer_state() {
-        out.put("peer_state", peer_state);
-    }
-    let mut sink = |name: &str, value: Value| match value {
-        Value::Int(value) => out.put(name.to_owned(), value),
-        Value::Float(value) => out.put(name.to_owned(), value),
-    };
-    four_letter::gauges(source, &mut sink);
-    four_letter::memory(source, &mut sink);
-    source.metrics().dump(&mut sink);
-}
-
-/// A no-op: this server keeps no statistics for observer connections.
-pub(super) fn observer_connection_stat_reset(_: &dyn AdminSource, _: &Arguments, _: &mut Object) {}
-
-pub(super) fn observers(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let observers = source.observers();
-    out.put("synced_observers", observers.len());
-    let observers = observers.into_iter().map(|observer| {
-        let address = observer.address.map(|at| Address(at).to_string());
-        Object::default()
-            .with("remote_socket_address", address.unwrap_or_default())
-            .with("sid", observer.id)
+pub(super) fn monitor(status: &Status, _: &Arguments) -> Value {
+    let role = status.role();
+    let mut out = json!({
+        "version": version::FULL,
+        "server_state": role.map_or(LOOKING, Role::name),
     });
-    out.put("observers", observers.collect::<Vec<_>>());
-}
-
-fn sizes(sizes: Sizes) -> Object {
-    Object::default()
-        .with("last_buffer_size", sizes.last)
-        .with("min_buffer_size", sizes.min)
-        .with("max_buffer_size", sizes.max)
-}
-
-pub(super) fn server_stats(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let state = source.state();
-    let (server, gauges) = (source.server(), source.gauges());
-    let (data, log) = source.directory_sizes();
-    let stats = Object::default()
-        .with("packets_sent", server.packets_sent)
-        .with("packets_received", server.packets_received)
-        .with("fsync_threshold_exceed_count", source.slow_syncs())
-        .with("client_response_stats", sizes(gauges.response_bytes))
-        .with("data_dir_size", data)
-        .with("log_dir_size", log)
-        .with("last_processed_zxid", server.zxid)
-        .with("outstanding_requests", server.requests_outstanding)
-        .with("num_alive_client_connections", server.connections)
-        .with("auth_failed_count", gauges.auth_failed)
-        .with(
-            "non_mtlsremote_conn_count",
-            gauges.non_mtls_remote_connections,
-        )
-        .with(
-            "non_mtlslocal_conn_count",
-            gauges.non_mtls_local_connections,
-        )
-        .with("avg_latency", server.latency_ms_avg)
-        .with("server_state", state.map_or("", ServerState::name))
-        .with("max_latency", server.latency_ms_max)
-        .with("min_latency", server.latency_ms_min)
-        .with("provider_null", false)
-        .with("uptime", gauges.uptime_ms);
-    out.put("version", version::FULL);
-    out.put("read_only", state == Some(ServerState::ReadOnly));
-    out.put("server_stats", stats);
-    out.put("client_response", sizes(gauges.response_bytes));
-    if let Some(proposals) = server.proposal_bytes {
-        out.put("proposal_stats", sizes(proposals));
+    if let Some(peer) = status.peer() {
+        out["peer_state"] = peer.peer_state().into();
     }
-    out.put("node_count", server.nodes);
-}
-
-pub(super) fn stats(source: &dyn AdminSource, arguments: &Arguments, out: &mut Object) {
-    server_stats(source, arguments, out);
-    put_connections(source, out, brief);
-}
-
-pub(super) fn stat_reset(source: &dyn AdminSource, _: &Arguments, _: &mut Object) {
-    source.reset_server();
-}
-
-pub(super) fn system_properties(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    for (name, value) in source.system_properties() {
-        out.put(name, value);
-    }
-}
-
-pub(super) fn voting_view(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let mut voters = Object::default();
-    for voter in source.voters() {
-        let view = Object::default()
-            .with("server_addresses", voter.server_addresses)
-            .with("election_addresses", voter.election_addresses)
-            .with("client_address", voter.client_address)
-            .with("learner_type", "participant");
-        voters.put(voter.id.to_string(), view);
-    }
-    out.put("current_config", voters);
-}
-
-pub(super) fn watch_summary(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let summary = source.watch_summary();
-    out.put("num_connections", summary.connections);
-    out.put("num_paths", summary.paths);
-    out.put("num_total_watches", summary.watches);
-}
-
-/// Builds a JSON object that maps each heading to a list.
-#[derive(Default)]
-struct Groups {
-    groups: Object,
-    heading: Option<String>,
-    members: Vec<Json>,
-    count: usize,
-}
-
-impl Groups {
-    fn begin(&mut self, heading: String) {
-        self.end();
-        self.heading = Some(heading);
-    }
-
-    fn add(&mut self, member: impl Into<Json>) -> ControlFlow<()> {
-        self.members.push(member.into());
-        self.count += 1;
-        if self.count < WATCHES_MAX {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    }
-
-    fn end(&mut self) {
-        let members = std::mem::take(&mut self.members);
-        if let Some(heading) = self.heading.take() {
-            self.groups.put(heading, Json::List(members));
-        }
-    }
-}
-
-pub(super) fn watches(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let mut groups = Groups::default();
-    source.watches_by_session(&mut |line| match line {
-        WatchLine::Session(session) => {
-            groups.begin(session.to_string());
-            ControlFlow::Continue(())
-        }
-        WatchLine::Path(path) => groups.add(path),
-    });
-    groups.end();
-    out.put("session_id_to_watched_paths", groups.groups);
-}
-
-pub(super) fn watches_by_path(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let mut groups = Groups::default();
-    source.watches_by_path(&mut |line| match line {
-        WatchLine::Path(path) => {
-            groups.begin(path.to_owned());
-            ControlFlow::Continue(())
-        }
-        WatchLine::Session(session) => groups.add(session),
-    });
-    groups.end();
-    out.put("path_to_session_ids", groups.groups);
-}
-
-pub(super) fn zab_state(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
-    let Some(zab) = source.zab() else {
-        out.put("voting", false);
-        return out.put("zabstate", "");
+    let mut sink = |name: &str, value| match value {
+        metrics::Value::Int(value) => out[name] = value.into(),
+        metrics::Value::Float(value) => out[name] = value.into(),
     };
-    let address = |(host, port): (String, u16)| {
-        // Java serializes all fields of the address object; only host and port are informative.
-        Json::from(format!("{host}:{port}"))
+    gauges::monitor(status, &status.summary(role), &mut sink);
+    out
+}
+
+pub(super) fn observers(status: &Status, _: &Arguments) -> Value {
+    let observers = status.peer().map_or(Vec::new(), |peer| peer.observers);
+    let shown = observers.iter().map(|(id, address)| {
+        let address = address.map_or(String::new(), |at| Address(at).to_string());
+        json!({ "remote_socket_address": address, "sid": id.map_or(-1, |id| id.0) })
+    });
+    json!({ "synced_observers": observers.len(), "observers": Value::from_iter(shown) })
+}
+
+fn sizes([last, min, max]: [i64; 3]) -> Value {
+    json!({ "last_buffer_size": last, "min_buffer_size": min, "max_buffer_size": max })
+}
+
+pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
+    let (role, stats) = (status.role(), &status.pipeline.stats);
+    let (summary, latency_ms) = (status.summary(role), stats.latency_ms.totals());
+    let [data, log] = status.directory_sizes();
+    // Not recorded.
+    let response_sizes = sizes([-1; 3]);
+    let mut out = json!({
+        "version": summary.version,
+        "read_only": role == Some(Role::ReadOnly),
+        "server_stats": {
+            "packets_sent": stats.sent.get(),
+            "packets_received": summary.received,
+            "fsync_threshold_exceed_count": status.log.slow_syncs(),
+            "client_response_stats": response_sizes,
+            "data_dir_size": data,
+            "log_dir_size": log,
+            "last_processed_zxid": summary.zxid.0,
+            "outstanding_requests": summary.outstanding,
+            "num_alive_client_connections": summary.connections,
+            "auth_failed_count": stats.auth_failed.load(Relaxed),
+            "non_mtlsremote_conn_count": stats.non_mtls_remote.load(Relaxed),
+            "non_mtlslocal_conn_count": stats.non_mtls_local.load(Relaxed),
+            "avg_latency": latency_ms.average(),
+            "server_state": role.map_or("", Role::name),
+            "max_latency": latency_ms.max,
+            "min_latency": latency_ms.min,
+            "provider_null": false,
+            "uptime": status.pipeline.now_ms(),
+        },
+        "client_response": response_sizes,
+    });
+    if let Some(proposals) = status.proposal_sizes() {
+        out["proposal_stats"] = sizes(proposals);
+    }
+    out["node_count"] = summary.nodes.into();
+    out
+}
+
+pub(super) fn stats(status: &Status, arguments: &Arguments) -> Value {
+    let server = server_stats(status, arguments);
+    merged(server, list_connections(status, brief))
+}
+
+pub(super) fn stat_reset(status: &Status, _: &Arguments) -> Value {
+    status.reset_server();
+    json!({})
+}
+
+/// The settings that would be Java system properties, by name. Passwords are hidden.
+pub(super) fn system_properties(status: &Status, _: &Arguments) -> Value {
+    let mut all = BTreeMap::from_iter(process::environment());
+    all.retain(|name, _| !matches!(*name, "zookeeper.version" | "host.name"));
+    for (name, value) in &status.config.source.properties {
+        all.insert(name, value.clone());
+    }
+    json!(all)
+}
+
+pub(super) fn voting_view(status: &Status, _: &Arguments) -> Value {
+    let members = status.peer().map(|peer| peer.membership);
+    let voters = members.iter().flat_map(|all| all.voters()).map(|voter| {
+        let each = |port: fn(&PeerAddress) -> u16| {
+            let addresses = voter.addresses.iter();
+            Vec::from_iter(addresses.map(|at| format!("{}:{}", HostText(&at.host), port(at))))
+        };
+        let view = json!({
+            "server_addresses": each(|at| at.quorum_port),
+            "election_addresses": each(|at| at.election_port),
+            "client_address": voter.client.as_ref().map_or(String::new(), ToString::to_string),
+            "learner_type": "participant",
+        });
+        (voter.id.to_string(), view)
+    });
+    json!({ "current_config": Value::from_iter(voters) })
+}
+
+pub(super) fn watch_summary(status: &Status, _: &Arguments) -> Value {
+    json!(listings::watch_summary(&status.pipeline))
+}
+
+pub(super) fn watches(status: &Status, _: &Arguments) -> Value {
+    let groups = listings::watches_by_session(&status.pipeline, status.pools.listing_bytes_max());
+    Value::from_iter([("session_id_to_watched_paths", grouped(groups, WATCHES_MAX))])
+}
+
+pub(super) fn watches_by_path(status: &Status, _: &Arguments) -> Value {
+    let groups = listings::watches_by_path(&status.pipeline, status.pools.listing_bytes_max());
+    Value::from_iter([("path_to_session_ids", grouped(groups, WATCHES_MAX))])
+}
+
+/// An object that maps each heading to its items, with at most `left` items in all.
+fn grouped(
+    groups: impl IntoIterator<Item = (impl ToString, Vec<impl Into<Value>>)>,
+    mut left: usize,
+) -> Value {
+    Value::from_iter(groups.into_iter().map_while(|(heading, mut items)| {
+        items.truncate(left);
+        left -= items.len();
+        (!items.is_empty()).then(|| (heading.to_string(), items))
+    }))
+}
+
+pub(super) fn zab_state(status: &Status, _: &Arguments) -> Value {
+    let Some(peer) = status.peer() else {
+        return json!({ "voting": false, "zabstate": "" });
     };
-    let zxid = Zxid(zab.last_zxid);
-    out.put("myid", zab.id);
-    out.put("is_leader", zab.is_leader);
-    out.put("quorum_address", address(zab.quorum_address));
-    out.put("election_address", address(zab.election_address));
-    out.put(
-        "client_address",
-        zab.client_address.map_or(Json::Null, address),
-    );
-    out.put("voting", zab.is_voter);
-    out.put("last_zxid", format!("0x{:x}", zxid.0));
-    out.put("zab_epoch", zxid.0 >> 32);
-    out.put("zab_counter", zxid.0 & 0xffff_ffff);
-    out.put("zabstate", zab.phase);
+    let id = ServerId(status.server_id());
+    let own = peer.membership.servers.get(&id);
+    // Java serializes all fields of an address object; only host and port are informative.
+    let address = |port: fn(&PeerAddress) -> u16| match own.and_then(|own| own.addresses.first()) {
+        Some(at) => format!("{}:{}", at.host, port(at)),
+        None => ":0".to_owned(),
+    };
+    let client = own.and_then(|own| own.client.as_ref());
+    let client =
+        client.map(|at| format!("{}:{}", at.host.as_deref().unwrap_or("0.0.0.0"), at.port));
+    let zxid = status.pipeline.tree().last_zxid();
+    json!({
+        "myid": id.0,
+        "is_leader": peer.leader == Some(id) && peer.epoch.is_some(),
+        "quorum_address": address(|at| at.quorum_port),
+        "election_address": address(|at| at.election_port),
+        "client_address": client,
+        "voting": peer.membership.is_voter(id),
+        "last_zxid": zxid.to_string(),
+        "zab_epoch": zxid.epoch().0,
+        "zab_counter": zxid.counter(),
+        "zabstate": match (peer.leader, peer.epoch) {
+            (None, _) => "election",
+            (_, None) => "synchronization",
+            _ => "broadcast",
+        },
+    })
 }

@@ -20,13 +20,13 @@ fn command_names_are_unique_and_sorted() {
 
 #[test]
 fn error_set_by_command_is_preserved() {
-    let own = Object::default().with("error", "why");
-    let text = json::print(&finished(own, "leader", None));
+    let own = json!({ "error": "why" });
+    let text = json::print(&finished(own, "leader"));
     assert_eq!(
         text,
         "{\n  \"error\" : \"why\",\n  \"command\" : \"leader\"\n}"
     );
-    let bare = json::print(&bare("x", None));
+    let bare = json::print(&finished(json!({}), "x"));
     assert_eq!(bare, "{\n  \"command\" : \"x\",\n  \"error\" : null\n}");
 }
 

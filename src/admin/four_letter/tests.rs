@@ -1,300 +1,95 @@
 #![allow(clippy::unwrap_used)]
 
-use std::cell::Cell;
-use std::net::SocketAddr;
-use std::ops::ControlFlow;
+use std::sync::atomic::Ordering::Relaxed;
 
-use base::metrics::{Metrics, Sink, Value};
+use base::ids::{Epoch, SessionId};
 use base::version;
+use pipeline::testing::{Rig, Wire, create, request, settings};
 use proto::OpCode;
 
 use super::*;
-use crate::stats::Sizes;
+use crate::report::{Report, Role};
+use crate::testing::status_of;
 
-/// A fake server that supplies the values in the expected responses.
-struct Fake {
-    state: Option<ServerState>,
-    serves_clients: bool,
-    connections: Vec<ConnectionView>,
-    ensemble: Option<EnsembleView>,
-    local: Option<Vec<ExpiryBucket>>,
-    metrics: Metrics,
-    trace_mask: Cell<i64>,
-    resets: Cell<(u32, u32)>,
-    watches_asked: Cell<usize>,
-    endless: bool,
+struct Server {
+    status: Status,
+    rig: Rig,
+    dir: tempfile::TempDir,
 }
 
-fn peer(text: &str) -> SocketAddr {
-    text.parse().unwrap()
+const ALLOW_ALL: &str = "4lw.commands.whitelist=*";
+
+fn server() -> Server {
+    Server::new(Rig::new(), ALLOW_ALL)
 }
 
-fn fake(state: impl Into<Option<ServerState>>) -> Fake {
-    let session = ConnectionSession {
-        id: 0x100001d0f0a0001,
-        last_operation: last_operation(OpCode::PING),
-        established_unix_ms: 1795235395342,
-        timeout_ms: 40000,
-        last_xid: 2,
-        last_zxid: 3,
-        last_response_ms: 1906447,
-        last_latency_ms: 0,
-        latency_ms_min: 0,
-        latency_ms_avg: 1,
-        latency_ms_max: 2,
-    };
-    let fresh = ConnectionSession {
-        last_operation: "NA",
-        last_xid: -1,
-        last_zxid: -1,
-        ..session.clone()
-    };
-    let connection = |address: &str, interest_ops, session| ConnectionView {
-        peer: peer(address),
-        interest_ops,
-        queued: 0,
-        received: 4,
-        sent: 4,
-        since_unix_ms: 1_700_000_000_000,
-        session,
-    };
-    Fake {
-        state: state.into(),
-        serves_clients: true,
-        connections: vec![
-            connection("127.0.0.1:36318", 1, Some(session)),
-            connection("[::1]:36306", 0x15, Some(fresh)),
-            connection("127.0.0.1:36352", 0, None),
-        ],
-        ensemble: None,
-        local: None,
-        metrics: Metrics::default(),
-        trace_mask: Cell::new(306),
-        resets: Cell::new((0, 0)),
-        watches_asked: Cell::new(0),
-        endless: false,
+impl Server {
+    fn new(rig: Rig, settings: &str) -> Server {
+        let dir = tempfile::tempdir().unwrap();
+        let status = status_of(&rig, dir.path(), settings);
+        Server { status, rig, dir }
+    }
+
+    fn ask(&self, bytes: impl AsRef<[u8]>) -> String {
+        self.status
+            .respond(bytes.as_ref(), ([127, 0, 0, 1], 1).into())
+    }
+
+    fn ask_as(&self, role: Option<Role>, word: &str) -> String {
+        let mut text = String::new();
+        render::reply(&self.status, role, word, &[], &mut text).unwrap();
+        text
+    }
+
+    /// A session that owns the ephemeral `/e`, and watches `/e2`.
+    fn session(&self) -> SessionId {
+        let peer = self.rig.connected();
+        self.rig
+            .send(&peer, &request(1, OpCode::EXISTS, &("/e2", true)));
+        self.rig.send(&peer, &create(2, "/e", 1));
+        self.rig.disk();
+        peer.client.session().unwrap().id
     }
 }
 
-impl StatusSource for Fake {
-    fn state(&self) -> Option<ServerState> {
-        self.state
-    }
-
-    fn serves_clients(&self) -> bool {
-        self.serves_clients
-    }
-
-    fn server(&self) -> ServerView {
-        ServerView {
-            latency_ms_min: 0,
-            latency_ms_avg: 4.125,
-            latency_ms_max: 18,
-            packets_received: 68,
-            packets_sent: 67,
-            connections: 3,
-            requests_outstanding: 0,
-            zxid: 0x100000005,
-            nodes: 6,
-            proposal_bytes: (self.state == Some(ServerState::Leader)).then_some(Sizes {
-                last: 36,
-                min: 32,
-                max: 158,
-            }),
-        }
-    }
-
-    fn gauges(&self) -> Gauges {
-        Gauges {
-            uptime_ms: 2303,
-            watches: 4,
-            ephemerals: 1,
-            approximate_data_bytes: 46,
-            global_sessions: 2,
-            local_sessions: 0,
-            connection_drop_probability: 0.0,
-            response_bytes: Sizes::NONE,
-            tls_handshakes_outstanding: 0,
-            auth_failed: 0,
-            non_mtls_remote_connections: 0,
-            non_mtls_local_connections: 0,
-        }
-    }
-
-    fn more_gauges(&self, sink: &mut Sink<'_>) {
-        sink("app_quota_count_limit_per_namespace", Value::Int(5));
-    }
-
-    fn metrics(&self) -> &Metrics {
-        &self.metrics
-    }
-
-    fn peer_state(&self) -> Option<String> {
-        (self.state == Some(ServerState::Leader)).then(|| "leading - broadcast".to_owned())
-    }
-
-    fn config(&self) -> ConfigView {
-        ConfigView {
-            client_port: 2181,
-            secure_client_port: -1,
-            data_dir: "/data/version-2".to_owned(),
-            data_log_dir: "/log/version-2".to_owned(),
-            tick_time_ms: 2000,
-            client_connections_max: 60,
-            session_timeout_ms_min: 4000,
-            session_timeout_ms_max: 40000,
-            listen_backlog: -1,
-            server_id: 0,
-            ensemble: self.ensemble.clone(),
-        }
-    }
-
-    fn listing_bytes_max(&self) -> usize {
-        64 << 20
-    }
-
-    fn directory_sizes(&self) -> (u64, u64) {
-        (671, 672)
-    }
-
-    fn connections(&self, each: &mut dyn FnMut(ConnectionView)) {
-        self.connections.iter().cloned().for_each(each);
-    }
-
-    fn global_sessions(&self) -> GlobalSessions {
-        if self.state == Some(ServerState::Follower) {
-            return GlobalSessions::Known(vec![(-1, 4000), (0x100001d0f0a0000, 30_000)]);
-        }
-        GlobalSessions::Expiring(vec![
-            ExpiryBucket {
-                expires_unix_ms: 1795235424000,
-                sessions: vec![],
-            },
-            ExpiryBucket {
-                expires_unix_ms: 1795235426000,
-                sessions: vec![0x100001d0f0a0000, -1],
-            },
-        ])
-    }
-
-    fn local_session_buckets(&self) -> Option<Vec<ExpiryBucket>> {
-        self.local.clone()
-    }
-
-    fn connection_buckets(&self) -> Vec<ConnectionBucket> {
-        vec![ConnectionBucket {
-            expires_unix_ms: 1795235428000,
-            connections: vec![(peer("127.0.0.1:36306"), 0x100001d0f0a0000)],
-        }]
-    }
-
-    fn ephemerals(&self) -> Vec<(i64, Vec<String>)> {
-        vec![(0x100001d0f0a0000, vec!["/e".to_owned(), "/f".to_owned()])]
-    }
-
-    fn watch_summary(&self) -> WatchSummary {
-        WatchSummary {
-            connections: 2,
-            paths: 2,
-            watches: 3,
-        }
-    }
-
-    fn watches_by_session(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>) {
-        let _ = line(WatchLine::Session(0x1));
-        let long = "/p".repeat(1 << 19);
-        for asked in 1..=if self.endless { 1000 } else { 1 } {
-            self.watches_asked.set(asked);
-            let path = if self.endless { &long } else { "/e2" };
-            if line(WatchLine::Path(path)).is_break() {
-                return;
-            }
-        }
-    }
-
-    fn watches_by_path(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>) {
-        for entry in [
-            WatchLine::Path("/e2"),
-            WatchLine::Session(1),
-            WatchLine::Session(-1),
-        ] {
-            let _ = line(entry);
-        }
-    }
-
-    fn digests(&self) -> Vec<(i64, u64)> {
-        vec![(0x80, 1_371_985_504), (0x100000000, u64::MAX)]
-    }
-
-    fn reset_connections(&self) {
-        self.resets
-            .set((self.resets.get().0 + 1, self.resets.get().1));
-    }
-
-    fn reset_server(&self) {
-        self.resets
-            .set((self.resets.get().0, self.resets.get().1 + 1));
-    }
-
-    fn trace_mask(&self) -> i64 {
-        self.trace_mask.get()
-    }
-
-    fn set_trace_mask(&self, mask: i64) {
-        self.trace_mask.set(mask);
-    }
-}
-
-fn ask(fake: &Fake, word: Word) -> String {
-    match execute(word, &[], &Whitelist::new(Some("*"), false), fake) {
-        Response::Text(text) => text,
-        Response::Close => panic!("{word:?} is not answered"),
-    }
-}
-
-fn standalone(word: Word) -> String {
-    ask(&fake(ServerState::Standalone), word)
+fn words() -> Vec<&'static str> {
+    [IMMEDIATE, CHEAP, EXPENSIVE].concat()
 }
 
 #[test]
 fn commands_parse_from_their_bytes() {
-    for word in Word::ALL {
-        if word != Word::TelnetClose {
-            let bytes = word.name().as_bytes().try_into().unwrap();
-            assert_eq!(Word::from_bytes(bytes), Some(word));
-        }
+    let server = server();
+    for word in words() {
+        assert_eq!(parse(word.as_bytes()), Some(word));
+        assert!(
+            word == "hash" || !server.ask(word.repeat(3)).is_empty(),
+            "{word}"
+        );
     }
-    assert_eq!(
-        Word::from_bytes([0xff, 0xf4, 0xff, 0xfd]),
-        Some(Word::TelnetClose)
-    );
+    assert_eq!(parse(&[0xff, 0xf4, 0xff, 0xfd]), Some("telnet close"));
     for bytes in [*b"RUOK", *b"kill", *b"reqs", [0, 0, 0, 45]] {
-        assert_eq!(Word::from_bytes(bytes), None);
+        assert_eq!(parse(&bytes), None);
     }
 }
 
 #[test]
 fn whitelists() {
-    let by_wildcard = Word::ALL.into_iter();
-    let by_wildcard = by_wildcard.filter(|word| !matches!(word, Word::Rqld | Word::Ydld));
-    for (setting, read_only, allowed) in [
-        (None, false, vec![Word::Srvr]),
-        (Some(""), true, vec![Word::Srvr, Word::Isro]),
-        (
-            Some(" stat, ruok ,nope,,"),
-            false,
-            vec![Word::Ruok, Word::Srvr, Word::Stat],
-        ),
-        (Some("STAT"), false, vec![Word::Srvr]),
-        (Some("stat, *"), false, by_wildcard.collect()),
-        (Some("*, rqld, ydld"), false, Word::ALL.to_vec()),
+    let mut by_wildcard = words();
+    by_wildcard.retain(|word| !matches!(*word, "rqld" | "ydld"));
+    for (setting, allowed) in [
+        ("", vec![]),
+        ("\nreadonlymode.enabled=true", vec!["isro"]),
+        (" stat, ruok ,nope,,", vec!["ruok", "stat"]),
+        ("STAT", vec![]),
+        ("stat, *", by_wildcard),
+        ("*, rqld, ydld", words()),
     ] {
-        let whitelist = Whitelist::new(setting, read_only);
-        for word in Word::ALL {
+        let server = Server::new(Rig::new(), &format!("4lw.commands.whitelist={setting}"));
+        for word in words() {
             assert_eq!(
-                whitelist.allows(word),
-                allowed.contains(&word) || matches!(word, Word::Alrm | Word::Rprt),
-                "{setting:?} {word:?}"
+                allows(&server.status.config.four_letter_whitelist, word),
+                allowed.contains(&word) || matches!(word, "srvr" | "alrm" | "rprt"),
+                "{setting:?} {word}"
             );
         }
     }
@@ -302,234 +97,254 @@ fn whitelists() {
 
 #[test]
 fn commands_outside_the_whitelist_are_refused() {
-    let refuse = |word| execute(word, &[0; 8], &Whitelist::new(None, false), &fake(None));
-    assert_eq!(
-        refuse(Word::Stat),
-        Response::Text("stat is not executed because it is not in the whitelist.\n".to_owned())
-    );
-    assert_eq!(
-        refuse(Word::TelnetClose),
-        Response::Text(
-            "telnet close is not executed because it is not in the whitelist.\n".to_owned()
-        )
-    );
-    let all = Whitelist::new(Some("*"), false);
-    assert_eq!(
-        execute(Word::TelnetClose, &[], &all, &fake(None)),
-        Response::Close
-    );
+    let strict = Server::new(Rig::new(), "");
+    let refusal = "is not executed because it is not in the whitelist.\n";
+    assert_eq!(strict.ask("stat"), format!("stat {refusal}"));
+    assert_eq!(strict.ask(TELNET_CLOSE), format!("telnet close {refusal}"));
+    assert!(matches!(strict.status.detect(b"stmk"), Detection::Word));
+    assert_eq!(server().ask(TELNET_CLOSE), "");
 }
 
 #[test]
 fn responses_while_not_serving() {
-    let silent = fake(None);
-    let mut leader_without_clients = fake(ServerState::Leader);
-    leader_without_clients.serves_clients = false;
-    for word in Word::ALL {
+    let server = server();
+    server.rig.pipeline.stop_serving();
+    server.rig.pipeline.stats.received.add(5);
+    for word in words() {
         let expected = match word {
-            Word::Alrm => "Alarms: 0\n",
-            Word::Rprt => "{}\n",
-            Word::Ruok => "imok",
-            Word::Isro => "null",
-            Word::Gtmk => "306",
-            Word::Hash => "This ZooKeeper instance is not currently serving requests",
-            Word::Stmk | Word::TelnetClose | Word::Envi | Word::Rqld | Word::Ydld => continue,
+            "alrm" => "Alarms: 0\n",
+            "ruok" => "imok",
+            "isro" => "null",
+            "gtmk" => "306",
+            "hash" => "This ZooKeeper instance is not currently serving requests",
+            "stmk" | "envi" | "rprt" | "rqld" | "ydld" => continue,
             _ => "This ZooKeeper instance is not currently serving requests\n",
         };
-        assert_eq!(ask(&silent, word), expected, "{word:?}");
-        assert_eq!(ask(&leader_without_clients, word), expected, "{word:?}");
+        // A leader may leave clients to the other members.
+        for role in [None, Some(Role::Leader)] {
+            assert_eq!(server.ask_as(role, word), expected, "{word}");
+        }
     }
-    assert!(ask(&silent, Word::Envi).starts_with("Environment:\nzookeeper.version=3.9."));
-    assert_eq!(silent.resets.get(), (0, 0));
-}
-
-const STATUS: &str = "Latency min/avg/max: 0/4.125/18\nReceived: 68\nSent: 67\nConnections: 3\nOutstanding: 0\n\
-    Zxid: 0x100000005\n";
-
-#[test]
-fn srvr() {
-    let version = version::FULL;
-    assert_eq!(
-        standalone(Word::Srvr),
-        format!("Zookeeper version: {version}\n{STATUS}Mode: standalone\nNode count: 6\n")
+    assert!(
+        server
+            .ask("envi")
+            .starts_with("Environment:\nzookeeper.version=3.9.")
     );
-    assert_eq!(
-        ask(&fake(ServerState::Leader), Word::Srvr),
-        format!(
-            "Zookeeper version: {version}\n{STATUS}Mode: leader\nNode count: 6\n\
-             Proposal sizes last/min/max: 36/32/158\n"
-        )
-    );
-    assert_eq!(
-        ask(&fake(ServerState::ReadOnly), Word::Srvr),
-        format!(
-            "Zookeeper version: {version}\nREAD-ONLY mode; serving only read-only clients\n\
-             {STATUS}Mode: read-only\nNode count: 6\n"
-        )
-    );
+    let report: Report = serde_json::from_str(&server.ask("rprt")).unwrap();
+    assert_eq!(report.requests, Some(5), "nothing was reset");
 }
 
 #[test]
-fn stat() {
-    let version = version::FULL;
-    assert_eq!(
-        standalone(Word::Stat),
+fn srvr_and_stat() {
+    let server = server();
+    let (pipeline, stats) = (&server.rig.pipeline, &server.rig.pipeline.stats);
+    let remote = "[::1]:36306".parse().unwrap();
+    pipeline
+        .connections
+        .add(remote, Vec::new(), Box::<Wire>::default(), Arc::default());
+    stats.latency_ms.record_many(33, 0, 18, 8);
+    stats.received.add(68);
+    stats.sent.add(67);
+    let text = |second: &str, mode: &str| {
         format!(
-            "Zookeeper version: {version}\nClients:\n \
-             /127.0.0.1:36318[1](queued=0,recved=4,sent=4)\n \
-             /0:0:0:0:0:0:0:1:36306[15](queued=0,recved=4,sent=4)\n \
-             /127.0.0.1:36352[0](queued=0,recved=4,sent=4)\n\n\
-             {STATUS}Mode: standalone\nNode count: 6\n"
+            "Zookeeper version: {}\n{second}Latency min/avg/max: 0/4.125/18\nReceived: 68\nSent: 67\n\
+             Connections: 1\nOutstanding: 0\nZxid: 0x0\nMode: {mode}\nNode count: 5\n",
+            version::FULL
+        )
+    };
+    assert_eq!(server.ask("srvr"), text("", "standalone"));
+    let clients = "Clients:\n /0:0:0:0:0:0:0:1:36306[0](queued=0,recved=0,sent=0)\n\n";
+    assert_eq!(server.ask("stat"), text(clients, "standalone"));
+    let warning = "READ-ONLY mode; serving only read-only clients\n";
+    assert_eq!(
+        server.ask_as(Some(Role::ReadOnly), "srvr"),
+        text(warning, "read-only")
+    );
+    let end =
+        "Zxid: 0x100000000\nMode: leader\nNode count: 5\nProposal sizes last/min/max: 36/32/158\n";
+    let text = leader().ask_as(Some(Role::Leader), "srvr");
+    assert!(text.ends_with(end), "{text}");
+}
+
+fn leader() -> Server {
+    let server = server();
+    let pipeline = &server.rig.pipeline;
+    pipeline.stop_serving();
+    pipeline.lead(Epoch(1));
+    pipeline
+        .stats
+        .proposal_bytes
+        .proposed([32, 158, 36].into_iter());
+    server
+}
+
+#[test]
+fn cons_and_crst() {
+    let server = server();
+    let client = server.rig.connected().client;
+    let (id, since, stats) = (client.session().unwrap().id, client.since_ms, &client.stats);
+    assert_eq!(server.ask("crst"), "Connection stats reset.\n");
+    stats.last_response_ms.store(1906447, Relaxed);
+    assert_eq!(
+        server.ask("cons"),
+        format!(
+            " /127.0.0.1:1000[1](queued=0,recved=0,sent=0,sid={id},lop=NA,est={since},to=4000,\
+             lzxid=0xffffffffffffffff,lresp=1906447,llat=0,minlat=0,avglat=0,maxlat=0)\n\n"
+        )
+    );
+    stats.received.store(5, Relaxed);
+    stats.sent.store(4, Relaxed);
+    stats.last_op.store(OpCode::PING.0, Relaxed);
+    stats.last_xid.store(2, Relaxed);
+    stats.last_zxid.store(3, Relaxed);
+    stats.total_latency_ms.store(1, Relaxed);
+    stats.max_latency_ms.store(2, Relaxed);
+    assert_eq!(
+        server.ask("cons"),
+        format!(
+            " /127.0.0.1:1000[1](queued=0,recved=5,sent=4,sid={id},lop=PING,est={since},to=4000,\
+             lcxid=0x2,lzxid=0x3,lresp=1906447,llat=0,minlat=0,avglat=1,maxlat=2)\n\n"
         )
     );
 }
 
 #[test]
-fn cons() {
+fn conf_and_dirs() {
+    let mut server = Server::new(Rig::new(), &format!("{ALLOW_ALL}\ntickTime=2000"));
+    let (dir, config) = (server.dir.path(), &mut server.status.config);
+    (config.data_dir, config.data_log_dir) = (dir.join("a"), dir.join("b"));
+    for (dir, bytes) in [(&config.data_dir, 671), (&config.data_log_dir, 672)] {
+        std::fs::create_dir(dir).unwrap();
+        std::fs::write(dir.join("file"), vec![0; bytes]).unwrap();
+    }
+    config.ensemble.init_limit_ticks = 10;
+    config.ensemble.sync_limit_ticks = 5;
+    assert_eq!(server.ask("dirs"), "datadir_size: 671\nlogdir_size: 672\n");
     assert_eq!(
-        standalone(Word::Cons),
-        " /127.0.0.1:36318[1](queued=0,recved=4,sent=4,sid=0x100001d0f0a0001,lop=PING,est=1795235395342,\
-         to=40000,lcxid=0x2,lzxid=0x3,lresp=1906447,llat=0,minlat=0,avglat=1,maxlat=2)\n \
-         /0:0:0:0:0:0:0:1:36306[15](queued=0,recved=4,sent=4,sid=0x100001d0f0a0001,lop=NA,est=1795235395342,\
-         to=40000,lzxid=0xffffffffffffffff,lresp=1906447,llat=0,minlat=0,avglat=1,maxlat=2)\n \
-         /127.0.0.1:36352[0](queued=0,recved=4,sent=4)\n\n"
+        server.ask("conf").replace(dir.to_str().unwrap(), ""),
+        "clientPort=2181\nsecureClientPort=-1\ndataDir=/a/version-2\ndataDirSize=671\n\
+         dataLogDir=/b/version-2\ndataLogSize=672\ntickTime=2000\nmaxClientCnxns=60\nminSessionTimeout=4000\n\
+         maxSessionTimeout=40000\nclientPortListenBacklog=-1\nserverId=0\n"
     );
-}
-
-const CONF: &str = "clientPort=2181\nsecureClientPort=-1\ndataDir=/data/version-2\ndataDirSize=671\n\
-    dataLogDir=/log/version-2\ndataLogSize=672\ntickTime=2000\nmaxClientCnxns=60\nminSessionTimeout=4000\n\
-    maxSessionTimeout=40000\nclientPortListenBacklog=-1\nserverId=0\n";
-
-#[test]
-fn conf() {
-    assert_eq!(standalone(Word::Conf), CONF);
-    let mut leader = fake(ServerState::Leader);
-    leader.ensemble = Some(EnsembleView {
-        init_limit: 10,
-        sync_limit: 5,
-        election_ports: vec![3888, 3889],
-        quorum_ports: vec![2888],
-        observer: false,
-        membership: Some("server.1=h:2888:3888:participant;0.0.0.0:2181\nversion=0".to_owned()),
-    });
+    let members = "server.0=h:2888:3888|i:2889:3889:participant;0.0.0.0:2181\nversion=0";
+    let mut text = String::new();
+    render::ensemble(
+        &server.status,
+        Some(Role::Leader),
+        &members.parse().unwrap(),
+        &mut text,
+    )
+    .unwrap();
     assert_eq!(
-        ask(&leader, Word::Conf),
+        text,
         format!(
-            "{CONF}initLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=3888|3889\nquorumPort=2888\n\
-             peerType=0\nmembership: \nserver.1=h:2888:3888:participant;0.0.0.0:2181\nversion=0"
+            "initLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=3888|3889\nquorumPort=2888|2889\n\
+             peerType=0\nmembership: \n{members}"
         )
     );
 }
-
-const SETS: &str = "Session Sets (2)/(2):\n0 expire at Sat Nov 21 04:30:24 UTC 2026:\n\
-    2 expire at Sat Nov 21 04:30:26 UTC 2026:\n\t0x100001d0f0a0000\n\t0xffffffffffffffff\n";
-const DUMP_END: &str = "ephemeral nodes dump:\nSessions with Ephemerals (1):\n0x100001d0f0a0000:\n\t/e\n\t/f\n\
-    Connections dump:\nConnections Sets (1)/(1):\n1 expire at Sat Nov 21 04:30:28 UTC 2026:\n\
-    \tip: /127.0.0.1:36306 sessionId: 0x100001d0f0a0000\n";
 
 #[test]
 fn dump() {
+    let mut text = String::new();
+    let buckets = [(1795235424000, vec![]), (1795235426000, vec![1, -1])];
+    render::sets("Session", buckets.into(), SessionId, &mut text).unwrap();
     assert_eq!(
-        standalone(Word::Dump),
-        format!("SessionTracker dump:\n{SETS}{DUMP_END}")
+        text,
+        "Session Sets (2)/(2):\n0 expire at Sat Nov 21 04:30:24 UTC 2026:\n\
+         2 expire at Sat Nov 21 04:30:26 UTC 2026:\n\t0x1\n\t0xffffffffffffffff\n"
     );
-    let mut with_local = fake(ServerState::Leader);
-    with_local.local = Some(vec![]);
-    assert_eq!(
-        ask(&with_local, Word::Dump),
-        format!("SessionTracker dump:\nLocal Session Sets (0)/(0):\nGlobal {SETS}{DUMP_END}")
+    let begins = |server: &Server, expected: &str| {
+        let text = server.ask("dump");
+        let undated = text
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("1 expire at "));
+        let expected = format!("SessionTracker dump:\n{expected}");
+        assert!(String::from_iter(undated).starts_with(&expected), "{text}");
+    };
+    let follow = |server: &Server| {
+        server.rig.pipeline.stop_serving();
+        server.rig.pipeline.learn(Epoch(1));
+    };
+    let server = server();
+    let id = server.session();
+    let whole = format!(
+        "Session Sets (1)/(1):\n\t{id}\nephemeral nodes dump:\nSessions with Ephemerals (1):\n{id}:\n\t/e\n\
+         Connections dump:\nConnections Sets (1)/(1):\n\tip: /127.0.0.1:1000 sessionId: {id}\n"
     );
-    let known = "Global Sessions(2):\n0xffffffffffffffff\t4000ms\n0x100001d0f0a0000\t30000ms\n";
-    let mut follower = fake(ServerState::Follower);
-    assert_eq!(
-        ask(&follower, Word::Dump),
-        format!("SessionTracker dump:\n{known}{DUMP_END}")
+    begins(&server, &whole);
+    follow(&server);
+    begins(&server, &format!("Global Sessions(1):\n{id}\t4000ms\n"));
+
+    let mut with_local = settings();
+    with_local.local_sessions = true;
+    let server = Server::new(Rig::of(with_local), ALLOW_ALL);
+    begins(
+        &server,
+        "Local Session Sets (0)/(0):\nGlobal Session Sets (0)/(0):\n",
     );
-    follower.local = Some(vec![]);
-    assert_eq!(
-        ask(&follower, Word::Dump),
-        format!("SessionTracker dump:\nLocal Session Sets (0)/(0):\n{known}{DUMP_END}")
+    follow(&server);
+    begins(
+        &server,
+        "Local Session Sets (0)/(0):\nGlobal Sessions(0):\n",
     );
 }
 
 #[test]
 fn short_responses() {
-    assert_eq!(standalone(Word::Ruok), "imok");
-    assert_eq!(standalone(Word::Isro), "rw");
-    assert_eq!(ask(&fake(ServerState::ReadOnly), Word::Isro), "ro");
+    let server = server();
+    let id = server.session();
+    assert_eq!(server.ask("ruok"), "imok");
+    assert_eq!(server.ask("isro"), "rw");
+    assert_eq!(server.ask_as(Some(Role::ReadOnly), "isro"), "ro");
+    assert_eq!(server.ask("wchc"), format!("{id}\n\t/e2\n\n"));
+    assert_eq!(server.ask("wchp"), format!("/e2\n\t{id}\n\n"));
+    // With two transactions each, the sessions reach the first recorded digest.
+    for _ in 1..64 {
+        server.session();
+    }
     assert_eq!(
-        standalone(Word::Dirs),
-        "datadir_size: 671\nlogdir_size: 672\n"
+        server.ask("wchs"),
+        "64 connections watching 1 paths\nTotal watches:64\n"
     );
-    assert_eq!(
-        standalone(Word::Wchs),
-        "2 connections watching 2 paths\nTotal watches:3\n"
-    );
-    assert_eq!(standalone(Word::Wchc), "0x1\n\t/e2\n\n");
-    assert_eq!(
-        standalone(Word::Wchp),
-        "/e2\n\t0x1\n\t0xffffffffffffffff\n\n"
-    );
-    assert_eq!(
-        standalone(Word::Hash),
-        "80: 1371985504\n100000000: 18446744073709551615\n"
-    );
+    let digest = server.rig.pipeline.tree().digest_sum().unwrap();
+    assert_eq!(server.ask("hash"), format!("80: {digest}\n"));
+    assert_eq!(server.ask("srst"), "Server stats reset.\n");
+    assert_eq!(server.rig.pipeline.stats.received.get(), 0);
 }
 
 #[test]
 fn lists_of_watches_are_bounded() {
-    let mut fake = fake(ServerState::Standalone);
-    fake.endless = true;
-    assert!(ask(&fake, Word::Wchc).len() < 70 << 20);
-    assert!(fake.watches_asked.get() < 100);
-}
-
-#[test]
-fn resets() {
-    let fake = fake(ServerState::Standalone);
-    assert_eq!(ask(&fake, Word::Crst), "Connection stats reset.\n");
-    assert_eq!(fake.resets.get(), (1, 0));
-    assert_eq!(ask(&fake, Word::Srst), "Server stats reset.\n");
-    assert_eq!(fake.resets.get(), (1, 1));
+    let (mut text, groups) = (String::new(), [("0x1", ["/p"; 100]); 2]);
+    render::watches(groups.into_iter(), 10, &mut text).unwrap();
+    assert_eq!(text, "0x1\n\t/p\n\t/p\n\n");
 }
 
 #[test]
 fn the_trace_mask() {
-    let fake = fake(None);
-    let all = Whitelist::new(Some("*"), false);
-    assert_eq!(Word::Stmk.argument_len(), 8);
-    assert_eq!(execute(Word::Stmk, &[0; 7], &all, &fake), Response::Close);
-    assert_eq!(ask(&fake, Word::Gtmk), "306");
-    let mask = [0, 0, 0, 0, 0, 0, 1, 2];
-    assert_eq!(
-        execute(Word::Stmk, &mask, &all, &fake),
-        Response::Text("258".to_owned())
-    );
-    assert_eq!(ask(&fake, Word::Gtmk), "258");
-    let negative = [0xff; 8];
-    assert_eq!(
-        execute(Word::Stmk, &negative, &all, &fake),
-        Response::Text("-1".to_owned())
-    );
+    let server = server();
+    assert!(matches!(server.status.detect(b"stmk"), Detection::More(12)));
+    assert_eq!(server.ask("stmk1234567"), "");
+    assert_eq!(server.ask("gtmk"), "306");
+    assert_eq!(server.ask("stmk\0\0\0\0\0\0\x01\x02"), "258");
+    assert_eq!(server.ask("gtmk"), "258");
+    assert_eq!(server.ask([*b"stmk", [0xff; 4], [0xff; 4]].concat()), "-1");
 }
 
 #[test]
 fn mntr() {
-    let leader = fake(ServerState::Leader);
-    leader.metrics.fsynctime.record(3);
-    let text = ask(&leader, Word::Mntr);
-    let version = version::FULL;
-    assert!(text.starts_with(&format!(
-        "zk_version\t{version}\nzk_server_state\tleader\nzk_peer_state\tleading - broadcast\n"
-    )));
+    let leader = leader();
+    let stats = &leader.rig.pipeline.stats;
+    stats.metrics.fsynctime.record(3);
+    stats.latency_ms.record_many(33, 0, 18, 8);
+    let (text, version) = (leader.ask_as(Some(Role::Leader), "mntr"), version::FULL);
+    assert!(text.starts_with(&format!("zk_version\t{version}\nzk_server_state\tleader\n")));
     for line in [
         "zk_avg_latency\t4.125",
-        "zk_uptime\t2303",
-        "zk_znode_count\t6",
+        "zk_znode_count\t5",
         "zk_connection_drop_probability\t0.0",
         "zk_min_client_response_size\t-1",
         "zk_max_proposal_size\t158",
-        "zk_app_quota_count_limit_per_namespace\t5",
         "zk_avg_fsynctime\t3.0",
         "zk_cnt_fsynctime\t1",
         "zk_p999_updatelatency\t0",
@@ -549,13 +364,13 @@ fn mntr() {
         );
         assert!(!value.is_empty() && !value.contains('\t'), "{line}");
     }
-    let standalone = ask(&fake(ServerState::Standalone), Word::Mntr);
+    let standalone = server().ask("mntr");
     assert!(!standalone.contains("proposal_size\t") && !standalone.contains("zk_peer_state"));
 }
 
 #[test]
 fn envi() {
-    let text = standalone(Word::Envi);
+    let text = server().ask("envi");
     let keys: Vec<_> = text
         .lines()
         .skip(1)

@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use storage::view::data_identity;
 use storage::{LogHandle, group};
 
-use crate::admin_server::{Backup, Taken};
+use crate::access::who;
+use crate::backup::{Backup, Taken};
 use crate::status::Status;
 
 /// A chunk of the log exceeds this by at most one transaction.
@@ -85,9 +86,8 @@ pub struct SnapshotChunk<'a> {
     pub bytes: Buffer<'a>,
 }
 
-pub(crate) struct RemoteBackups {
-    data: Arc<Backup>,
-    log: LogHandle,
+#[derive(Default)]
+pub(super) struct RemoteBackups {
     /// Owned by its task.
     download: Mutex<Weak<Download>>,
 }
@@ -98,110 +98,34 @@ struct Download {
     last_request: Mutex<Instant>,
 }
 
-/// Lets the server send its data to `ferrokeeper backup --server`.
-pub fn enable(status: &Status, data: Arc<Backup>, log: LogHandle) {
-    status.remote_backups.get_or_init(|| RemoteBackups {
-        data,
-        log,
-        download: Mutex::default(),
-    });
-}
-
-/// The request is authorized up to the zxid `applied`. Whatever the log truncates or appends later lies beyond.
-pub(super) fn execute(
-    status: &Status,
-    request: &AdminRequest,
-    applied: i64,
-) -> Result<Vec<u8>, AdminError> {
-    match status.remote_backups.get() {
-        Some(backups) => backups.respond(request, applied),
-        None => Err(refused(
-            "admin.snapshot.enabled is false, so this server does not send its data: back up on its machine, with \
-             `ferrokeeper backup zoo.cfg DIR`",
-        )),
-    }
-}
-
 impl RemoteBackups {
-    fn respond(&self, request: &AdminRequest, applied: i64) -> Result<Vec<u8>, AdminError> {
-        let reader = self.data.pipeline.user(&request.ids);
+    /// The request is authorized up to the zxid `applied`. Whatever the log truncates or appends later lies beyond.
+    pub fn execute(
+        &self,
+        status: &Status,
+        request: &AdminRequest,
+        applied: i64,
+    ) -> Result<Vec<u8>, AdminError> {
+        if !status.config.admin.snapshot_enabled {
+            return Err(refused(
+                "admin.snapshot.enabled is false, so this server does not send its data: back up on its machine, \
+                 with `ferrokeeper backup zoo.cfg DIR`",
+            ));
+        }
+        let reader = status.pipeline.user(&request.ids);
         let Request { part, from, to } = jute::from_slice(&request.body)?;
         match part {
-            Part::POSITION => Ok(jute::to_vec(&self.position()?)?),
-            Part::LOG => self.log_chunk(reader, from, to.min(applied)),
-            Part::SNAPSHOT => self.snapshot_chunk(request, from),
+            Part::POSITION => Ok(jute::to_vec(&position(&status.backup, &status.log)?)?),
+            Part::LOG => log_chunk(&status.log, reader, from, to.min(applied)),
+            Part::SNAPSHOT => snapshot_chunk(self.download_of(status, request, from)?, from),
             _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
         }
-    }
-
-    fn position(&self) -> Result<Position, AdminError> {
-        let identity = data_identity(&self.data.storage).map_err(refused)?;
-        let tree = self.data.pipeline.tree();
-        let (applied, digest) = (tree.applied_zxid().0, tree.digest_sum());
-        drop(tree);
-        Ok(Position {
-            identity: identity.map_or(0, |id| id.0 as i64),
-            purged: self.log.purged_zxid(),
-            applied,
-            has_digest: digest.is_some(),
-            digest: digest.unwrap_or(0) as i64,
-            is_member: self.data.places.is_none(),
-            extended_types: self.data.extended_types,
-            field_bytes_max: self.data.limits.field_bytes_max as i64,
-        })
-    }
-
-    fn log_chunk(&self, reader: User<'_>, after: i64, up_to: i64) -> Result<Vec<u8>, AdminError> {
-        let Some(mut log) = self.log.read_after(after.min(up_to)) else {
-            return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
-        };
-        let (mut txns, sees_all) = (Vec::new(), reader.passes_every_acl());
-        while txns.len() < CHUNK_BYTES
-            && let Some((zxid, txn)) = log.next().map_err(refused)?
-            && zxid <= up_to
-        {
-            if !sees_all && !sees_txn(reader, txn)? {
-                return Err(refused(NEEDS_SUPER_USER));
-            }
-            group::push(&mut txns, txn);
-        }
-        let txns = Buffer::from(&txns[..]);
-        Ok(jute::to_vec(&LogChunk { txns })?)
-    }
-
-    fn snapshot_chunk(&self, request: &AdminRequest, offset: i64) -> Result<Vec<u8>, AdminError> {
-        let mut chunk = SnapshotChunk {
-            is_pending: true,
-            zxid: 0,
-            nodes: 0,
-            total_bytes: 0,
-            bytes: Buffer::NULL,
-        };
-        let download = self.download_of(request, offset)?;
-        let Some(snapshot) = download.as_ref().and_then(|own| own.snapshot.get()) else {
-            return Ok(jute::to_vec(&chunk)?);
-        };
-        let snapshot = snapshot.as_ref().map_err(cannot_take)?;
-        let left = snapshot.bytes.checked_sub(offset as u64);
-        let (Some(file), Some(left)) = (&snapshot.file, left) else {
-            return Err(AdminError::Code(ErrorCode::BAD_ARGUMENTS));
-        };
-        let mut bytes = vec![0; left.min(CHUNK_BYTES as u64) as usize];
-        let read = file.read_exact_at(&mut bytes, offset as u64);
-        read.map_err(|e| cannot_take(&e))?;
-        chunk = SnapshotChunk {
-            is_pending: false,
-            zxid: snapshot.zxid.0,
-            nodes: snapshot.nodes as i64,
-            total_bytes: snapshot.bytes as i64,
-            bytes: Buffer::from(&bytes[..]),
-        };
-        Ok(jute::to_vec(&chunk)?)
     }
 
     /// The download of the request's connection, begun if necessary. `None` while another connection has one.
     fn download_of(
         &self,
+        status: &Status,
         request: &AdminRequest,
         offset: i64,
     ) -> Result<Option<Arc<Download>>, AdminError> {
@@ -216,18 +140,87 @@ impl RemoteBackups {
             )),
             Some(_) => Ok(None),
             None => {
-                tracing::info!("taking a snapshot for a backup by {}", super::who(request));
+                tracing::info!("taking a snapshot for a backup by {}", who(request));
                 let download = Arc::new(Download {
                     client: request.client.clone(),
                     snapshot: OnceLock::new(),
                     last_request: Mutex::new(Instant::now()),
                 });
                 *current = Arc::downgrade(&download);
-                tokio::spawn(download.clone().hold(self.data.clone()));
+                tokio::spawn(download.clone().hold(status.backup.clone()));
                 Ok(Some(download))
             }
         }
     }
+}
+
+fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
+    let identity = data_identity(&data.storage).map_err(refused)?;
+    let tree = data.pipeline.tree();
+    let (applied, digest) = (tree.applied_zxid().0, tree.digest_sum());
+    drop(tree);
+    Ok(Position {
+        identity: identity.map_or(0, |id| id.0 as i64),
+        purged: log.purged_zxid(),
+        applied,
+        has_digest: digest.is_some(),
+        digest: digest.unwrap_or(0) as i64,
+        is_member: data.places.is_none(),
+        extended_types: data.extended_types,
+        field_bytes_max: data.limits.field_bytes_max as i64,
+    })
+}
+
+fn log_chunk(
+    log: &LogHandle,
+    reader: User<'_>,
+    after: i64,
+    up_to: i64,
+) -> Result<Vec<u8>, AdminError> {
+    let Some(mut log) = log.read_after(after.min(up_to)) else {
+        return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
+    };
+    let (mut txns, sees_all) = (Vec::new(), reader.passes_every_acl());
+    while txns.len() < CHUNK_BYTES
+        && let Some((zxid, txn)) = log.next().map_err(refused)?
+        && zxid <= up_to
+    {
+        if !sees_all && !sees_txn(reader, txn)? {
+            return Err(refused(NEEDS_SUPER_USER));
+        }
+        group::push(&mut txns, txn);
+    }
+    let txns = Buffer::from(&txns[..]);
+    Ok(jute::to_vec(&LogChunk { txns })?)
+}
+
+fn snapshot_chunk(download: Option<Arc<Download>>, offset: i64) -> Result<Vec<u8>, AdminError> {
+    let mut chunk = SnapshotChunk {
+        is_pending: true,
+        zxid: 0,
+        nodes: 0,
+        total_bytes: 0,
+        bytes: Buffer::NULL,
+    };
+    let Some(snapshot) = download.as_ref().and_then(|own| own.snapshot.get()) else {
+        return Ok(jute::to_vec(&chunk)?);
+    };
+    let snapshot = snapshot.as_ref().map_err(cannot_take)?;
+    let left = snapshot.bytes.checked_sub(offset as u64);
+    let (Some(file), Some(left)) = (&snapshot.file, left) else {
+        return Err(AdminError::Code(ErrorCode::BAD_ARGUMENTS));
+    };
+    let mut bytes = vec![0; left.min(CHUNK_BYTES as u64) as usize];
+    let read = file.read_exact_at(&mut bytes, offset as u64);
+    read.map_err(|e| cannot_take(&e))?;
+    chunk = SnapshotChunk {
+        is_pending: false,
+        zxid: snapshot.zxid.0,
+        nodes: snapshot.nodes as i64,
+        total_bytes: snapshot.bytes as i64,
+        bytes: Buffer::from(&bytes[..]),
+    };
+    Ok(jute::to_vec(&chunk)?)
 }
 
 impl Download {

@@ -6,7 +6,7 @@ use pipeline::admin::AdminRequest;
 use proto::additions::admin::AdminError;
 use proto::additions::drain::{DrainRequest, DrainResponse};
 
-use super::who;
+use crate::access::who;
 
 pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
     let DrainRequest {

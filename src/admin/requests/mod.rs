@@ -17,14 +17,14 @@ use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
 use tokio::runtime::Handle;
 
-use crate::admin_server::dashboard::users;
-use crate::commands::AdminSource;
+use self::backup::RemoteBackups;
 use crate::status::Status;
 
 /// Executes the pipeline's administrative requests on the current runtime.
-pub fn serve(status: &Arc<Status>) {
+pub(crate) fn serve(status: &Arc<Status>) {
     status.pipeline.serve_admin(Box::new(Executor {
         status: Arc::downgrade(status),
+        backups: Arc::default(),
         runtime: Handle::current(),
     }));
 }
@@ -32,17 +32,18 @@ pub fn serve(status: &Arc<Status>) {
 struct Executor {
     /// Weak, because the status owns the pipeline.
     status: Weak<Status>,
+    backups: Arc<RemoteBackups>,
     runtime: Handle,
 }
 
 impl Administration for Executor {
     fn submit(&self, request: AdminRequest) -> Job {
-        let task = self.runtime.spawn(run(self.status.clone(), request));
-        job::abort_on_drop(&task)
+        let work = run(self.status.clone(), self.backups.clone(), request);
+        job::abort_on_drop(&self.runtime.spawn(work))
     }
 }
 
-async fn run(status: Weak<Status>, request: AdminRequest) {
+async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRequest) {
     let Some(status) = status.upgrade() else {
         return;
     };
@@ -52,14 +53,18 @@ async fn run(status: Weak<Status>, request: AdminRequest) {
     };
     let remote = request.client.remote.ip();
     let respond = move || {
-        let result = execute(&status, &request);
+        let result = execute(&status, &backups, &request);
         status.pipeline.complete_admin(&request.client, &result);
     };
     // Fails only while the server stops, which closes the connection.
     let _ = pool.run(remote, respond).await;
 }
 
-fn execute(status: &Arc<Status>, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+fn execute(
+    status: &Status,
+    backups: &RemoteBackups,
+    request: &AdminRequest,
+) -> Result<Vec<u8>, AdminError> {
     let right = match request.command {
         AdminCommand::BACKUP => Right::ReadHistory,
         AdminCommand::DRAIN | AdminCommand::SETTINGS => Right::ManageMembers,
@@ -72,21 +77,11 @@ fn execute(status: &Arc<Status>, request: &AdminRequest) -> Result<Vec<u8>, Admi
         Forbidden::ProtectedZnodes => AdminError::Refused(NEEDS_SUPER_USER.to_owned()),
     })?;
     match request.command {
-        AdminCommand::BACKUP => backup::execute(status, request, applied),
+        AdminCommand::BACKUP => backups.execute(status, request, applied),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
-        AdminCommand::SETTINGS => Ok(status.initial_configuration().into_bytes()),
+        AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
-    }
-}
-
-/// The sender of a request, for the log: `alice from 10.0.0.1:5000`.
-fn who(request: &AdminRequest) -> String {
-    let (users, remote) = (users(&request.ids), request.client.remote);
-    if users.is_empty() {
-        format!("a client from {remote}")
-    } else {
-        format!("{} from {remote}", users.join(","))
     }
 }

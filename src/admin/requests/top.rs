@@ -11,7 +11,7 @@ use pipeline::connection::client::Client;
 use pipeline::hot_paths::HotPath;
 use proto::additions::admin::{AdminError, TopConnection, TopPath, TopRequest, TopResponse};
 
-use crate::admin_server::dashboard::{may_find, users};
+use crate::access::{may_find, users};
 
 /// A connection takes about 70 bytes, and the names of its users up to a few kilobytes.
 const PAGE_BYTES: usize = 256 << 10;

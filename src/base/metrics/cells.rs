@@ -105,27 +105,17 @@ impl Summary {
     }
 
     pub fn totals(&self) -> Totals {
-        let mut totals = Totals {
-            count: 0,
-            sum: 0,
-            min: i64::MAX,
-            max: i64::MIN,
-        };
-        for cell in &self.cells {
-            totals.count = totals.count.wrapping_add(cell.count.load(Relaxed));
-            totals.sum = totals
-                .sum
-                .wrapping_add(cell.sum.load(Relaxed).cast_signed());
-            totals.min = totals.min.min(cell.min.load(Relaxed));
-            totals.max = totals.max.max(cell.max.load(Relaxed));
+        let cells = || self.cells.iter();
+        let counts = cells().map(|cell| cell.count.load(Relaxed));
+        let sums = cells().map(|cell| cell.sum.load(Relaxed));
+        let min = cells().map(|cell| cell.min.load(Relaxed)).min();
+        let max = cells().map(|cell| cell.max.load(Relaxed)).max();
+        Totals {
+            count: counts.fold(0, u64::wrapping_add),
+            sum: sums.fold(0, u64::wrapping_add).cast_signed(),
+            min: min.filter(|min| *min != i64::MAX).unwrap_or(0),
+            max: max.filter(|max| *max != i64::MIN).unwrap_or(0),
         }
-        if totals.min == i64::MAX {
-            totals.min = 0;
-        }
-        if totals.max == i64::MIN {
-            totals.max = 0;
-        }
-        totals
     }
 
     pub fn reset(&self) {

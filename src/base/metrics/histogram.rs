@@ -107,16 +107,18 @@ impl Recent {
         fractions: [f64; N],
     ) -> [i64; N] {
         let now = summary.counts();
-        self.before.resize(now.len(), 0);
-        let both = now.iter().zip(&self.before);
-        // Counts can decrease after a reset.
-        let new: Vec<u64> = both
-            .map(|(now, then)| now.checked_sub(*then).unwrap_or(*now))
-            .collect();
+        let new = counts_since(&self.before, &now);
         self.before = now;
         let max = summary.totals().max;
         fractions.map(|fraction| percentile(&new, max, fraction).unwrap_or(0))
     }
+}
+
+/// What each bucket has gained. `before` may be empty, and counts can decrease after a reset.
+pub(super) fn counts_since(before: &[u64], now: &[u64]) -> Vec<u64> {
+    let before = before.iter().chain(std::iter::repeat(&0));
+    let gain = |(now, before): (&u64, &u64)| now.checked_sub(*before).unwrap_or(*now);
+    now.iter().zip(before).map(gain).collect()
 }
 
 /// `None` if there are no values.

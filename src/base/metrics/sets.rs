@@ -1,6 +1,5 @@
 //! Keyed counters and summaries. A key is a server id or the name of a top-level znode, which clients control.
 
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -20,19 +19,12 @@ const KEYS_MAX: usize = 1000;
 const LEARNERS_MAX: usize = 255;
 
 /// Values by key. A lookup takes the read lock; only inserting a key takes the write lock.
-struct Keyed<T, S = RandomState> {
-    entries: RwLock<HashMap<Box<str>, T, S>>,
+#[derive(Default)]
+pub struct Keyed<T> {
+    entries: RwLock<HashMap<Box<str>, T, RandomState>>,
 }
 
-impl<T, S: Default> Default for Keyed<T, S> {
-    fn default() -> Self {
-        Keyed {
-            entries: RwLock::new(HashMap::default()),
-        }
-    }
-}
-
-impl<T: Default, S: BuildHasher> Keyed<T, S> {
+impl<T: Default> Keyed<T> {
     fn with(&self, key: &str, record: impl Fn(&T)) {
         if let Some(value) = self.entries.read().get(key) {
             return record(value);
@@ -44,9 +36,9 @@ impl<T: Default, S: BuildHasher> Keyed<T, S> {
     }
 }
 
-impl<T: Default, S: BuildHasher> Keyed<Arc<T>, S> {
+impl<T: Default> Keyed<Arc<T>> {
     /// Returns one learner's value. The caller keeps the handle and records without further lookups.
-    fn of(&self, key: &str) -> Arc<T> {
+    pub fn of(&self, key: &str) -> Arc<T> {
         let mut entries = self.entries.write();
         if entries.len() < LEARNERS_MAX || entries.contains_key(key) {
             entries.entry(key.into()).or_default().clone()
@@ -56,86 +48,69 @@ impl<T: Default, S: BuildHasher> Keyed<Arc<T>, S> {
     }
 }
 
-/// A counter for each key.
-#[derive(Default)]
-pub struct CounterSet {
-    keyed: Keyed<AtomicU64>,
-}
+pub type CounterSet = Keyed<AtomicU64>;
 
 impl CounterSet {
     pub fn increment(&self, key: &str) {
-        self.keyed.with(key, |counter| {
+        self.with(key, |counter| {
             counter.fetch_add(1, Relaxed);
         });
     }
 
     pub(super) fn reset(&self) {
-        for counter in self.keyed.entries.read().values() {
+        for counter in self.entries.read().values() {
             counter.store(0, Relaxed);
         }
     }
 
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
-        for (key, counter) in self.keyed.entries.read().iter() {
+        for (key, counter) in self.entries.read().iter() {
             sink(
                 &format!("{key}_{name}"),
                 Value::Int(counter.load(Relaxed) as i64),
             );
         }
     }
-}
 
-impl CounterSet {
     pub(super) fn expose(&self, name: &str, out: &mut Exposition) {
         for name in out.counter_names(name) {
             out.family(&name, Kind::Counter);
-            for (key, counter) in self.keyed.entries.read().iter() {
+            for (key, counter) in self.entries.read().iter() {
                 out.sample(&name, &[("key", key)], counter.load(Relaxed) as f64);
             }
         }
     }
 }
 
-/// A summary for each key.
-#[derive(Default)]
-pub struct SummarySet {
-    // Behind pointers, so that growing the table does not move the cache-line-sized cells.
-    keyed: Keyed<Arc<Summary>>,
-}
+/// The summaries are behind pointers, so that growing the table does not move the cache-line-sized cells.
+pub type SummarySet = Keyed<Arc<Summary>>;
 
 impl SummarySet {
-    pub fn of(&self, key: &str) -> Arc<Summary> {
-        self.keyed.of(key)
-    }
-
     pub fn record(&self, key: &str, value: i64) {
         self.record_many(key, value, value, value, 1);
     }
 
     /// Like `Summary::record_many`. The key lookup dominates the cost, so callers should aggregate values first.
     pub fn record_many(&self, key: &str, sum: i64, min: i64, max: i64, count: u64) {
-        self.keyed
-            .with(key, |summary| summary.record_many(sum, min, max, count));
+        self.with(key, |summary| summary.record_many(sum, min, max, count));
     }
 
     pub(super) fn reset(&self) {
-        for summary in self.keyed.entries.read().values() {
+        for summary in self.entries.read().values() {
             summary.reset();
         }
     }
 
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
-        for (key, summary) in self.keyed.entries.read().iter() {
+        for (key, summary) in self.entries.read().iter() {
             summary.dump(&format!("{key}_{name}"), sink);
         }
     }
-}
 
-impl SummarySet {
     /// If the set is empty, writes zeros under the key `always`, because a missing series breaks dashboards.
     pub(super) fn expose(&self, name: &str, always: Option<&str>, out: &mut Exposition) {
         out.family(name, Kind::Summary);
-        let entries = self.keyed.entries.read();
+        let entries = self.entries.read();
         let nothing = Arc::<Summary>::default();
         let first = always.filter(|_| entries.is_empty());
         let first = first.map(|key| (key, &nothing));
@@ -150,26 +125,18 @@ impl SummarySet {
     }
 }
 
-/// A summary with percentiles for each key.
-#[derive(Default)]
-pub struct DetailedSummarySet {
-    keyed: Keyed<Arc<DetailedSummary>>,
-}
+pub type DetailedSummarySet = Keyed<Arc<DetailedSummary>>;
 
 impl DetailedSummarySet {
-    pub fn of(&self, key: &str) -> Arc<DetailedSummary> {
-        self.keyed.of(key)
-    }
-
     pub(super) fn reset(&self) {
-        for summary in self.keyed.entries.read().values() {
+        for summary in self.entries.read().values() {
             summary.reset();
         }
     }
 
     /// As in Java, a key appears only after its first recorded value.
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
-        let entries = self.keyed.entries.read();
+        let entries = self.entries.read();
         let recorded = entries.iter().filter(|(_, s)| s.totals().count > 0);
         for (key, summary) in recorded {
             summary.dump(&format!("{key}_{name}"), sink);
@@ -184,7 +151,7 @@ impl DetailedSummarySet {
         out: &mut Exposition,
     ) {
         out.family(name, Kind::Summary);
-        for (key, summary) in self.keyed.entries.read().iter() {
+        for (key, summary) in self.entries.read().iter() {
             windows.expose_one((name, Some(key)), summary, quantiles, out);
         }
     }

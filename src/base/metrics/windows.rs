@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use super::DetailedSummary;
-use super::histogram::percentile;
+use super::histogram::{counts_since, percentile};
 use crate::prometheus::{Exposition, Kind};
 
 /// Quantiles cover between one and two such windows.
@@ -66,15 +66,8 @@ impl Windows {
         let mut recent = Vec::new();
         if totals.count > 0 {
             let counts = summary.counts();
-            recent = match self.older.get(&remembered) {
-                // Counts can decrease after a reset.
-                Some(older) => counts
-                    .iter()
-                    .zip(older)
-                    .map(|(now, then)| now.checked_sub(*then).unwrap_or(*now))
-                    .collect(),
-                None => counts.clone(),
-            };
+            let older = self.older.get(&remembered).map(Vec::as_slice);
+            recent = counts_since(older.unwrap_or_default(), &counts);
             if self.saves_counts {
                 self.newer.insert(remembered, counts);
             }

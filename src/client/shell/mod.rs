@@ -17,10 +17,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use arguments::Arguments;
-use base::json::Json;
 use commands::Command;
 use printer::{Printer, complain};
 use proto::ErrorCode;
+use serde_json::{Value, json};
 
 use crate::connect_string::ConnectString;
 use crate::tls::{ClientTls, Properties};
@@ -296,17 +296,17 @@ impl Shell {
             }
             return;
         }
-        let mut error = vec![("message", Json::from(failed.text.as_str()))];
+        let mut error = json!({ "message": failed.text });
         if let Some((code, path)) = &failed.failure {
-            error.push(("code", code.0.into()));
-            error.push(("name", code.to_string().into()));
-            error.push(("path", path.clone().into()));
+            error["code"] = code.0.into();
+            error["name"] = code.to_string().into();
+            error["path"] = path.clone().into();
         }
-        complain(&Json::object(vec![("error", Json::object(error))]).to_string());
+        complain(&json!({ "error": error }).to_string());
     }
 
     /// `Ok(None)` leaves the exit code as an earlier or nested command set it.
-    fn process(&mut self, words: &[String]) -> Result<Option<Json>, Failed> {
+    fn process(&mut self, words: &[String]) -> Result<Option<Value>, Failed> {
         let Some((name, rest)) = words.split_first() else {
             usage(&self.printer);
             return Err(Failed::new("No command entered"));
@@ -319,7 +319,7 @@ impl Shell {
             }
             ("help", _) => {
                 self.help(rest);
-                return Ok(Some(Json::Null));
+                return Ok(Some(Value::Null));
             }
             ("redo", Some(number)) => self.redo(number)?,
             ("history", _) => {
@@ -358,20 +358,20 @@ impl Shell {
             return if self.printer.is_json {
                 Err(Failed::new("Not connected"))
             } else {
-                Ok(Some(Json::Null))
+                Ok(Some(Value::Null))
             };
         };
         match (command, name.as_str()) {
             (Some(_), "close") => {
                 drop(client);
                 self.client = None;
-                Ok(Some(Json::Null))
+                Ok(Some(Value::Null))
             }
             (Some(command), _) => command
                 .run(&client, &self.printer, rest, self.is_stdin_free)
                 .map(Some),
             (None, "redo") => Ok(None),
-            (None, _) => Ok(Some(Json::Null)),
+            (None, _) => Ok(Some(Value::Null)),
         }
     }
 

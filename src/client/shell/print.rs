@@ -1,9 +1,9 @@
 //! Formats stats, times and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
 
-use base::json::Json;
 use base::timestamp;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use proto::Stat;
+use serde_json::{Value, json};
 
 pub fn stat_lines(stat: &Stat) -> String {
     let date = |unix_ms| timestamp::local(unix_ms, timestamp::JAVA_DATE);
@@ -24,30 +24,21 @@ pub fn stat_lines(stat: &Stat) -> String {
     )
 }
 
-pub fn stat_json(stat: &Stat) -> Json {
-    let hex = |number: i64| Json::Text(format!("0x{number:x}"));
-    Json::object(vec![
-        ("czxid", hex(stat.czxid)),
-        ("mzxid", hex(stat.mzxid)),
-        ("pzxid", hex(stat.pzxid)),
-        ("ctime", stat.ctime.into()),
-        ("mtime", stat.mtime.into()),
-        ("version", stat.version.into()),
-        ("cversion", stat.cversion.into()),
-        ("aversion", stat.aversion.into()),
-        ("ephemeralOwner", hex(stat.ephemeral_owner)),
-        ("dataLength", stat.data_length.into()),
-        ("numChildren", stat.num_children.into()),
-    ])
-}
-
-/// The data as text, or as base64 if it is not valid UTF-8.
-pub fn data_json(data: Option<&[u8]>) -> Vec<(&'static str, Json)> {
-    match data.map(|data| (data, std::str::from_utf8(data))) {
-        None => vec![("data", Json::Null)],
-        Some((_, Ok(text))) => vec![("data", text.into())],
-        Some((data, Err(_))) => vec![("dataBase64", base64(data).into())],
-    }
+pub fn stat_json(stat: &Stat) -> Value {
+    let hex = |number: i64| format!("0x{number:x}");
+    json!({
+        "czxid": hex(stat.czxid),
+        "mzxid": hex(stat.mzxid),
+        "pzxid": hex(stat.pzxid),
+        "ctime": stat.ctime,
+        "mtime": stat.mtime,
+        "version": stat.version,
+        "cversion": stat.cversion,
+        "aversion": stat.aversion,
+        "ephemeralOwner": hex(stat.ephemeral_owner),
+        "dataLength": stat.data_length,
+        "numChildren": stat.num_children,
+    })
 }
 
 /// Escapes control characters, which could forge lines or drive the terminal.

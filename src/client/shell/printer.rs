@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use base::json::Json;
 use base::locks::{Condvar, Mutex};
 use proto::EventType;
+use serde_json::{Value, json};
 
 use super::pager;
 use super::print::escaped;
@@ -98,8 +98,8 @@ impl Printer {
         !self.is_json && io::stderr().is_terminal()
     }
 
-    pub fn json(&self, value: &Json) {
-        if self.is_json && *value != Json::Null {
+    pub fn json(&self, value: &Value) {
+        if self.is_json && *value != Value::Null {
             out(&value.to_string());
         }
     }
@@ -211,13 +211,13 @@ fn event_text(event: &Event) -> String {
     )
 }
 
-fn event_json(event: &Event) -> Json {
-    Json::object(vec![
-        ("event", java_name(event.kind.name()).into()),
-        ("path", event.path.clone().into()),
-        ("zxid", format!("0x{:x}", event.zxid).into()),
-        ("state", java_name(event.state.name()).into()),
-    ])
+fn event_json(event: &Event) -> Value {
+    json!({
+        "event": java_name(event.kind.name()),
+        "path": event.path,
+        "zxid": format!("0x{:x}", event.zxid),
+        "state": java_name(event.state.name()),
+    })
 }
 
 /// Java writes `NODE_CREATED` as `NodeCreated`.

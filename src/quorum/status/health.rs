@@ -7,32 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::alarms::AlarmKind;
-use base::ids::{Epoch, ServerId};
-use proto::additions::identity::{ClientAddresses, EnsembleId};
-use proto::membership::Membership;
+use base::ids::ServerId;
+use proto::additions::identity::ClientAddresses;
 use zab::Status;
 use zab::quorum::Quorum;
 
 use crate::QuorumPeer;
 use crate::recovery::HistoryReport;
-use crate::view::ServerState;
-
-/// A member's place in the ensemble, at one instant.
-pub struct Position {
-    /// `None` while looking. A member has its role before it serves.
-    pub role: Option<ServerState>,
-    pub leader: Option<ServerId>,
-    /// `None` until the member serves.
-    pub epoch: Option<Epoch>,
-    /// The time since the last contact with a quorum. `None` without leases, as under a Java leader.
-    pub contact_age: Option<Duration>,
-    /// How many znodes have arrived, while the member receives a snapshot.
-    pub snapshot_nodes: Option<usize>,
-    /// The identity, if confirmed.
-    pub ensemble: Option<EnsembleId>,
-    pub membership: Membership,
-    pub is_reconfig_enabled: bool,
-}
 
 /// Why a member is not serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,29 +31,6 @@ const NO_VOTE: &str = "the server has no quorum, and no vote after the loss of i
 const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble";
 
 impl QuorumPeer {
-    pub fn position(&self) -> Position {
-        let peer = &self.core.lock().peer;
-        let (role, leader) = match peer.status() {
-            Status::Looking => None,
-            Status::Leading => Some((ServerState::Leader, self.settings.id)),
-            Status::Following(leader) => Some((ServerState::Follower, leader)),
-            Status::Observing(leader) => Some((ServerState::Observer, leader)),
-        }
-        .unzip();
-        let age_ms = peer.contact().map(|at| self.clock.now().ms_since(at));
-        let identity = peer.record().identity.filter(|own| own.is_confirmed);
-        Position {
-            role,
-            leader,
-            epoch: peer.serving(),
-            contact_age: age_ms.map(Duration::from_millis),
-            snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
-            ensemble: identity.map(|identity| identity.id),
-            membership: peer.committed_config().clone(),
-            is_reconfig_enabled: self.records.is_reconfig_enabled(),
-        }
-    }
-
     /// `None` while the member serves as part of a quorum.
     pub fn outage(&self) -> Option<Outage> {
         if self.core.lock().peer.serving().is_some() {

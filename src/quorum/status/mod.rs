@@ -10,36 +10,19 @@ pub(crate) mod tree_check;
 pub mod view;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) use acks::Acks;
-use base::ids::{ServerId, Zxid};
-use base::metrics::{Sink, Value};
+use base::ids::ServerId;
 pub(crate) use metrics::{Heard, LearnerQueueMetrics};
 pub(crate) use monitor::Monitor;
 use net::election::About;
-use proto::membership::{HostText, PeerAddress, Role, ServerLine};
+use proto::membership::ServerLine;
+use zab::Status;
 use zab::quorum::is_quorum;
-use zab::{LearnerStatus, Status};
 
 use crate::QuorumPeer;
-use crate::view::{EnsembleView, ServerState};
-use crate::view::{LeaderView, LearnerView, VoterView, ZabView};
-
-/// A point-in-time view of the member's state.
-pub struct EnsembleStatus {
-    pub status: Status,
-    pub is_serving: bool,
-    pub voters: usize,
-    pub learners: Vec<LearnerStatus>,
-    /// Synced followers that are not voters, or not members at all.
-    pub non_voting_followers: usize,
-    pub leading_since: Option<Instant>,
-    /// Learners' sync requests that have no response yet.
-    pub pending_syncs: usize,
-    /// For an observer: the follower that serves it. `None` if the leader does.
-    pub master: Option<ServerId>,
-}
+use crate::view::{Position, Role};
 
 /// This server's view of a member.
 pub struct MemberView {
@@ -54,23 +37,37 @@ pub struct MemberView {
 }
 
 impl QuorumPeer {
-    pub fn ensemble_status(&self) -> EnsembleStatus {
+    pub fn position(&self) -> Position {
         let core = self.core.lock();
-        let learners = core.peer.learners();
-        let votes = |id| core.peer.committed_config().is_voter(id);
-        let followers = learners.iter().filter(|l| l.is_synced && !l.is_observer);
-        let non_voting_followers = followers.filter(|l| !l.server.is_some_and(votes)).count();
-        EnsembleStatus {
-            status: core.peer.status(),
-            is_serving: core.peer.serving().is_some() && !core.peer.withholds_tree(),
-            voters: core.peer.committed_config().voters().count(),
+        let (peer, learners) = (&core.peer, core.peer.learners());
+        let (role, leader) = match peer.status() {
+            Status::Looking => None,
+            Status::Leading => Some((Role::Leader, self.settings.id)),
+            Status::Following(leader) => Some((Role::Follower, leader)),
+            Status::Observing(leader) => Some((Role::Observer, leader)),
+        }
+        .unzip();
+        let age_ms = peer.contact().map(|at| self.clock.now().ms_since(at));
+        let identity = peer.record().identity.filter(|own| own.is_confirmed);
+        let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
+        let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));
+        Position {
+            role,
+            is_serving: peer.serving().is_some() && !peer.withholds_tree(),
+            leader,
+            epoch: peer.serving(),
+            contact_age: age_ms.map(Duration::from_millis),
+            snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
+            ensemble: identity.map(|identity| identity.id),
+            membership: peer.committed_config().clone(),
+            is_reconfig_enabled: self.records.is_reconfig_enabled(),
+            observers: observers.collect(),
             learners,
-            non_voting_followers,
-            leading_since: match core.role {
-                crate::role::Role::Leading { since, .. } => Some(since),
-                _ => None,
+            leading_for: match core.role {
+                crate::role::Role::Leading { since, .. } => since.elapsed(),
+                _ => Duration::ZERO,
             },
-            pending_syncs: core.peer.pending_sync_count(),
+            pending_syncs: peer.pending_sync_count(),
             master: self.links.master(),
         }
     }
@@ -80,95 +77,11 @@ impl QuorumPeer {
         Some(self.listeners.get()?.numbers())
     }
 
-    pub fn leader_view(&self) -> LeaderView {
-        let core = self.core.lock();
-        let own = self.settings.id;
-        let leader = match core.peer.status() {
-            Status::Looking => None,
-            Status::Leading => Some(own),
-            Status::Following(leader) | Status::Observing(leader) => Some(leader),
-        };
-        let servers = &core.peer.committed_config().servers;
-        let line = leader.and_then(|id| servers.get(&id));
-        let address = line.and_then(|line| line.addresses.first());
-        LeaderView {
-            is_self: leader == Some(own),
-            id: leader.map_or(-1, |id| id.0),
-            address: address.map_or_else(String::new, |address| address.host.clone()),
-        }
-    }
-
-    pub fn zab_view(&self, last_zxid: Zxid) -> ZabView {
-        let core = self.core.lock();
-        let committed = core.peer.committed_config();
-        let own = committed.servers.get(&self.settings.id);
-        let address = own.and_then(|own| own.addresses.first());
-        let at = |port: fn(&PeerAddress) -> u16| {
-            address.map_or_else(Default::default, |a| (a.host.clone(), port(a)))
-        };
-        let client = own.and_then(|own| own.client.as_ref());
-        let status = core.peer.status();
-        ZabView {
-            id: self.settings.id.0,
-            is_leader: status == Status::Leading && core.peer.serving().is_some(),
-            is_voter: committed.is_voter(self.settings.id),
-            quorum_address: at(|a| a.quorum_port),
-            election_address: at(|a| a.election_port),
-            client_address: client.map(|at| {
-                let host = at.host.clone().unwrap_or_else(|| "0.0.0.0".to_owned());
-                (host, at.port)
-            }),
-            last_zxid: last_zxid.0,
-            phase: match status {
-                Status::Looking => "election",
-                _ if core.peer.serving().is_some() => "broadcast",
-                _ => "synchronization",
-            },
-        }
-    }
-
-    pub fn observer_views(&self) -> Vec<LearnerView> {
-        let core = self.core.lock();
-        let learners = core.peer.learners().into_iter();
-        let observers = learners.filter(|learner| learner.is_observer && learner.is_synced);
-        observers
-            .map(|learner| LearnerView {
-                address: self.links.get(learner.link).map(|link| link.remote),
-                id: learner.server.map_or(-1, |id| id.0),
-            })
-            .collect()
-    }
-
-    pub fn voter_views(&self) -> Vec<VoterView> {
-        let core = self.core.lock();
-        let voters = core.peer.committed_config().voters();
-        let view = |voter: &ServerLine| {
-            let each = |port: fn(&PeerAddress) -> u16| {
-                let addresses = voter.addresses.iter();
-                addresses
-                    .map(|a| format!("{}:{}", HostText(&a.host), port(a)))
-                    .collect()
-            };
-            VoterView {
-                id: voter.id.0,
-                server_addresses: each(|a| a.quorum_port),
-                election_addresses: each(|a| a.election_port),
-                client_address: voter.client.as_ref().map_or_else(String::new, |at| {
-                    let host = at.host.as_deref().unwrap_or("0.0.0.0");
-                    format!("{}:{}", HostText(host), at.port)
-                }),
-            }
-        };
-        voters.map(view).collect()
-    }
-
     /// The ensemble's members, from local knowledge only.
     pub fn members(&self) -> Vec<MemberView> {
-        let leader = self.leader_view().id;
+        let position = self.position();
         let own_port = self.client_ports().and_then(|[plain, _]| plain);
-        let core = self.core.lock();
-        let learners = core.peer.learners();
-        let servers = &core.peer.committed_config().servers;
+        let (learners, servers) = (&position.learners, &position.membership.servers);
         let host = |server: &ServerLine| server.addresses.first().map(|at| at.host.clone());
         let own_host = servers.get(&self.settings.id).and_then(host);
         let view = |server: &ServerLine| {
@@ -185,11 +98,11 @@ impl QuorumPeer {
             MemberView {
                 id: server.id,
                 is_self: server.id == self.settings.id,
-                is_voter: server.role == Role::Participant,
+                is_voter: position.membership.is_voter(server.id),
                 host: host.unwrap_or_default(),
                 client,
                 state: match learner {
-                    _ if server.id.0 == leader => Some("leader"),
+                    _ if Some(server.id) == position.leader => Some("leader"),
                     Some(learner) if !learner.is_synced => Some("joining"),
                     Some(learner) if learner.is_observer => Some("observer"),
                     Some(_) => Some("follower"),
@@ -218,83 +131,5 @@ impl QuorumPeer {
     /// Sets the callback that responds to other members' status queries.
     pub fn respond_with(&self, about: Arc<About>) {
         self.election.net.respond_with(about);
-    }
-
-    /// The ensemble as `conf` shows it.
-    pub fn ensemble_view(&self, init_limit: u32, sync_limit: u32) -> EnsembleView {
-        let core = self.core.lock();
-        let committed = core.peer.committed_config();
-        let own = committed.servers.get(&self.settings.id);
-        let addresses = own.map_or(&[][..], |own| &own.addresses);
-        EnsembleView {
-            init_limit: init_limit as i32,
-            sync_limit: sync_limit as i32,
-            election_ports: addresses.iter().map(|a| a.election_port).collect(),
-            quorum_ports: addresses.iter().map(|a| a.quorum_port).collect(),
-            observer: own.is_some_and(|own| own.role == Role::Observer),
-            membership: Some(committed.to_string()),
-        }
-    }
-}
-
-impl EnsembleStatus {
-    /// `None` while not serving clients.
-    pub fn server_state(&self) -> Option<ServerState> {
-        match self.status {
-            _ if !self.is_serving => None,
-            Status::Looking => None,
-            Status::Leading => Some(ServerState::Leader),
-            Status::Following(_) => Some(ServerState::Follower),
-            Status::Observing(_) => Some(ServerState::Observer),
-        }
-    }
-
-    pub fn peer_state(&self) -> String {
-        let state = match self.status {
-            Status::Looking => return "looking".to_owned(),
-            Status::Leading => "leading",
-            Status::Following(_) => "following",
-            Status::Observing(_) => "observing",
-        };
-        let phase = if self.is_serving {
-            "broadcast"
-        } else {
-            "synchronization"
-        };
-        format!("{state} - {phase}")
-    }
-
-    /// The ensemble gauges for the current role.
-    pub fn gauges(&self, sink: &mut Sink<'_>) {
-        let mut int = |name: &str, value: usize| sink(name, Value::Int(value as i64));
-        int("quorum_size", self.voters);
-        match self.status {
-            Status::Leading => {
-                let synced = |learner: &&LearnerStatus| learner.is_synced;
-                let count = |is_observer: bool| {
-                    let all = self.learners.iter().filter(synced);
-                    all.filter(|learner| learner.is_observer == is_observer)
-                        .count()
-                };
-                int("learners", self.learners.len());
-                int("synced_followers", count(false));
-                int("synced_non_voting_followers", self.non_voting_followers);
-                int("synced_observers", count(true));
-                // The name before 3.6. Some tools still read it.
-                int("followers", count(false));
-                int("pending_syncs", self.pending_syncs);
-                let uptime = self.leading_since.map_or(Duration::ZERO, |at| at.elapsed());
-                int("leader_uptime", uptime.as_millis() as usize);
-            }
-            Status::Following(_) => {
-                let synced = self.learners.iter().filter(|learner| learner.is_synced);
-                int("synced_observers", synced.count());
-            }
-            Status::Observing(leader) => {
-                let master = self.master.unwrap_or(leader);
-                int("observer_master_id", master.0 as usize);
-            }
-            Status::Looking => {}
-        }
     }
 }

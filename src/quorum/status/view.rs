@@ -1,9 +1,19 @@
-//! A member's state as plain data, for the four-letter commands and the AdminServer.
+//! A member's state as plain data, from which `admin` makes all reports.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ServerState {
+use base::ids::{Epoch, ServerId};
+use base::metrics::{Sink, Value};
+use proto::additions::identity::EnsembleId;
+use proto::membership::Membership;
+use serde::{Deserialize, Serialize};
+use zab::LearnerStatus;
+
+/// A server's role as operators know it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
     Standalone,
     Leader,
     Follower,
@@ -11,65 +21,91 @@ pub enum ServerState {
     ReadOnly,
 }
 
-impl ServerState {
+impl Role {
+    pub const ALL: [Role; 5] = [
+        Role::Standalone,
+        Role::Leader,
+        Role::Follower,
+        Role::Observer,
+        Role::ReadOnly,
+    ];
+
     pub fn name(self) -> &'static str {
         match self {
-            ServerState::Standalone => "standalone",
-            ServerState::Leader => "leader",
-            ServerState::Follower => "follower",
-            ServerState::Observer => "observer",
-            ServerState::ReadOnly => "read-only",
+            Role::Standalone => "standalone",
+            Role::Leader => "leader",
+            Role::Follower => "follower",
+            Role::Observer => "observer",
+            Role::ReadOnly => "read-only",
         }
     }
 }
 
-/// The ensemble-only part of `conf`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EnsembleView {
-    pub init_limit: i32,
-    pub sync_limit: i32,
-    pub election_ports: Vec<u16>,
-    pub quorum_ports: Vec<u16>,
-    pub observer: bool,
-    /// The stored configuration: one line per server, then `version=`, with no trailing newline. `None` on a read-only
-    /// server.
-    pub membership: Option<String>,
+/// A member's place in the ensemble, at one instant.
+pub struct Position {
+    /// `None` while looking. A member has its role before it serves.
+    pub role: Option<Role>,
+    /// Also false while the member withholds a tree that is wrong.
+    pub is_serving: bool,
+    pub leader: Option<ServerId>,
+    /// `None` until the member serves.
+    pub epoch: Option<Epoch>,
+    /// The time since the last contact with a quorum. `None` without leases, as under a Java leader.
+    pub contact_age: Option<Duration>,
+    /// How many znodes have arrived, while the member receives a snapshot.
+    pub snapshot_nodes: Option<usize>,
+    /// The identity, if confirmed.
+    pub ensemble: Option<EnsembleId>,
+    pub membership: Membership,
+    pub is_reconfig_enabled: bool,
+    pub(super) learners: Vec<LearnerStatus>,
+    /// The ids and addresses of the synchronised observers that learn from this member.
+    pub observers: Vec<(Option<ServerId>, Option<SocketAddr>)>,
+    pub(super) leading_for: Duration,
+    /// Learners' sync requests that have no response yet.
+    pub(super) pending_syncs: usize,
+    /// For an observer: the follower that serves it. `None` if the leader does.
+    pub(super) master: Option<ServerId>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaderView {
-    pub is_self: bool,
-    /// -1 if there is no leader.
-    pub id: i64,
-    /// Empty if unknown.
-    pub address: String,
-}
+impl Position {
+    /// For example `leading - broadcast`.
+    pub fn peer_state(&self) -> String {
+        let state = match self.role {
+            Some(Role::Leader) => "leading",
+            Some(Role::Follower) => "following",
+            Some(Role::Observer) => "observing",
+            _ => return "looking".to_owned(),
+        };
+        if self.is_serving {
+            format!("{state} - broadcast")
+        } else {
+            format!("{state} - synchronization")
+        }
+    }
 
-/// A member's ZAB state.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZabView {
-    pub id: i64,
-    pub is_leader: bool,
-    pub is_voter: bool,
-    pub quorum_address: (String, u16),
-    pub election_address: (String, u16),
-    pub client_address: Option<(String, u16)>,
-    pub last_zxid: i64,
-    /// `election`, `synchronization` or `broadcast`.
-    pub phase: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LearnerView {
-    pub address: Option<SocketAddr>,
-    pub id: i64,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VoterView {
-    pub id: i64,
-    pub server_addresses: Vec<String>,
-    pub election_addresses: Vec<String>,
-    /// Empty if unknown.
-    pub client_address: String,
+    /// The ensemble gauges for the current role.
+    pub fn gauges(&self, sink: &mut Sink<'_>) {
+        let mut int = |name: &str, value: usize| sink(name, Value::Int(value as i64));
+        int("quorum_size", self.membership.voters().count());
+        let synced = self.learners.iter().filter(|learner| learner.is_synced);
+        match (self.role, self.master.or(self.leader)) {
+            (Some(Role::Leader), _) => {
+                let followers = Vec::from_iter(synced.filter(|learner| !learner.is_observer));
+                let votes = |id| self.membership.is_voter(id);
+                let non_voting = followers.iter().filter(|f| !f.server.is_some_and(votes));
+                int("learners", self.learners.len());
+                int("synced_followers", followers.len());
+                int("synced_non_voting_followers", non_voting.count());
+                int("synced_observers", self.observers.len());
+                // The name before 3.6. Some tools still read it.
+                int("followers", followers.len());
+                int("pending_syncs", self.pending_syncs);
+                int("leader_uptime", self.leading_for.as_millis() as usize);
+            }
+            (Some(Role::Follower), _) => int("synced_observers", synced.count()),
+            (Some(Role::Observer), Some(master)) => int("observer_master_id", master.0 as usize),
+            _ => {}
+        }
+    }
 }

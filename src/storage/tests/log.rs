@@ -40,7 +40,7 @@ fn reading_begins_within_a_group() {
     assert_eq!(read(&storage.log, 0), [1, 2, 3, 4, 5, 6, 7]);
     assert_eq!(read(&storage.log, 4), [4, 5, 6, 7]);
     assert_eq!(read(&storage.log, 6), [6, 7]);
-    assert_eq!(read(&storage.log, 8), []);
+    assert!(read(&storage.log, 8).is_empty());
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn truncate_between_groups_and_to_empty() {
         (0, vec![])
     );
     drop(storage);
-    assert_eq!(open_at(dir.path()).unwrap().1.replayed, []);
+    assert!(open_at(dir.path()).unwrap().1.replayed.is_empty());
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::json::Json;
 use base::timestamp::wall_ms;
 use clap::Args;
+use serde_json::{Value, json};
 
 use super::BackupSummary;
 use super::manifest::Manifest;
@@ -93,17 +93,17 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     arguments.remote.output.print(text, json(&summary, deleted))
 }
 
-fn json(summary: &BackupSummary, deleted: Deleted) -> Json {
-    let snapshot = summary.base.map(|(zxid, nodes)| {
-        Json::object([("zxid", zxid.to_string().into()), ("znodes", nodes.into())])
-    });
-    Json::object([
-        ("snapshot", snapshot.into()),
-        ("transactions", summary.txns.into()),
-        ("last_zxid", summary.last.to_string().into()),
-        ("gap", summary.gap.into()),
-        ("left_out", summary.left_out.into()),
-        ("deleted_files", deleted.files.into()),
-        ("deleted_bytes", deleted.bytes.into()),
-    ])
+fn json(summary: &BackupSummary, deleted: Deleted) -> Value {
+    let snapshot = summary
+        .base
+        .map(|(zxid, nodes)| json!({ "zxid": zxid.to_string(), "znodes": nodes }));
+    json!({
+        "snapshot": snapshot,
+        "transactions": summary.txns,
+        "last_zxid": summary.last.to_string(),
+        "gap": summary.gap,
+        "left_out": summary.left_out,
+        "deleted_files": deleted.files,
+        "deleted_bytes": deleted.bytes,
+    })
 }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use admin::report::Report;
 use base::ids::Zxid;
 use base::timestamp::wall_ms;
 use client::four_letter;
@@ -21,7 +22,7 @@ use crate::salvage::{check_and_warn, first_tree};
 pub(super) struct LocalServer<'a> {
     config: &'a Config,
     view: View,
-    served: Option<Served>,
+    served: Option<Report>,
     /// Just before and after the view was opened.
     asked_ms: i64,
     opened_ms: i64,
@@ -51,9 +52,13 @@ impl LocalServer<'_> {
         })
     }
 
+    fn has_leader(&self) -> bool {
+        self.served.as_ref().is_some_and(Report::is_in_quorum)
+    }
+
     /// See [`super::BackupSummary::left_out`].
     pub fn left_out(&self, last: Zxid) -> Result<u64> {
-        if self.served.is_some_and(|served| served.has_leader) {
+        if self.has_leader() {
             Ok(0)
         } else {
             count_after(&self.view.log, last.0)
@@ -64,15 +69,14 @@ impl LocalServer<'_> {
 impl Source for LocalServer<'_> {
     fn extent(&self) -> Result<Extent> {
         let (config, logged) = (self.config, self.view.log.last_zxid());
-        let (committed, until_ms) = match self.served {
+        let applied = self.served.as_ref().and_then(|report| report.zxid);
+        let (committed, until_ms) = match applied {
             // No later run can add the end of a salvaged log.
             _ if self.view.salvaged.is_some() => (logged, 0),
             // A standalone server is never behind.
             _ if !config.is_distributed() => (logged, self.asked_ms),
-            Some(served) if served.has_leader => {
-                (served.applied, self.asked_ms - lag_ms_max(config))
-            }
-            Some(served) => (served.applied, 0),
+            Some(applied) if self.has_leader() => (applied.0, self.asked_ms - lag_ms_max(config)),
+            Some(applied) => (applied.0, 0),
             None => (0, 0),
         };
         Ok(Extent {
@@ -137,15 +141,8 @@ impl Source for LocalServer<'_> {
     }
 }
 
-/// Status reported by a running server.
-#[derive(Clone, Copy)]
-struct Served {
-    applied: i64,
-    has_leader: bool,
-}
-
 /// Queries the configured server with `srvr`.
-fn served(config: &Config) -> Option<Served> {
+fn served(config: &Config) -> Option<Report> {
     let listeners = config.client_listeners();
     let address = listeners.iter().find(|listener| !listener.is_secure)?;
     let host = if address.address.is_wildcard() {
@@ -154,11 +151,7 @@ fn served(config: &Config) -> Option<Served> {
         address.address.host.as_deref()?
     };
     let answer = four_letter::ask((host, address.address.port), "srvr").ok()?;
-    let value = |name| answer.lines().find_map(|line| line.strip_prefix(name));
-    Some(Served {
-        applied: i64::from_str_radix(value("Zxid: 0x")?.trim(), 16).ok()?,
-        has_leader: value("Mode: ").is_some_and(|mode| mode != "read-only"),
-    })
+    Report::from_lines(&answer)
 }
 
 /// A member that lags by more than this is disconnected from its leader.

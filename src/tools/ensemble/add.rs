@@ -5,9 +5,9 @@ use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::json::Json;
 use clap::Args;
 use proto::membership::{HostText, ListenAddress, Membership, Role, ServerLine, server_line};
+use serde_json::json;
 
 use super::change::{self, Ensemble, Failure, Step};
 use super::new_settings::Template;
@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
         // A member that serves has its settings.
         if !ensemble.serves(id) {
             let settings = template.zoo_cfg(id, &membership, remote.digest_credentials());
-            let json = Json::object([("id", id.0.into()), ("settings", settings.as_str().into())]);
+            let json = json!({ "id": id.0, "settings": settings });
             remote.output.print(&settings, &json)?;
         }
         if !arguments.wait.is_zero() {

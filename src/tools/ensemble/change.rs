@@ -4,12 +4,12 @@
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::json::Json;
 use client::Client;
 use client::reconfig::{Change, NO_RIGHT};
 use proto::ErrorCode;
 use proto::additions::hand_over::{ANY_SERVER, HandOverRequest};
 use proto::membership::{Membership, ServerLine};
+use serde_json::{Value, json};
 use zab::quorum::Quorum;
 
 use super::enable_reconfig;
@@ -309,21 +309,18 @@ pub(super) fn describe_voters(membership: &Membership) -> String {
 }
 
 /// The result of `add` and `remove`.
-pub(super) fn result_json(id: ServerId, membership: &Membership) -> Json {
+pub(super) fn result_json(id: ServerId, membership: &Membership) -> Value {
     let role = membership
         .servers
         .get(&id)
         .map(|line| line.role.to_string());
-    let voters: Vec<Json> = membership.voters().map(|voter| voter.id.0.into()).collect();
-    Json::object([
-        ("id", id.0.into()),
-        ("role", role.into()),
-        ("voters", voters.into()),
-        (
-            "config_version",
-            format!("0x{:x}", membership.version).into(),
-        ),
-    ])
+    let voters: Vec<Value> = membership.voters().map(|voter| voter.id.0.into()).collect();
+    json!({
+        "id": id.0,
+        "role": role,
+        "voters": voters,
+        "config_version": format!("0x{:x}", membership.version),
+    })
 }
 
 pub(super) fn server_id(text: &str) -> Result<ServerId, &'static str> {

@@ -5,13 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::json::Json;
 use clap::Args;
 use client::Client;
 use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
 use proto::additions::drain::{DrainRequest, DrainResponse};
 use proto::membership::Membership;
+use serde_json::json;
 use zab::quorum::is_quorum;
 
 use super::change::{self, Ensemble, Failure, STEP_TIMEOUT};
@@ -64,7 +64,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     if arguments.undo {
         ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
         drop(progress);
-        let json = Json::object([("id", id.0.into()), ("drained", false.into())]);
+        let json = json!({ "id": id.0, "drained": false });
         return remote
             .output
             .print(format!("server {id} accepts clients again"), json);
@@ -217,14 +217,14 @@ fn report(
         "clients were"
     };
     text += &format!("server {id} is drained: {closed} {clients} disconnected");
-    let json = Json::object([
-        ("id", id.0.into()),
-        ("drained", true.into()),
-        ("new_leader", leader.into()),
-        ("disconnected", closed.into()),
-        ("local_sessions", closed_local.into()),
-        ("returned", returned.into()),
-    ]);
+    let json = json!({
+        "id": id.0,
+        "drained": true,
+        "new_leader": leader,
+        "disconnected": closed,
+        "local_sessions": closed_local,
+        "returned": returned,
+    });
     ensemble.remote.output.print(&text, &json)?;
     if closed_local > 0 {
         note(format!(

@@ -1,8 +1,8 @@
 //! Tells the operator how to turn reconfiguration on with one rolling restart, including a super user.
 
 use base::ids::ServerId;
-use base::json::Json;
 use datatree::auth::digest::{self, Algorithm};
+use serde_json::{Value, json};
 
 use super::change::{Ensemble, list, may_reconfigure};
 use crate::digest::random_password;
@@ -61,16 +61,13 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
     if !ensemble.remote.output.is_json() {
         return Ok(text);
     }
-    let order: Vec<Json> = order.iter().map(|id| id.0.into()).collect();
-    let json = Json::object([
-        ("reconfig_enabled", false.into()),
-        ("settings", settings.into()),
-        (
-            "auth",
-            new_credentials.map(|new| format!("digest:{new}")).into(),
-        ),
-        ("restart_order", order.into()),
-    ]);
+    let order: Vec<Value> = order.iter().map(|id| id.0.into()).collect();
+    let json = json!({
+        "reconfig_enabled": false,
+        "settings": settings,
+        "auth": new_credentials.map(|new| format!("digest:{new}")),
+        "restart_order": order,
+    });
     ensemble.remote.output.print(&text, &json)?;
     Ok("the settings and the order of restarts are on standard output".to_owned())
 }

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::json::{Json, Object};
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::report::{Report, State};
 use super::survey::{Member, Survey};
@@ -53,10 +54,8 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<()> {
         Health::Unavailable => UNAVAILABLE,
     };
     let text = timed_out.map(|limit| format!("gave up after {limit:?}: {}", obstacle(&survey)));
-    Err(Error::Exit {
-        text: text::escaped(&text.unwrap_or_default()),
-        exit_code,
-    })
+    let text = text::escaped(&text.unwrap_or_default());
+    Err(Error::exit(exit_code, text))
 }
 
 /// What `--wait` is waiting for.
@@ -109,80 +108,52 @@ fn as_text(survey: &Survey, verdict: &Verdict) -> String {
     }
     let health = verdict.health.name().to_uppercase();
     let mut output = format!("{health}  {}\n{table}", text::escaped(&verdict.summary));
-    for Note {
-        severity,
-        about,
-        text,
-    } in notes(survey)
-    {
-        output += &text::escaped(&format!("{severity}  {}: {text}", about.join(", ")));
+    for note in notes(survey) {
+        let about = note.about.join(", ");
+        output += &text::escaped(&format!("{}  {about}: {}", note.severity, note.text));
         output.push('\n');
     }
     output
 }
 
-fn as_json(survey: &Survey, verdict: &Verdict) -> Json {
+fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     let unknown = Report::default();
     let members = survey.members.iter().map(|member| {
         let report = member.report.as_ref().unwrap_or(&unknown);
-        let alarms = report.alarms.iter().map(|alarm| {
-            Object::default()
-                .with("name", alarm.name.as_str())
-                .with("severity", alarm.severity.as_str())
-                .with("since", alarm.since.as_str())
-                .with("text", alarm.text.as_str())
-        });
-        Object::default()
-            .with("id", member.id.map(|id| id.0))
-            .with("address", member.address.as_ref().map(Address::to_string))
-            .with("address_guessed", member.is_guessed)
-            .with("voter", member.is_voter)
-            .with("role", role(member, report))
-            .with("state", state(member))
-            .with("error", member.report.as_ref().err().cloned())
-            .with("sync_percent", sync_percent(survey, member))
-            .with("zxid", report.zxid.map(|zxid| zxid.to_string()))
-            .with("lag", member.lag)
-            .with("clients", report.clients)
-            .with("requests_per_second", member.requests_per_s.map(f64::round))
-            .with("memory_percent", memory_percent(report))
-            .with("memory_used_bytes", report.memory_used_bytes)
-            .with("memory_limit_bytes", report.memory_limit_bytes)
-            .with("disk_free_bytes", report.disk_free_bytes)
-            .with("disk_total_bytes", report.disk_total_bytes)
-            .with("version", version(report))
-            .with("alarms", Vec::from_iter(alarms))
-    });
-    let notes = notes(survey).into_iter().map(|note| {
-        Object::default()
-            .with("severity", note.severity)
-            .with("about", note.about)
-            .with("text", note.text)
+        json!({
+            "id": member.id.map(|id| id.0),
+            "address": member.address.as_ref().map(Address::to_string),
+            "address_guessed": member.is_guessed,
+            "voter": member.is_voter,
+            "role": role(member, report),
+            "state": state(member),
+            "error": member.report.as_ref().err(),
+            "sync_percent": sync_percent(survey, member),
+            "zxid": report.zxid.map(|zxid| zxid.to_string()),
+            "lag": member.lag,
+            "clients": report.clients,
+            "requests_per_second": member.requests_per_s.map(|rate| rate.round() as u64),
+            "memory_percent": memory_percent(report),
+            "memory_used_bytes": report.memory_used_bytes,
+            "memory_limit_bytes": report.memory_limit_bytes,
+            "disk_free_bytes": report.disk_free_bytes,
+            "disk_total_bytes": report.disk_total_bytes,
+            "version": version(report),
+            "alarms": report.alarms,
+        })
     });
     let membership = survey.membership.as_ref();
     let (serving, voters) = membership.map(|_| survey.count(true)).unzip();
-    Json::object([
-        ("health", verdict.health.name().into()),
-        ("summary", verdict.summary.as_str().into()),
-        (
-            "leader",
-            survey
-                .leader()
-                .and_then(|leader| leader.id)
-                .map(|id| id.0)
-                .into(),
-        ),
-        ("voters", voters.into()),
-        ("voters_serving", serving.into()),
-        (
-            "config_version",
-            membership
-                .map(|members| format!("0x{:x}", members.version))
-                .into(),
-        ),
-        ("members", Vec::from_iter(members).into()),
-        ("notes", Vec::from_iter(notes).into()),
-    ])
+    json!({
+        "health": verdict.health.name(),
+        "summary": verdict.summary,
+        "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
+        "voters": voters,
+        "voters_serving": serving,
+        "config_version": membership.map(|members| format!("0x{:x}", members.version)),
+        "members": Vec::from_iter(members),
+        "notes": notes(survey),
+    })
 }
 
 fn role(member: &Member, report: &Report) -> Option<&'static str> {
@@ -209,13 +180,11 @@ fn state_with_progress(survey: &Survey, member: &Member) -> String {
 /// The share of the leader's znodes that a snapshot has brought. Below 100, because the snapshot is installed last.
 fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
     let report = member
-        .report
-        .as_ref()
-        .ok()
+        .reported()
         .filter(|report| report.state == State::Syncing)?;
     // The leader itself is syncing until a quorum has its data.
     let leader = survey.member(ServerId(report.leader?))?;
-    let nodes = leader.report.as_ref().ok()?.nodes;
+    let nodes = leader.reported()?.nodes;
     percent(report.snapshot_nodes?, nodes?).map(|percent| percent.min(99))
 }
 
@@ -233,6 +202,7 @@ fn version(report: &Report) -> Option<String> {
 }
 
 /// A line below the table.
+#[derive(Serialize)]
 struct Note {
     severity: String,
     about: Vec<String>,
@@ -253,7 +223,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
             text,
         }),
     };
-    let reconfig_of = |member: &Member| member.report.as_ref().ok()?.reconfig_enabled;
+    let reconfig_of = |member: &Member| member.reported()?.reconfig_enabled;
     let is_reconfig_used = survey
         .members
         .iter()

@@ -69,8 +69,16 @@ impl Member {
         }
     }
 
+    pub fn reported(&self) -> Option<&Report> {
+        self.report.as_ref().ok()
+    }
+
+    pub fn role(&self) -> Option<Role> {
+        self.reported()?.role
+    }
+
     pub fn state(&self) -> Option<State> {
-        self.report.as_ref().ok().map(|report| report.state)
+        self.reported().map(|report| report.state)
     }
 
     /// Whether the member is in step with the leader. Also true of observers.
@@ -111,10 +119,7 @@ impl Survey {
     /// Waits until a second has passed, and takes the next round, which has rates. The given member may be gone by
     /// then.
     pub fn again(&self, remote: &Remote) -> Survey {
-        let reports = self
-            .members
-            .iter()
-            .filter_map(|member| member.report.as_ref().ok());
+        let reports = self.members.iter().filter_map(Member::reported);
         let latest = reports.filter_map(|report| report.received_at).max();
         thread::sleep(latest.map_or(INTERVAL, |at| INTERVAL.saturating_sub(at.elapsed())));
         let mut next = Survey::round(remote, self.directory.clone(), self.identified_java.clone());
@@ -127,15 +132,14 @@ impl Survey {
     }
 
     pub fn leader(&self) -> Option<&Member> {
-        let leads = |report: &Report| report.role == Some(Role::Leader);
         let in_quorum = self.members.iter().filter(|member| member.is_in_quorum());
         in_quorum
-            .filter(|member| member.report.as_ref().is_ok_and(leads))
-            .max_by_key(|member| member.report.as_ref().ok().map(|report| report.epoch))
+            .filter(|member| member.role() == Some(Role::Leader))
+            .max_by_key(|member| member.reported().map(|report| report.epoch))
     }
 
     pub(super) fn leader_report(&self) -> Option<&Report> {
-        self.leader()?.report.as_ref().ok()
+        self.leader()?.reported()
     }
 
     fn round(
@@ -178,17 +182,9 @@ impl Survey {
                 responses.insert(address, report);
             }
             reject_other_ensembles(&mut responses, &given);
-            let others = responses
-                .iter()
-                .filter(|(address, _)| !given.contains(address));
-            let given_last = others.chain(
-                given
-                    .iter()
-                    .filter_map(|address| responses.get_key_value(address)),
-            );
-            directory.learn(&Vec::from_iter(
-                given_last.filter_map(|(_, report)| report.as_ref().ok()),
-            ));
+            let others = responses.keys().filter(|address| !given.contains(address));
+            let report = |address| responses.get(address)?.as_ref().ok();
+            directory.learn(&Vec::from_iter(others.chain(&given).filter_map(report)));
         }
         Survey {
             identified_java,
@@ -217,13 +213,9 @@ impl Survey {
         };
         let members: Vec<Member> = directory.ids().map(member).collect();
         let strays = given.filter_map(|(address, report)| {
+            let mut addresses = members.iter().flat_map(|member| &member.address);
             let why = match report {
-                _ if members
-                    .iter()
-                    .any(|member| member.address.as_ref() == Some(address)) =>
-                {
-                    return None;
-                }
+                _ if addresses.any(|known| known == address) => return None,
                 Err(why) => why.clone(),
                 Ok(report) if report.role == Some(Role::Standalone) => {
                     "the server is standalone".to_owned()
@@ -248,20 +240,14 @@ impl Survey {
     /// Relates the members to the leader.
     pub(super) fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
         (self.membership, self.members) = (Some(membership), members);
-        let leader = self.leader().map(|leader| leader.id);
-        let (epoch, zxid) = self
-            .leader_report()
-            .map_or((None, None), |report| (report.epoch, report.zxid));
-        for member in self
-            .members
-            .iter_mut()
-            .filter(|member| leader.is_some_and(|id| id != member.id))
-        {
-            if let Some(report) = member
-                .report
-                .as_ref()
-                .ok()
-                .filter(|report| report.is_in_quorum())
+        let Some(leader) = self.leader() else {
+            return self;
+        };
+        let (id, epoch) = (leader.id, leader.reported().and_then(|report| report.epoch));
+        let zxid = leader.reported().and_then(|report| report.zxid);
+        for member in self.members.iter_mut().filter(|member| member.id != id) {
+            if let Ok(report) = &member.report
+                && report.is_in_quorum()
             {
                 member.is_stale = report.role == Some(Role::Leader)
                     || report.epoch.is_some_and(|own| Some(own) != epoch);
@@ -282,8 +268,7 @@ impl Survey {
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
             let before = earlier.members.iter().find(is_same);
-            member.requests_per_s =
-                before.and_then(|before| rate(before.report.as_ref().ok()?, now));
+            member.requests_per_s = before.and_then(|before| rate(before.reported()?, now));
         }
     }
 }
@@ -291,18 +276,11 @@ impl Survey {
 /// An address may have been reused, or guessed wrongly. The given member defines which ensemble is meant, unless that
 /// member does not serve: then the given member may be the one with foreign data.
 fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
-    let identity = |report: &Result<Report, String>| {
-        report
-            .as_ref()
-            .ok()
-            .filter(|report| report.is_in_quorum())?
-            .ensemble
-            .clone()
+    let identity = |report: &Result<Report, String>| match report {
+        Ok(report) if report.is_in_quorum() => report.ensemble.clone(),
+        _ => None,
     };
-    let Some(own) = given
-        .iter()
-        .find_map(|address| identity(responses.get(address)?))
-    else {
+    let Some(own) = given.iter().find_map(|at| identity(responses.get(at)?)) else {
         return;
     };
     for report in responses.values_mut() {

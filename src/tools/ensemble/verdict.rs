@@ -59,7 +59,7 @@ impl Survey {
     pub fn has_settled_since(&self, earlier: &Survey) -> bool {
         let marks = |survey: &Survey| {
             Vec::from_iter(survey.members.iter().map(|member| {
-                let report = member.report.as_ref().ok();
+                let report = member.reported();
                 (
                     member.id,
                     report.map(|report| (report.instance, report.role, report.epoch)),
@@ -139,13 +139,8 @@ impl Survey {
     }
 
     fn judge_without_membership(&self) -> (Health, String) {
-        let is_standalone = |member: &Member| {
-            member.is_in_quorum()
-                && member
-                    .report
-                    .as_ref()
-                    .is_ok_and(|report| report.role == Some(Role::Standalone))
-        };
+        let is_standalone =
+            |member: &Member| member.is_in_quorum() && member.role() == Some(Role::Standalone);
         let (health, summary) = match self.count(true) {
             _ if self.members.iter().all(|member| member.report.is_err()) => {
                 return nobody_responds();
@@ -169,7 +164,7 @@ fn nobody_responds() -> (Health, String) {
 
 /// What is wrong with a member that takes part in the quorum.
 fn trouble(member: &Member) -> Option<String> {
-    let report = member.report.as_ref().ok()?;
+    let report = member.reported()?;
     // That alarm reports a past event, and stays after the ensemble has recovered.
     let is_critical = |alarm: &&Alarm| {
         alarm.severity == Severity::Critical.name() && alarm.name != AlarmKind::DataMayBeLost.name()

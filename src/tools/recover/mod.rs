@@ -13,6 +13,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
+use admin::report::Report;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::timestamp::{iso_date, wall_ms};
 use clap::Args;
@@ -238,7 +239,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
 
 fn classify(response: io::Result<String>) -> Response {
     match response {
-        Ok(text) => match HistoryReport::find(&text) {
+        Ok(text) => match Report::from_lines(&text).and_then(|report| report.history) {
             Some(report) => Response::Report(report),
             None => Response::Opaque("a Java server, or an older release".to_owned()),
         },

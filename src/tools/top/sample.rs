@@ -60,8 +60,7 @@ fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sa
     let (mut connections, mut paths) = (Vec::new(), Vec::new());
     let (mut from, window_ms) = (0, window.as_millis() as i64);
     loop {
-        let request = jute::to_vec(&TopRequest { from, window_ms })?;
-        let page: TopResponse = jute::from_slice(&client.admin(AdminCommand::TOP, &request)?)?;
+        let page: TopResponse = client.ask(AdminCommand::TOP, &TopRequest { from, window_ms })?;
         connections.extend(page.connections);
         paths.extend(page.paths);
         if page.next <= from {

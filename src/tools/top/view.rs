@@ -5,9 +5,9 @@ use std::fmt;
 use std::net::IpAddr;
 
 use base::ids::ServerId;
-use base::json::{Json, Object};
 use clap::ValueEnum;
 use proto::additions::admin::TopConnection;
+use serde_json::{Value, json};
 
 use super::sample::Sample;
 use crate::text::{Table, escaped};
@@ -72,11 +72,11 @@ impl Load {
         }
     }
 
-    fn json(&self, object: Object) -> Object {
+    fn json(&self, mut object: Value) -> Value {
+        object["requests_per_second"] = json!(rounded(self.requests_per_s));
+        object["watches"] = json!(self.watches);
+        object["ephemerals"] = json!(self.ephemerals);
         object
-            .with("requests_per_second", rounded(self.requests_per_s))
-            .with("watches", self.watches)
-            .with("ephemerals", self.ephemerals)
     }
 }
 
@@ -159,37 +159,39 @@ impl View {
         warnings.map(|text| format!("warning: {}\n", escaped(text)))
     }
 
-    pub fn json(&self) -> Json {
+    pub fn json(&self) -> Value {
         let clients = self.clients.iter().map(|client| {
             let connection = &client.connection;
-            let object = Object::default()
-                .with("address", connection.address.as_str())
-                .with("server", client.server.map(|id| id.0))
-                .with("session", format!("{:#x}", connection.session))
-                .with("users", connection.users.clone())
-                .with("queued", connection.queued);
+            let object = json!({
+                "address": connection.address,
+                "server": client.server.map(|id| id.0),
+                "session": format!("{:#x}", connection.session),
+                "users": connection.users,
+                "queued": connection.queued,
+            });
             client.load.json(object)
         });
-        let hosts = self.hosts.iter().map(|(host, load)| {
-            let object = Object::default().with("host", host.as_str());
-            load.json(object.with("connections", load.connections))
-        });
+        let host = |(host, load): &(String, Load)| {
+            load.json(json!({ "host": host, "connections": load.connections }))
+        };
         let paths = self.paths.iter().map(|path| {
-            Object::default()
-                .with("path", path.path.as_str())
-                .with("reads_per_second", rounded(path.reads_per_s))
-                .with("writes_per_second", rounded(path.writes_per_s))
+            json!({
+                "path": path.path,
+                "reads_per_second": rounded(path.reads_per_s),
+                "writes_per_second": rounded(path.writes_per_s),
+            })
         });
-        let totals = Object::default()
-            .with("known_members", self.members)
-            .with("measured_members", self.measured_members)
-            .with("connections", self.total.connections);
-        let all = self.total.json(totals);
-        all.with("clients", Vec::from_iter(clients))
-            .with("hosts", Vec::from_iter(hosts))
-            .with("paths", Vec::from_iter(paths))
-            .with("warnings", self.warnings.clone())
-            .into()
+        let totals = json!({
+            "known_members": self.members,
+            "measured_members": self.measured_members,
+            "connections": self.total.connections,
+        });
+        let mut all = self.total.json(totals);
+        all["clients"] = clients.collect();
+        all["hosts"] = self.hosts.iter().map(host).collect();
+        all["paths"] = paths.collect();
+        all["warnings"] = json!(self.warnings);
+        all
     }
 
     fn client_table(&self) -> Table {

@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use base::json::Json;
 use clap::{Args, ValueEnum};
 use datatree::tree::Kind;
+use serde_json::{Value, json};
 
 use super::note;
 use super::source::{Entry, Scope, Source, SourceArgs, Znode, check_complete};
@@ -47,14 +47,11 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
         Ok(())
     })?;
     usage.finish();
-    let json = Json::object([
-        (
-            "subtrees",
-            Json::List(usage.largest.iter().map(Subtree::json).collect()),
-        ),
-        ("omitted", usage.omitted.into()),
-        ("unreadable", unreadable.into()),
-    ]);
+    let json = json!({
+        "subtrees": usage.largest.iter().map(Subtree::json).collect::<Vec<_>>(),
+        "omitted": usage.omitted,
+        "unreadable": unreadable,
+    });
     let mut table = text::Table::new(&[">SIZE", ">ZNODES", ">EPHEMERALS", "PATH"]);
     for row in usage.largest {
         let (znodes, ephemerals) = (row.znodes.to_string(), row.ephemerals.to_string());
@@ -81,14 +78,14 @@ struct Subtree {
 }
 
 impl Subtree {
-    fn json(&self) -> Json {
-        Json::object([
-            ("path", self.path.as_str().into()),
-            ("bytes", self.bytes.into()),
-            ("data_bytes", self.data_bytes.into()),
-            ("znodes", self.znodes.into()),
-            ("ephemerals", self.ephemerals.into()),
-        ])
+    fn json(&self) -> Value {
+        json!({
+            "path": self.path,
+            "bytes": self.bytes,
+            "data_bytes": self.data_bytes,
+            "znodes": self.znodes,
+            "ephemerals": self.ephemerals,
+        })
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
-use base::json::Json;
 use base::timestamp::iso_date;
 use clap::Args;
 use client::shell::print::stat_json;
+use serde_json::json;
 
 use super::source::{Entry, Scope, Source, SourceArgs, Znode, check_complete};
 use crate::error::Result;
@@ -86,8 +86,7 @@ pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
 
 fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> String {
     if is_json {
-        return Json::object([("path", path.as_str().into()), ("stat", stat_json(stat))])
-            .to_string();
+        return json!({ "path": path, "stat": stat_json(stat) }).to_string();
     }
     let path = text::escaped(path);
     if !is_long {

@@ -14,13 +14,13 @@
 use std::io::{BufRead, Read};
 
 use base::ids::Zxid;
-use base::json::{Json, Object};
 use client::acl;
 use client::path::is_within;
 use client::shell::print;
 use datatree::tree::Kind;
 use proto::Acl;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::sequence;
 use super::source::Znode;
@@ -30,29 +30,26 @@ const VERSION: i64 = 1;
 /// Far above any `jute.maxbuffer` in use. Keeps a file that is no dump from filling the memory.
 const LINE_BYTES_MAX: u64 = 1 << 30;
 
-pub(super) fn header(top: &str, zxid: Option<Zxid>) -> Json {
+pub(super) fn header(top: &str, zxid: Option<Zxid>) -> Value {
     let zxid = zxid.map(|zxid| zxid.to_string());
-    Json::object([
-        ("dump", VERSION.into()),
-        ("top", top.into()),
-        ("zxid", zxid.into()),
-    ])
+    json!({ "dump": VERSION, "top": top, "zxid": zxid })
 }
 
-pub(super) fn znode(znode: &Znode) -> Json {
-    let mut line = Object::default().with("path", znode.path.as_str());
+pub(super) fn znode(znode: &Znode) -> Value {
+    let mut line = json!({ "path": znode.path });
     match znode.data.as_deref().map(|data| (data, as_text(data))) {
-        None => line.put("data", Json::Null),
-        Some((_, Some(text))) => line.put("data", text),
-        Some((data, None)) => line.put("dataBase64", print::base64(data)),
+        None => line["data"] = Value::Null,
+        Some((_, Some(text))) => line["data"] = json!(text),
+        Some((data, None)) => line["dataBase64"] = json!(print::base64(data)),
     }
-    line.put("acl", Vec::from_iter(znode.acl.iter().map(acl::text)));
+    line["acl"] = json!(Vec::from_iter(znode.acl.iter().map(acl::text)));
     match znode.kind {
-        Kind::Container => line.put("container", true),
-        Kind::Ttl(ms) => line.put("ttlMs", ms),
+        Kind::Container => line["container"] = json!(true),
+        Kind::Ttl(ms) => line["ttlMs"] = json!(ms),
         Kind::Persistent | Kind::Ephemeral(_) => {}
     }
-    line.with("stat", print::stat_json(&znode.stat)).into()
+    line["stat"] = print::stat_json(&znode.stat);
+    line
 }
 
 fn as_text(data: &[u8]) -> Option<&str> {
@@ -62,16 +59,12 @@ fn as_text(data: &[u8]) -> Option<&str> {
         .filter(|text| !text.contains(is_binary))
 }
 
-pub(super) fn unreadable(path: &str) -> Json {
-    Json::object([("path", path.into()), ("unreadable", true.into())])
+pub(super) fn unreadable(path: &str) -> Value {
+    json!({ "path": path, "unreadable": true })
 }
 
-pub(super) fn end(znodes: u64, ephemerals: u64) -> Json {
-    Json::object([
-        ("end", true.into()),
-        ("znodes", znodes.into()),
-        ("ephemerals", ephemerals.into()),
-    ])
+pub(super) fn end(znodes: u64, ephemerals: u64) -> Value {
+    json!({ "end": true, "znodes": znodes, "ephemerals": ephemerals })
 }
 
 /// Whether the server has replaced the hash of a digest, as it does for a client without the ADMIN permission.

@@ -8,13 +8,13 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::PathBuf;
 
-use base::json::Json;
 use clap::Args;
 use client::path::is_within;
 use client::pipelined::{ANY_VERSION, Write, WriteError};
 use client::{Client, CreateKind, State, acl};
 use datatree::tree::Kind;
 use proto::{Acl, ErrorCode};
+use serde_json::{Value, json};
 
 use super::format::{self, Line, Reader, Record};
 use super::live::Found;
@@ -427,7 +427,7 @@ fn list(path: &str, action: Action, output: Output) -> Result<()> {
         Action::KeepDiffering => "differs",
         Action::Keep => return Ok(()),
     };
-    let json = Json::object([("action", action.into()), ("path", path.into())]);
+    let json = json!({ "action": action, "path": path });
     output.print(format!("{action} {path}"), json)
 }
 
@@ -474,17 +474,17 @@ impl Totals {
         )
     }
 
-    fn json(&self, is_dry_run: bool, is_finished: bool) -> Json {
-        Json::object([
-            ("dry_run", is_dry_run.into()),
-            ("finished", is_finished.into()),
-            ("created", self.created.into()),
-            ("overwritten", self.overwritten.into()),
-            ("kept", self.kept.into()),
-            ("differing", self.differing.into()),
-            ("unreadable", self.unreadable.count.into()),
-            ("stale_sequence_counters", self.stale_counters.count.into()),
-        ])
+    fn json(&self, is_dry_run: bool, is_finished: bool) -> Value {
+        json!({
+            "dry_run": is_dry_run,
+            "finished": is_finished,
+            "created": self.created,
+            "overwritten": self.overwritten,
+            "kept": self.kept,
+            "differing": self.differing,
+            "unreadable": self.unreadable.count,
+            "stale_sequence_counters": self.stale_counters.count,
+        })
     }
 
     fn explain(&self) {

@@ -7,12 +7,12 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::json::{Json, Object};
 use base::time_slice::TimeSlice;
 use datatree::tree::first_names::FirstNames;
 use datatree::tree::{Node, NodeId, Tree, path};
 use net::fair_semaphore::FairSemaphore;
 use pipeline::Pipeline;
+use serde_json::{Value, json};
 
 use super::view_request::ViewRequest;
 use crate::admin_server::response::error;
@@ -51,7 +51,7 @@ pub(super) async fn children(
     asked: ViewRequest,
     pool: &FairSemaphore,
     remote: IpAddr,
-) -> io::Result<Object> {
+) -> io::Result<Value> {
     let asked = Arc::new(asked);
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
     for _ in 0..LOOKS_MAX {
@@ -88,16 +88,15 @@ fn look(
     may_read: impl Fn(&Tree, &Node) -> bool,
     mut search: Search,
     time: Duration,
-) -> Option<ControlFlow<Object, Search>> {
+) -> Option<ControlFlow<Value, Search>> {
     let (slice, find) = (TimeSlice::new(Instant::now(), time), find.to_lowercase());
     loop {
         let tree = pipeline.tree();
-        let parent = Some(wanted).filter(|wanted| path::is_valid(wanted));
-        let Some(parent) = parent.and_then(|wanted| tree.find(wanted)) else {
+        let Some(parent) = self::find(&tree, wanted) else {
             return Some(Break(error("no such node")));
         };
         if !may_read(&tree, tree.node(parent)) {
-            return Some(Break(Object::default().with("denied", true)));
+            return Some(Break(json!({ "denied": true })));
         }
         let mut rest = match &search.seen {
             None => tree.children(parent),
@@ -139,34 +138,36 @@ fn look(
             let tree = pipeline.tree();
             let id = child_of(&tree, wanted, name)?;
             let child = tree.node(id);
-            let one = Object::default().with("name", name.as_str());
             // Only users who may read a child see more than its name.
             Some(if may_read(&tree, child) {
-                one.with("children", i64::from(child.child_count()))
-                    .with("bytes", child.data_len())
-                    .with("subtree", subtree(&tree, id))
-                    .with("ephemeral", tree.stat(child).ephemeral_owner != 0)
+                json!({
+                    "name": name,
+                    "children": child.child_count(),
+                    "bytes": child.data_len(),
+                    "subtree": subtree(&tree, id),
+                    "ephemeral": tree.stat(child).ephemeral_owner != 0,
+                })
             } else {
-                one
+                json!({ "name": name })
             })
         });
-        return Some(Break(
-            Object::default()
-                .with("count", count)
-                .with("found", search.found)
-                .with("children", shown.collect::<Vec<_>>())
-                .with("next", next.map_or(Json::Null, Json::from)),
-        ));
+        return Some(Break(json!({
+            "count": count,
+            "found": search.found,
+            "children": shown.collect::<Vec<_>>(),
+            "next": next,
+        })));
     }
 }
 
 /// The znodes and the data of a subtree, including its top. The tree maintains these totals, so nothing is traversed.
 /// Like `getAllChildrenNumber`, the totals need read permission only on the top.
-pub(super) fn subtree(tree: &Tree, top: NodeId) -> Object {
+pub(super) fn subtree(tree: &Tree, top: NodeId) -> Value {
     let below = tree.below(top);
-    Object::default()
-        .with("nodes", u64::from(below.nodes) + 1)
-        .with("bytes", below.bytes + tree.node(top).data_len() as u64)
+    json!({
+        "nodes": u64::from(below.nodes) + 1,
+        "bytes": below.bytes + tree.node(top).data_len() as u64,
+    })
 }
 
 /// Copies the names of one chunk, under one hold of the tree lock.
@@ -182,6 +183,10 @@ fn piece<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     piece
 }
 
+pub(super) fn find(tree: &Tree, wanted: &str) -> Option<NodeId> {
+    path::is_valid(wanted).then(|| tree.find(wanted))?
+}
+
 fn child_of(tree: &Tree, parent: &str, name: &str) -> Option<NodeId> {
     let parent = if parent == "/" { "" } else { parent };
     tree.find(&format!("{parent}/{name}"))
@@ -195,7 +200,7 @@ mod tests {
     use super::*;
 
     /// Scans one chunk of the root's children.
-    fn one_piece(rig: &Rig, find: &str, search: Search) -> Option<ControlFlow<Object, Search>> {
+    fn one_piece(rig: &Rig, find: &str, search: Search) -> Option<ControlFlow<Value, Search>> {
         let arguments = ["/", "", find];
         look(
             &rig.pipeline,

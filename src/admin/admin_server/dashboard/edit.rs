@@ -5,17 +5,14 @@
 //! the browser sends the page's origin, and a cross-origin request with our custom header needs a CORS preflight, which
 //! this server never grants.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-
-use datatree::auth::{Id, Providers, perm};
+use datatree::auth::{Id, perm};
 use net::http::{Body, Request};
-use pipeline::Pipeline;
 use proto::client::{SetAclRequest, SetDataRequest};
 use proto::{Acl, Buffer, ErrorCode, OpCode, Text};
 
 use super::super::auth;
 use super::super::local_client::{self, Failure};
+use crate::status::Status;
 
 /// The custom header that the page sends with every edit.
 const HEADER: &str = "x-ferrokeeper-edit";
@@ -23,6 +20,16 @@ const HEADER: &str = "x-ferrokeeper-edit";
 const LIST_BYTES_MAX: usize = 64 << 10;
 /// Size of a request without path and data.
 const REQUEST_BYTES: usize = 20;
+
+const NOT_SERVED: &str = "editing requires the same authentication as the client port";
+
+const PERMISSIONS: [(char, i32); 5] = [
+    ('c', perm::CREATE),
+    ('d', perm::DELETE),
+    ('r', perm::READ),
+    ('w', perm::WRITE),
+    ('a', perm::ADMIN),
+];
 
 /// A rejected edit: the HTTP status and the reason.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,18 +39,49 @@ fn refused<T>(status: u16, why: impl Into<String>) -> Result<T, Refused> {
     Err(Refused(status, why.into()))
 }
 
-/// The user who makes a change.
-#[derive(Debug)]
-pub(super) struct Editor {
-    remote: SocketAddr,
-    pub ids: Vec<Id>,
+/// Replaces the znode's data with the body, or its ACL, in the syntax of the shell's `setAcl`.
+pub(super) async fn edit(
+    status: &Status,
+    request: &Request,
+    body: &mut Body<'_>,
+) -> Result<(), Refused> {
+    let ids = editor(status, request)?;
+    let (pipeline, arguments) = (&status.pipeline, &request.head.arguments);
+    let path = arguments.get("path").map_or("", String::as_str);
+    // The request must give the expected version, so that the second of two concurrent edits fails.
+    let Some(version) = arguments.get("version").and_then(|text| text.parse().ok()) else {
+        let why = "the argument version is missing: give the expected data version or ACL version";
+        return refused(400, why);
+    };
+    let result = if request.head.path.ends_with("/acl") {
+        let text = whole(body, LIST_BYTES_MAX).await?;
+        let text = String::from_utf8(text).or_else(|_| refused(400, "the ACL is not UTF-8"))?;
+        let record = SetAclRequest {
+            path: Text::from(path),
+            acl: Some(parse_list(&text).or_else(|why| refused(400, why))?),
+            version,
+        };
+        local_client::call(pipeline, request.remote, ids, OpCode::SET_ACL, &record).await
+    } else {
+        // As much as a client could send in one request.
+        let frame_bytes_max = pipeline.settings().frame_bytes_max;
+        let bytes_max = frame_bytes_max.saturating_sub(path.len() + REQUEST_BYTES);
+        let record = SetDataRequest {
+            path: Text::from(path),
+            data: Buffer::from(whole(body, bytes_max).await?),
+            version,
+        };
+        local_client::call(pipeline, request.remote, ids, OpCode::SET_DATA, &record).await
+    };
+    result.or_else(|failure| refused(http_status(&failure), failure.to_string()))
 }
 
-pub(super) fn editor(
-    request: &Request,
-    providers: &Providers,
-    trusts_forwarded_for: bool,
-) -> Result<Editor, Refused> {
+/// The identities of the user, who may edit.
+fn editor(status: &Status, request: &Request) -> Result<Vec<Id>, Refused> {
+    if !status.config.admin.dashboard_edits {
+        let why = "editing is disabled: set admin.dashboard.edit=true to enable it";
+        return refused(403, why);
+    }
     let head = &request.head;
     let host = head.header("host").unwrap_or_default();
     if head.header(HEADER).is_none() {
@@ -56,51 +94,12 @@ pub(super) fn editor(
     if head.header("origin").is_some_and(|origin| !is_own(origin)) {
         return refused(403, "cross-origin request refused");
     }
-    let ids = auth::identities(request, providers, trusts_forwarded_for)
+    let ids = auth::identities(status, request)
         .or_else(|denied| refused(denied.status(), denied.text()))?;
-    Ok(Editor {
-        remote: request.remote,
-        ids,
-    })
-}
-
-/// Replaces the node's data with the body.
-pub(super) async fn data(
-    pipeline: &Arc<Pipeline>,
-    editor: Editor,
-    path: &str,
-    version: i32,
-    body: &mut Body<'_>,
-) -> Result<(), Refused> {
-    // As much as a client could send in one request.
-    let frame_bytes_max = pipeline.settings().frame_bytes_max;
-    let bytes_max = frame_bytes_max.saturating_sub(path.len() + REQUEST_BYTES);
-    let data = whole(body, bytes_max).await?;
-    let record = SetDataRequest {
-        path: Text::from(path),
-        data: Buffer::from(&data[..]),
-        version,
-    };
-    execute(pipeline, editor, OpCode::SET_DATA, &record).await
-}
-
-/// Replaces the node's ACL with the body, in the syntax of the shell's `setAcl`.
-pub(super) async fn list(
-    pipeline: &Arc<Pipeline>,
-    editor: Editor,
-    path: &str,
-    version: i32,
-    body: &mut Body<'_>,
-) -> Result<(), Refused> {
-    let text = whole(body, LIST_BYTES_MAX).await?;
-    let text = String::from_utf8(text).or_else(|_| refused(400, "the ACL is not UTF-8"))?;
-    let list = parse_list(&text).or_else(|why| refused(400, why))?;
-    let record = SetAclRequest {
-        path: Text::from(path),
-        acl: Some(list),
-        version,
-    };
-    execute(pipeline, editor, OpCode::SET_ACL, &record).await
+    if !auth::serves(status, request, &ids) {
+        return refused(403, NOT_SERVED);
+    }
+    Ok(ids)
 }
 
 async fn whole(body: &mut Body<'_>, bytes_max: usize) -> Result<Vec<u8>, Refused> {
@@ -111,43 +110,31 @@ async fn whole(body: &mut Body<'_>, bytes_max: usize) -> Result<Vec<u8>, Refused
     }
 }
 
-async fn execute(
-    pipeline: &Arc<Pipeline>,
-    editor: Editor,
-    op: OpCode,
-    record: &impl serde::Serialize,
-) -> Result<(), Refused> {
-    let Editor { remote, ids } = editor;
-    match local_client::call(pipeline, remote, ids, op, record).await {
-        Ok(()) => Ok(()),
-        Err(failure) => {
-            let status = match failure {
-                Failure::Refused(ErrorCode::NO_AUTH) => 403,
-                Failure::Refused(ErrorCode::NO_NODE) => 404,
-                Failure::Refused(ErrorCode::BAD_VERSION) => 409,
-                Failure::Refused(ErrorCode::INVALID_ACL | ErrorCode::BAD_ARGUMENTS) => 400,
-                Failure::Refused(_) | Failure::NotServing => 503,
-                Failure::Lost | Failure::Late => 500,
-            };
-            refused(status, failure.to_string())
-        }
+fn http_status(failure: &Failure) -> u16 {
+    match *failure {
+        Failure::Refused(ErrorCode::NO_AUTH) => 403,
+        Failure::Refused(ErrorCode::NO_NODE) => 404,
+        Failure::Refused(ErrorCode::BAD_VERSION) => 409,
+        Failure::Refused(ErrorCode::INVALID_ACL | ErrorCode::BAD_ARGUMENTS) => 400,
+        Failure::Refused(_) | Failure::NotServing => 503,
+        Failure::Lost | Failure::Late => 500,
     }
 }
 
 /// Parses entries of the form `scheme:id:perms`, separated by commas or newlines.
 fn parse_list(text: &str) -> Result<Vec<Acl<'static>>, String> {
     let entries = text.split([',', '\n']).map(str::trim);
-    let entries: Result<Vec<_>, _> = entries
-        .filter(|entry| !entry.is_empty())
-        .map(parse_entry)
-        .collect();
-    entries.and_then(|list| {
-        if list.is_empty() {
-            Err("the ACL is empty".to_owned())
-        } else {
-            Ok(list)
-        }
-    })
+    let entries = entries.filter(|entry| !entry.is_empty());
+    let list = entries.map(parse_entry).collect::<Result<Vec<_>, _>>()?;
+    if list.is_empty() {
+        return Err("the ACL is empty".to_owned());
+    }
+    Ok(list)
+}
+
+pub(super) fn letters(perms: i32) -> String {
+    let held = PERMISSIONS.iter().filter(|(_, bit)| perms & bit != 0);
+    held.map(|(letter, _)| letter).collect()
 }
 
 fn parse_entry(entry: &str) -> Result<Acl<'static>, String> {
@@ -156,18 +143,9 @@ fn parse_entry(entry: &str) -> Result<Acl<'static>, String> {
     let (id, letters) = rest.rsplit_once(':').ok_or_else(wrong)?;
     let mut perms = 0;
     for letter in letters.chars() {
-        perms |= match letter {
-            'c' => perm::CREATE,
-            'd' => perm::DELETE,
-            'r' => perm::READ,
-            'w' => perm::WRITE,
-            'a' => perm::ADMIN,
-            other => {
-                return Err(format!(
-                    "{other} is not a permission: use letters from cdrwa"
-                ));
-            }
-        };
+        let known = PERMISSIONS.iter().find(|(known, _)| *known == letter);
+        let unknown = || format!("{letter} is not a permission: use letters from cdrwa");
+        perms |= known.ok_or_else(unknown)?.1;
     }
     let id = proto::Id {
         scheme: scheme.to_owned().into(),

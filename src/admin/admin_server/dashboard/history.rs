@@ -3,16 +3,15 @@
 //! under 100 KiB.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::json::{Json, Object};
 use base::locks::Mutex;
 use base::metrics::Recent;
 use base::timestamp::wall_ms;
+use pipeline::Pipeline;
+use serde_json::{Value, json};
 
 use super::recent_requests::RecentRequests;
-use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
 /// Ten minutes of history. The oldest sample is evicted.
@@ -40,19 +39,20 @@ pub(super) struct History(Mutex<Ring>);
 
 #[derive(Default)]
 struct Ring {
-    samples: VecDeque<[i64; COLUMNS.len()]>,
+    samples: VecDeque<Vec<i64>>,
     /// Samples taken since startup.
     taken: usize,
 }
 
 impl History {
     /// Takes samples until the server stops.
-    pub async fn record(self: Arc<Self>, status: Arc<Status>, lately: Arc<RecentRequests>) {
-        let stats = &status.pipeline.stats;
-        let (mut read, mut write, mut sync) = <(Recent, Recent, Recent)>::default();
+    pub async fn record(&self, pipeline: &Pipeline, lately: &RecentRequests) {
+        let stats = &pipeline.stats;
+        let stages = [&stats.stages.read, &stats.stages.write, &stats.stages.sync];
+        let mut stages = stages.map(|stage| (stage, Recent::default()));
         let counters = || {
             let received = stats.received.get();
-            (Instant::now(), received, status.metrics.commit_count.get())
+            (Instant::now(), received, stats.metrics.commit_count.get())
         };
         let mut before = counters();
         loop {
@@ -62,49 +62,35 @@ impl History {
             // Saturate, because counters can be reset.
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
             let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
-            lately.beat(&status.pipeline);
+            lately.beat(pipeline);
             before = now;
-            let [r50, r99, r100] = read.percentiles(&stats.stages.read, [0.5, 0.99, 1.0]);
-            let [w50, w99, w100] = write.percentiles(&stats.stages.write, [0.5, 0.99, 1.0]);
-            let [s50, s99, s100] = sync.percentiles(&stats.stages.sync, [0.5, 0.99, 1.0]);
-            let outstanding = status.pipeline.outstanding() as i64;
-            let connections = status.pipeline.connections.count() as i64;
-            self.0.lock().push([
-                wall_ms(),
-                requests,
-                txns,
-                outstanding,
-                connections,
-                r50,
-                r99,
-                r100,
-                w50,
-                w99,
-                w100,
-                s50,
-                s99,
-                s100,
-            ]);
+            let outstanding = pipeline.outstanding() as i64;
+            let connections = pipeline.connections.count() as i64;
+            let mut sample = vec![wall_ms(), requests, txns, outstanding, connections];
+            for (stage, recent) in &mut stages {
+                sample.extend(recent.percentiles(stage, [0.5, 0.99, 1.0]));
+            }
+            self.0.lock().push(sample);
         }
     }
 
     /// All samples but the first `seen`.
-    pub fn show(&self, seen: usize) -> Object {
+    pub fn show(&self, seen: usize) -> Value {
         let ring = self.0.lock();
         let new = ring.taken.saturating_sub(seen).min(ring.samples.len());
         let samples = ring.samples.iter().skip(ring.samples.len() - new);
-        let samples = samples.map(|sample| Json::from(sample.to_vec()));
-        Object::default()
-            .with("every_ms", EVERY.as_millis() as i64)
-            .with("samples_max", SAMPLES_MAX)
-            .with("taken", ring.taken)
-            .with("columns", COLUMNS.to_vec())
-            .with("samples", samples.collect::<Vec<_>>())
+        json!({
+            "every_ms": EVERY.as_millis(),
+            "samples_max": SAMPLES_MAX,
+            "taken": ring.taken,
+            "columns": COLUMNS,
+            "samples": samples.collect::<Vec<_>>(),
+        })
     }
 }
 
 impl Ring {
-    fn push(&mut self, sample: [i64; COLUMNS.len()]) {
+    fn push(&mut self, sample: Vec<i64>) {
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
         }
@@ -121,11 +107,11 @@ mod tests {
     fn keeps_the_latest_samples_and_skips_seen_ones() {
         let history = History::default();
         let told = |seen| match history.show(seen).get("samples") {
-            Some(Json::List(samples)) => samples.len(),
+            Some(Value::Array(samples)) => samples.len(),
             _ => 0,
         };
         for at in 0..SAMPLES_MAX + 5 {
-            history.0.lock().push([at as i64; COLUMNS.len()]);
+            history.0.lock().push(vec![at as i64; COLUMNS.len()]);
         }
         let all = SAMPLES_MAX + 5;
         assert_eq!(

@@ -6,24 +6,22 @@
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::alarms::AlarmKind;
-use base::ids::{ServerId, Zxid};
-use base::json::{Json, Object};
+use base::ids::ServerId;
 use base::timestamp::wall_ms;
-use base::version;
+use proto::membership::HostText;
 use quorum::{MemberView, QuorumPeer};
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::admin_server::response::hex;
-use crate::four_letter::StatusSource;
+use crate::report::Report;
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -34,26 +32,33 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 const QUESTION_AGAIN: Duration = Duration::from_secs(600);
 /// After a longer pause between polls, a member that is down again may have been up in between.
 const CONTINUITY: Duration = Duration::from_secs(120);
-/// Limit on the absent members in one report, so that the report fits into a response.
-const ABSENCES_MAX: usize = 16;
+const MODES: [&str; 7] = [
+    "leader",
+    "follower",
+    "observer",
+    "read-only",
+    "looking",
+    "joining",
+    "not serving",
+];
 
-/// The status that a member reports.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct StatusReport {
-    state: String,
-    zxid: Option<i64>,
+/// A member that is up.
+#[derive(Clone)]
+struct Seen {
+    method: QueryMethod,
+    report: Report,
     /// How many transactions the member was ahead of this server at response time. `None` if the epochs differ, because
     /// then the distance is unknown.
     ahead: Option<i64>,
-    version: Option<String>,
-    /// Free and total bytes of its disk.
-    disk: Option<(i64, i64)>,
-    /// The address of the member's dashboard, and whether the dashboard uses TLS.
-    dashboard: Option<(SocketAddr, bool)>,
-    is_drained: bool,
-    alarms: Vec<AlarmKind>,
-    /// The members that this member has lost contact with, and when, by this server's clock.
-    absences: Vec<(ServerId, i64)>,
+}
+
+impl Seen {
+    fn mode(&self, view: &MemberView) -> &str {
+        match self.method {
+            QueryMethod::Neither(_) => view.state.unwrap_or("up"),
+            _ => self.report.mode(),
+        }
+    }
 }
 
 /// How a member was queried.
@@ -74,14 +79,14 @@ struct Failure {
 
 /// The result of querying each of the other members.
 #[derive(Clone, Default)]
-pub(super) struct Poll(HashMap<ServerId, Result<(QueryMethod, StatusReport), Failure>>);
+pub(super) struct Poll(HashMap<ServerId, Result<Seen, Failure>>);
 
 #[derive(Default)]
 pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
 
 impl Poller {
     pub async fn look(&self, status: &Status) -> Poll {
-        let Some(own) = status.member() else {
+        let Some(own) = &status.member else {
             return Poll::default();
         };
         let mut last = self.0.lock().await;
@@ -92,7 +97,7 @@ impl Poller {
         };
         let (mut asked, began_unix_ms) = (JoinSet::new(), wall_ms());
         for view in own.members().into_iter().filter(|view| !view.is_self) {
-            let way = before.response(view.id).map(|(way, _)| *way);
+            let way = before.response(view.id).map(|seen| seen.method);
             let own = own.clone();
             asked.spawn(async move { (view.id, ask(&own, &view, way).await) });
         }
@@ -102,13 +107,15 @@ impl Poller {
                 continue;
             };
             let result = match result {
-                Ok((way, mut report)) => {
+                Ok((method, report)) => {
                     let own = status.pipeline.tree().last_zxid();
-                    let zxid = report
-                        .zxid
-                        .filter(|zxid| Zxid(*zxid).epoch() == own.epoch());
-                    report.ahead = zxid.map(|zxid| zxid - own.0);
-                    Ok((way, report))
+                    let zxid = report.zxid.filter(|zxid| zxid.epoch() == own.epoch());
+                    let ahead = zxid.map(|zxid| zxid.0 - own.0);
+                    Ok(Seen {
+                        method,
+                        report,
+                        ahead,
+                    })
                 }
                 Err(error) => {
                     let earlier = before.failure(id).filter(|_| is_continuous);
@@ -127,7 +134,7 @@ impl Poller {
 }
 
 impl Poll {
-    fn response(&self, id: ServerId) -> Option<&(QueryMethod, StatusReport)> {
+    fn response(&self, id: ServerId) -> Option<&Seen> {
         self.0.get(&id)?.as_ref().ok()
     }
 
@@ -155,10 +162,10 @@ fn diagnose(error: &io::Error) -> String {
 
 /// When contact with a member ended, according to the best witness. The leader exchanges heartbeats with the member,
 /// whereas another member may notice nothing for hours.
-fn absent_since<'a>(id: ServerId, reports: impl Iterator<Item = &'a StatusReport>) -> Option<i64> {
+fn absent_since<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<i64> {
     let testimonies = reports.filter_map(|report| {
         let (_, since) = report.absences.iter().find(|(absent, _)| *absent == id)?;
-        Some((report.state == "leader", *since))
+        Some((report.mode() == "leader", *since))
     });
     testimonies.max().map(|(_, since)| since)
 }
@@ -167,14 +174,14 @@ async fn ask(
     own: &Arc<QuorumPeer>,
     view: &MemberView,
     before: Option<QueryMethod>,
-) -> io::Result<(QueryMethod, StatusReport)> {
+) -> io::Result<(QueryMethod, Report)> {
     if before != Some(QueryMethod::ElectionPort) {
         let word = match &view.client {
             Some((host, port)) => timeout(WORD_LIMIT, word(host, *port)).await.ok().flatten(),
             None => None,
         };
         if let Some(report) = word
-            && (before.is_some() || report.is_of_java())
+            && (before.is_some() || report.is_java)
         {
             return Ok((QueryMethod::Srvr, report));
         }
@@ -182,20 +189,17 @@ async fn ask(
             && since.elapsed() < QUESTION_AGAIN
             && own.is_connected(view.id)
         {
-            return Ok((QueryMethod::Neither(since), StatusReport::of_silent(view)));
+            return Ok((QueryMethod::Neither(since), Report::default()));
         }
     }
     let answer = timeout(RESPONSE_TIMEOUT, own.ask(view.id)).await??;
     Ok(match parse(&answer) {
         Some(report) => (QueryMethod::ElectionPort, report),
-        None => (
-            QueryMethod::Neither(Instant::now()),
-            StatusReport::of_silent(view),
-        ),
+        None => (QueryMethod::Neither(Instant::now()), Report::default()),
     })
 }
 
-async fn word(host: &str, port: u16) -> Option<StatusReport> {
+async fn word(host: &str, port: u16) -> Option<Report> {
     let mut stream = TcpStream::connect((host, port)).await.ok()?;
     stream.write_all(b"srvr").await.ok()?;
     let mut text = Vec::new();
@@ -204,241 +208,96 @@ async fn word(host: &str, port: u16) -> Option<StatusReport> {
     parse(&String::from_utf8_lossy(&text))
 }
 
-/// This server's response to a status query: some lines of `srvr`, and a few more.
-pub fn about(status: &Status) -> String {
-    let zxid = status.pipeline.tree().last_zxid().0;
-    let mut text = format!(
-        "Zookeeper version: {}\nZxid: 0x{zxid:x}\nMode: {}\n",
-        version::FULL,
-        state(status)
-    );
-    text += &crate::duplicate::process_line(status);
-    if let Some((free, total)) = status.disk_space() {
-        text += &format!("Disk: {free} {total}\n");
-    }
-    if let Some(address) = status.dashboard.get() {
-        text += &format!("Dashboard: {address}\n");
-    }
-    if status.pipeline.drain.is_on() {
-        text += "Drained: true\n";
-    }
-    for kind in alarm_kinds(status) {
-        text += &format!("Alarm: {}\n", kind.name());
-    }
-    if let Some(member) = status.member() {
-        // Ages rather than times, because the members' clocks may differ.
-        for (id, age) in member.absences().iter().take(ABSENCES_MAX) {
-            text += &format!("Absent: {id} {}\n", age.as_millis());
-        }
-        text += &member.history_report().to_string();
-    }
-    text
+/// The peer may only pretend to be a member.
+fn parse(text: &str) -> Option<Report> {
+    Report::from_lines(text).filter(|report| MODES.contains(&report.mode()))
 }
 
-fn alarm_kinds(status: &Status) -> Vec<AlarmKind> {
-    let kinds = AlarmKind::ALL.iter().copied();
-    kinds
-        .filter(|kind| status.pipeline.alarms.is_raised(*kind))
-        .collect()
-}
-
-fn state(status: &Status) -> &'static str {
-    match (status.state(), status.peer_state()) {
-        (Some(state), _) => state.name(),
-        (None, Some(state)) if state != "looking" => "joining",
-        (None, _) => "looking",
-    }
-}
-
-/// Parses a response. The input is untrusted: the peer may only pretend to be a member.
-fn parse(text: &str) -> Option<StatusReport> {
-    if text.contains("not currently serving") {
-        return Some(StatusReport {
-            state: "not serving".to_owned(),
-            ..StatusReport::default()
-        });
-    }
-    let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
-    let known = [
-        "leader",
-        "follower",
-        "observer",
-        "read-only",
-        "looking",
-        "joining",
-    ];
-    let state = line("Mode: ")?.trim();
-    let state = known.into_iter().find(|known| *known == state)?;
-    let zxid = line("Zxid: 0x")?.trim();
-    let disk = line("Disk: ").and_then(|disk| disk.split_once(' '));
-    let dashboard = line("Dashboard: ").and_then(|url| {
-        let (scheme, rest) = url.split_once("://")?;
-        let at = rest.strip_suffix('/')?.parse().ok()?;
-        Some((at, scheme == "https"))
-    });
-    let lines = |name: &'static str| text.lines().filter_map(move |line| line.strip_prefix(name));
-    let alarms = AlarmKind::ALL.iter().copied();
-    let alarms = alarms.filter(|kind| lines("Alarm: ").any(|name| name == kind.name()));
-    let absences = lines("Absent: ").filter_map(|absence| {
-        let (id, age_ms) = absence.split_once(' ')?;
-        let since = wall_ms().checked_sub_unsigned(age_ms.parse().ok()?)?;
-        Some((ServerId(id.parse().ok()?), since))
-    });
-    Some(StatusReport {
-        state: state.to_owned(),
-        zxid: Some(i64::from_str_radix(zxid, 16).ok()?),
-        ahead: None,
-        version: line("Zookeeper version: ").map(named_version),
-        disk: disk.and_then(|(free, total)| Some((free.parse().ok()?, total.parse().ok()?))),
-        dashboard,
-        is_drained: line("Drained: ") == Some("true"),
-        alarms: alarms.collect(),
-        absences: absences.collect(),
-    })
-}
-
-/// Shortens `3.9.5-ferrokeeper-0.1.0, built on ...` to `Ferrokeeper 0.1.0`.
-fn named_version(report: &str) -> String {
-    let report = report.split(',').next().unwrap_or_default();
-    match report.split_once("-ferrokeeper-") {
-        Some((_, own)) => format!("Ferrokeeper {own}"),
-        None => format!("ZooKeeper {}", report.split('-').next().unwrap_or_default()),
-    }
-}
-
-impl StatusReport {
-    fn is_of_java(&self) -> bool {
-        let version = self.version.as_deref().unwrap_or_default();
-        version.starts_with("ZooKeeper")
-    }
-
-    fn of_silent(view: &MemberView) -> StatusReport {
-        StatusReport {
-            state: view.state.unwrap_or("up").to_owned(),
-            ..StatusReport::default()
-        }
-    }
-
-    fn of_self(status: &Status, zxid: i64) -> StatusReport {
-        let absences = status
-            .member()
-            .into_iter()
-            .flat_map(|member| member.absences());
-        let absences = absences.map(|(id, age)| (id, wall_ms() - age.as_millis() as i64));
-        StatusReport {
-            state: state(status).to_owned(),
-            zxid: Some(zxid),
-            ahead: Some(0),
-            version: Some(named_version(version::FULL)),
-            disk: status
-                .disk_space()
-                .map(|(free, total)| (free as i64, total as i64)),
-            dashboard: None,
-            is_drained: status.pipeline.drain.is_on(),
-            alarms: alarm_kinds(status),
-            absences: absences.collect(),
-        }
-    }
-}
-
-/// Adds the ensemble's status to the overview.
-pub(super) fn show(status: &Status, own_zxid: i64, poll: &Poll, out: &mut Object) {
-    let Some(member) = status.member() else {
+/// Adds the ensemble's status to the overview. `report` is this server's.
+pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value) {
+    let Some(member) = &status.member else {
         return;
     };
-    let report = |view: &MemberView| {
-        if view.is_self {
-            Some(StatusReport::of_self(status, own_zxid))
-        } else {
-            poll.response(view.id).map(|(_, report)| report.clone())
-        }
+    let own = Seen {
+        method: QueryMethod::ElectionPort,
+        report,
+        ahead: Some(0),
     };
-    let members: Vec<_> = member
-        .members()
-        .into_iter()
-        .map(|v| (report(&v), v))
-        .collect();
-    let ahead = members
-        .iter()
-        .filter_map(|(report, _)| report.as_ref()?.ahead);
-    let first = ahead.max().unwrap_or(0);
-    let serves = |report: &Option<StatusReport>| {
-        let state = report.as_ref().map_or("", |report| &*report.state);
-        matches!(state, "leader" | "follower") || state == "up" && status.state().is_some()
-    };
-    let voters = members.iter().filter(|(_, view)| view.is_voter);
-    let serving = voters.clone().filter(|(report, _)| serves(report));
-    let serving: Vec<ServerId> = serving.map(|(_, view)| view.id).collect();
-    let leader = members.iter().find(|(report, _)| {
-        report
-            .as_ref()
-            .is_some_and(|report| report.state == "leader")
+    let seen = |view: &MemberView| view.is_self.then_some(&own).or(poll.response(view.id));
+    let members = member.members();
+    let up = members.iter().filter_map(|view| Some((view, seen(view)?)));
+    let first = up.clone().filter_map(|(_, seen)| seen.ahead).max();
+    let leader = up.clone().find(|(view, seen)| seen.mode(view) == "leader");
+    let voters = up.clone().filter(|(view, _)| view.is_voter);
+    let serving = voters.clone().filter(|(view, seen)| match seen.mode(view) {
+        "up" => status.role().is_some(),
+        mode => matches!(mode, "leader" | "follower"),
     });
-    let up = voters
-        .clone()
-        .filter(|(report, _)| report.is_some())
-        .count();
-    let quorum = Object::default()
-        .with("serving", serving.len())
-        .with("voters", voters.count())
-        .with("up", up)
-        .with("holds", leader.is_some() && member.are_quorum(&serving))
-        .with("leader", leader.map(|(_, view)| view.id.0));
-    let shown = members.iter().map(|(report, view)| {
-        let mut one = Object::default()
-            .with("id", view.id.0)
-            .with("self", view.is_self)
-            .with("voter", view.is_voter)
-            .with("host", &*view.host);
-        let Some(report) = report else {
-            let reports = members.iter().filter_map(|(report, _)| report.as_ref());
-            one.put("down_since", absent_since(view.id, reports));
-            if let Some(failure) = poll.failure(view.id) {
-                one.put("down_noticed", failure.noticed_unix_ms);
-                one.put("why", &*failure.why);
-            }
-            return one.with("state", "down");
-        };
-        one.put("state", &*report.state);
-        one.put("drained", report.is_drained);
-        one.put("zxid", report.zxid.map(hex));
-        one.put("behind", report.ahead.map(|ahead| first - ahead));
-        one.put("version", report.version.as_deref());
-        let alarms = report.alarms.iter().map(|kind| {
-            Object::default()
-                .with("name", kind.name())
-                .with("severity", kind.severity().name())
+    let serving = Vec::from_iter(serving.map(|(view, _)| view.id));
+    out["quorum"] = json!({
+        "serving": serving.len(),
+        "voters": members.iter().filter(|view| view.is_voter).count(),
+        "up": voters.count(),
+        "holds": leader.is_some() && member.are_quorum(&serving),
+        "leader": leader.map(|(view, _)| view.id.0),
+    });
+    let shown = members.iter().map(|view| {
+        let mut one = json!({
+            "id": view.id.0,
+            "self": view.is_self,
+            "voter": view.is_voter,
+            "host": view.host,
         });
-        one.put("alarms", alarms.collect::<Vec<_>>());
-        if let Some((free, total)) = report.disk {
-            one.put("disk_free", free);
-            one.put("disk_total", total);
+        let Some(seen @ Seen { report, ahead, .. }) = seen(view) else {
+            let reports = up.clone().map(|(_, seen)| &seen.report);
+            one["down_since"] = json!(absent_since(view.id, reports));
+            if let Some(failure) = poll.failure(view.id) {
+                one["down_noticed"] = json!(failure.noticed_unix_ms);
+                one["why"] = json!(failure.why);
+            }
+            one["state"] = json!("down");
+            return one;
+        };
+        one["state"] = json!(seen.mode(view));
+        one["drained"] = json!(report.is_drained);
+        one["zxid"] = json!(report.zxid.map(|zxid| zxid.to_string()));
+        one["behind"] = json!(first.zip(*ahead).map(|(first, ahead)| first - ahead));
+        one["version"] = json!(named_version(report));
+        let kinds = report.alarm_kinds();
+        one["alarms"] = kinds
+            .map(|kind| json!({ "name": kind.name(), "severity": kind.severity().name() }))
+            .collect();
+        if let Some((free, total)) = report.disk_space() {
+            one["disk_free"] = json!(free);
+            one["disk_total"] = json!(total);
         }
-        if let Some((at, is_tls)) = report.dashboard {
-            one.put("dashboard", link(&view.host, at, is_tls));
+        if let Some(url) = report.dashboard.as_ref().filter(|_| !view.is_self) {
+            one["dashboard"] = json!(link(&view.host, url));
         }
         one
     });
-    out.put("quorum", quorum);
-    out.put("members", shown.collect::<Vec<_>>());
+    out["members"] = shown.collect();
 }
 
-/// The link to a member's dashboard, or null if the dashboard listens only on another machine's loopback address.
-fn link(host: &str, at: SocketAddr, is_tls: bool) -> Json {
-    let is_here = host == "localhost"
-        || host
-            .parse()
-            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-    if at.ip().is_loopback() && !is_here {
-        return Json::Null;
+fn named_version(report: &Report) -> Option<String> {
+    match &*report.version {
+        "" => None,
+        version if report.is_java => Some(format!("ZooKeeper {version}")),
+        version => Some(format!("Ferrokeeper {version}")),
     }
-    let scheme = if is_tls { "https" } else { "http" };
-    let host = match at.ip().is_unspecified() {
-        true if host.contains(':') => format!("[{host}]"),
-        true => host.to_owned(),
-        false => return format!("{scheme}://{at}/").into(),
-    };
-    format!("{scheme}://{host}:{}/", at.port()).into()
+}
+
+/// The link to a member's dashboard, unless the dashboard listens only on another machine's loopback address. `url` is
+/// untrusted.
+fn link(host: &str, url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let scheme = if scheme == "https" { scheme } else { "http" };
+    let at: SocketAddr = rest.strip_suffix('/')?.parse().ok()?;
+    if at.ip().is_unspecified() {
+        return Some(format!("{scheme}://{}:{}/", HostText(host), at.port()));
+    }
+    let is_here = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    (is_here || !at.ip().is_loopback()).then(|| format!("{scheme}://{at}/"))
 }
 
 #[cfg(test)]
@@ -450,22 +309,25 @@ mod tests {
         let java = "Zookeeper version: 3.9.5-x, built on y\nLatency min/avg/max: 0/0.0/0\nZxid: 0x100000005\nMode: follower\nNode count: 5\n";
         let report = parse(java).expect("it is an answer");
         assert_eq!(
-            (&*report.state, report.zxid),
-            ("follower", Some(0x1_0000_0005))
+            (report.mode(), report.zxid),
+            ("follower", Some(base::ids::Zxid(0x1_0000_0005)))
         );
-        assert_eq!(report.version.as_deref(), Some("ZooKeeper 3.9.5"));
-        assert!(report.is_of_java());
+        assert_eq!(named_version(&report).as_deref(), Some("ZooKeeper 3.9.5"));
+        assert!(report.is_java);
         let own = "Zookeeper version: 3.9.5-ferrokeeper-0.1.0, built on y\nZxid: 0x1\nMode: looking\nDisk: 5 10\nDashboard: https://[::]:8080/\n";
         let report = parse(own).expect("it is an answer");
-        assert_eq!((report.is_of_java(), report.disk), (false, Some((5, 10))));
-        let (at, is_tls) = report.dashboard.expect("it has one");
-        assert_eq!((at.port(), is_tls), (8080, true));
+        assert_eq!(
+            (report.is_java, report.disk_space()),
+            (false, Some((5, 10)))
+        );
+        let url = report.dashboard.expect("it has one");
+        assert_eq!(link("a", &url).as_deref(), Some("https://a:8080/"));
         for text in [
             "",
             "Zxid: 0xnothing\nMode: leader\n",
             "Zxid: 0x1\nMode: <b>\n",
         ] {
-            assert_eq!(parse(text), None, "{text}");
+            assert!(parse(text).is_none(), "{text}");
         }
     }
 
@@ -491,11 +353,11 @@ mod tests {
 
     #[test]
     fn a_dashboard_has_a_link_where_a_browser_can_reach_it() {
-        let of = |host: &str, at: &str| link(host, at.parse().expect("it is valid"), false);
-        assert_eq!(of("zk1", "0.0.0.0:8080"), "http://zk1:8080/".into());
-        assert_eq!(of("::1", "[::]:8080"), "http://[::1]:8080/".into());
-        assert_eq!(of("zk1", "10.0.0.1:8080"), "http://10.0.0.1:8080/".into());
-        assert_eq!(of("127.0.0.2", "127.0.0.1:1"), "http://127.0.0.1:1/".into());
-        assert_eq!(of("zk1", "127.0.0.1:8080"), Json::Null);
+        let of = |host: &str, at: &str| json!(link(host, &format!("http://{at}/")));
+        assert_eq!(of("zk1", "0.0.0.0:8080"), "http://zk1:8080/");
+        assert_eq!(of("::1", "[::]:8080"), "http://[::1]:8080/");
+        assert_eq!(of("zk1", "10.0.0.1:8080"), "http://10.0.0.1:8080/");
+        assert_eq!(of("127.0.0.2", "127.0.0.1:1"), "http://127.0.0.1:1/");
+        assert_eq!(of("zk1", "127.0.0.1:8080"), Value::Null);
     }
 }

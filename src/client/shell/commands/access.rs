@@ -1,13 +1,13 @@
 //! Commands for ACLs and credentials.
 
-use base::json::Json;
 use proto::Acl;
+use serde_json::{Value, json};
 
 use super::{Call, nodes};
 use crate::acl;
 use crate::shell::{Failed, print};
 
-pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
     for entry in &acl {
         // The line break and the quotes match zkCli.sh.
@@ -16,22 +16,22 @@ pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
         call.out.line(format!("'{scheme},'{id}\n: {perms}"));
     }
     call.show_stat(&stat);
-    Ok(Json::object(vec![
-        ("path", call.path().into()),
-        ("acl", acl.iter().map(entry_json).collect::<Vec<_>>().into()),
-        ("stat", print::stat_json(&stat)),
-    ]))
+    Ok(json!({
+        "path": call.path(),
+        "acl": acl.iter().map(entry_json).collect::<Vec<_>>(),
+        "stat": print::stat_json(&stat),
+    }))
 }
 
-fn entry_json(entry: &Acl<'_>) -> Json {
-    Json::object(vec![
-        ("scheme", entry.id.scheme.or_empty().into()),
-        ("id", entry.id.id.or_empty().into()),
-        ("perms", acl::letters(entry.perms).into()),
-    ])
+fn entry_json(entry: &Acl<'_>) -> Value {
+    json!({
+        "scheme": entry.id.scheme.or_empty(),
+        "id": entry.id.id.or_empty(),
+        "perms": acl::letters(entry.perms),
+    })
 }
 
-pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     let acl = call.acl(call.argument(1));
     let version = call.number("v", -1)?;
     if call.given.has("R") {
@@ -43,31 +43,26 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
             }
             Ok(())
         })?;
-        return Ok(Json::object(vec![("failed", failed.into())]));
+        return Ok(json!({ "failed": failed }));
     }
     let stat = call.client.set_acl(call.path(), &acl, version)?;
     call.show_stat(&stat);
-    Ok(Json::object(vec![
-        ("path", call.path().into()),
-        ("stat", print::stat_json(&stat)),
-    ]))
+    Ok(json!({ "path": call.path(), "stat": print::stat_json(&stat) }))
 }
 
-pub(super) fn add_auth(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn add_auth(call: &Call<'_>) -> Result<Value, Failed> {
     let auth = call.given.argument(1).unwrap_or_default();
     call.client.add_auth(call.argument(0), auth.as_bytes());
-    Ok(Json::Null)
+    Ok(Value::Null)
 }
 
-pub(super) fn who_am_i(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn who_am_i(call: &Call<'_>) -> Result<Value, Failed> {
     let identities = call.client.who_am_i().map_err(Failed::of_code)?;
     call.out.line("Auth scheme: User");
     for (scheme, user) in &identities {
         call.out.line(format!("{scheme}: {user}"));
     }
-    let one = |(scheme, user): (String, String)| {
-        Json::object(vec![("scheme", scheme.into()), ("user", user.into())])
-    };
-    let list: Vec<Json> = identities.into_iter().map(one).collect();
-    Ok(Json::object(vec![("identities", list.into())]))
+    let one = |(scheme, user): (String, String)| json!({ "scheme": scheme, "user": user });
+    let list: Vec<Value> = identities.into_iter().map(one).collect();
+    Ok(json!({ "identities": list }))
 }

@@ -1,7 +1,7 @@
 //! The `config`, `reconfig` and `version` commands.
 
-use base::json::Json;
 use proto::ErrorCode;
+use serde_json::{Value, json};
 
 use super::Call;
 use crate::reconfig::{Change, is_membership_key, unreachable_voters};
@@ -12,16 +12,16 @@ pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-me
      serverID=host:port1:port2;port3[,...]*]] | [-add serverId=host:port1:port2;port3[,...]]* \
      [-remove serverId[,...]*]";
 
-pub(super) fn version(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn version(call: &Call<'_>) -> Result<Value, Failed> {
     if !call.given.arguments.is_empty() {
         return Err(call.wrong());
     }
     let version = base::version::FULL;
     call.out.line(format!("ZooKeeper CLI version: {version}"));
-    Ok(Json::object(vec![("version", version.into())]))
+    Ok(json!({ "version": version }))
 }
 
-pub(super) fn config(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn config(call: &Call<'_>) -> Result<Value, Failed> {
     let (data, stat) = call.client.get_config(call.given.has("w"))?;
     let data = data.as_deref().unwrap_or(b"null");
     let text = jute::decode_utf8(data).into_owned();
@@ -32,10 +32,7 @@ pub(super) fn config(call: &Call<'_>) -> Result<Json, Failed> {
     };
     call.out.line(&shown);
     call.show_stat(&stat);
-    Ok(Json::object(vec![
-        ("config", shown.into()),
-        ("stat", print::stat_json(&stat)),
-    ]))
+    Ok(json!({ "config": shown, "stat": print::stat_json(&stat) }))
 }
 
 /// The config version, followed by the client addresses of all members.
@@ -58,7 +55,7 @@ fn client_string(config: &str) -> String {
     format!("{version} {}", addresses.join(","))
 }
 
-pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
     let (file, members) = (given.value("file"), given.value("members"));
     let (joining, leaving) = (given.value("add"), given.value("remove"));
@@ -106,10 +103,7 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Json, Failed> {
         ));
     }
     call.show_stat(&stat);
-    Ok(Json::object(vec![
-        ("config", config.into()),
-        ("stat", print::stat_json(&stat)),
-    ]))
+    Ok(json!({ "config": config, "stat": print::stat_json(&stat) }))
 }
 
 /// Adds the reason to zkCli.sh's message, in the place of the path "null". Scripts may match the message's beginning.

@@ -6,14 +6,14 @@ mod nodes;
 mod quota;
 mod watching;
 
-use base::json::Json;
+use serde_json::Value;
 
 use super::Failed;
 use super::options::{self, Parsed, Specs};
 use super::printer::Printer;
 use crate::Client;
 
-type Run = fn(&Call<'_>) -> Result<Json, Failed>;
+type Run = fn(&Call<'_>) -> Result<Value, Failed>;
 
 pub struct Command {
     pub name: &'static str,
@@ -103,7 +103,7 @@ impl Command {
         out: &Printer,
         words: &[String],
         is_stdin_free: bool,
-    ) -> Result<Json, Failed> {
+    ) -> Result<Value, Failed> {
         let given = options::parse(self.specs, words).map_err(Failed::new)?;
         let mut call = Call {
             client,
@@ -165,7 +165,7 @@ const fn command(
 pub const ALL: &[Command] = &[
     command("addWatch", watching::ADD_SYNTAX, "m:", 1, watching::add),
     command("addauth", "scheme auth", "", 1, access::add_auth),
-    command("close", "", "", 0, |_| Ok(Json::Null)),
+    command("close", "", "", 0, |_| Ok(Value::Null)),
     command("config", "[-c] [-w] [-s]", "s w c", 0, cluster::config),
     command(
         "create",

@@ -4,8 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Read};
 
-use base::json::Json;
 use proto::ErrorCode;
+use serde_json::{Value, json};
 
 use super::Call;
 use crate::calls::has_failed;
@@ -31,7 +31,7 @@ const TTL_MAX: i64 = 0xff_ffff_ffff;
 /// Above any `jute.maxbuffer` used in practice.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
     let (ephemeral, sequential) = (given.has("e"), given.has("s"));
     let container = given.has("c");
@@ -82,7 +82,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
         _ => {}
     })?;
     out.stderr_line(format!("Created {created}"));
-    Ok(Json::object(vec![("created", created.into())]))
+    Ok(json!({ "created": created }))
 }
 
 /// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
@@ -128,16 +128,16 @@ fn data(call: &Call<'_>) -> Result<Option<Vec<u8>>, Failed> {
     Ok(Some(data))
 }
 
-pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
     call.client.delete(call.path(), call.number("v", -1)?)?;
     Ok(deleted(1))
 }
 
-fn deleted(count: usize) -> Json {
-    Json::object(vec![("deleted", (count as i64).into())])
+fn deleted(count: usize) -> Value {
+    json!({ "deleted": count })
 }
 
-pub(super) fn delete_all(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn delete_all(call: &Call<'_>) -> Result<Value, Failed> {
     let wrong = |_| Failed::new("-b argument must be an int value");
     let batch: i32 = call.number("b", BATCH).map_err(wrong)?;
     let root = call.path();
@@ -241,7 +241,7 @@ fn by_parent(paths: Vec<String>) -> HashMap<String, Vec<String>> {
     children
 }
 
-pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
     let (data, stat) = call.client.get_data(call.path(), given.has("w"))?;
     let shown = data.as_deref().unwrap_or(b"null");
@@ -253,17 +253,18 @@ pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
         jute::decode_utf8(shown).into_owned()
     };
     call.out.line(shown);
-    let mut json = vec![("path", Json::from(call.path()))];
-    json.extend(match (given.has("b"), &data) {
-        (true, Some(data)) => vec![("dataBase64", print::base64(data).into())],
-        _ => print::data_json(data.as_deref()),
-    });
+    let mut json = json!({ "path": call.path() });
+    match data.as_deref().map(|data| (data, str::from_utf8(data))) {
+        None => json["data"] = Value::Null,
+        Some((_, Ok(text))) if !given.has("b") => json["data"] = text.into(),
+        Some((data, _)) => json["dataBase64"] = print::base64(data).into(),
+    }
     call.show_stat(&stat);
-    json.push(("stat", print::stat_json(&stat)));
-    Ok(Json::object(json))
+    json["stat"] = print::stat_json(&stat);
+    Ok(json)
 }
 
-pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     if call.given.has("f") && call.given.argument(1).is_some() {
         return Err(call.wrong());
     }
@@ -277,13 +278,10 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
     let version = call.number("v", -1)?;
     let stat = call.client.set_data(call.path(), &data, version)?;
     call.show_stat(&stat);
-    Ok(Json::object(vec![
-        ("path", call.path().into()),
-        ("stat", print::stat_json(&stat)),
-    ]))
+    Ok(json!({ "path": call.path(), "stat": print::stat_json(&stat) }))
 }
 
-pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
     if given.has("?") {
         call.out
@@ -295,11 +293,11 @@ pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
         visit(call.client, path, watch, &mut |path| {
             call.out.line(path);
             if call.out.is_json {
-                paths.push(Json::from(path));
+                paths.push(path.to_owned());
             }
             Ok(())
         })?;
-        return Ok(Json::object(vec![("paths", Json::List(paths))]));
+        return Ok(json!({ "paths": paths }));
     }
     if given.has("limit") || given.has("after") {
         return page(call);
@@ -307,16 +305,16 @@ pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
     let (mut children, stat) = call.client.get_children(path, watch)?;
     children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
     call.out.names(&children);
-    let mut json = vec![("path", Json::from(path)), ("children", children.into())];
+    let mut json = json!({ "path": path, "children": children });
     if given.has("s") {
         call.out.line(print::stat_lines(&stat));
-        json.push(("stat", print::stat_json(&stat)));
+        json["stat"] = print::stat_json(&stat);
     }
-    Ok(Json::object(json))
+    Ok(json)
 }
 
 /// Prints one page of a child list that is too long for a client or a user.
-fn page(call: &Call<'_>) -> Result<Json, Failed> {
+fn page(call: &Call<'_>) -> Result<Value, Failed> {
     const LIMIT: usize = 1000;
     if call.given.has("w") {
         return Err(Failed::new(
@@ -332,55 +330,45 @@ fn page(call: &Call<'_>) -> Result<Json, Failed> {
         call.out
             .stderr_line(format!("There are more: --after {next}"));
     }
-    let mut json = vec![
-        ("path", Json::from(call.path())),
-        ("children", names.into()),
-        ("next", next.into()),
-    ];
+    let mut json = json!({ "path": call.path(), "children": names, "next": next });
     if call.given.has("s") {
         call.out.line(print::stat_lines(&stat));
-        json.push(("stat", print::stat_json(&stat)));
+        json["stat"] = print::stat_json(&stat);
     }
-    Ok(Json::object(json))
+    Ok(json)
 }
 
-pub(super) fn stat(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn stat(call: &Call<'_>) -> Result<Value, Failed> {
     let path = call.path();
     let found = call.client.exists(path, call.given.has("w"))?;
     let stat = found.ok_or_else(|| CallError::at(path, ErrorCode::NO_NODE))?;
     call.out.line(print::stat_lines(&stat));
-    Ok(Json::object(vec![
-        ("path", path.into()),
-        ("stat", print::stat_json(&stat)),
-    ]))
+    Ok(json!({ "path": path, "stat": print::stat_json(&stat) }))
 }
 
-pub(super) fn sync(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn sync(call: &Call<'_>) -> Result<Value, Failed> {
     match call.client.sync(call.path()) {
         Ok(()) => {
             call.out.line("Sync is OK");
-            Ok(Json::object(vec![("synced", call.path().into())]))
+            Ok(json!({ "synced": call.path() }))
         }
         Err(CallError::Server(code, _)) if !call.out.is_json => {
             call.out.line(format!("Sync has failed. rc={}", code.0));
-            Ok(Json::Null)
+            Ok(Value::Null)
         }
         Err(error) => Err(error.into()),
     }
 }
 
-pub(super) fn ephemerals(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn ephemerals(call: &Call<'_>) -> Result<Value, Failed> {
     let prefix = call.given.argument(0).unwrap_or("/");
     let paths = call.client.get_ephemerals(prefix)?;
     call.out.names(&paths);
-    Ok(Json::object(vec![("ephemerals", paths.into())]))
+    Ok(json!({ "ephemerals": paths }))
 }
 
-pub(super) fn count(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn count(call: &Call<'_>) -> Result<Value, Failed> {
     let count = call.client.get_all_children_number(call.path())?;
     call.out.line(count.to_string());
-    Ok(Json::object(vec![
-        ("path", call.path().into()),
-        ("count", count.into()),
-    ]))
+    Ok(json!({ "path": call.path(), "count": count }))
 }

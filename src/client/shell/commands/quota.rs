@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use base::json::Json;
 use datatree::tree::quota::{QUOTA_ROOT, limited_path, limits_path, stats_path};
 use proto::ErrorCode;
+use serde_json::{Value, json};
 
 use super::{Call, nodes};
 use crate::shell::Failed;
@@ -48,9 +48,9 @@ impl StatsTrack {
         self.0.insert(name.to_owned(), number);
     }
 
-    fn json(&self) -> Json {
+    fn json(&self) -> Value {
         let names = [COUNT, BYTES, COUNT_HARD, BYTES_HARD];
-        Json::object(names.map(|name| (name, self.get(name).into())).to_vec())
+        Value::from_iter(names.map(|name| (name, self.get(name))))
     }
 }
 
@@ -69,7 +69,7 @@ impl fmt::Display for StatsTrack {
     }
 }
 
-pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     let given = OPTIONS.iter().filter(|(option, ..)| call.given.has(option));
     let given: Vec<_> = given.collect();
     let (option, name, _) = match given[..] {
@@ -91,7 +91,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
         return Err(call.wrong());
     }
     let path = call.path();
-    let refuse = |text: &str| call.fail_softly(text).map(|()| Json::Null);
+    let refuse = |text: &str| call.fail_softly(text).map(|()| Value::Null);
     if path.starts_with(QUOTA_ROOT) {
         return refuse(&format!("cannot set a quota under the path: {QUOTA_ROOT}"));
     }
@@ -107,7 +107,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
         return refuse("the bytes quota must be greater than or equal to zero");
     }
     create(call, path, name, number)?;
-    Ok(Json::Null)
+    Ok(Value::Null)
 }
 
 fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Failed> {
@@ -199,7 +199,7 @@ fn no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
     Ok(())
 }
 
-pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
     let path = call.path();
     call.out
         .stderr_line(format!("absolute path is {}", limits_path(path)));
@@ -211,25 +211,21 @@ pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
         Err(CallError::Server(ErrorCode::NO_NODE, _)) if !call.out.is_json => {
             call.out
                 .stderr_line(format!("quota for {path} does not exist."));
-            return Ok(Json::Null);
+            return Ok(Value::Null);
         }
         found => found?,
     };
     call.out.line(format!("Output quota for {path} {limits}"));
     call.out.line(format!("Output stat for {path} {stats}"));
-    Ok(Json::object(vec![
-        ("path", path.into()),
-        ("limits", limits.json()),
-        ("stats", stats.json()),
-    ]))
+    Ok(json!({ "path": path, "limits": limits.json(), "stats": stats.json() }))
 }
 
-pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
     let (path, client) = (call.path(), call.client);
     let limits = limits_path(path);
     if client.exists(&limits, false)?.is_none() {
         call.out.line(format!("Quota does not exist for {path}"));
-        return Ok(Json::Null);
+        return Ok(Value::Null);
     }
     let given = OPTIONS.iter().filter(|(option, ..)| call.given.has(option));
     let given: Vec<_> = given.collect();
@@ -239,7 +235,7 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
             track.set(name, -1);
         }
         client.set_data(&limits, track.to_string().as_bytes(), -1)?;
-        return Ok(Json::Null);
+        return Ok(Value::Null);
     }
     let mut quota = format!("{QUOTA_ROOT}{path}");
     for child in client.get_children(&quota, false)?.0 {
@@ -250,7 +246,7 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
         client.delete(&quota, -1)?;
         quota = path::split(&quota).0.to_owned();
     }
-    Ok(Json::Null)
+    Ok(Value::Null)
 }
 
 #[cfg(test)]

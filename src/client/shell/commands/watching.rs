@@ -1,6 +1,6 @@
 //! Commands that add persistent watches and remove watches.
 
-use base::json::Json;
+use serde_json::Value;
 
 use super::Call;
 use crate::WatchKind;
@@ -9,7 +9,7 @@ use crate::shell::Failed;
 pub(super) const ADD_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - \
                                      default is PERSISTENT_RECURSIVE";
 
-pub(super) fn add(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn add(call: &Call<'_>) -> Result<Value, Failed> {
     if call.given.arguments.len() != 1 {
         return Err(call.wrong());
     }
@@ -20,10 +20,10 @@ pub(super) fn add(call: &Call<'_>) -> Result<Json, Failed> {
         Some(_) => return Err(call.wrong()),
     };
     call.client.add_watch(call.path(), kind)?;
-    Ok(Json::Null)
+    Ok(Value::Null)
 }
 
-pub(super) fn remove(call: &Call<'_>) -> Result<Json, Failed> {
+pub(super) fn remove(call: &Call<'_>) -> Result<Value, Failed> {
     let kinds = [
         ("c", WatchKind::Children),
         ("d", WatchKind::Data),
@@ -34,5 +34,5 @@ pub(super) fn remove(call: &Call<'_>) -> Result<Json, Failed> {
     let what = given.map(|(_, kind)| *kind);
     call.client
         .remove_watches(call.path(), what, call.given.has("l"))?;
-    Ok(Json::Null)
+    Ok(Value::Null)
 }

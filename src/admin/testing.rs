@@ -1,0 +1,49 @@
+//! A server for the tests of this crate.
+#![allow(clippy::unwrap_used)]
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::Config;
+use pipeline::checkpoint::recovery::Restoring;
+use pipeline::testing::Rig;
+use storage::StorageConfig;
+use storage::snapshot::Limits;
+
+use crate::{Backup, Status};
+
+/// Long enough for a response that is not blocked to arrive.
+pub(crate) const MOMENT: Duration = Duration::from_millis(100);
+
+/// A standalone server with its data in `dir`.
+pub(crate) fn standalone(dir: &Path) -> Arc<Status> {
+    let settings = "4lw.commands.whitelist=*\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0";
+    Arc::new(status_of(&Rig::new(), dir, settings))
+}
+
+pub(crate) fn status_of(rig: &Rig, dir: &Path, settings: &str) -> Status {
+    let file = dir.join("zoo.cfg");
+    std::fs::write(
+        &file,
+        format!("dataDir={}\nclientPort=2181\n{settings}\n", dir.display()),
+    )
+    .unwrap();
+    let config = Config::load(&file, &Default::default()).unwrap().0;
+    let (storage, pipeline) = (StorageConfig::new(dir), rig.pipeline.clone());
+    let store = storage::open(&storage, &mut Restoring::new(false, false)).unwrap();
+    let backup = Backup {
+        pipeline,
+        state: store.state.into(),
+        storage,
+        places: None,
+        dir: dir.to_owned(),
+        limits: Limits {
+            field_bytes_max: config.field_bytes_max(),
+        },
+        extended_types: false,
+        has_digest: false,
+        is_busy: false.into(),
+    };
+    Status::new(&config, backup, None, store.log.handle())
+}
