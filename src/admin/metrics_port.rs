@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::alarms::{AlarmKind, Alarms};
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::memory::{Account, MemoryBudget};
 use base::metrics::{Value, Windows};
 use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
@@ -39,7 +39,8 @@ pub fn open(
     }
     let address = resolve(&settings.address)?;
     let exports_process_metrics = settings.exports_process_metrics;
-    let (scraped, windows) = (status.clone(), Mutex::new(Windows::new(Instant::now())));
+    let scraped = status.clone();
+    let windows = Rank::AboveLeaves.mutex(Windows::new(Instant::now()));
     let site = Scrapes {
         text: Arc::new(move |wanted| text(&scraped, &windows, wanted)),
         pool: status.pools.cheap.clone(),

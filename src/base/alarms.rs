@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::events::{EventKind, Events};
 use crate::ids::ServerId;
-use crate::locks::Mutex;
+use crate::locks::{Mutex, Rank};
 
 /// A lasting alarm is logged again at this interval, so that a rotated log still shows the alarm.
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
@@ -157,11 +157,19 @@ impl Alarm {
 }
 
 /// The alarms of one server.
-#[derive(Default)]
 pub struct Alarms {
     raised: Mutex<BTreeMap<(AlarmKind, Option<ServerId>), Raised>>,
     /// The history in which the start and the end of each alarm are recorded.
     pub events: Events,
+}
+
+impl Default for Alarms {
+    fn default() -> Alarms {
+        Alarms {
+            raised: Rank::AboveLeaves.mutex(BTreeMap::new()),
+            events: Events::default(),
+        }
+    }
 }
 
 struct Raised {

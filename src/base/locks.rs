@@ -1,82 +1,64 @@
-//! The server's locks, from parking_lot. No other crate of the server depends on parking_lot, so every lock comes from
-//! here. In simulator builds a thread can be preempted before taking a lock, and the seed decides which thread runs
-//! next.
+//! The server's locks, and their order. No other crate of the server depends on parking_lot, so every lock comes from
+//! here.
+//!
+//! A lock from `new` or `default` is a **leaf**: its holder waits for no other lock. Every other lock is created from a
+//! [`Rank`]. Tests and the simulator assert the order whenever a thread takes a lock. A deployed server has the plain
+//! locks of parking_lot.
 
-pub use parking_lot::{Condvar, MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 #[cfg(not(any(test, feature = "testing")))]
-pub use parking_lot::{Mutex, RwLock};
-#[cfg(any(test, feature = "testing"))]
-pub use preemptible::{Mutex, RwLock};
+pub use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 #[cfg(any(test, feature = "testing"))]
-mod preemptible {
-    use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
+pub use crate::testing::locks::{
+    Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard,
+};
 
-    use crate::hooks::may_preempt;
-    use crate::interleave::lock_interleaved;
+/// The lock order. A thread may wait for a lock only if that lock is listed after all locks that the thread holds. So no
+/// thread waits for a second lock of one rank. `try_lock` cannot deadlock, and is allowed in any order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rank {
+    /// The state of a monitor that inspects the server: the scan for large znodes, and the dashboard's request counts.
+    Monitor,
+    /// Sync's log. The holder is the log writer.
+    Log,
+    /// Sync's `proposing`, which keeps the proposals in order.
+    Proposing,
+    /// The member's combining lock. The holder does the work that `zab` has left for after the core is released.
+    Combiner,
+    /// The member's core, around `zab::Peer`.
+    Core,
+    /// Commit's `applying`, on a member.
+    Applying,
+    Tree,
+    /// The state of one client's connection.
+    Connection,
+    /// Prep's queue.
+    Prep,
+    /// The table of connections and watches. The one exception to the order: under the tree's write lock, finalize takes
+    /// connections under this lock. The tree's lock keeps the two orders apart, so a thread that takes this lock under
+    /// a connection or under prep must hold the tree's lock too.
+    Watchers,
+    /// The forwarder's requests that wait for the leader.
+    Forwarder,
+    /// The member's table of links, or its route to the leader.
+    Links,
+    /// The packets that one link has yet to send.
+    SendQueue,
+    /// The state's RocksDB instance, which an install replaces.
+    Store,
+    /// Any other lock under which only leaves are taken.
+    AboveLeaves,
+    #[default]
+    Leaf,
+}
 
-    #[derive(Debug, Default)]
-    pub struct Mutex<T>(parking_lot::Mutex<T>);
-
-    impl<T> Mutex<T> {
-        pub const fn new(value: T) -> Self {
-            Mutex(parking_lot::Mutex::new(value))
-        }
-
-        pub fn lock(&self) -> MutexGuard<'_, T> {
-            lock_interleaved(|| self.0.try_lock()).unwrap_or_else(|| self.0.lock())
-        }
-
-        pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
-            may_preempt();
-            self.0.try_lock()
-        }
-
-        pub fn try_lock_until(&self, deadline: std::time::Instant) -> Option<MutexGuard<'_, T>> {
-            may_preempt();
-            self.0.try_lock_until(deadline)
-        }
-
-        pub fn is_locked(&self) -> bool {
-            self.0.is_locked()
-        }
-
-        pub fn get_mut(&mut self) -> &mut T {
-            self.0.get_mut()
-        }
-
-        pub fn into_inner(self) -> T {
-            self.0.into_inner()
-        }
+#[cfg(not(any(test, feature = "testing")))]
+impl Rank {
+    pub const fn mutex<T>(self, value: T) -> Mutex<T> {
+        Mutex::new(value)
     }
 
-    #[derive(Debug, Default)]
-    pub struct RwLock<T>(parking_lot::RwLock<T>);
-
-    impl<T> RwLock<T> {
-        pub const fn new(value: T) -> Self {
-            RwLock(parking_lot::RwLock::new(value))
-        }
-
-        pub fn read(&self) -> RwLockReadGuard<'_, T> {
-            lock_interleaved(|| self.0.try_read()).unwrap_or_else(|| self.0.read())
-        }
-
-        pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
-            may_preempt();
-            self.0.try_read()
-        }
-
-        pub fn write(&self) -> RwLockWriteGuard<'_, T> {
-            lock_interleaved(|| self.0.try_write()).unwrap_or_else(|| self.0.write())
-        }
-
-        pub fn get_mut(&mut self) -> &mut T {
-            self.0.get_mut()
-        }
-
-        pub fn into_inner(self) -> T {
-            self.0.into_inner()
-        }
+    pub const fn rw_lock<T>(self, value: T) -> RwLock<T> {
+        RwLock::new(value)
     }
 }

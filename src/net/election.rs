@@ -22,7 +22,7 @@ use std::time::Duration;
 
 pub use ask::About;
 use base::ids::ServerId;
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::logging::RepeatFilter;
 use bytes::{BufMut, Bytes, BytesMut};
 pub use inbox::ElectionInbox;
@@ -155,7 +155,7 @@ impl ElectionNet {
         let inbox = ElectionInbox::default();
         let shared = Arc::new(Shared {
             peers: Mutex::new(Peers::new(config.id)),
-            configs: Mutex::new(configs),
+            configs: Rank::AboveLeaves.mutex(configs),
             inbox: inbox.shared.clone(),
             handshakes: ConnectionSlots::new(HANDSHAKES_MAX),
             listening: Mutex::default(),

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, ServerId, Zxid};
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::logging::RepeatFilter;
 use base::memory::Account;
 use bytes::{Buf, BytesMut};
@@ -340,7 +340,7 @@ impl Links {
             id: LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)),
             remote,
             stream,
-            queue: Mutex::new(SendQueue::new(&self.account)),
+            queue: Rank::SendQueue.mutex(SendQueue::new(&self.account)),
             more: Notify::new(),
             close: Notify::new(),
             waits: OnceLock::new(),

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use base::alarms::Alarms;
 use base::ids::SessionId;
-use base::locks::{Mutex, RwLock, RwLockReadGuard};
+use base::locks::{Mutex, Rank, RwLock, RwLockReadGuard};
 use base::timestamp::wall_ms;
 use datatree::access::User;
 use datatree::auth::Id;
@@ -65,7 +65,7 @@ impl Context {
             gate: Arc::new(Gate::new(clock)),
             drain: Drain::default(),
             limits: limits(&settings),
-            tree: RwLock::new(tree),
+            tree: Rank::Tree.rw_lock(tree),
             sessions,
             liveness: Liveness::new(settings.tick_ms),
             role: CurrentRole::new(Role::Standalone),

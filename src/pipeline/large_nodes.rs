@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use base::alarms::{Alarm, AlarmKind, Alarms};
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use datatree::tree::{NodeId, Tree};
 
 use crate::context::Context;
@@ -40,7 +40,6 @@ pub struct LargeNodes {
 }
 
 /// An incremental scan of all znodes. Takes a minute per million znodes.
-#[derive(Default)]
 pub struct LargeNodeScan(Mutex<Progress>);
 
 #[derive(Default)]
@@ -65,6 +64,10 @@ impl LargeNodes {
 }
 
 impl LargeNodeScan {
+    pub(crate) fn new() -> LargeNodeScan {
+        LargeNodeScan(Rank::Monitor.mutex(Progress::default()))
+    }
+
     /// The result of the last complete scan.
     pub fn found(&self) -> Arc<LargeNodes> {
         self.0.lock().found.clone()

@@ -11,16 +11,7 @@
 //! and passes them to commit, commit calls finalize, and finalize reports to prep and forward what has been applied.
 //! [`flow`] decides when intake may take the next request. [`checkpoint`] keeps the tree on disk up to date.
 //!
-//! # Lock order
-//!
-//! 1. Sync's log, then `proposing`.
-//! 2. Commit's `applying`, on a member.
-//! 3. The tree.
-//! 4. Under the tree's read lock: a connection's state, then the watchers (the table of connections and watches).
-//!    Under the write lock, finalize takes these two in the opposite order; the tree's lock keeps the two cases apart.
-//!    No thread holds the states of two connections at once.
-//! 5. The prep lock, or the forwarder's lock. A batch of requests keeps the prep lock while it takes the watchers,
-//!    which is safe because no thread takes the prep lock while holding the watchers.
+//! [`base::locks::Rank`] gives the lock order.
 
 pub mod admin;
 pub mod checkpoint;
@@ -164,7 +155,7 @@ impl Pipeline {
             checkpoints,
             hot_paths: HotPaths::default(),
             memory_monitor: MemoryMonitor::new(&settings.memory),
-            large_nodes: LargeNodeScan::default(),
+            large_nodes: LargeNodeScan::new(),
             context,
         };
         (Arc::new(pipeline), pending)

@@ -20,7 +20,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use base::ids::ServerId;
-use base::locks::{Condvar, Mutex};
+use base::locks::{Condvar, Mutex, Rank};
 use config::Config;
 use driver::{Clock, CombiningLock, Core, Deferred, Feed};
 use election::ElectionPort;
@@ -91,7 +91,7 @@ impl QuorumPeer {
         let member = Arc::new_cyclic(|member| {
             let feed = Feed::new(member.clone());
             QuorumPeer {
-                core: Mutex::new(Core::new(peer, &settings, &pipeline, &links, clock)),
+                core: Rank::Core.mutex(Core::new(peer, &settings, &pipeline, &links, clock)),
                 forwarding: Forwarding::new(&pipeline, &links, &feed),
                 sync: Synchroniser::new(config, &pipeline, &records),
                 hand_overs: HandOvers::new(&feed),

@@ -37,9 +37,9 @@ pub(crate) fn load(
     let (store, tree) = open_store(config, &storage)?;
     let opened = store.opened;
     let (pipeline, checkpoints) = Pipeline::new(tree, rules, settings);
+    let nodes = pipeline.tree().node_count();
     tracing::info!(
-        "{} nodes at zxid {} ({} transactions replayed) in {} ms",
-        pipeline.tree().node_count(),
+        "{nodes} nodes at zxid {} ({} transactions replayed) in {} ms",
         pipeline.tree().last_zxid(),
         opened.replayed,
         began.elapsed().as_millis()

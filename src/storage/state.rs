@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use base::locks::{Mutex, RwLock};
+use base::locks::{Mutex, Rank, RwLock};
 use rocksdb::{
     DB, DBCompactionStyle, DBCompressionType, ErrorKind, IngestExternalFileOptions, Options,
     SstFileWriter, UniversalCompactOptions, properties,
@@ -176,12 +176,12 @@ impl State {
             installs: 0,
         };
         Ok(Self {
-            store: RwLock::new(store),
+            store: Rank::Store.rw_lock(store),
             log,
             room,
             tree_bytes: AtomicU64::new(0),
             poisoned: AtomicBool::new(false),
-            progress: Mutex::new(progress),
+            progress: Rank::AboveLeaves.mutex(progress),
             _locks: locks,
         })
     }

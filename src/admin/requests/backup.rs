@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use datatree::access::{NEEDS_SUPER_USER, User};
 use datatree::tree::acl;
 use jute::Buffer;
@@ -86,10 +86,16 @@ pub struct SnapshotChunk<'a> {
     pub bytes: Buffer<'a>,
 }
 
-#[derive(Default)]
 pub(super) struct RemoteBackups {
     /// Owned by its task.
     download: Mutex<Weak<Download>>,
+}
+
+impl Default for RemoteBackups {
+    fn default() -> RemoteBackups {
+        let download = Rank::AboveLeaves.mutex(Weak::new());
+        RemoteBackups { download }
+    }
 }
 
 struct Download {

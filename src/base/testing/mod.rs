@@ -2,4 +2,6 @@
 
 pub mod child_process;
 pub mod interleave;
+mod lock_order;
+pub(crate) mod locks;
 pub mod rng;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use base::locks::{Condvar, Mutex};
+use base::locks::{Condvar, Mutex, Rank};
 use proto::EventType;
 use serde_json::{Value, json};
 
@@ -43,6 +43,7 @@ impl Printer {
             is_json,
             is_quiet,
             shows_events: AtomicBool::new(true),
+            above: Rank::AboveLeaves.mutex(None),
             ..Printer::default()
         }
     }

@@ -422,7 +422,8 @@ fn served_learners_are_not_evicted() {
             () = &mut second.link => panic!("it ended"),
             () = is_up => {}
         }
-        second.heard.ups.lock()[0].mark_served();
+        let link = second.heard.ups.lock()[0].clone();
+        link.mark_served();
         assert!(room.enter(remote).is_err());
         drop(second);
     });
@@ -557,7 +558,8 @@ fn packet_size_is_limited_until_the_learner_is_served() {
                     tokio::task::yield_now().await;
                 }
                 if is_served {
-                    heard.ups.lock()[0].mark_served();
+                    let link = heard.ups.lock()[0].clone();
+                    link.mark_served();
                 }
                 // The link closes before all is sent, so the rest may fail.
                 let _ = pair.far.write_all(long).await;

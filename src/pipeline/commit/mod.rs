@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Mutex, MutexGuard};
+use base::locks::{Mutex, MutexGuard, Rank};
 use base::timestamp::wall_ms;
 use bytes::Bytes;
 use proto::Txn;
@@ -78,7 +78,7 @@ impl CommitProcessor {
         let member = Member {
             quorum,
             uncommitted: Uncommitted::new(log),
-            applying: Mutex::default(),
+            applying: Rank::Applying.mutex(()),
         };
         let is_first = self.member.set(member).is_ok();
         assert!(is_first, "a server joins its ensemble once");

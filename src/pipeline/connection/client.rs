@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Mutex, MutexGuard};
+use base::locks::{Mutex, MutexGuard, Rank};
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::session::Session;
@@ -159,7 +159,7 @@ impl Client {
             sink,
             outbox,
             gate,
-            state: Mutex::new(state),
+            state: Rank::Connection.mutex(state),
         }
     }
 

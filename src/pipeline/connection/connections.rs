@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use base::hashing::RandomState;
 use base::ids::ConnId;
-use base::locks::{Mutex, MutexGuard};
+use base::locks::{Mutex, MutexGuard, Rank};
 use base::memory::{Account, MemoryBudget};
 use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
@@ -41,7 +41,7 @@ const FEW_WATCHES_BYTES: usize = 16 << 10;
 impl Connections {
     pub(crate) fn new(memory: &MemoryBudget, gate: Arc<Gate>) -> Connections {
         Connections {
-            watchers: Mutex::new(Watchers::new(&memory.watches)),
+            watchers: Rank::Watchers.mutex(Watchers::new(&memory.watches)),
             output: BufferBudget::new(memory.output.clone()),
             gate,
             overruns: Mutex::default(),

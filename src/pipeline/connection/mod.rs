@@ -1,7 +1,7 @@
 //! The state of client connections: session, identities, the request queue and the send buffer.
 //! Corresponds to Java's `NIOServerCnxn`, without the socket.
 //!
-//! The crate's documentation gives the lock order.
+//! [`base::locks::Rank`] gives the lock order.
 
 pub mod client;
 pub mod client_stats;

@@ -398,6 +398,7 @@ mod tests {
         let (pipeline, to) = (&rig.pipeline, [rig.connected().client.id]);
         let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);
         let lists = [list(perm::WRITE), list(perm::READ)];
+        let _tree = pipeline.context.tree.write();
         let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
         let metrics = &pipeline.stats.metrics;
         let mut dispatcher =

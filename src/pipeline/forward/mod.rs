@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use base::hashing::RandomState;
 use base::ids::{LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::session::Session;
@@ -168,7 +168,7 @@ impl Forwarder {
                 next: AtomicU32::new(wall_ms as u32),
                 done: AtomicI32::new((wall_ms - 1) as i32),
             },
-            waiting: Mutex::default(),
+            waiting: Rank::Forwarder.mutex(Waiters::default()),
             touched: Mutex::default(),
             periods: Mutex::default(),
             joined_at: AtomicI64::new(NO_ZXID),

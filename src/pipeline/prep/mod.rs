@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use base::ids::{Epoch, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Mutex, MutexGuard};
+use base::locks::{Mutex, MutexGuard, Rank};
 use datatree::ops::Write;
 use datatree::ops::members::Members;
 
@@ -56,7 +56,7 @@ impl PrepProcessor {
     /// Starts in the standalone role, for a tree whose last zxid is `last`.
     pub(crate) fn new(last: Zxid, admission: Arc<Admission>) -> PrepProcessor {
         PrepProcessor {
-            queue: Mutex::new(Queue::new(Prep::standalone(last))),
+            queue: Rank::Prep.mutex(Queue::new(Prep::standalone(last))),
             disk_space: DiskSpace::default(),
             admission,
             waiting_bytes: AtomicUsize::new(0),

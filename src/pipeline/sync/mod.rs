@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Condvar, Mutex, MutexGuard};
+use base::locks::{Condvar, Mutex, MutexGuard, Rank};
 use proto::Txn;
 use storage::{Log, StorageError};
 
@@ -66,10 +66,10 @@ impl SyncProcessor {
             context,
             prep,
             commit,
-            log: Mutex::default(),
+            log: Rank::Log.mutex(None),
             failed_log: Mutex::default(),
             inline_error: Mutex::default(),
-            proposing: Mutex::default(),
+            proposing: Rank::Proposing.mutex(()),
             has_work: Condvar::new(),
             disk: DiskTimer::default(),
             stall_monitor: StallMonitor::default(),

@@ -30,7 +30,8 @@ fn groups_behind_stalled_log_are_proposed_and_written_in_order() {
         if xid == 3 {
             let (done, told) = (done.clone(), leader.told.clone());
             let job: LogJob = Box::new(move |_| {
-                done.lock().push(told.durable.lock().len());
+                let durable = told.durable.lock().len();
+                done.lock().push(durable);
                 Ok(())
             });
             leader.told.before.lock().push(job);

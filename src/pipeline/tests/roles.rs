@@ -207,7 +207,7 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
         let queue = pipeline.prep.queue();
         let last = txns.last().unwrap().zxid;
         scope.spawn(move || pipeline.commit.deliver(last).unwrap());
-        wait_until(|| pipeline.tree().applied_zxid() > txns[0].zxid);
+        wait_until(|| pipeline.try_tree().map(|tree| tree.applied_zxid()) > Some(txns[0].zxid));
         assert!(pipeline.commit.is_delivering());
         let log = &mut log;
         scope.spawn(move || {

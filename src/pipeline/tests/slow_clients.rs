@@ -549,7 +549,8 @@ fn chatty_client_does_not_monopolise_flushing_thread() {
     struct Asking(Arc<Pipeline>, Arc<Mutex<Vec<Arc<Client>>>>);
     impl Sink for Asking {
         fn try_send(&self, bytes: &[u8], _last: bool) -> io::Result<usize> {
-            if let Some(client) = self.1.lock().pop() {
+            let next = self.1.lock().pop();
+            if let Some(client) = next {
                 self.0.receive(&client, &ping(), None);
             }
             Ok(bytes.len())

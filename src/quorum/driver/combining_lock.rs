@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::time_slice::TimeSlice;
 
 pub(crate) struct CombiningLock<T> {
@@ -15,7 +15,7 @@ pub(crate) struct CombiningLock<T> {
 impl<T> Default for CombiningLock<T> {
     fn default() -> CombiningLock<T> {
         CombiningLock {
-            doing: Mutex::default(),
+            doing: Rank::Combiner.mutex(VecDeque::new()),
         }
     }
 }

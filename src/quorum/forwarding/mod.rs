@@ -11,7 +11,7 @@ use backlog::Backlog;
 pub(crate) use backlog::learner_window;
 use base::hooks;
 use base::ids::{LinkId, SessionId};
-use base::locks::{Mutex, RwLock};
+use base::locks::{Mutex, Rank, RwLock};
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use net::quorum::Link;
@@ -99,7 +99,7 @@ impl Forwarding {
             pipeline: pipeline.clone(),
             links: links.clone(),
             feed: feed.clone(),
-            route: RwLock::new(Route::Local),
+            route: Rank::Links.rw_lock(Route::Local),
             backlogs: Mutex::default(),
         })
     }

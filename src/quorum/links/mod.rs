@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub(crate) use accept::LearnerPort;
 use base::ids::{LinkId, Zxid};
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 pub(crate) use dial::Destination;
 use net::quorum::{self, InboundSlots, Link};
 use pipeline::Pipeline;
@@ -34,7 +34,7 @@ impl Links {
         let account = pipeline.settings().memory.links.clone();
         Arc::new(Links {
             settings: settings.clone(),
-            open: Mutex::default(),
+            open: Rank::Links.mutex(BTreeMap::new()),
             transport: quorum::Links::new(account, move |packets| {
                 Box::new(fill_stubs(log.clone(), packets))
             }),

@@ -1,6 +1,6 @@
 //! Shares the member's small files in `dataDir` between threads, so that a reader never waits for the disk.
 
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use storage::Epochs;
 
 pub(crate) struct SharedEpochs {
@@ -14,7 +14,7 @@ impl SharedEpochs {
     pub(crate) fn new(epochs: Epochs) -> SharedEpochs {
         SharedEpochs {
             written: Mutex::new(epochs.clone()),
-            writer: Mutex::new(epochs),
+            writer: Rank::AboveLeaves.mutex(epochs),
         }
     }
 

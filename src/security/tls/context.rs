@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-use base::locks::{Mutex, RwLock};
+use base::locks::{Mutex, Rank, RwLock};
 use config::{ClientAuth, Tls, TlsProtocols, TlsStore};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -77,7 +77,7 @@ impl Context {
         let current = load(&settings)?;
         Ok(Context {
             current: RwLock::new(Arc::new(current)),
-            stamps: Mutex::new(stamps),
+            stamps: Rank::AboveLeaves.mutex(stamps),
             lists: Arc::default(),
             settings,
         })

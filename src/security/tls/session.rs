@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice, Read, Write};
 use std::sync::Arc;
 
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{
     ClientConfig, ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection,
@@ -68,7 +68,7 @@ impl Session {
     fn new(mut connection: Connection) -> Session {
         connection.set_buffer_limit(Some(WRITE_BYTES));
         Session {
-            state: Mutex::new(State {
+            state: Rank::AboveLeaves.mutex(State {
                 connection,
                 unreported: 0,
                 ahead: Vec::new(),

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::ConnId;
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use pipeline::Pipeline;
 
 const RECENT_WINDOW: Duration = Duration::from_secs(60);
@@ -15,9 +15,7 @@ pub(super) struct RecentRequests(pub Mutex<[(Instant, HashMap<ConnId, u64>); 2]>
 
 impl Default for RecentRequests {
     fn default() -> RecentRequests {
-        RecentRequests(Mutex::new(
-            [(); 2].map(|()| (Instant::now(), HashMap::new())),
-        ))
+        RecentRequests(Rank::Monitor.mutex([(); 2].map(|()| (Instant::now(), HashMap::new()))))
     }
 }
 
