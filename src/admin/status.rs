@@ -85,7 +85,7 @@ impl Status {
     /// Why the server is not serving clients.
     pub fn outage(&self) -> Option<String> {
         match self.pipeline.role() {
-            _ if self.pipeline.serves_clients() => None,
+            _ if self.pipeline.context.serves_clients() => None,
             PipelineRole::Leading => {
                 Some("the server leads, and leaves clients to the other members".to_owned())
             }
@@ -142,7 +142,7 @@ impl Status {
             disk_total_bytes,
             log_wait_ms: pipeline.sync.is_busy_for().as_millis() as u64,
             alarms: self.alarms(),
-            is_drained: pipeline.drain.is_on(),
+            is_drained: pipeline.context.drain.is_on(),
             dashboard: self.dashboard.get().cloned(),
             ..summary.into()
         };
@@ -173,7 +173,7 @@ impl Status {
 
     fn state(&self, role: Option<Role>, position: Option<&Position>) -> State {
         let contact_age = position.and_then(|position| position.contact_age);
-        let serves_clients = self.pipeline.serves_clients();
+        let serves_clients = self.pipeline.context.serves_clients();
         match role {
             _ if self.is_stopping.load(Ordering::Relaxed) => State::Stopping,
             Some(Role::ReadOnly) => State::ReadOnly,
@@ -182,7 +182,7 @@ impl Status {
             // The pipeline takes up a role a moment after the state machine.
             Some(Role::Follower | Role::Observer) if !serves_clients => State::Syncing,
             Some(_) if contact_age.is_some_and(|age| age > CONTACT_AGE_MAX) => State::NoContact,
-            Some(_) if self.pipeline.drain.is_on() => State::Drained,
+            Some(_) if self.pipeline.context.drain.is_on() => State::Drained,
             Some(_) => State::Serving,
         }
     }

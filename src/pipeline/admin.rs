@@ -36,7 +36,7 @@ pub trait Administration: Send + Sync {
 impl Pipeline {
     /// Call once, before the client ports open.
     pub fn serve_admin(&self, administration: Box<dyn Administration>) {
-        let is_first = self.administration.set(administration).is_ok();
+        let is_first = self.context.administration.set(administration).is_ok();
         assert!(is_first, "a server has one administration");
     }
 

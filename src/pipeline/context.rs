@@ -4,11 +4,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use base::alarms::Alarms;
 use base::ids::SessionId;
-use base::locks::{Mutex, Rank, RwLock, RwLockReadGuard};
+use base::locks::{Mutex, Rank, RwLock};
 use base::timestamp::wall_ms;
-use datatree::access::User;
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
@@ -48,7 +46,6 @@ pub struct Context {
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
-    pub alarms: Alarms,
 }
 
 impl Context {
@@ -77,44 +74,7 @@ impl Context {
             sasl_pool: OnceLock::new(),
             stats: Arc::default(),
             client_log: ClientLog::default(),
-            alarms: Alarms::default(),
         }
-    }
-
-    #[inline]
-    pub fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    pub fn user<'a>(&'a self, ids: &'a [Id]) -> User<'a> {
-        let providers = &self.rules.providers;
-        User { providers, ids }
-    }
-
-    #[inline]
-    pub fn rules(&self) -> &Rules {
-        &self.rules
-    }
-
-    pub fn sessions(&self) -> &Sessions {
-        &self.sessions
-    }
-
-    pub fn local_session_count(&self) -> usize {
-        if self.settings.local_sessions {
-            self.sessions.local_len()
-        } else {
-            0
-        }
-    }
-
-    pub fn tree(&self) -> RwLockReadGuard<'_, Tree> {
-        self.tree.read()
-    }
-
-    /// For the simulator, which must not block on a server that it has frozen.
-    pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
-        self.tree.try_read()
     }
 
     /// The session clock, in milliseconds.

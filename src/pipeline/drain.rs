@@ -71,9 +71,9 @@ impl Drain {
 impl Pipeline {
     /// Returns whether the state has changed.
     pub fn set_drained(&self, is_drained: bool) -> bool {
-        let was_drained = self.drain.is_on.swap(is_drained, Ordering::Relaxed);
+        let was_drained = self.context.drain.is_on.swap(is_drained, Ordering::Relaxed);
         if was_drained && !is_drained {
-            self.drain.refused.lock().clear();
+            self.context.drain.refused.lock().clear();
             for client in self.connections.all() {
                 let class = &mut client.state().drain_class;
                 if *class == DrainClass::Returned {

@@ -5,7 +5,7 @@
 //! again for the result.
 
 use base::ids::{ServerId, SessionId, Zxid};
-use datatree::access::Right;
+use datatree::access::{Right, User};
 use datatree::ops::put;
 use datatree::tree::Tree;
 use proto::ErrorCode;
@@ -26,7 +26,7 @@ pub trait Leadership: Send + Sync {
 impl Pipeline {
     /// Call once, on a member.
     pub fn serve_hand_overs(&self, leadership: Box<dyn Leadership>) {
-        let is_first = self.leadership.set(leadership).is_ok();
+        let is_first = self.context.leadership.set(leadership).is_ok();
         assert!(is_first, "a server joins its ensemble once");
     }
 
@@ -37,7 +37,7 @@ impl Pipeline {
         let _tree = self.context.tree.write();
         let last = self.prep.prepared()?;
         self.prep.set_paused(true);
-        self.gate.shut(self.now_ms());
+        self.context.gate.shut(self.now_ms());
         Some(last)
     }
 
@@ -46,9 +46,9 @@ impl Pipeline {
         // After the end of the role, the gate stays shut.
         if self.prep.is_paused() {
             self.prep.set_paused(false);
-            self.gate.open();
+            self.context.gate.open();
             drop(tree);
-            self.gate.wake_all();
+            self.context.gate.wake_all();
         }
     }
 }
@@ -74,9 +74,8 @@ fn execute(
     let leadership = context.leadership.get().ok_or(ErrorCode::UNIMPLEMENTED)?;
     let request: HandOverRequest =
         jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
-    let allowed = context
-        .user(&state.ids)
-        .authorize(Right::ManageMembers, tree);
+    let (providers, ids) = (&context.rules.providers, &*state.ids);
+    let allowed = User { providers, ids }.authorize(Right::ManageMembers, tree);
     allowed.map_err(|_| ErrorCode::NO_AUTH)?;
     let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
     let mut response = leadership.take_result(session.0);

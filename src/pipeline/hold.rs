@@ -52,12 +52,14 @@ impl Pipeline {
             });
         }
         // Without a lease, a learner may have responded for all of `syncLimit` while its sessions were expiring.
-        self.gate.shut(match clients {
-            Clients::Hold(Some(heard_at)) if !self.gate.is_leased() => self.ms_at(heard_at),
+        self.context.gate.shut(match clients {
+            Clients::Hold(Some(heard_at)) if !self.context.gate.is_leased() => {
+                self.context.ms_at(heard_at)
+            }
             _ => now_ms,
         });
         let holds = matches!(clients, Clients::Hold(_))
-            && self.settings.seamless_elections
+            && self.settings().seamless_elections
             && matches!(ended, Role::Leading | Role::Learner | Role::Looking);
         for client in self.connections.all() {
             if !holds || !self.suspend(ended, &client) {
@@ -65,7 +67,7 @@ impl Pipeline {
             }
         }
         if ended == Role::ReadOnly {
-            self.sessions.clear();
+            self.sessions().clear();
         }
     }
 
@@ -90,8 +92,8 @@ impl Pipeline {
                 self.close_held(&client);
             }
         }
-        let is_seamless = self.settings.seamless_elections;
-        self.sessions.restart(self.now_ms(), |session| {
+        let is_seamless = self.settings().seamless_elections;
+        self.sessions().restart(self.now_ms(), |session| {
             let is_open =
                 tree.session_timeout(session.id).is_some() && !session.has_ended_locally();
             if is_open && is_seamless {
@@ -106,7 +108,7 @@ impl Pipeline {
     }
 
     fn can_resume(&self, client: &Client, session: &Session, role: Role, tree: &Tree) -> bool {
-        let serves = role != Role::Leading || self.settings.leader_serves;
+        let serves = role != Role::Leading || self.settings().leader_serves;
         let can_resend = self
             .forwarder
             .prepare_resend(&client.state(), session, tree);
@@ -115,13 +117,13 @@ impl Pipeline {
         serves
             && can_resend
             && is_alive
-            && (!client.uses_extensions() || self.rules.extensions.are_served())
+            && (!client.uses_extensions() || self.rules().extensions.are_served())
     }
 
     /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and reports the cost.
     pub(crate) fn end_hold(&self) {
         let resent = resend::start(self.stages());
-        self.gate.wake_all();
+        self.context.gate.wake_all();
         let Some(cost) = self.hold.0.lock().take() else {
             return;
         };
@@ -142,7 +144,7 @@ impl Pipeline {
     }
 
     pub(crate) fn close_overdue_at(&self, now_ms: i64) -> Option<Duration> {
-        if !self.gate.may_hold(now_ms) {
+        if !self.context.gate.may_hold(now_ms) {
             return None;
         }
         let (mut closed, mut next_ms) = (0, i64::MAX);
@@ -150,7 +152,7 @@ impl Pipeline {
             let Some(session) = client.open_session() else {
                 continue;
             };
-            let deadline_ms = self.gate.deadline_ms(session.timeout_ms());
+            let deadline_ms = self.context.gate.deadline_ms(session.timeout_ms());
             if deadline_ms <= now_ms {
                 self.close_held(&client);
                 closed += 1;

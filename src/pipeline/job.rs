@@ -36,7 +36,7 @@ impl Pipeline {
         respond: impl FnOnce(&mut State, &Tree, i32),
     ) {
         self.connections.enforce_response_budget();
-        let tree = self.tree.read();
+        let tree = self.context.tree.read();
         let mut state = client.state();
         let (true, Some(&Waiting::Job { xid, .. })) = (state.is_open(), state.queue.front()) else {
             return;

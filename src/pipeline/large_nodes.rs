@@ -74,14 +74,14 @@ impl LargeNodeScan {
     }
 
     /// Call every second.
-    pub fn advance(&self, context: &Context) {
+    pub(crate) fn advance(&self, context: &Context, alarms: &Alarms) {
         let mut progress = self.0.lock();
         for _ in 0..BATCHES {
-            progress.scan_batch(&context.tree());
+            progress.scan_batch(&context.tree.read());
             if progress.next.is_none() {
                 progress.found = Arc::new(std::mem::take(&mut progress.seen));
-                report_sizes(&progress.found, &context.alarms);
-                report_counters(std::mem::take(&mut progress.counters), &context.alarms);
+                report_sizes(&progress.found, alarms);
+                report_counters(std::mem::take(&mut progress.counters), alarms);
                 break;
             }
         }

@@ -49,17 +49,20 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::alarms::Alarms;
 use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::RwLockReadGuard;
 use base::memory::MemoryBudget;
 use base::timestamp::wall_ms;
+use datatree::access::User;
+use datatree::auth::Id;
 use datatree::ops::keeper::Reach;
 use datatree::ops::{Rules, Write, encoded};
-use datatree::session::Session;
+use datatree::session::{Session, Sessions};
 use datatree::tree::{Tree, path};
 use proto::client::MultiHeader;
 use proto::membership::Membership;
@@ -86,14 +89,17 @@ pub use role::Role;
 use session_tracker::SessionTracker;
 pub use settings::Settings;
 use stages::Stages;
+use stats::Stats;
 use sync::SyncProcessor;
 
 /// The data version of `/zookeeper/config`, which never changes.
 const CONFIG_VERSION: i32 = -1;
 
-/// Owns the stages. Dereferences to the [`Context`] that they share.
+/// Owns the stages, and the [`Context`] that they share.
 pub struct Pipeline {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
+    pub stats: Arc<Stats>,
+    pub alarms: Alarms,
     pub connections: Arc<Connections>,
     pub prep: Arc<PrepProcessor>,
     pub sync: SyncProcessor,
@@ -105,15 +111,6 @@ pub struct Pipeline {
     pub hot_paths: HotPaths,
     memory_monitor: MemoryMonitor,
     pub large_nodes: LargeNodeScan,
-}
-
-impl Deref for Pipeline {
-    type Target = Context;
-
-    #[inline]
-    fn deref(&self) -> &Context {
-        &self.context
-    }
 }
 
 /// A role, with what the stages need to take it up.
@@ -145,6 +142,8 @@ impl Pipeline {
 
         let (checkpoints, pending) = checkpoint::channel(context.stats.clone());
         let pipeline = Pipeline {
+            stats: context.stats.clone(),
+            alarms: Alarms::default(),
             connections,
             prep,
             sync,
@@ -171,7 +170,7 @@ impl Pipeline {
     /// Sets the stages up for a role. Sync, commit and finalize run in every role, because a member logs and applies a
     /// leader's history before it serves.
     fn set_role(&self, new: NewRole) {
-        let mut tree = self.tree.write();
+        let mut tree = self.context.tree.write();
         if tree.is_placeholder() {
             match new {
                 NewRole::Looking(_) => {}
@@ -203,16 +202,16 @@ impl Pipeline {
             // Only reads, in local sessions.
             NewRole::ReadOnly => {
                 self.begin_hold(Role::Looking, Clients::Close);
-                self.gate.set_quorum_contact(None);
-                self.sessions.clear();
-                self.rules.extensions.set_reach(Reach::Nowhere);
+                self.context.gate.set_quorum_contact(None);
+                self.sessions().clear();
+                self.rules().extensions.set_reach(Reach::Nowhere);
                 Role::ReadOnly
             }
             // No requests.
             NewRole::Looking(clients) => {
                 let ended = self.role();
                 // First, because some readers of the role do not hold the tree's lock.
-                self.role.set(Role::Looking, &mut tree);
+                self.context.role.set(Role::Looking, &mut tree);
                 self.begin_hold(ended, clients);
                 self.prep.stop(ended);
                 self.forwarder.forget();
@@ -220,8 +219,8 @@ impl Pipeline {
                 return;
             }
         };
-        self.role.set(role, &mut tree);
-        self.gate.open();
+        self.context.role.set(role, &mut tree);
+        self.context.gate.open();
         drop(tree);
         self.end_hold();
     }
@@ -231,14 +230,14 @@ impl Pipeline {
         tree.begin_epoch(at);
         self.resume_held(role, tree);
         let now_ms = self.now_ms();
-        self.liveness.set_unknown_before(now_ms);
+        self.context.liveness.set_unknown_before(now_ms);
         if is_enabled(InjectedBug::SessionsForgotten) {
-            self.sessions
+            self.sessions()
                 .restart(now_ms, |session| session.conn().is_some());
             return;
         }
         for (id, timeout_ms) in tree.sessions() {
-            self.sessions.track_created(id, timeout_ms, now_ms);
+            self.sessions().track_created(id, timeout_ms, now_ms);
         }
     }
 
@@ -282,6 +281,56 @@ impl Pipeline {
             forwarder: &self.forwarder,
             finalize: &self.finalize,
         }
+    }
+}
+
+/// What other crates read of the context.
+impl Pipeline {
+    #[inline]
+    pub fn settings(&self) -> &Settings {
+        &self.context.settings
+    }
+
+    #[inline]
+    pub fn rules(&self) -> &Rules {
+        &self.context.rules
+    }
+
+    pub fn sessions(&self) -> &Sessions {
+        &self.context.sessions
+    }
+
+    pub fn local_session_count(&self) -> usize {
+        if self.settings().local_sessions {
+            self.sessions().local_len()
+        } else {
+            0
+        }
+    }
+
+    pub fn tree(&self) -> RwLockReadGuard<'_, Tree> {
+        self.context.tree.read()
+    }
+
+    /// For the simulator, which must not block on a server that it has frozen.
+    pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
+        self.context.tree.try_read()
+    }
+
+    pub fn user<'a>(&'a self, ids: &'a [Id]) -> User<'a> {
+        let providers = &self.rules().providers;
+        User { providers, ids }
+    }
+
+    #[inline]
+    pub fn role(&self) -> Role {
+        self.context.role()
+    }
+
+    /// The session clock, in milliseconds.
+    #[inline]
+    pub fn now_ms(&self) -> i64 {
+        self.context.now_ms()
     }
 }
 
@@ -356,7 +405,7 @@ impl Pipeline {
     /// server before a role begins: for the initial configuration, and for one learned in an election. That fires no
     /// watch, so a new version closes the held connections.
     pub fn set_configuration(&self, membership: &Membership) {
-        let mut tree = self.tree.write();
+        let mut tree = self.context.tree.write();
         if let Some(node) = tree.find(path::CONFIG) {
             if tree.node(node).mzxid != membership.version {
                 self.close_all_held();
@@ -375,7 +424,7 @@ impl Pipeline {
         Checkpointer {
             checkpoints: &self.checkpoints,
             tree: &self.context.tree,
-            memory: &self.settings.memory,
+            memory: &self.settings().memory,
             commit: &self.commit,
             disk_space: &self.prep.disk_space,
             state,
@@ -386,19 +435,25 @@ impl Pipeline {
     /// The memory budget, with all accounts up to date.
     pub fn sample_memory(&self) -> &MemoryBudget {
         let outstanding_bytes = self.outstanding_bytes() + self.sync.received_bytes();
-        self.memory_monitor.sample(self, outstanding_bytes);
-        &self.settings.memory
+        self.memory_monitor.sample(&self.context, outstanding_bytes);
+        &self.settings().memory
     }
 
     /// Call about once a second.
     pub fn check_memory(&self) {
         self.sample_memory();
-        self.memory_monitor.check(self, &self.connections);
+        self.memory_monitor.check(&self.context, &self.alarms);
+        self.connections.enforce_watch_budget();
+    }
+
+    /// Continues the scan for large znodes.
+    pub fn scan_large_nodes(&self) {
+        self.large_nodes.advance(&self.context, &self.alarms);
     }
 
     /// Why writes are being refused for lack of memory, if they are. Call about once a second.
     pub fn memory_refusal(&self) -> Option<String> {
-        self.memory_monitor.refusal(self)
+        self.memory_monitor.refusal(&self.context)
     }
 
     #[inline]
@@ -419,22 +474,22 @@ impl Pipeline {
     /// Accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
     #[inline]
     pub fn outstanding(&self) -> usize {
-        self.limits.admission.requests()
+        self.context.limits.admission.requests()
     }
 
     /// The total cost of those writes, and the capacity that is reserved or borrowed.
     pub fn outstanding_bytes(&self) -> usize {
-        self.limits.admission.bytes()
+        self.context.limits.admission.bytes()
     }
 
     /// Beyond this many [`Pipeline::outstanding_bytes`], the writes of this server's clients wait.
     pub fn outstanding_bytes_max(&self) -> usize {
-        self.limits.admission.bytes_max()
+        self.context.limits.admission.bytes_max()
     }
 
     /// Lowers [`Pipeline::outstanding_bytes_max`] to what the leader can queue for this learner, if known.
     pub fn set_forwarding_window(&self, bytes: Option<usize>) {
-        self.limits.admission.set_window(bytes);
+        self.context.limits.admission.set_window(bytes);
     }
 
     /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows. Without `grants`
@@ -468,7 +523,7 @@ impl Pipeline {
             session.detach(client.id);
             if session.has_ended_locally() {
                 // The queued close will never be processed now.
-                self.sessions.remove(session.id);
+                self.sessions().remove(session.id);
                 local::close_latecomer(&self.connections, &session);
             }
         }
@@ -477,7 +532,8 @@ impl Pipeline {
 
     /// Probability that a handshake is rejected before the token bucket is consulted.
     pub fn connection_drop_chance(&self) -> f64 {
-        self.limits
+        self.context
+            .limits
             .connection_throttle
             .as_ref()
             .map_or(0.0, |throttle| throttle.lock().drop_chance())

@@ -3,11 +3,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::alarms::AlarmKind;
+use base::alarms::{AlarmKind, Alarms};
 use base::locks::Mutex;
 use base::memory::{MemoryBudget, Reservation};
 
-use crate::connection::connections::Connections;
 use crate::context::Context;
 
 /// The alarm is raised at this many tenths of the tree's limit.
@@ -29,14 +28,17 @@ impl MemoryMonitor {
 
     /// Brings the accounts up to date. This also charges a tree that has replaced the previous one.
     pub(crate) fn sample(&self, context: &Context, outstanding_bytes: usize) {
-        context.tree().charge_to(&context.settings.memory.tree);
+        context.tree.read().charge_to(&context.settings.memory.tree);
         self.outstanding.lock().resize(outstanding_bytes);
     }
 
-    pub(crate) fn check(&self, context: &Context, connections: &Connections) {
+    pub(crate) fn check(&self, context: &Context, alarms: &Alarms) {
         let limit = &context.rules.tree_limit;
-        let (bytes, bytes_max) = (context.tree().content_bytes(), limit.content_bytes_max());
-        let was_low = context.alarms.is_raised(AlarmKind::MemoryLow);
+        let (bytes, bytes_max) = (
+            context.tree.read().content_bytes(),
+            limit.content_bytes_max(),
+        );
+        let was_low = alarms.is_raised(AlarmKind::MemoryLow);
         let warning = is_low(bytes / (bytes_max / 10).max(1), was_low).then(|| {
             format!(
                 "the memory is filling up: the tree takes {} MiB, and {} has memory for {} MiB; delete znodes, or give \
@@ -46,15 +48,14 @@ impl MemoryMonitor {
                 bytes_max >> 20
             )
         });
-        context.alarms.set(AlarmKind::MemoryLow, warning);
-        connections.enforce_watch_budget();
+        alarms.set(AlarmKind::MemoryLow, warning);
     }
 
     /// Explains the refusals from the first refused write until the tree has shrunk.
     pub(crate) fn refusal(&self, context: &Context) -> Option<String> {
         let refusals = context.settings.memory.tree.refusals();
         let limit = &context.rules.tree_limit;
-        let why = limit.explain_if_nearly_full(&context.tree());
+        let why = limit.explain_if_nearly_full(&context.tree.read());
         if why.is_none() {
             self.old_refusals.store(refusals, Ordering::Relaxed);
         }

@@ -92,7 +92,7 @@ impl Pipeline {
     ) -> Result<(), StorageError> {
         if seen.0 > install.zxid() {
             let epoch = Epoch(seen.epoch().0 + 1);
-            begin_epoch(new, &self.rules, epoch, install)?;
+            begin_epoch(new, &self.context.rules, epoch, install)?;
         }
         Ok(())
     }

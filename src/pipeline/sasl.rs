@@ -28,7 +28,7 @@ pub trait SaslPool: Send + Sync {
 impl Pipeline {
     /// Call once, before the client ports open.
     pub fn serve_sasl(&self, pool: Box<dyn SaslPool>) {
-        let is_first = self.sasl_pool.set(pool).is_ok();
+        let is_first = self.context.sasl_pool.set(pool).is_ok();
         assert!(is_first, "a server has one SASL pool");
     }
 }

@@ -171,7 +171,7 @@ impl SessionTracker<'_> {
     pub fn end_sessions(self, is_over: impl Fn(i32) -> bool) -> Vec<SessionId> {
         let context = self.0.context;
         let ending = |(id, timeout_ms)| is_over(timeout_ms).then_some(id);
-        let all: Vec<SessionId> = context.tree().sessions().filter_map(ending).collect();
+        let all: Vec<SessionId> = context.tree.read().sessions().filter_map(ending).collect();
         for id in &all {
             if let Some(session) = context.sessions.get(*id)
                 && session.begin_closing()

@@ -45,7 +45,7 @@ pub(crate) fn write_files(
                 positions_due = Instant::now() + POSITIONS_INTERVAL;
             }
         }
-        client_log.append(&pipeline.client_log.take());
+        client_log.append(&pipeline.context.client_log.take());
         *writing_since.lock() = None;
     }
 }
@@ -119,7 +119,7 @@ impl Housekeeper {
             member.compare_trees();
         }
         pipeline.sync.poll_free_space_if_idle();
-        pipeline.large_nodes.advance(pipeline);
+        pipeline.scan_large_nodes();
         self.sample_hot_paths(pipeline, now);
         logging::level::revert_if_due(now);
         pipeline.check_memory();

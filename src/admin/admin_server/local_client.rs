@@ -162,7 +162,7 @@ impl LocalConnection {
                 let received = pipeline.receive(&client, &rest, Some(pacer.begin_batch()));
                 rest.drain(..received.consumed);
                 pacer.end_batch(received.took, received.consumed);
-                pacer.wait_for(received.blocked, &pipeline.limits, rest.len());
+                pacer.wait_for(received.blocked, &pipeline.context.limits, rest.len());
                 let must_retry = pacer.is_waiting() || received.blocked == Some(Blocked::Quorum);
                 must_retry.then_some((rest, pacer))
             };
@@ -232,7 +232,7 @@ mod tests {
             data: Buffer::from(vec![7; 17_000]),
             version: -1,
         };
-        let first = rig.pipeline.limits.admission.join(0);
+        let first = rig.pipeline.context.limits.admission.join(0);
         let (client, write) = (line.client.clone(), request(XID, OpCode::SET_DATA, &record));
         let saying = tokio::spawn(async move { line.say(write).await });
         while !client.is_kept_waiting() && !saying.is_finished() {

@@ -153,9 +153,11 @@ impl AdminServer {
         match self.status.role() {
             None if pipeline.alarms.is_raised(AlarmKind::Synchronising) => (false, "synchronising"),
             None => (false, "not serving"),
-            Some(_) if !pipeline.serves_clients() => (false, "leads, and serves no clients"),
+            Some(_) if !pipeline.context.serves_clients() => {
+                (false, "leads, and serves no clients")
+            }
             Some(Role::ReadOnly) => (false, "read-only"),
-            Some(_) if pipeline.drain.is_on() => (false, "drained"),
+            Some(_) if pipeline.context.drain.is_on() => (false, "drained"),
             Some(_) => (true, "ready"),
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn reply(
             member.request_hand_over(to, SessionId::NONE.0);
         }
     };
-    match (word, role.filter(|_| pipeline.serves_clients())) {
+    match (word, role.filter(|_| pipeline.context.serves_clients())) {
         ("telnet close", _) => Ok(()),
         ("ruok", _) => out.write_str("imok"),
         ("alrm", _) => alarms(status, out),

@@ -745,7 +745,7 @@ mod tests {
         {
             let tree = pipeline.tree();
             let root_acl = tree.acl(tree.get("/").unwrap());
-            assert!(!pipeline.rules.providers.check(root_acl, 1, &[]));
+            assert!(!pipeline.context.rules.providers.check(root_acl, 1, &[]));
         }
         checkpointer.reload_tree(false).unwrap();
         assert_eq!(content(&pipeline.tree()), expected);

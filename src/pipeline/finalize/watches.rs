@@ -401,8 +401,12 @@ mod tests {
         let _tree = pipeline.context.tree.write();
         let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
         let metrics = &pipeline.stats.metrics;
-        let mut dispatcher =
-            WatchDispatcher::new(&mut watchers, &pipeline.rules, metrics, &mut to_flush);
+        let mut dispatcher = WatchDispatcher::new(
+            &mut watchers,
+            &pipeline.context.rules,
+            metrics,
+            &mut to_flush,
+        );
         for acl in lists.iter().cycle().take(10_000) {
             dispatcher.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
         }

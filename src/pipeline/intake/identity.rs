@@ -89,13 +89,13 @@ fn submit_sasl(context: &Context, client: &Arc<Client>, state: &mut State, xid: 
     let charge = context.limits.input.account().reserve(token.len());
     let (client, token, mut exchange) = (client.clone(), token.to_vec(), state.sasl.take());
     let work = move |pipeline: &Pipeline| {
-        let sasl = pipeline.settings.sasl.as_ref();
+        let sasl = pipeline.context.settings.sasl.as_ref();
         let sasl = sasl.expect("only a server with SASL submits a step");
         let step = sasl.step(&mut exchange, &token);
         drop((token, charge));
         pipeline.complete_job(&client, |state, _, xid| {
             state.sasl = exchange;
-            respond_to_sasl(pipeline, sasl, &client, state, xid, step);
+            respond_to_sasl(&pipeline.context, sasl, &client, state, xid, step);
         });
     };
     let _job = pool.submit(remote, Box::new(work));

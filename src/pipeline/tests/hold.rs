@@ -60,7 +60,11 @@ fn created(leader: &mut Server, path: &'static str) -> Vec<proto::Txn> {
 /// A contact that no delay of the test can outdate.
 fn renew(server: &Server) {
     let contact = Instant::now() + Duration::from_secs(3600);
-    server.pipeline().gate.set_quorum_contact(Some(contact));
+    server
+        .pipeline()
+        .context
+        .gate
+        .set_quorum_contact(Some(contact));
 }
 
 #[test]
@@ -165,13 +169,13 @@ fn member_that_rides_out_a_silence_answers_pings_while_its_lease_lasts() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
     renew(&learner);
-    pipeline.gate.extend_hold(Duration::from_secs(600));
+    pipeline.context.gate.extend_hold(Duration::from_secs(600));
     pipeline.hold_clients(None);
     pipeline.close_overdue_at(pipeline.now_ms() + 9000);
     assert!(responds(&learner, &peer));
     let read = pipeline.receive(&peer.client, &[ping(), get(1, "/")].concat(), None);
     assert_eq!(read.blocked, Some(Blocked::Quorum));
-    pipeline.gate.set_contact_age(STALE_MS);
+    pipeline.context.gate.set_contact_age(STALE_MS);
     assert!(is_held(&learner, &peer));
 }
 
@@ -260,8 +264,8 @@ fn hold_without_a_lease_counts_from_the_last_ping() {
     std::thread::sleep(Duration::from_millis(2));
     pipeline.hold_clients(Some(heard_at));
     assert_eq!(
-        pipeline.gate.deadline_ms(6000),
-        pipeline.ms_at(heard_at) + 2000
+        pipeline.context.gate.deadline_ms(6000),
+        pipeline.context.ms_at(heard_at) + 2000
     );
 }
 
@@ -272,7 +276,7 @@ fn lease_holds_requests_events_and_queued_responses() {
     let requests = [create(2, "/a", 0), get(3, "/a")].concat();
     learner.rig.send(&peer, &requests);
     learner.pass_on(LINK, &leader);
-    learner.pipeline().gate.set_contact_age(STALE_MS);
+    learner.pipeline().context.gate.set_contact_age(STALE_MS);
     learner.follow(&leader.commit());
     assert_eq!(learner.rig.answers(&peer), []);
     assert_eq!(peer.client.next(Waker::noop(), false), Next::Hold);
@@ -286,7 +290,7 @@ fn lease_holds_requests_events_and_queued_responses() {
 #[test]
 fn leader_without_a_lease_responds_to_no_handshake() {
     let (leader, _, peer) = learner_with_client();
-    leader.pipeline().gate.set_contact_age(STALE_MS);
+    leader.pipeline().context.gate.set_contact_age(STALE_MS);
     for session in [peer.client.session().unwrap().id, SessionId(77)] {
         let other = leader.rig.peer();
         leader.rig.send(&other, &greeting(session, 4000, false));
@@ -299,7 +303,7 @@ fn leader_without_a_lease_responds_to_no_handshake() {
 fn read_only_mode_closes_connections_at_both_ends() {
     let (_, learner) = local::leader_and_learner(true);
     let (held, _) = local::client_of(&learner);
-    learner.pipeline().gate.set_contact_age(STALE_MS);
+    learner.pipeline().context.gate.set_contact_age(STALE_MS);
     learner.pipeline().hold_clients(None);
     learner.pipeline().serve_read_only();
     assert!(has_ended(&held));

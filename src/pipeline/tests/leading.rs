@@ -142,6 +142,7 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
         arrived_ms: heard_ms + 1500,
     };
     pipeline
+        .context
         .liveness
         .record_report(base::ids::ServerId(2), report);
     for (after_ms, has_expired) in [(5400, false), (5900, true)] {
@@ -255,11 +256,11 @@ fn leader_serves_off_rejects_clients() {
         has_ended(&peer)
     };
     server.pipeline().lead(Epoch(1));
-    assert!(!server.pipeline().serves_clients());
+    assert!(!server.pipeline().context.serves_clients());
     assert!(turned_away());
     server.pipeline().stop_serving();
     server.pipeline().learn(Epoch(2));
-    assert!(server.pipeline().serves_clients());
+    assert!(server.pipeline().context.serves_clients());
     assert!(!turned_away());
 }
 
@@ -276,7 +277,7 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
         version: -1,
     };
     for xid in 1..=34 {
-        assert!(!leader.pipeline().limits.admission.is_full());
+        assert!(!leader.pipeline().context.limits.admission.is_full());
         leader
             .rig
             .send(&peer, &request(xid, OpCode::SET_DATA, &record));
@@ -284,11 +285,11 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
             leader.write();
         }
     }
-    assert!(leader.pipeline().limits.admission.is_full());
+    assert!(leader.pipeline().context.limits.admission.is_full());
     // Commit part of a group first.
     let second = leader.told.proposed.lock()[1].clone();
     leader.deliver(&second);
-    assert!(!leader.pipeline().limits.admission.is_full());
+    assert!(!leader.pipeline().context.limits.admission.is_full());
     leader.commit();
     assert_eq!(leader.pipeline().outstanding_bytes(), 0);
 }

@@ -307,15 +307,15 @@ fn forwarded_bytes_are_bounded() {
     let frames: Vec<u8> = (1..=40).flat_map(write).collect();
     let pipeline = learner.pipeline();
     let mut taken = 0;
-    while !pipeline.limits.admission.is_full() {
+    while !pipeline.context.limits.admission.is_full() {
         let received = pipeline.receive(&peer.client, &frames[taken..], None);
         taken += received.consumed;
     }
     assert!((32 << 20..35 << 20).contains(&taken), "{taken}");
     pipeline.disconnect(&peer.client);
-    assert!(pipeline.limits.admission.is_full());
+    assert!(pipeline.context.limits.admission.is_full());
     pipeline.stop_serving();
-    assert!(!pipeline.limits.admission.is_full());
+    assert!(!pipeline.context.limits.admission.is_full());
 }
 
 /// The zxid in a read response to a client that reconnects having seen `seen`.

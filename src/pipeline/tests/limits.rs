@@ -389,7 +389,7 @@ fn znodes_near_client_limit_are_reported() {
         rig.send(&peer, &create(4, path.leak(), 0));
         rig.disk();
     }
-    rig.pipeline.large_nodes.advance(&rig.pipeline);
+    rig.pipeline.scan_large_nodes();
     let found = rig.pipeline.large_nodes.found();
     let named = found
         .named
@@ -402,7 +402,7 @@ fn znodes_near_client_limit_are_reported() {
     );
     rig.send(&peer, &delete(5, "/data"));
     rig.disk();
-    rig.pipeline.large_nodes.advance(&rig.pipeline);
+    rig.pipeline.scan_large_nodes();
     assert_eq!(rig.pipeline.large_nodes.found().count, 1);
 }
 
@@ -455,7 +455,7 @@ fn learner_limits_short_but_expensive_requests() {
         learner
             .rig
             .send(&peer, &identify(&format!("{}:secret", "u".repeat(10_000))));
-        while !learner.pipeline().limits.admission.is_full() {
+        while !learner.pipeline().context.limits.admission.is_full() {
             learner.rig.send(&peer, &costly);
             assert!(learner.pipeline().outstanding() < 100);
         }
@@ -551,7 +551,7 @@ fn a_learner_sends_fewer_multis_if_they_have_many_removals() {
         let (mut leader, mut learner) = (Server::leader(), Server::learner());
         let peer = client_of(&mut learner, &mut leader);
         let mut sent = 0;
-        while !learner.pipeline().limits.admission.is_full() {
+        while !learner.pipeline().context.limits.admission.is_full() {
             learner.rig.send(&peer, &multi);
             sent += 1;
         }

@@ -303,7 +303,10 @@ fn server_pause_does_not_expire_sessions() {
     rig.pipeline.disconnect(&gone.client);
     let session = |peer: &Peer| peer.client.session().unwrap();
     let later = rig.pipeline.now_ms() + 10_000;
-    rig.pipeline.liveness.record_disk_stall(later, 10_000);
+    rig.pipeline
+        .context
+        .liveness
+        .record_disk_stall(later, 10_000);
     rig.pipeline.session_tracker().check_sessions(later);
     assert!(!session(&peer).is_closing());
     assert!(session(&gone).is_closing(), "nobody spoke for it");
@@ -315,11 +318,17 @@ fn server_pause_does_not_expire_sessions() {
     // While the whole process is paused, heartbeats from other servers' clients are missed too.
     let (other, last) = (SessionId(7), later + 20_000);
     let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
-    rig.pipeline.liveness.detect_process_pause(last - 5000);
-    rig.pipeline.liveness.detect_process_pause(last);
+    rig.pipeline
+        .context
+        .liveness
+        .detect_process_pause(last - 5000);
+    rig.pipeline.context.liveness.detect_process_pause(last);
     rig.pipeline.session_tracker().check_sessions(last);
     assert!(!other.is_closing());
-    rig.pipeline.liveness.detect_process_pause(last + 1000);
+    rig.pipeline
+        .context
+        .liveness
+        .detect_process_pause(last + 1000);
     rig.pipeline.session_tracker().check_sessions(last + 10_000);
     assert!(other.is_closing());
 }
@@ -332,7 +341,7 @@ fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let began = rig.pipeline.now_ms();
     let ended = (1..20).find(|second| {
         let now = began + second * 1000;
-        rig.pipeline.liveness.record_disk_stall(now, 150);
+        rig.pipeline.context.liveness.record_disk_stall(now, 150);
         rig.pipeline.session_tracker().check_sessions(now);
         gone.is_closing()
     });
@@ -385,5 +394,5 @@ fn failed_install_does_not_resume_serving() {
         assert!(restored.unwrap_err().contains("generation"));
         assert!(sync_thread.join().unwrap().is_err());
     });
-    assert!(!rig.pipeline.serves_clients());
+    assert!(!rig.pipeline.context.serves_clients());
 }

@@ -219,7 +219,7 @@ fn event_after_huge_response_does_not_close_connection() {
     let (rig, client, socket) = slow();
     let writer = rig.connected();
     {
-        let mut tree = rig.pipeline.tree.write();
+        let mut tree = rig.pipeline.context.tree.write();
         let (big, zxid) = (tree.find("/big").unwrap(), tree.last_zxid().0);
         tree.set_data(big, Some(&vec![7; 65 << 20]), 1, zxid, 0);
     }

@@ -339,7 +339,7 @@ impl QuorumPeer {
         let contact = core.peer.contact();
         if std::mem::replace(&mut core.contact, contact) != contact {
             let contact = contact.map(|at| self.clock.instant(at));
-            self.pipeline.gate.set_quorum_contact(contact);
+            self.pipeline.context.gate.set_quorum_contact(contact);
         }
         core.outbox.submit_appends();
         let proposal_bytes = core.peer.proposal_bytes();

@@ -79,7 +79,10 @@ impl QuorumPeer {
         let is_listed = peer.own_line().is_some();
         let holds = is_listed && peer.exclusion().is_none() && !peer.withholds_tree();
         if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
-            self.pipeline.gate.extend_hold(self.settings.sync_limit);
+            self.pipeline
+                .context
+                .gate
+                .extend_hold(self.settings.sync_limit);
         }
         drop(core);
         if holds {

@@ -109,9 +109,9 @@ impl Sessions {
     ) {
         let (pipeline, now_ms) = (&self.pipeline, self.pipeline.now_ms());
         let confirmed_ms = match (contact, self.pinged_at) {
-            (Some(contact), _) => pipeline.ms_at(self.clock.instant(contact)),
+            (Some(contact), _) => pipeline.context.ms_at(self.clock.instant(contact)),
             // A Java leader confirms nothing.
-            (None, Some(at)) => pipeline.ms_at(at) - i64::from(pipeline.settings().tick_ms),
+            (None, Some(at)) => pipeline.context.ms_at(at) - i64::from(pipeline.settings().tick_ms),
             (None, None) => 0,
         };
         pipeline.session_tracker().repeat_touches(confirmed_ms);
@@ -220,7 +220,7 @@ impl Sessions {
         else {
             return;
         };
-        let asked_ms = self.pipeline.ms_at(self.clock.instant(asked_at));
+        let asked_ms = self.pipeline.context.ms_at(self.clock.instant(asked_at));
         let now_ms = self.pipeline.now_ms();
         let own = ReportAge {
             server_id: learner.server.0,
@@ -233,6 +233,7 @@ impl Sessions {
                 arrived_ms: now_ms - i64::from(age.arrived_ms),
             };
             self.pipeline
+                .context
                 .liveness
                 .record_report(ServerId(age.server_id), report);
         }
@@ -324,6 +325,7 @@ impl Sessions {
 pub(crate) fn prune_reports(pipeline: &Pipeline) -> BTreeMap<ServerId, LastReport> {
     let timeout_ms_max = i64::from(pipeline.settings().session_timeout_ms_max);
     pipeline
+        .context
         .liveness
         .prune_reports(pipeline.now_ms() - timeout_ms_max)
 }

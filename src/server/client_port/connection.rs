@@ -88,7 +88,7 @@ impl Connection {
         Connection {
             socket,
             pacer: Pacer::new(client.outbox().scheduler.clone()),
-            charge: pipeline.limits.input.account().reserve(0),
+            charge: pipeline.context.limits.input.account().reserve(0),
             client,
             pipeline,
             commands,
@@ -215,7 +215,7 @@ impl Connection {
     fn wait_for_memory(&mut self) {
         let blocked = Blocked::InputMemory { bytes: self.wanted };
         self.client.set_blocked(blocked);
-        let limits = &self.pipeline.limits;
+        let limits = &self.pipeline.context.limits;
         self.pacer
             .wait_for(Some(blocked), limits, self.receive_buffer.len());
     }
@@ -237,7 +237,7 @@ impl Connection {
         SCRATCH.with_borrow_mut(|scratch| {
             let bytes_max = self
                 .wanted
-                .max(self.pipeline.limits.input.read_ahead_bytes());
+                .max(self.pipeline.context.limits.input.read_ahead_bytes());
             let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.receive_buffer.len())];
             let Ok(n @ 1..) = ready!(self.socket.poll_read(cx, scratch)) else {
                 return Poll::Ready(Break(()));
@@ -271,7 +271,7 @@ impl Connection {
     /// time count from its arrival, not from the end of the previous request.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         let before = self.receive_buffer.len();
-        let bytes_max = self.pipeline.limits.input.read_ahead_bytes();
+        let bytes_max = self.pipeline.context.limits.input.read_ahead_bytes();
         SCRATCH.with_borrow_mut(|scratch| {
             while self.receive_buffer.len() < bytes_max
                 && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
@@ -335,7 +335,7 @@ impl Connection {
             self.client.end_transfer();
         }
         self.pacer.end_batch(received.took, received.consumed);
-        let limits = &self.pipeline.limits;
+        let limits = &self.pipeline.context.limits;
         self.pacer
             .wait_for(received.blocked, limits, self.receive_buffer.len());
         self.charge_unread();

@@ -226,7 +226,7 @@ async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
     let (mut other, client, _) = established(&rig).await;
     let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
     rig.pipeline.receive(&client, &watch, None);
-    let admission = &rig.pipeline.limits.admission;
+    let admission = &rig.pipeline.context.limits.admission;
     let (large_write, slow_work) = (admission.join(0), client.outbox().scheduler.join());
     let long = ("/", Buffer::from(vec![7; 17_000]), -1);
     other
@@ -255,7 +255,7 @@ async fn settle() {
 async fn request_passes_admission_then_scheduler_then_throttle_and_blocks_no_earlier_queue() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let (limits, scheduler) = (&rig.pipeline.limits, &client.outbox().scheduler);
+    let (limits, scheduler) = (&rig.pipeline.context.limits, &client.outbox().scheduler);
     let (large_write, slow_work) = (limits.admission.join(0), scheduler.join());
     let throttle_permit = limits.throttle.as_ref().unwrap().try_enter().unwrap();
     let mut multi = request(1, OpCode::MULTI, &());
@@ -305,7 +305,7 @@ async fn cheap_requests_overtake_the_scheduler_queue() {
 async fn closing_connection_releases_throttle_permit() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let throttle = rig.pipeline.limits.throttle.as_ref().unwrap();
+    let throttle = rig.pipeline.context.limits.throttle.as_ref().unwrap();
     let permit = throttle.try_enter().unwrap();
     other.write_all(&get(1, "/")).unwrap();
     let waits = &rig.pipeline.stats.metrics.request_throttle_wait_count;
@@ -484,7 +484,7 @@ async fn small_writes_bypass_queued_large_writes() {
         writers.push(established(&rig).await);
     }
     let (mut short, ..) = established(&rig).await;
-    while !rig.pipeline.limits.admission.is_full() {
+    while !rig.pipeline.context.limits.admission.is_full() {
         rig.send(&flooding, &write(1_000_000));
     }
     let before = rig.pipeline.outstanding();
