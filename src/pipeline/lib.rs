@@ -15,7 +15,7 @@
 
 pub mod admin;
 pub mod checkpoint;
-pub mod client_log;
+mod client_log;
 mod clock;
 pub mod commit;
 mod completion;
@@ -32,18 +32,18 @@ mod hold;
 pub mod hot_paths;
 mod intake;
 pub mod job;
-pub mod large_nodes;
+mod large_nodes;
 mod memory_monitor;
 pub mod prep;
 mod read;
 pub mod restore;
 pub mod role;
 pub mod sasl;
-pub mod session_tracker;
+mod session_tracker;
 pub mod settings;
 mod stages;
-pub mod stats;
-pub mod sync;
+mod stats;
+mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

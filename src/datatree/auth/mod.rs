@@ -10,9 +10,9 @@
 #![deny(clippy::disallowed_methods)]
 
 pub mod digest;
-pub mod ip;
-pub mod sasl;
-pub mod x509;
+mod ip;
+mod sasl;
+mod x509;
 
 mod acl;
 

@@ -19,7 +19,7 @@ mod prefix_index;
 pub mod quota;
 mod size_class;
 pub mod stored;
-pub mod usage;
+pub(crate) mod usage;
 pub mod value;
 pub mod watch;
 

@@ -4,14 +4,14 @@
 //! [`base::locks::Rank`] gives the lock order.
 
 pub mod client;
-pub mod client_stats;
-pub mod connections;
+pub(crate) mod client_stats;
+pub(crate) mod connections;
 pub(crate) mod events;
 pub mod outbox;
-pub mod reply;
+pub(crate) mod reply;
 pub(crate) mod request_queue;
 mod segments;
-pub mod send_buffer;
+pub(crate) mod send_buffer;
 mod sink;
 pub(crate) mod welcome;
 pub(crate) mod xid64;

@@ -41,17 +41,17 @@
 //! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow
 //! request, and not for one from each connection. Slow requests get no fair share: they run in order of arrival.
 
-pub mod admission;
+pub(crate) mod admission;
 mod blocked;
-pub mod buffer_budget;
-pub mod connection_throttle;
-pub mod cost;
-pub mod gate;
+pub(crate) mod buffer_budget;
+pub(crate) mod connection_throttle;
+pub(crate) mod cost;
+pub(crate) mod gate;
 pub mod input_budget;
-pub mod liveness;
+pub(crate) mod liveness;
 pub mod pacer;
-pub mod scheduler;
-pub mod throttle;
+pub(crate) mod scheduler;
+pub(crate) mod throttle;
 mod wait_queue;
 
 pub use blocked::Blocked;
