@@ -28,7 +28,7 @@ OTHER_CRATES = ("ferrokeeper", "ferrokeeper-bench", "jute", "rocksdb-unity", "co
 
 TRACED = "tests::steps::"
 AS_ROOT = "an_export_by_root"
-# How a Rust test says that the machine lacks something; see src/base/child_process.rs.
+# How a Rust test says that the machine lacks something; see src/base/testing/child_process.rs.
 CANNOT_RUN = "cannot run here: "
 
 
