@@ -37,7 +37,7 @@ pub fn serve(status: &Arc<Status>) {
         let status = Arc::downgrade(status);
         let response = move || {
             let status = status.upgrade()?;
-            let mut report = status.report();
+            let mut report = status.brief_report(status.role());
             report.history = Some(status.member.as_ref()?.history_report());
             Some(report.to_lines())
         };

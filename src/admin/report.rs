@@ -166,6 +166,13 @@ pub struct Alarm {
 }
 
 impl Alarm {
+    pub(crate) fn named(name: &str) -> Alarm {
+        Alarm {
+            name: name.to_owned(),
+            ..Alarm::default()
+        }
+    }
+
     pub fn parse(line: &str) -> Option<Alarm> {
         let (head, text) = line.strip_prefix("Alarm: ")?.split_once(": ")?;
         let (name, rest) = head.split_once(' ')?;
@@ -266,10 +273,6 @@ impl Report {
         };
         let (id, instance) = value("Process").and_then(pair).unzip();
         let (disk_free_bytes, disk_total_bytes) = value("Disk").and_then(pair).unzip();
-        let alarm = |name: &str| Alarm {
-            name: name.to_owned(),
-            ..Alarm::default()
-        };
         let absence = |(id, age_ms)| Some((ServerId(id), wall_ms().checked_sub_unsigned(age_ms)?));
         let absences = values("Absent").filter_map(pair).filter_map(absence);
         Some(Report {
@@ -279,7 +282,7 @@ impl Report {
             disk_total_bytes,
             dashboard: value("Dashboard").map(str::to_owned),
             is_drained: value("Drained") == Some("true"),
-            alarms: values("Alarm").map(alarm).collect(),
+            alarms: values("Alarm").map(Alarm::named).collect(),
             absences: absences.collect(),
             history: HistoryReport::find(text),
             ..summary.into()

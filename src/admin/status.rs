@@ -119,32 +119,49 @@ impl Status {
         }
     }
 
+    /// What a status query on the election port gets. Does not walk the connections, and checks no ACL.
+    pub(crate) fn brief_report(&self, role: Option<Role>) -> Report {
+        let disks = self.directories().into_iter().filter_map(disk_space);
+        let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
+        let absences = self.member.iter().flat_map(|member| member.absences());
+        let since = |(id, age): (_, Duration)| (id, wall_ms() - age.as_millis() as i64);
+        let alarms = self.pipeline.alarms.list();
+        Report {
+            id: self.member.is_some().then(|| self.server_id()),
+            instance: Some(self.instance),
+            disk_free_bytes,
+            disk_total_bytes,
+            alarms: alarms
+                .iter()
+                .map(|alarm| Alarm::named(alarm.kind.name()))
+                .collect(),
+            is_drained: self.pipeline.context.drain.is_on(),
+            dashboard: self.dashboard.get().cloned(),
+            absences: absences.map(since).collect(),
+            ..self.summary(role).into()
+        }
+    }
+
     /// Everything but the history, for which the log must be read.
     pub(crate) fn report(&self) -> Report {
         let pipeline = &self.pipeline;
         let position = self.member.as_ref().map(|member| member.position());
         let role = self.role();
-        let summary = self.summary(role);
+        let brief = self.brief_report(role);
         let connections = pipeline.connections.all();
         let clients = connections.iter().filter_map(|client| client.session());
         let memory = &pipeline.sample_memory().tree;
-        let disks = self.directories().into_iter().filter_map(disk_space);
-        let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
         let report = Report {
-            instance: Some(self.instance),
             state: self.state(role, position.as_ref()),
             outage: self.outage(),
-            nodes: Some(summary.nodes - 1),
+            // Without Java's second root.
+            nodes: brief.nodes.map(|nodes| nodes - 1),
             clients: Some(clients.count() as u64),
             memory_used_bytes: Some(memory.used() as u64),
             memory_limit_bytes: Some(memory.limit() as u64),
-            disk_free_bytes,
-            disk_total_bytes,
             log_wait_ms: pipeline.sync.is_busy_for().as_millis() as u64,
             alarms: self.alarms(),
-            is_drained: pipeline.context.drain.is_on(),
-            dashboard: self.dashboard.get().cloned(),
-            ..summary.into()
+            ..brief
         };
         let Some((member, position)) = self.member.as_ref().zip(position) else {
             return report;
@@ -155,9 +172,7 @@ impl Status {
             plain: at.plain,
             secure: at.secure,
         });
-        let since = |(id, age): (_, Duration)| (id, wall_ms() - age.as_millis() as i64);
         Report {
-            id: Some(self.server_id()),
             role: position.role,
             leader: position.leader.map(|id| id.0),
             epoch: position.epoch.map(|epoch| epoch.0),
@@ -166,7 +181,6 @@ impl Status {
             reconfig_enabled: Some(position.is_reconfig_enabled),
             membership: Some(position.membership),
             client_addresses: addresses.collect(),
-            absences: member.absences().into_iter().map(since).collect(),
             ..report
         }
     }

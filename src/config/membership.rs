@@ -36,9 +36,11 @@ pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
         ..Membership::default()
     };
     // Only a warning, because a reconfiguration may have written the negative weight.
-    for (id, weight) in membership.weights.iter().filter(|(_, weight)| **weight < 0) {
-        let key = format!("weight.{id}");
-        r.warn(&key, format!("{key}: {weight} counts as 0"));
+    for (suffix, line) in r.family("weight.") {
+        if let Some(weight @ ..0_i64) = values::integer(&line.value) {
+            let key = format!("weight.{suffix}");
+            r.warn(&key, format!("{key}: {weight} counts as 0"));
+        }
     }
     check_groups(&membership, r);
     // Further checks would only produce misleading errors.

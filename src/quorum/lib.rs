@@ -2,7 +2,7 @@
 //! the outputs. Corresponds to the threads of Java's `QuorumPeer`.
 //!
 //! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver` calls them. A part
-//! reaches the driver only through a `Feed`. `status` only observes.
+//! reaches the driver only through a `DriverHandle`. `status` only observes.
 
 mod driver;
 mod election;
@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 use base::ids::ServerId;
 use base::locks::{Condvar, Mutex, Rank};
 use config::Config;
-use driver::{Clock, CombiningLock, Core, Deferred, Feed};
+use driver::{Clock, CombiningLock, Core, Deferred, DriverHandle};
 use election::ElectionPort;
 use forwarding::Forwarding;
 use links::Links;
@@ -58,7 +58,7 @@ pub struct QuorumPeer {
     hand_overs: HandOvers,
     /// The client ports. Set by [`QuorumPeer::begin`].
     listeners: OnceLock<Box<dyn Listeners>>,
-    feed: Feed,
+    feed: DriverHandle,
     clock: Clock,
     /// Runs deferred work outside the core lock.
     deferred: CombiningLock<Deferred>,
@@ -89,7 +89,7 @@ impl QuorumPeer {
         }
         let links = Links::new(&settings, &pipeline, records.log.clone());
         let member = Arc::new_cyclic(|member| {
-            let feed = Feed::new(member.clone());
+            let feed = DriverHandle::new(member.clone());
             QuorumPeer {
                 core: Rank::Core.mutex(Core::new(peer, &settings, &pipeline, &links, clock)),
                 forwarding: Forwarding::new(&pipeline, &links, &feed),

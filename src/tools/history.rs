@@ -151,7 +151,7 @@ pub struct Change {
     pub detail: String,
 }
 
-type Tell<'a> = &'a mut dyn FnMut(&TxnHeader, &Change) -> io::Result<()>;
+type OnChange<'a> = &'a mut dyn FnMut(&TxnHeader, &Change) -> io::Result<()>;
 
 impl Filter {
     /// The first and the last.
@@ -178,7 +178,7 @@ impl Filter {
 }
 
 /// Returns the zxid after which the log starts.
-fn of_log(log: &LogHandle, wanted: &Filter, tell: Tell<'_>) -> Result<i64> {
+fn of_log(log: &LogHandle, wanted: &Filter, tell: OnChange<'_>) -> Result<i64> {
     let mut reader = log.read_from(wanted.zxids().0.max(0));
     while let Some((_, txn)) = reader.next()? {
         tell_of(txn, wanted, tell)?;
@@ -188,7 +188,7 @@ fn of_log(log: &LogHandle, wanted: &Filter, tell: Tell<'_>) -> Result<i64> {
 
 /// Reads a copy in the quarantine, or else the Java-format logs in a directory. Returns the zxid after which the log
 /// starts.
-fn of_files(dir: &Path, wanted: &Filter, tell: Tell<'_>) -> Result<i64> {
+fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<i64> {
     if dir.join("ferrokeeper/log").is_dir() && java::files(dir).is_empty() {
         return of_log(&salvage::open_log(&StorageConfig::new(dir))?, wanted, tell);
     }
@@ -207,7 +207,7 @@ fn of_files(dir: &Path, wanted: &Filter, tell: Tell<'_>) -> Result<i64> {
     }
 }
 
-fn tell_of(txn: &[u8], wanted: &Filter, tell: Tell<'_>) -> Result<()> {
+fn tell_of(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Result<()> {
     let mut body = txn;
     let header: TxnHeader = jute::read(&mut body)?;
     if !wanted.has(&header) {

@@ -3,7 +3,7 @@
 
 use net::http::Body;
 use pipeline::Pipeline;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 const BODY_BYTES_MAX: usize = 4096;
 const INVALID: &str = "Invalid JSON or failed to read request body: expected {\"percentage\": N}";
@@ -26,8 +26,9 @@ fn percentage(body: &str) -> Result<i64, &'static str> {
     if !body.contains("\"percentage\"") {
         return Err("Missing required field: percentage");
     }
-    let number = || match serde_json::from_str::<Value>(body)
-        .ok()?
+    let fields = serde_json::from_str::<Map<_, _>>(body).ok();
+    let number = || match fields
+        .filter(|fields| fields.len() == 1)?
         .get("percentage")?
     {
         Value::String(text) => text.parse().ok(),

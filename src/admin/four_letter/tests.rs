@@ -155,6 +155,7 @@ fn srvr_and_stat() {
     assert_eq!(server.ask("srvr"), text("", "standalone"));
     let clients = "Clients:\n /0:0:0:0:0:0:0:1:36306[0](queued=0,recved=0,sent=0)\n\n";
     assert_eq!(server.ask("stat"), text(clients, "standalone"));
+    assert_eq!(format!("Clients:\n{}", server.ask("cons")), clients);
     let warning = "READ-ONLY mode; serving only read-only clients\n";
     assert_eq!(
         server.ask_as(Some(Role::ReadOnly), "srvr"),

@@ -30,7 +30,7 @@ use crate::{
     Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, redact,
 };
 
-/// What the files tell apart from settings.
+/// Inputs other than settings.
 #[derive(Default)]
 pub(crate) struct Files {
     source: ConfigSource,

@@ -33,7 +33,7 @@ const BUSY_RESEND_BUFFER_BYTES: usize = 64 << 10;
 /// A request whose response is pending.
 pub(crate) enum Waiting {
     /// The handshake, waiting for its session.
-    Connect(Terms),
+    Connect(SessionTerms),
     Write {
         xid: i32,
         op: Write,
@@ -92,7 +92,7 @@ pub(crate) enum Waiting {
 
 /// What a handshake has negotiated.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub(crate) struct SessionTerms {
     pub timeout_ms: i32,
     /// The client is too old to know the field `read_only`.
     pub legacy: bool,

@@ -10,7 +10,7 @@ use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
 
 use super::client::{Client, Phase, State};
-use super::request_queue::Terms;
+use super::request_queue::SessionTerms;
 use crate::context::Context;
 use crate::role::Role;
 
@@ -20,7 +20,7 @@ pub(crate) fn session_opened(
     client: &Client,
     state: &mut State,
     session: Arc<Session>,
-    terms: Terms,
+    terms: SessionTerms,
 ) {
     let id = session.id;
     session.attach(client.id);
@@ -37,7 +37,7 @@ pub(crate) fn welcome(
     client: &Client,
     state: &mut State,
     id: SessionId,
-    terms: Terms,
+    terms: SessionTerms,
 ) {
     put_response(context, state, Some(id), terms);
     client.mark_heard(context.now_ms());
@@ -51,13 +51,18 @@ pub(crate) fn welcome(
         .store(OpCode::CREATE_SESSION.0, Ordering::Relaxed);
 }
 
-pub(crate) fn refuse_session(context: &Context, state: &mut State, terms: Terms) {
+pub(crate) fn refuse_session(context: &Context, state: &mut State, terms: SessionTerms) {
     put_response(context, state, None, terms);
     state.finish();
 }
 
 /// Without a session, the response tells the client that its session has expired.
-fn put_response(context: &Context, state: &mut State, session: Option<SessionId>, terms: Terms) {
+fn put_response(
+    context: &Context,
+    state: &mut State,
+    session: Option<SessionId>,
+    terms: SessionTerms,
+) {
     let password = session.map_or([0; 16], password::password);
     let response = ConnectResponse {
         protocol_version: 0,

@@ -16,7 +16,7 @@ use proto::client::ConnectRequest;
 use super::batch::Batch;
 use crate::completion::Completion;
 use crate::connection::client::{Client, Phase, State};
-use crate::connection::request_queue::{Terms, Waiting};
+use crate::connection::request_queue::{SessionTerms, Waiting};
 use crate::connection::welcome::{refuse_session, session_opened, welcome};
 use crate::context::Context;
 use crate::forward::{Requester, fence};
@@ -60,7 +60,7 @@ pub(crate) fn connect(
     state.drain_class = drain_class;
     state.zxid_seen = Zxid(request.last_zxid_seen).min(last_zxid);
     let settings = &context.settings;
-    let terms = Terms {
+    let terms = SessionTerms {
         timeout_ms: request.time_out.max(context.gate.timeout_ms_min()).clamp(
             settings.session_timeout_ms_min,
             settings.session_timeout_ms_max,
@@ -137,8 +137,7 @@ struct Handshake<'a> {
     context: &'a Context,
     client: &'a Arc<Client>,
     state: &'a mut State,
-    /// The negotiated session timeout.
-    terms: Terms,
+    terms: SessionTerms,
 }
 
 impl Handshake<'_> {

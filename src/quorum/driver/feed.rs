@@ -1,4 +1,4 @@
-//! The way from a part back to the driver, for work that completes later.
+//! Lets a part feed inputs to the driver when its work completes later.
 
 use std::sync::{Arc, Weak};
 
@@ -10,11 +10,11 @@ use zab::Input;
 use crate::QuorumPeer;
 
 #[derive(Clone)]
-pub(crate) struct Feed(Weak<QuorumPeer>, Handle);
+pub(crate) struct DriverHandle(Weak<QuorumPeer>, Handle);
 
-impl Feed {
-    pub fn new(member: Weak<QuorumPeer>) -> Feed {
-        Feed(member, Handle::current())
+impl DriverHandle {
+    pub fn new(member: Weak<QuorumPeer>) -> DriverHandle {
+        DriverHandle(member, Handle::current())
     }
 
     /// Takes the core lock.
@@ -28,7 +28,7 @@ impl Feed {
         self.spawn(async move { member.input(input) });
     }
 
-    /// Has a link's backlog worked off, in order with the other deferred work.
+    /// Drains a link's backlog, in order with the other deferred work.
     pub fn poll_backlog(&self, link: LinkId) {
         let member = self.member();
         let mut core = member.core.lock();

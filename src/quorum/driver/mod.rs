@@ -29,7 +29,7 @@ use base::memory::Reservation;
 use base::metrics::DetailedSummary;
 use base::timestamp::wall_ms;
 pub(crate) use combining_lock::CombiningLock;
-pub(crate) use feed::{Feed, Task};
+pub(crate) use feed::{DriverHandle, Task};
 use order::ZxidOrder;
 pub(crate) use outbox::{Deferred, Outbox};
 use pipeline::Pipeline;

@@ -160,7 +160,7 @@ impl Forwarding {
     }
 
     /// Handles the oldest requests, as far as the budget `share` and the time slice allow.
-    pub(super) fn work_off(
+    pub(super) fn drain_backlog(
         &self,
         backlog: &mut Backlog,
         share: usize,

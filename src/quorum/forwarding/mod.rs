@@ -23,7 +23,7 @@ use proto::quorum::{ForwardedRequest, PacketError, PacketKind, QuorumPacket, Rev
 use smallvec::SmallVec;
 use zab::{Input, Status};
 
-use crate::driver::Feed;
+use crate::driver::DriverHandle;
 use crate::links::Links;
 
 /// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the
@@ -36,7 +36,7 @@ const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Forwarding {
     pipeline: Arc<Pipeline>,
     links: Arc<Links>,
-    feed: Feed,
+    feed: DriverHandle,
     route: RwLock<Route>,
     backlogs: Mutex<BTreeMap<LinkId, Backlog>>,
 }
@@ -94,7 +94,11 @@ impl Forward for Forwarding {
 }
 
 impl Forwarding {
-    pub fn new(pipeline: &Arc<Pipeline>, links: &Arc<Links>, feed: &Feed) -> Arc<Forwarding> {
+    pub fn new(
+        pipeline: &Arc<Pipeline>,
+        links: &Arc<Links>,
+        feed: &DriverHandle,
+    ) -> Arc<Forwarding> {
         Arc::new(Forwarding {
             pipeline: pipeline.clone(),
             links: links.clone(),
@@ -168,7 +172,7 @@ impl Forwarding {
             }
         };
         backlog.extend(packets);
-        self.work_off(&mut backlog, share, &link, upstream);
+        self.drain_backlog(&mut backlog, share, &link, upstream);
         if is_loaded || !backlog.is_idle() {
             self.backlogs.lock().insert(id, backlog);
             self.limit_backlogs();

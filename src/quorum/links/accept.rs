@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use zab::{Peer, Status};
 
 use super::{Addresses, Links, addresses};
-use crate::driver::{Feed, Task};
+use crate::driver::{DriverHandle, Task};
 
 /// Retry delay for binding the port.
 const LISTEN_PAUSE: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ impl LearnerPort {
         &mut self,
         peer: &Peer,
         links: &Arc<Links>,
-        feed: &Feed,
+        feed: &DriverHandle,
         events: Arc<dyn Events>,
     ) {
         let port = match (peer.status(), links.settings.observer_master_port) {

@@ -9,14 +9,14 @@ use pipeline::hand_over::Leadership;
 use proto::additions::hand_over::{HandOverResponse, Refusal};
 use zab::Input;
 
-use crate::driver::Feed;
+use crate::driver::DriverHandle;
 
 /// Clients ask every few milliseconds, and few clients have the right.
 const REFUSALS_MAX: usize = 16;
 
 #[derive(Clone)]
 pub(crate) struct HandOvers {
-    feed: Feed,
+    feed: DriverHandle,
     results: Arc<Mutex<Results>>,
 }
 
@@ -30,7 +30,7 @@ struct Results {
 }
 
 impl HandOvers {
-    pub fn new(feed: &Feed) -> HandOvers {
+    pub fn new(feed: &DriverHandle) -> HandOvers {
         HandOvers {
             feed: feed.clone(),
             results: Arc::default(),

@@ -17,7 +17,7 @@ use storage::{LogHandle, LogReader, StorageError};
 use zab::{HistoryForm, Input, LogShape};
 
 use super::repair::epoch_ends;
-use crate::driver::Feed;
+use crate::driver::DriverHandle;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays later reads.
@@ -160,7 +160,7 @@ struct OnComplete<P, F> {
 /// After the last chunk, feeds the input that `sent` returns to the state machine.
 pub(crate) fn reporting<P: Chunks + 'static>(
     chunks: P,
-    feed: &Feed,
+    feed: &DriverHandle,
     sent: impl Fn(&P) -> Input + Send + 'static,
 ) -> Box<dyn Chunks> {
     let feed = feed.clone();

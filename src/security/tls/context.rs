@@ -352,7 +352,9 @@ fn certified(
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
 ) -> Result<CertifiedKey, String> {
-    let key = aws_lc_rs::sign::any_supported_type(&key).map_err(|e| e.to_string())?;
+    // The provider wipes the encoded key.
+    let keys = aws_lc_rs::default_provider().key_provider;
+    let key = keys.load_private_key(key).map_err(|e| e.to_string())?;
     let own = chain.first().ok_or("it has no certificate")?;
     let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
     match key.public_key() {

@@ -127,7 +127,7 @@ fn replay_into_state(config: &Config, purpose: Purpose, replay: &mut Replay) -> 
     drop(progress);
     if replay.is_fuzzy() {
         let (first, last, exact) = (replay.java.zxid, replay.last, replay.tree().exact_from());
-        if replay.is_cut {
+        if replay.is_past_target {
             bail!(
                 "the snapshot at zxid {first} is fuzzy: it can only be restored to zxid {exact} or later"
             );

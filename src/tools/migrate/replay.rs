@@ -14,7 +14,7 @@ pub(crate) struct Replay {
     pub last: Zxid,
     pub txns: u64,
     /// Whether the log was found to go on after `up_to`.
-    pub is_cut: bool,
+    pub is_past_target: bool,
 }
 
 impl Replay {
@@ -24,7 +24,7 @@ impl Replay {
             java,
             up_to,
             txns: 0,
-            is_cut: false,
+            is_past_target: false,
         }
     }
 
@@ -42,8 +42,8 @@ impl Replay {
         let Some((zxid, txn)) = self.java.log.next()? else {
             return Ok(None);
         };
-        self.is_cut = self.up_to.is_some_and(|up_to| zxid > up_to.0);
-        if self.is_cut {
+        self.is_past_target = self.up_to.is_some_and(|up_to| zxid > up_to.0);
+        if self.is_past_target {
             return Ok(None);
         }
         super::apply(&mut self.java.snapshot.tree, zxid, &txn)?;

@@ -44,7 +44,7 @@ const MODES: [&str; 7] = [
 
 /// A member that is up.
 #[derive(Clone)]
-struct Seen {
+struct PolledMember {
     method: QueryMethod,
     report: Report,
     /// How many transactions the member was ahead of this server at response time. `None` if the epochs differ, because
@@ -52,7 +52,7 @@ struct Seen {
     ahead: Option<i64>,
 }
 
-impl Seen {
+impl PolledMember {
     fn mode(&self, view: &MemberView) -> &str {
         match self.method {
             QueryMethod::Neither(_) => view.state.unwrap_or("up"),
@@ -79,7 +79,7 @@ struct Failure {
 
 /// The result of querying each of the other members.
 #[derive(Clone, Default)]
-pub(super) struct Poll(HashMap<ServerId, Result<Seen, Failure>>);
+pub(super) struct Poll(HashMap<ServerId, Result<PolledMember, Failure>>);
 
 #[derive(Default)]
 pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
@@ -111,7 +111,7 @@ impl Poller {
                     let own = status.pipeline.tree().last_zxid();
                     let zxid = report.zxid.filter(|zxid| zxid.epoch() == own.epoch());
                     let ahead = zxid.map(|zxid| zxid.0 - own.0);
-                    Ok(Seen {
+                    Ok(PolledMember {
                         method,
                         report,
                         ahead,
@@ -134,7 +134,7 @@ impl Poller {
 }
 
 impl Poll {
-    fn response(&self, id: ServerId) -> Option<&Seen> {
+    fn response(&self, id: ServerId) -> Option<&PolledMember> {
         self.0.get(&id)?.as_ref().ok()
     }
 
@@ -218,7 +218,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     let Some(member) = &status.member else {
         return;
     };
-    let own = Seen {
+    let own = PolledMember {
         method: QueryMethod::ElectionPort,
         report,
         ahead: Some(0),
@@ -248,7 +248,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
             "voter": view.is_voter,
             "host": view.host,
         });
-        let Some(seen @ Seen { report, ahead, .. }) = seen(view) else {
+        let Some(seen @ PolledMember { report, ahead, .. }) = seen(view) else {
             let reports = up.clone().map(|(_, seen)| &seen.report);
             one["down_since"] = json!(absent_since(view.id, reports));
             if let Some(failure) = poll.failure(view.id) {
