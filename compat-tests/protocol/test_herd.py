@@ -61,7 +61,8 @@ def test_herd_gets_a_large_znode_that_changes_meanwhile(start_server, sandbox, t
         secure = {"secureClientPort": port, "secureClientPortAddress": "127.0.0.1"}
         settings = settings | secure | NETTY | store_settings("server.jks", "ca.jks")
     server = start_server(kind="ferrokeeper", settings=settings)
-    writer, data = server.session(), os.urandom(VALUE_BYTES)
+    # The writer is silent during all the handshakes.
+    writer, data = server.session(600_000), os.urandom(VALUE_BYTES)
     writer.create("/config", data)
     before_kib = server.memory_kib()
 
