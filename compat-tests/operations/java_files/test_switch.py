@@ -70,8 +70,8 @@ def test_java_needs_an_export_after_a_crash_and_after_the_finish(migrated, write
     ferrokeeper("export", migrated.config)
     writes.extend(migrated.start())
 
-    writes.extend(switch(migrated, "ferrokeeper")).wait_log("ferrokeeper migration finish")
-    ferrokeeper("migration", "finish", migrated.config)
+    writes.extend(switch(migrated, "ferrokeeper")).wait_log("ferrokeeper finish-migration")
+    ferrokeeper("finish-migration", migrated.config)
     migrated.stop()
     refusal(migrated, "java")
     writes.extend(switch(migrated, "ferrokeeper"))

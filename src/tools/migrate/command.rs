@@ -26,20 +26,13 @@ pub enum MigrateTool {
         #[command(flatten)]
         copy: salvage::QuarantineArgs,
     },
-    /// Commands for a migration from ZooKeeper
-    #[command(subcommand)]
-    Migration(MigrationTool),
-    /// Let a stopped server start without data. A member then gets the data from its leader. Keeps the old files
-    Reset {
+    /// Stop exporting the data for Java at every stop. The server may be running
+    FinishMigration {
         /// The server's configuration file
         file: PathBuf,
     },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum MigrationTool {
-    /// Stop exporting the data for Java at every stop. The server may be running
-    Finish {
+    /// Let a stopped server start without data. A member then gets the data from its leader. Keeps the old files
+    Reset {
         /// The server's configuration file
         file: PathBuf,
     },
@@ -57,7 +50,7 @@ pub(crate) fn run(tool: &MigrateTool, environment: &Environment) -> Result<()> {
             };
             format!("exported: {exported}")
         }
-        MigrateTool::Migration(MigrationTool::Finish { file }) => {
+        MigrateTool::FinishMigration { file } => {
             switch::finish(&environment.load(file)?)?;
             "finished: from now on Java can start only after `ferrokeeper export`".to_owned()
         }

@@ -226,8 +226,8 @@ fn explain(config: &Config) {
     );
     if !config.data_dir.join(FINISHED).exists() {
         tracing::info!(
-            "every clean stop exports the data, so that Java can start again. To end that, run `ferrokeeper migration \
-             finish zoo.cfg`"
+            "every clean stop exports the data, so that Java can start again. To end that, run `ferrokeeper \
+             finish-migration zoo.cfg`"
         );
     }
 }
