@@ -15,7 +15,7 @@ use crate::handbook::{PAGES, Page};
 
 /// The source of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Start {
+pub(crate) enum Start {
     File(PathBuf),
     Positional(Positional),
     Embedded,
@@ -23,7 +23,7 @@ pub enum Start {
 
 /// Tells `main` to print `text` and exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stop {
+pub(crate) struct Stop {
     pub text: String,
     /// 0 for `--help` and `--version` (stdout), 2 for invalid arguments (stderr).
     pub exit_code: u8,
@@ -34,13 +34,13 @@ impl Stop {
         Stop { text, exit_code: 0 }
     }
 
-    pub fn invalid(text: String) -> Stop {
+    pub(crate) fn invalid(text: String) -> Stop {
         Stop { text, exit_code: 2 }
     }
 }
 
 /// The usage line of the Java server, which scripts may match.
-pub const USAGE: &str =
+pub(crate) const USAGE: &str =
     "Usage: ZooKeeperServerMain configfile | port datadir [ticktime] [maxcnxns]";
 
 /// A server for ZooKeeper clients.
@@ -58,7 +58,7 @@ pub const USAGE: &str =
         PAGES.iter().map(|page| page.name).collect::<Vec<_>>().join(", ")
     )
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
     /// [zoo.cfg], or <port> <dataDir> [tickTime] [maxClientCnxns]
@@ -67,7 +67,7 @@ pub struct Arguments {
 }
 
 #[derive(Subcommand, Debug, PartialEq, Eq)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run the server. This is the default command
     Server {
         /// [zoo.cfg], or <port> <dataDir> [tickTime] [maxClientCnxns]
@@ -100,7 +100,7 @@ pub enum Command {
 }
 
 #[derive(Subcommand, Debug, PartialEq, Eq)]
-pub enum ConfigCommand {
+pub(crate) enum ConfigCommand {
     /// Check a configuration file: show what is wrong, and which settings have no effect
     Check {
         /// The configuration file
@@ -109,7 +109,7 @@ pub enum ConfigCommand {
 }
 
 /// `words` starts with the program name. Also returns the `key=value` of every `-D`, in order.
-pub fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
+pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
     let rest = words.get(2..).unwrap_or_default().to_vec();
     match (words.get(1).and_then(|word| word.to_str()), &rest[..]) {
         // These two parse their own arguments.
@@ -132,7 +132,7 @@ pub fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
 }
 
 /// The command tree for shell completion, including the client's commands.
-pub fn completed() -> clap::Command {
+pub(crate) fn completed() -> clap::Command {
     let of_client = shell::commands().map(|(name, _)| clap::Command::new(name));
     Arguments::command().mut_subcommand("cli", |client| client.subcommands(of_client))
 }
@@ -157,7 +157,7 @@ fn handbook_command(name: &str, section: &[OsString]) -> Option<Stop> {
 }
 
 /// The client has the options of zkCli.sh, which clap cannot parse.
-pub fn shell_arguments(words: &[OsString]) -> Result<shell::arguments::Arguments, Stop> {
+pub(crate) fn shell_arguments(words: &[OsString]) -> Result<shell::arguments::Arguments, Stop> {
     if matches!(words, [first, ..] if first == "--help" || first == "-h") {
         return Err(Stop::help(shell::arguments::USAGE.to_owned()));
     }
@@ -208,7 +208,7 @@ fn misspelled(word: &str, others: impl IntoIterator<Item = clap::Command>) -> Op
 }
 
 /// The error for a first argument that is neither a file nor a port, if it looks like a misspelled command.
-pub fn no_such_command(word: &str) -> Option<Stop> {
+pub(crate) fn no_such_command(word: &str) -> Option<Stop> {
     // Two-letter words are similar to too many commands.
     let looks_like_one = word.len() > 2 && !word.contains(['.', '/']);
     let meant = misspelled(word, []).filter(|_| looks_like_one)?;
@@ -217,7 +217,7 @@ pub fn no_such_command(word: &str) -> Option<Stop> {
     )))
 }
 
-pub fn start(arguments: &[String]) -> Result<Start, Stop> {
+pub(crate) fn start(arguments: &[String]) -> Result<Start, Stop> {
     let (port, data_dir, rest) = match arguments {
         [] => return Ok(Start::Embedded),
         [file] => return Ok(Start::File(PathBuf::from(file))),

@@ -17,7 +17,7 @@ const STAT: [u8; 68] = [0; 68];
 /// Stands for a write in `Client::waiting`.
 const WRITE: &[u8] = &[];
 
-pub struct Clients {
+pub(crate) struct Clients {
     member: u8,
     /// Indexed by epoll token.
     slots: Vec<Option<Client>>,
@@ -62,7 +62,7 @@ struct Sequential {
 }
 
 impl Clients {
-    pub fn new(member: u8, data: &[u8]) -> Clients {
+    pub(crate) fn new(member: u8, data: &[u8]) -> Clients {
         Clients {
             member,
             slots: (0..FIRST_CLIENT).map(|_| None).collect(),
@@ -79,7 +79,7 @@ impl Clients {
         }
     }
 
-    pub fn accept(&mut self, listener: &TcpListener, epoll: &Epoll) -> Result<()> {
+    pub(crate) fn accept(&mut self, listener: &TcpListener, epoll: &Epoll) -> Result<()> {
         while let Ok((stream, _)) = listener.accept() {
             let token = self.free_tokens.pop().unwrap_or_else(|| {
                 self.slots.push(None);
@@ -99,7 +99,7 @@ impl Clients {
     }
 
     /// Submits a client's writes, and responds to the reads that no write precedes. A session ends with its connection.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         token: usize,
         closed: bool,
@@ -144,7 +144,7 @@ impl Clients {
     }
 
     /// Applies a committed write. If its session is at this member, responds to it and to the reads that waited for it.
-    pub fn apply(&mut self, session: u64, request: &[u8]) -> Result<()> {
+    pub(crate) fn apply(&mut self, session: u64, request: &[u8]) -> Result<()> {
         let (xid, kind, body) = parse(request)?;
         let path = || wire::str_at(body, 0).map(|(path, _)| path);
         let is_sequential =
@@ -197,7 +197,7 @@ impl Clients {
     }
 
     /// Sends the output of `apply`. Errors are left to `receive`, which sees the connection close.
-    pub fn flush(&mut self, epoll: &Epoll) {
+    pub(crate) fn flush(&mut self, epoll: &Epoll) {
         if !self.notifications.is_empty() {
             for &session in &self.watchers {
                 if let Some(client) = output_to(&mut self.slots, &mut self.unflushed, session) {

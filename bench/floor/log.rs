@@ -9,13 +9,13 @@ use anyhow::{Context, Result};
 
 const FILE_BYTES: u64 = 16 << 20;
 
-pub struct Log {
+pub(crate) struct Log {
     file: File,
     offset: u64,
 }
 
 impl Log {
-    pub fn create(directory: &Path) -> Result<Log> {
+    pub(crate) fn create(directory: &Path) -> Result<Log> {
         let path = directory.join("bare.log");
         let file = File::create(&path);
         let file = file.with_context(|| format!("cannot create {}", path.display()))?;
@@ -25,7 +25,7 @@ impl Log {
         Ok(Log { file, offset: 0 })
     }
 
-    pub fn sync(&mut self, group: &[u8]) -> Result<()> {
+    pub(crate) fn sync(&mut self, group: &[u8]) -> Result<()> {
         if self.offset + group.len() as u64 > FILE_BYTES {
             self.offset = 0;
         }

@@ -3,13 +3,13 @@
 const LENGTH_BYTES: usize = size_of::<usize>();
 
 #[derive(Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     bytes: Vec<u8>,
     head: usize,
 }
 
 impl Queue {
-    pub fn push(&mut self, entry: &[u8]) {
+    pub(crate) fn push(&mut self, entry: &[u8]) {
         // Compacts only when at least half of the buffer is dead, which keeps the cost per byte constant.
         if self.head >= self.bytes.len() - self.head {
             self.bytes.drain(..self.head);
@@ -19,12 +19,12 @@ impl Queue {
         self.bytes.extend_from_slice(entry);
     }
 
-    pub fn front(&self) -> Option<&[u8]> {
+    pub(crate) fn front(&self) -> Option<&[u8]> {
         let (length, rest) = self.bytes[self.head..].split_first_chunk()?;
         Some(&rest[..usize::from_ne_bytes(*length)])
     }
 
-    pub fn pop(&mut self) -> Option<&[u8]> {
+    pub(crate) fn pop(&mut self) -> Option<&[u8]> {
         let start = self.head + LENGTH_BYTES;
         self.head = start + self.front()?.len();
         Some(&self.bytes[start..self.head])

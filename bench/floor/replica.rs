@@ -33,7 +33,7 @@ enum Role {
     Follower,
 }
 
-pub struct Replica {
+pub(crate) struct Replica {
     role: Role,
     /// Unsent packets, for each link.
     outboxes: Vec<Vec<u8>>,
@@ -50,12 +50,12 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub fn leader(followers: usize) -> Replica {
+    pub(crate) fn leader(followers: usize) -> Replica {
         let acked = vec![0; followers];
         Replica::new(Role::Leader { acked }, followers)
     }
 
-    pub fn follower() -> Replica {
+    pub(crate) fn follower() -> Replica {
         Replica::new(Role::Follower, 1)
     }
 
@@ -74,7 +74,7 @@ impl Replica {
     }
 
     /// Starts a write of one of this member's clients.
-    pub fn submit(&mut self, session: u64, request: &[u8]) {
+    pub(crate) fn submit(&mut self, session: u64, request: &[u8]) {
         let payload = [&session.to_be_bytes(), request];
         match self.role {
             Role::Leader { .. } => self.propose(&payload),
@@ -82,7 +82,7 @@ impl Replica {
         }
     }
 
-    pub fn receive(&mut self, link: usize, packet: &[u8]) -> Result<()> {
+    pub(crate) fn receive(&mut self, link: usize, packet: &[u8]) -> Result<()> {
         let kind = wire::i32_at(packet, 0)?;
         let parts = packet.split_at_checked(header_bytes(kind));
         let (header, payload) = parts.context("a packet is too short")?;
@@ -106,11 +106,11 @@ impl Replica {
     }
 
     /// What must be written and synced before `synced` is called.
-    pub fn group(&self) -> &[u8] {
+    pub(crate) fn group(&self) -> &[u8] {
         &self.group
     }
 
-    pub fn synced(&mut self) {
+    pub(crate) fn synced(&mut self) {
         self.group.clear();
         let group = self.durable + 1..=self.proposed;
         self.durable = self.proposed;
@@ -123,7 +123,7 @@ impl Replica {
     }
 
     /// Passes the session and the request of each write to `each`, once the write is committed and durable here.
-    pub fn apply(&mut self, mut each: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+    pub(crate) fn apply(&mut self, mut each: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
         while self.applied < self.committed.min(self.durable) {
             self.applied += 1;
             let payload = self.outstanding.pop().and_then(<[u8]>::split_first_chunk);
@@ -134,7 +134,7 @@ impl Replica {
     }
 
     /// Each link's index and unsent packets, in the order in which to send them.
-    pub fn outboxes(&mut self) -> impl Iterator<Item = (usize, &mut Vec<u8>)> {
+    pub(crate) fn outboxes(&mut self) -> impl Iterator<Item = (usize, &mut Vec<u8>)> {
         let (others, urgent) = self.outboxes.split_at_mut(self.urgent_link);
         (self.urgent_link..).zip(urgent).chain((0..).zip(others))
     }

@@ -20,7 +20,7 @@ struct Slot {
     frames: u32,
 }
 
-pub fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
+pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     let mut epoll = Epoll::new()?;
     let mut slots = Vec::new();
     for token in 0..limits.connections {

@@ -14,7 +14,7 @@ use crate::wire::{self, body, err, op};
 const IN_FLIGHT_MAX: usize = 64;
 const DELETES_PER_MULTI: usize = 100;
 
-pub struct Client {
+pub(crate) struct Client {
     reader: BufReader<TcpStream>,
     writer: TcpStream,
     xid: i32,
@@ -22,7 +22,7 @@ pub struct Client {
 
 impl Client {
     /// Opens a session at the first of the servers.
-    pub fn open(servers: &[SocketAddr], timeout_ms: i32) -> Result<Client> {
+    pub(crate) fn open(servers: &[SocketAddr], timeout_ms: i32) -> Result<Client> {
         let server = servers.first().context("no server is named")?;
         let mut writer = TcpStream::connect_timeout(server, Duration::from_secs(10))
             .with_context(|| format!("cannot connect to {server}"))?;
@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Pipelines one request per item, and passes each reply's error code and body to the callback.
-    pub fn each<T>(
+    pub(crate) fn each<T>(
         &mut self,
         items: &[T],
         mut encode: impl FnMut(&mut Vec<u8>, i32, &T),
@@ -72,7 +72,7 @@ impl Client {
     }
 
     /// Creates those nodes that do not exist yet.
-    pub fn create_all(&mut self, paths: &[String], data: &[u8]) -> Result<()> {
+    pub(crate) fn create_all(&mut self, paths: &[String], data: &[u8]) -> Result<()> {
         self.each(
             paths,
             |out, xid, path| wire::create(out, xid, path, data, 0),
@@ -84,7 +84,7 @@ impl Client {
     }
 
     /// Deletes a subtree. The root need not exist.
-    pub fn purge(&mut self, root: &str) -> Result<()> {
+    pub(crate) fn purge(&mut self, root: &str) -> Result<()> {
         let mut found = Vec::new();
         let mut level = vec![root.to_string()];
         while !level.is_empty() {
@@ -138,7 +138,7 @@ impl Client {
         )
     }
 
-    pub fn close(mut self) -> Result<()> {
+    pub(crate) fn close(mut self) -> Result<()> {
         let mut bye = Vec::new();
         wire::close(&mut bye, i32::MAX);
         self.writer.write_all(&bye)?;

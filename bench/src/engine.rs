@@ -20,7 +20,7 @@ const STALL_NS: u64 = 60 * SECOND;
 const IN_FLIGHT_MAX: usize = 4_000_000;
 pub const SCRATCH_BYTES: usize = 1 << 18;
 
-pub struct Limits {
+pub(crate) struct Limits {
     /// Connections are spread evenly over the servers.
     pub servers: Vec<SocketAddr>,
     pub connections: usize,
@@ -37,7 +37,7 @@ pub struct Limits {
     pub session_timeout_ms: i32,
 }
 
-pub trait Workload {
+pub(crate) trait Workload {
     /// Appends the next request of a connection and returns its kind; `None` if there are no more requests.
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32>;
 
@@ -70,7 +70,7 @@ struct Run<'a, W> {
     last_reply: u64,
 }
 
-pub fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<()> {
+pub(crate) fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<()> {
     let conns = Conn::open(
         &limits.servers,
         limits.connections,

@@ -10,7 +10,7 @@ use crate::epoll::{Epoll, now_ns};
 use crate::report::Meter;
 use crate::wire;
 
-pub fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -> Result<()> {
+pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -> Result<()> {
     let node = format!("{root}/watched");
     let mut client = Client::open(&limits.servers, limits.session_timeout_ms)?;
     client.create_all(&[root.to_string(), node.clone()], data)?;

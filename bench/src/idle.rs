@@ -18,7 +18,7 @@ struct Session {
     waits: bool,
 }
 
-pub fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
+pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     raise_descriptor_limit(limits.connections as u64 + 50)?;
     let mut epoll = Epoll::new()?;
     let mut conns: Vec<Conn> = Vec::new();

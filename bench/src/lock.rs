@@ -39,7 +39,7 @@ struct Contender<'a> {
     state: State,
 }
 
-pub fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> {
+pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> {
     let directory = format!("{root}/lock");
     let prefix = format!("{directory}/l-");
     let mut client = Client::open(&limits.servers, limits.session_timeout_ms)?;

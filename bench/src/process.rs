@@ -7,14 +7,14 @@ use anyhow::{Context, Result};
 use nix::unistd::{SysconfVar, sysconf};
 
 #[derive(Clone, Copy)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// User and system time of all threads, including those that have ended.
     pub cpu_us: f64,
     pub rss_kib: u64,
 }
 
 /// The sum for several processes; `None` if there are none.
-pub fn sum(pids: &[u32]) -> Result<Option<Sample>> {
+pub(crate) fn sum(pids: &[u32]) -> Result<Option<Sample>> {
     let mut all: Option<Sample> = None;
     for pid in pids {
         let one = sample(*pid)?;
@@ -27,7 +27,7 @@ pub fn sum(pids: &[u32]) -> Result<Option<Sample>> {
     Ok(all)
 }
 
-pub fn sample(pid: u32) -> Result<Sample> {
+pub(crate) fn sample(pid: u32) -> Result<Sample> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
         .with_context(|| format!("no process {pid}"))?;
     // The second field is a parenthesized name that may contain anything, so fields are counted from the last `)`.
@@ -47,7 +47,7 @@ pub fn sample(pid: u32) -> Result<Sample> {
     })
 }
 
-pub fn threads(pid: u32) -> Result<Vec<u32>> {
+pub(crate) fn threads(pid: u32) -> Result<Vec<u32>> {
     let tasks = fs::read_dir(format!("/proc/{pid}/task"));
     let tasks = tasks.with_context(|| format!("no process {pid}"))?;
     tasks
@@ -57,10 +57,10 @@ pub fn threads(pid: u32) -> Result<Vec<u32>> {
 
 /// The voluntary and the involuntary context switches of each thread. The kernel shows no sum for a process.
 #[derive(Default)]
-pub struct Switches(HashMap<u32, (u64, u64)>);
+pub(crate) struct Switches(HashMap<u32, (u64, u64)>);
 
 impl Switches {
-    pub fn sample(pids: &[u32]) -> Result<Switches> {
+    pub(crate) fn sample(pids: &[u32]) -> Result<Switches> {
         let mut switches = HashMap::new();
         for &pid in pids {
             for thread in threads(pid)? {
@@ -77,7 +77,7 @@ impl Switches {
     }
 
     /// The wake-ups and the preemptions since `earlier`, without those of threads that have ended.
-    pub fn since(&self, earlier: &Switches) -> (u64, u64) {
+    pub(crate) fn since(&self, earlier: &Switches) -> (u64, u64) {
         self.0.iter().fold((0, 0), |sum, (thread, now)| {
             let before = earlier.0.get(thread).unwrap_or(&(0, 0));
             (
@@ -90,13 +90,13 @@ impl Switches {
 
 /// The ticks of all processors, and those in which the host of a virtual machine ran something else.
 #[derive(Default)]
-pub struct Ticks {
+pub(crate) struct Ticks {
     all: u64,
     stolen: u64,
 }
 
 impl Ticks {
-    pub fn sample() -> Result<Ticks> {
+    pub(crate) fn sample() -> Result<Ticks> {
         Ticks::parse(&fs::read_to_string("/proc/stat")?).context("a strange /proc/stat")
     }
 
@@ -110,7 +110,7 @@ impl Ticks {
         })
     }
 
-    pub fn steal_percent_since(&self, earlier: &Ticks) -> f64 {
+    pub(crate) fn steal_percent_since(&self, earlier: &Ticks) -> f64 {
         let stolen = self.stolen.saturating_sub(earlier.stolen);
         100.0 * stolen as f64 / self.all.saturating_sub(earlier.all).max(1) as f64
     }

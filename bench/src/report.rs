@@ -23,7 +23,7 @@ const PERCENTILES: [(&str, f64); 6] = [
 ];
 
 /// Collects the results of a workload. Only operations between `start` and `stop` count.
-pub struct Meter {
+pub(crate) struct Meter {
     pids: Vec<u32>,
     measuring: bool,
     start_ns: u64,
@@ -45,7 +45,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    pub fn new(pids: &[u32], tracepoints: &[Tracepoint]) -> Result<Meter> {
+    pub(crate) fn new(pids: &[u32], tracepoints: &[Tracepoint]) -> Result<Meter> {
         let counters = tracepoints
             .iter()
             .map(|tracepoint| Ok((Counter::open(tracepoint, pids)?, 0)));
@@ -70,7 +70,7 @@ impl Meter {
         })
     }
 
-    pub fn start(&mut self) -> Result<()> {
+    pub(crate) fn start(&mut self) -> Result<()> {
         for (counter, before) in &mut self.counters {
             *before = counter.read()?;
         }
@@ -83,7 +83,7 @@ impl Meter {
         Ok(())
     }
 
-    pub fn stop(&mut self) -> Result<()> {
+    pub(crate) fn stop(&mut self) -> Result<()> {
         // An interrupted warm-up ends without a measurement.
         if !std::mem::take(&mut self.measuring) {
             return Ok(());
@@ -106,13 +106,13 @@ impl Meter {
         Ok(())
     }
 
-    pub fn is_measuring(&self) -> bool {
+    pub(crate) fn is_measuring(&self) -> bool {
         self.measuring
     }
 
     /// Records `weight` operations that began at `begun` and ended at `now`.
     #[inline]
-    pub fn record(&mut self, begun: u64, now: u64, weight: u64) {
+    pub(crate) fn record(&mut self, begun: u64, now: u64, weight: u64) {
         if !self.measuring {
             return;
         }
@@ -127,11 +127,11 @@ impl Meter {
     }
 
     /// Records an unexpected error. Errors during the warm-up count too.
-    pub fn error(&mut self, code: i32) {
+    pub(crate) fn error(&mut self, code: i32) {
         *self.errors.entry(code).or_default() += 1;
     }
 
-    pub fn report(self, work: &str, unit: &'static str) -> Report {
+    pub(crate) fn report(self, work: &str, unit: &'static str) -> Report {
         let seconds = self.stop_ns.saturating_sub(self.start_ns) as f64 / 1e9;
         let per = |a: Option<Sample>, b: Option<Sample>| Some(b?.cpu_us - a?.cpu_us);
         Report {
@@ -154,7 +154,7 @@ impl Meter {
     }
 }
 
-pub struct Report {
+pub(crate) struct Report {
     pub work: String,
     pub unit: &'static str,
     pub connections: usize,
@@ -174,7 +174,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         if !self.errors.is_empty() {
             let list: Vec<String> = self
                 .errors
@@ -201,7 +201,7 @@ impl Report {
             .map(move |(name, count)| (name.as_str(), *count as f64 / ops))
     }
 
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let mut line = format!(
             "{:<10} {:>4} x {:<4} {:>10.0} {}/s",
             self.work,
@@ -244,7 +244,7 @@ impl Report {
         line
     }
 
-    pub fn json(&self) -> String {
+    pub(crate) fn json(&self) -> String {
         let mut fields = vec![
             format!("\"work\":\"{}\"", self.work),
             format!("\"unit\":\"{}\"", self.unit),

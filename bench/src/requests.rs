@@ -10,15 +10,15 @@ use crate::tree_shape::FillTree;
 use crate::wire::{self, KEY_DIGITS, Reply, Template, body, op};
 
 /// A small, fast random generator (splitmix64). Every run has the same sequence.
-pub struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
-    pub fn new(seed: u64) -> Random {
+    pub(crate) fn new(seed: u64) -> Random {
         Random(seed)
     }
 
     #[inline]
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -26,12 +26,12 @@ impl Random {
     }
 
     #[inline]
-    pub fn below(&mut self, n: u64) -> u64 {
+    pub(crate) fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
     }
 
     /// Fills with random bytes, which cannot be compressed.
-    pub fn fill(&mut self, bytes: &mut [u8]) {
+    pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             chunk.copy_from_slice(&self.next().to_le_bytes()[..chunk.len()]);
         }
@@ -46,7 +46,7 @@ pub fn random_data(size: usize) -> Vec<u8> {
 
 /// Reads and writes on `nodes` znodes in a fixed ratio. At 0 % or 100 % reads this is a pure set, get or exists
 /// workload.
-pub struct ReadWrite {
+pub(crate) struct ReadWrite {
     read: Template,
     write: Template,
     reads_percent: u64,
@@ -55,7 +55,13 @@ pub struct ReadWrite {
 }
 
 impl ReadWrite {
-    pub fn new(root: &str, read_op: i32, reads_percent: u64, nodes: u64, data: &[u8]) -> ReadWrite {
+    pub(crate) fn new(
+        root: &str,
+        read_op: i32,
+        reads_percent: u64,
+        nodes: u64,
+        data: &[u8],
+    ) -> ReadWrite {
         let prefix = format!("{root}/n");
         ReadWrite {
             read: Template::new(&prefix, |o, path| wire::read(o, 0, read_op, path, false)),
@@ -66,7 +72,7 @@ impl ReadWrite {
         }
     }
 
-    pub fn prepare(client: &mut Client, root: &str, nodes: u64, data: &[u8]) -> Result<()> {
+    pub(crate) fn prepare(client: &mut Client, root: &str, nodes: u64, data: &[u8]) -> Result<()> {
         let paths: Vec<String> = (0..nodes)
             .map(|key| format!("{root}/n{key:0KEY_DIGITS$}"))
             .collect();
@@ -86,12 +92,12 @@ impl Workload for ReadWrite {
 }
 
 /// getChildren of one node.
-pub struct Children {
+pub(crate) struct Children {
     request: Vec<u8>,
 }
 
 impl Children {
-    pub fn prepare(client: &mut Client, root: &str, children: u64) -> Result<Children> {
+    pub(crate) fn prepare(client: &mut Client, root: &str, children: u64) -> Result<Children> {
         let parent = format!("{root}/parent");
         client.create_all(&[root.to_string(), parent.clone()], b"")?;
         let paths: Vec<String> = (0..children)
@@ -114,19 +120,19 @@ impl Workload for Children {
 }
 
 /// Creates or deletes numbered nodes. Every connection has its own parent.
-pub struct Numbered {
+pub(crate) struct Numbered {
     per_conn: Vec<(Template, u64)>,
     left: u64,
 }
 
 impl Numbered {
-    pub fn create(root: &str, conns: usize, ops: u64, data: &[u8]) -> Numbered {
+    pub(crate) fn create(root: &str, conns: usize, ops: u64, data: &[u8]) -> Numbered {
         Numbered::new(root, conns, ops, |o, path| {
             wire::create(o, 0, path, data, 0)
         })
     }
 
-    pub fn delete(root: &str, conns: usize, ops: u64) -> Numbered {
+    pub(crate) fn delete(root: &str, conns: usize, ops: u64) -> Numbered {
         Numbered::new(root, conns, ops, |o, path| wire::delete(o, 0, path))
     }
 
@@ -140,14 +146,14 @@ impl Numbered {
         }
     }
 
-    pub fn prepare(client: &mut Client, root: &str, conns: usize) -> Result<()> {
+    pub(crate) fn prepare(client: &mut Client, root: &str, conns: usize) -> Result<()> {
         client.create_all(&[root.to_string()], b"")?;
         let parents: Vec<String> = (0..conns).map(|c| parent(root, c)).collect();
         client.create_all(&parents, b"")
     }
 
     /// Creates the nodes that `delete` removes with the same arguments. Each connection gets an equal share.
-    pub fn prepare_delete(
+    pub(crate) fn prepare_delete(
         client: &mut Client,
         root: &str,
         conns: usize,
@@ -165,7 +171,7 @@ impl Numbered {
         Ok(())
     }
 
-    pub fn share_evenly(self, ops: u64) -> EvenShares {
+    pub(crate) fn share_evenly(self, ops: u64) -> EvenShares {
         let share = ops.div_ceil(self.per_conn.len() as u64);
         EvenShares {
             numbered: self,
@@ -186,7 +192,7 @@ impl Workload for Numbered {
 
 /// A numbered workload with a fixed share per connection. The measurement ends when the fastest connection has finished
 /// its share.
-pub struct EvenShares {
+pub(crate) struct EvenShares {
     numbered: Numbered,
     share: u64,
 }
@@ -205,7 +211,7 @@ fn parent(root: &str, conn: usize) -> String {
 }
 
 /// A multi of `batch` setData operations on distinct znodes.
-pub struct Multi {
+pub(crate) struct Multi {
     request: Vec<u8>,
     key_positions: Vec<usize>,
     nodes: u64,
@@ -213,7 +219,7 @@ pub struct Multi {
 }
 
 impl Multi {
-    pub fn new(root: &str, batch: u64, nodes: u64, data: &[u8]) -> Multi {
+    pub(crate) fn new(root: &str, batch: u64, nodes: u64, data: &[u8]) -> Multi {
         let mut request = Vec::new();
         let mut key_positions = Vec::new();
         let path = format!("{root}/n{}", "0".repeat(KEY_DIGITS));
@@ -256,7 +262,7 @@ impl Workload for Multi {
 }
 
 /// Creates the leaves of a large tree, one by one or in multis.
-pub struct Fill {
+pub(crate) struct Fill {
     tree: FillTree,
     next: u64,
     batch: u64,
@@ -265,7 +271,7 @@ pub struct Fill {
 }
 
 impl Fill {
-    pub fn prepare(
+    pub(crate) fn prepare(
         servers: &[SocketAddr],
         timeout_ms: i32,
         leaves: u64,
@@ -325,14 +331,14 @@ impl Workload for Fill {
 }
 
 /// setData of random leaves in a tree that `fill` made.
-pub struct SetFilled {
+pub(crate) struct SetFilled {
     tree: FillTree,
     data: Vec<u8>,
     random: Random,
 }
 
 impl SetFilled {
-    pub fn new(leaves: u64, size: usize) -> SetFilled {
+    pub(crate) fn new(leaves: u64, size: usize) -> SetFilled {
         SetFilled {
             tree: FillTree::new(leaves),
             data: random_data(size),

@@ -14,7 +14,7 @@ const EVENTS: &str = "/sys/kernel/tracing/events";
 
 /// The argument `NAME=GROUP:EVENT`.
 #[derive(Clone)]
-pub struct Tracepoint {
+pub(crate) struct Tracepoint {
     name: String,
     id: u64,
 }
@@ -41,14 +41,14 @@ impl FromStr for Tracepoint {
     }
 }
 
-pub struct Counter {
+pub(crate) struct Counter {
     pub name: String,
     /// One for each thread, which includes the threads that it starts later.
     files: Vec<File>,
 }
 
 impl Counter {
-    pub fn open(tracepoint: &Tracepoint, pids: &[u32]) -> Result<Counter> {
+    pub(crate) fn open(tracepoint: &Tracepoint, pids: &[u32]) -> Result<Counter> {
         let name = tracepoint.name.clone();
         let mut files = Vec::new();
         for &pid in pids {
@@ -66,7 +66,7 @@ impl Counter {
     }
 
     /// The count since `open`.
-    pub fn read(&self) -> Result<u64> {
+    pub(crate) fn read(&self) -> Result<u64> {
         let mut sum = 0;
         for mut file in &self.files {
             let mut count = [0; 8];

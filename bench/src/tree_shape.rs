@@ -1,27 +1,27 @@
 //! The tree that `fill` creates: four levels, twelve-character names, and a thousand leaves per parent. Names are
 //! computed from a leaf's number, so that later workloads can find the leaves without listing them.
 
-pub const FILL_ROOT: &str = "/zkload-fill0";
+pub(crate) const FILL_ROOT: &str = "/zkload-fill0";
 
 const LEAVES_PER_PARENT: u64 = 1000;
 const PARENTS_PER_GROUP: u64 = 100;
 
 #[derive(Clone)]
-pub struct FillTree {
+pub(crate) struct FillTree {
     leaves: u64,
 }
 
 impl FillTree {
-    pub fn new(leaves: u64) -> FillTree {
+    pub(crate) fn new(leaves: u64) -> FillTree {
         FillTree { leaves }
     }
 
-    pub fn leaves(&self) -> u64 {
+    pub(crate) fn leaves(&self) -> u64 {
         self.leaves
     }
 
     /// The inner nodes, with a list for each level, from the top down.
-    pub fn inner_levels(&self) -> [Vec<String>; 3] {
+    pub(crate) fn inner_levels(&self) -> [Vec<String>; 3] {
         let parents = self.leaves.div_ceil(LEAVES_PER_PARENT);
         let groups = parents.div_ceil(PARENTS_PER_GROUP);
         [
@@ -31,7 +31,7 @@ impl FillTree {
         ]
     }
 
-    pub fn leaf(&self, n: u64) -> String {
+    pub(crate) fn leaf(&self, n: u64) -> String {
         let mut path = parent(n / LEAVES_PER_PARENT);
         push_name(&mut path, n);
         path

@@ -16,7 +16,7 @@ use crate::status::Status;
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Asks until this process itself responds at its configured address.
-pub async fn watch(status: Arc<Status>) {
+pub(crate) async fn watch(status: Arc<Status>) {
     let Some(member) = &status.member else {
         return;
     };

@@ -25,7 +25,7 @@ const LARGE_BYTES_MIN: usize = 1 << 20;
 /// Limit on the paths in one listing of watches or ephemerals, however much memory there is.
 const LISTING_BYTES_MAX: usize = 64 << 20;
 
-pub struct Pools {
+pub(crate) struct Pools {
     /// For work that reads counters, the list of connections, or a bounded part of the tree.
     pub cheap: Arc<FairSemaphore>,
     /// For work that reads the disk, or scans watches, ephemerals or children.
@@ -35,10 +35,10 @@ pub struct Pools {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many long lists are being sent, ask again later")]
-pub struct NoSpace;
+pub(crate) struct NoSpace;
 
 impl Pools {
-    pub fn new(output: Account) -> Pools {
+    pub(crate) fn new(output: Account) -> Pools {
         Pools {
             cheap: Arc::new(FairSemaphore::new(CHEAP_THREADS, 0)),
             expensive: Arc::new(FairSemaphore::new(EXPENSIVE_THREADS, 0)),
@@ -47,12 +47,12 @@ impl Pools {
     }
 
     /// The size at which a listing is truncated, so that it can be sent while little other output is waiting.
-    pub fn listing_bytes_max(&self) -> usize {
+    pub(crate) fn listing_bytes_max(&self) -> usize {
         LISTING_BYTES_MAX.min(self.output.limit() / 4)
     }
 
     /// Listings may fill half of the account, so that a stranger cannot cause the eviction of clients.
-    pub fn check_space(&self, listing: &str) -> Result<(), NoSpace> {
+    pub(crate) fn check_space(&self, listing: &str) -> Result<(), NoSpace> {
         let bytes = listing.len();
         if bytes >= LARGE_BYTES_MIN && self.output.used() + bytes > self.output.limit() / 2 {
             self.output.count_refusal();
@@ -62,7 +62,7 @@ impl Pools {
     }
 
     /// Builds a listing in the expensive pool. The listing stays charged until the last of its bytes is dropped.
-    pub async fn list(
+    pub(crate) async fn list(
         self: &Arc<Self>,
         remote: IpAddr,
         build: impl FnOnce() -> String + Send + 'static,

@@ -17,7 +17,7 @@ const THREAD_STATES: [&str; 6] = [
     "WAITING",
 ];
 
-pub fn expose(out: &mut Exposition) {
+pub(crate) fn expose(out: &mut Exposition) {
     let usage = Usage::read();
     out.single(
         "process_cpu_seconds_total",

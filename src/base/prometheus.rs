@@ -10,7 +10,7 @@ use crate::java_text::Double;
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Summary quantiles: those of ZooKeeper 3.9, plus the one that later releases use instead.
-pub const DETAILED_QUANTILES: [(&str, f64); 4] =
+pub(crate) const DETAILED_QUANTILES: [(&str, f64); 4] =
     [("0.5", 0.5), ("0.9", 0.9), ("0.95", 0.95), ("0.99", 0.99)];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Exposition {
         }
     }
 
-    pub fn counter_names(&self, name: &str) -> Vec<String> {
+    pub(crate) fn counter_names(&self, name: &str) -> Vec<String> {
         let mut names = vec![name.to_owned()];
         if self.has_totals && !name.ends_with("_total") {
             names.push(format!("{name}_total"));

@@ -152,7 +152,7 @@ impl Client {
 
     /// Returns the first `limit` names after `after`, sorted, and whether there are more. Falls back to fetching the
     /// whole list if the server does not support paging.
-    pub fn get_children_page(
+    pub(crate) fn get_children_page(
         &self,
         path: &str,
         after: &str,
@@ -202,14 +202,14 @@ impl Client {
         response.wait_at(given)
     }
 
-    pub fn get_ephemerals(&self, prefix: &str) -> Call<Vec<String>> {
+    pub(crate) fn get_ephemerals(&self, prefix: &str) -> Call<Vec<String>> {
         let prefix_path = self.inside(prefix)?;
         let request = GetEphemeralsRequest { prefix_path };
         let response = self.call(OpCode::GET_EPHEMERALS, request, names);
         response.wait_at(prefix)
     }
 
-    pub fn get_all_children_number(&self, given: &str) -> Call<i32> {
+    pub(crate) fn get_all_children_number(&self, given: &str) -> Call<i32> {
         let path = self.inside(given)?;
         let request = GetAllChildrenNumberRequest { path };
         let response = self.call(OpCode::GET_ALL_CHILDREN_NUMBER, request, record);
@@ -217,7 +217,7 @@ impl Client {
     }
 
     /// The scheme and the user of each identity.
-    pub fn who_am_i(&self) -> Result<Vec<(String, String)>, ErrorCode> {
+    pub(crate) fn who_am_i(&self) -> Result<Vec<(String, String)>, ErrorCode> {
         let response = self.call(OpCode::WHO_AM_I, (), |body| {
             let response: WhoAmIResponse<'_> = jute::from_slice(body)?;
             let pair = |info: proto::ClientInfo<'_>| (owned(info.auth_scheme), owned(info.user));

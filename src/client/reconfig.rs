@@ -24,7 +24,7 @@ pub struct Change<'a> {
 
 impl Change<'_> {
     /// The membership that results if the leader's settings allow the change.
-    pub fn apply_to(&self, current: &Membership) -> Result<Membership, ChangeError> {
+    fn apply_to(&self, current: &Membership) -> Result<Membership, ChangeError> {
         let limits = Limits {
             standalone_enabled: false,
             multiple_addresses: true,

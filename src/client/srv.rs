@@ -10,7 +10,7 @@ const HEADER_BYTES: usize = 12;
 const STEPS_MAX: usize = 256;
 
 /// Returns at least one host and port. Blocks.
-pub fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
+pub(crate) fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
     let failed = |why| format!("DNS SRV lookup failed for {name}: {why}");
     let answer = ask(name).map_err(failed)?;
     match servers(&answer) {

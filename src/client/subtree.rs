@@ -13,7 +13,7 @@ const NO_LIMIT: i32 = -1;
 
 impl Client {
     /// Returns the number of znodes deleted.
-    pub fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
+    pub(crate) fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
         if !self.has(Flag::RemoveRecursive) {
             return Ok(None);
         }
@@ -31,7 +31,7 @@ impl Client {
     }
 
     /// Returns all descendants, in no particular order.
-    pub fn list_tree(&self, path: &str) -> Call<Option<Vec<String>>> {
+    pub(crate) fn list_tree(&self, path: &str) -> Call<Option<Vec<String>>> {
         if !self.has(Flag::ListRecursive) {
             return Ok(None);
         }

@@ -99,7 +99,7 @@ impl ClientTls {
     }
 
     /// The blocking version of `connect`.
-    pub fn blocking(
+    pub(crate) fn blocking(
         &self,
         tcp: std::net::TcpStream,
         host: &str,

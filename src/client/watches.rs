@@ -10,7 +10,7 @@ use proto::{ErrorCode, EventType, Text};
 const PACKET_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchKind {
+pub(crate) enum WatchKind {
     Data,
     Exists,
     Children,
@@ -19,7 +19,7 @@ pub enum WatchKind {
 }
 
 /// How a successful request changes the watches.
-pub enum Registration {
+pub(crate) enum Registration {
     /// Adds a watch. The path includes the chroot.
     Add(WatchKind, String),
     /// Adds a data watch if the znode exists, and an exists watch if not.
@@ -32,13 +32,13 @@ pub enum Registration {
     },
 }
 
-pub struct Watches {
+pub(crate) struct Watches {
     chroot: Option<String>,
     sets: [BTreeSet<String>; 5],
 }
 
 impl Watches {
-    pub fn new(chroot: Option<String>) -> Watches {
+    pub(crate) fn new(chroot: Option<String>) -> Watches {
         Watches {
             chroot,
             sets: Default::default(),
@@ -51,7 +51,7 @@ impl Watches {
 
     /// Updates the watches when a request completes. Returns an event for each kind of watch removed. A removal that
     /// matches no watch fails with `NO_WATCHER`.
-    pub fn answered(
+    pub(crate) fn answered(
         &mut self,
         registration: Registration,
         result: ErrorCode,
@@ -93,7 +93,7 @@ impl Watches {
     }
 
     /// Returns whether the event matches a watch of this client, and removes matching one-shot watches.
-    pub fn fire(&mut self, kind: EventType, path: &str) -> bool {
+    pub(crate) fn fire(&mut self, kind: EventType, path: &str) -> bool {
         let once: &[WatchKind] = match kind {
             EventType::NODE_CREATED | EventType::NODE_DATA_CHANGED => {
                 &[WatchKind::Data, WatchKind::Exists]
@@ -113,7 +113,7 @@ impl Watches {
     }
 
     /// The path without the chroot.
-    pub fn shown<'a>(&self, path: &'a str) -> &'a str {
+    pub(crate) fn shown<'a>(&self, path: &'a str) -> &'a str {
         match self.chroot.as_ref().and_then(|top| path.strip_prefix(top)) {
             Some("") => "/",
             Some(inside) if inside.starts_with('/') => inside,
@@ -122,7 +122,7 @@ impl Watches {
     }
 
     /// The packets that re-register the watches on a new connection.
-    pub fn set_watches_packets(&self, zxid: i64) -> Vec<SetWatches2<'static>> {
+    pub(crate) fn set_watches_packets(&self, zxid: i64) -> Vec<SetWatches2<'static>> {
         let mut packets = Vec::new();
         let mut lists: [Vec<Text<'static>>; 5] = Default::default();
         let mut bytes = 0;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The source of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     File {
         name: Arc<str>,
         line: u32,
@@ -20,7 +20,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    pub fn line(&self) -> Option<u32> {
+    pub(crate) fn line(&self) -> Option<u32> {
         match self {
             Origin::File { line, .. } => Some(*line),
             Origin::Property(_) | Origin::Arguments => None,

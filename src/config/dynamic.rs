@@ -23,7 +23,7 @@ pub fn committed_text(members: &Membership) -> String {
 
 /// The contents of the proposed membership file, `zoo.cfg.dynamic.next`. Includes the version, which the file name
 /// lacks.
-pub fn proposed_text(members: &Membership) -> String {
+fn proposed_text(members: &Membership) -> String {
     let mut lines = members.file_lines();
     lines.push(format!("version={:x}", members.version));
     // Sorted by bytes, so `version` comes before `weight`.
@@ -33,7 +33,7 @@ pub fn proposed_text(members: &Membership) -> String {
 
 /// zoo.cfg without the settings that moved to the dynamic file. Comments are lost, as in Java. `own` holds this
 /// server's lines: a client address set in any of them is removed from zoo.cfg.
-pub fn static_text(entries: &[Entry], dynamic_file: &str, own: &[ServerLine]) -> String {
+fn static_text(entries: &[Entry], dynamic_file: &str, own: &[ServerLine]) -> String {
     let kept = entries.iter().filter(|entry| !is_moved(&entry.key, own));
     let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
     properties::write(kept.chain([("dynamicConfigFile", dynamic_file)]))
@@ -118,11 +118,11 @@ impl DynamicFiles {
         }
     }
 
-    pub fn committed_file(&self, version: i64) -> PathBuf {
+    fn committed_file(&self, version: i64) -> PathBuf {
         beside(&self.base, &format!(".dynamic.{version:x}"))
     }
 
-    pub fn proposed_file(&self) -> PathBuf {
+    pub(crate) fn proposed_file(&self) -> PathBuf {
         proposed_file(&self.base)
     }
 

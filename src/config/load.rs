@@ -36,7 +36,7 @@ pub struct Sources {
 }
 
 /// `missing` decides whether a missing dynamic file is an error.
-pub fn read(
+pub(crate) fn read(
     path: &Path,
     mut missing: impl FnMut(ConfigError) -> Result<(), ConfigError>,
 ) -> Result<Sources, ConfigError> {

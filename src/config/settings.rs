@@ -12,17 +12,17 @@ use crate::keys::{self, Found, Key, Verdict};
 use crate::system_properties::SystemProperties;
 use crate::{Secret, values};
 
-pub const MILLISECONDS: &str = "a number of milliseconds";
-pub const COUNT: &str = "a whole number";
-pub const BYTES: &str = "a number of bytes";
-pub const INT: RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
-pub const NATURAL: RangeInclusive<i64> = 0..=i32::MAX as i64;
-pub const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
-pub const LONG: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+pub(crate) const MILLISECONDS: &str = "a number of milliseconds";
+pub(crate) const COUNT: &str = "a whole number";
+pub(crate) const BYTES: &str = "a number of bytes";
+pub(crate) const INT: RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
+pub(crate) const NATURAL: RangeInclusive<i64> = 0..=i32::MAX as i64;
+pub(crate) const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
+pub(crate) const LONG: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// The effective value of a key.
 #[derive(Debug, Clone)]
-pub struct Setting {
+pub(crate) struct Setting {
     pub key: &'static Key,
     pub value: String,
     pub origin: Origin,
@@ -30,20 +30,20 @@ pub struct Setting {
 
 /// The settings by their names in zoo.cfg.
 #[derive(Debug, Default)]
-pub struct Settings {
+pub(crate) struct Settings {
     values: BTreeMap<String, Setting>,
 }
 
 /// A raw key and value, from a file or from the arguments.
 #[derive(Debug, Clone)]
-pub struct RawSetting {
+pub(crate) struct RawSetting {
     pub key: String,
     pub value: String,
     pub origin: Origin,
 }
 
 impl Settings {
-    pub fn resolve(
+    pub(crate) fn resolve(
         given: Vec<RawSetting>,
         properties: &SystemProperties,
         diagnostics: &mut Diagnostics,
@@ -61,25 +61,25 @@ impl Settings {
         settings
     }
 
-    pub fn get(&self, name: &str) -> Option<&Setting> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Setting> {
         self.values.get(name)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
         self.values
             .iter()
             .map(|(name, setting)| (name.as_str(), setting))
     }
 
     /// System properties first, then in the order of the file.
-    pub fn by_line(&self) -> Vec<(&str, &Setting)> {
+    pub(crate) fn by_line(&self) -> Vec<(&str, &Setting)> {
         let mut all: Vec<_> = self.iter().collect();
         all.sort_by_key(|(_, setting)| setting.origin.line());
         all
     }
 
     /// All settings whose key starts with `prefix`, with the prefix stripped.
-    pub fn family(&self, prefix: &'static str) -> impl Iterator<Item = (&str, &Setting)> {
+    pub(crate) fn family(&self, prefix: &'static str) -> impl Iterator<Item = (&str, &Setting)> {
         let from = self.values.range(prefix.to_owned()..);
         from.map_while(move |(name, setting)| Some((name.strip_prefix(prefix)?, setting)))
     }
@@ -233,7 +233,7 @@ fn unknown_property(property: &str) -> Option<String> {
 
 /// Reads typed values. An invalid value is an error if Java parses the key strictly. Where Java falls back to the
 /// default, so does this reader, with a warning.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     pub settings: &'a Settings,
     pub diagnostics: &'a mut Diagnostics,
     /// All names that were read, with their defaults. Tests find unread keys here, and generate the reference.
@@ -242,7 +242,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(settings: &'a Settings, diagnostics: &'a mut Diagnostics) -> Self {
+    pub(crate) fn new(settings: &'a Settings, diagnostics: &'a mut Diagnostics) -> Self {
         Reader {
             settings,
             diagnostics,
@@ -251,7 +251,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn setting(&mut self, name: &str) -> Option<&'a Setting> {
+    pub(crate) fn setting(&mut self, name: &str) -> Option<&'a Setting> {
         debug_assert_eq!(keys::find(name).map(|key| key.name).as_deref(), Some(name));
         #[cfg(test)]
         self.asked.entry(name.to_owned()).or_default();
@@ -265,77 +265,83 @@ impl<'a> Reader<'a> {
         self.setting(name)
     }
 
-    pub fn family(&mut self, prefix: &'static str) -> Vec<(&'a str, &'a Setting)> {
+    pub(crate) fn family(&mut self, prefix: &'static str) -> Vec<(&'a str, &'a Setting)> {
         #[cfg(test)]
         self.asked.insert(format!("{prefix}*"), None);
         self.settings.family(prefix).collect()
     }
 
     /// Warns at the place where the key is set. A key that is not set gets no warning.
-    pub fn warn(&mut self, name: &str, text: impl Into<String>) {
+    pub(crate) fn warn(&mut self, name: &str, text: impl Into<String>) {
         if let Some(setting) = self.settings.get(name) {
             self.diagnostics.warn(&setting.origin, text);
         }
     }
 
     /// Reports an error at the place where the key is set, or else for the whole configuration.
-    pub fn error(&mut self, name: &str, why: impl Into<String>) {
+    pub(crate) fn error(&mut self, name: &str, why: impl Into<String>) {
         match self.settings.get(name) {
             Some(setting) => self.diagnostics.error(&setting.origin, name, why.into()),
             None => self.diagnostics.general_error(why),
         }
     }
 
-    pub fn text(&mut self, name: &str) -> Option<&'a str> {
+    pub(crate) fn text(&mut self, name: &str) -> Option<&'a str> {
         self.setting(name).map(|setting| setting.value.as_str())
     }
 
     /// `None` if the key is missing or its value is empty.
-    pub fn nonempty(&mut self, name: &str) -> Option<String> {
+    pub(crate) fn nonempty(&mut self, name: &str) -> Option<String> {
         Some(self.text(name)?.to_owned()).filter(|value| !value.is_empty())
     }
 
-    pub fn nonempty_or(&mut self, name: &str, default: &str) -> String {
+    pub(crate) fn nonempty_or(&mut self, name: &str, default: &str) -> String {
         self.nonempty(name).unwrap_or_else(|| default.to_owned())
     }
 
-    pub fn secret(&mut self, name: &str) -> Option<Secret> {
+    pub(crate) fn secret(&mut self, name: &str) -> Option<Secret> {
         self.nonempty(name).map(Secret::new)
     }
 
-    pub fn positive(&mut self, name: &str, default: i64) -> u32 {
+    pub(crate) fn positive(&mut self, name: &str, default: i64) -> u32 {
         self.int(name, default, POSITIVE, COUNT) as u32
     }
 
-    pub fn positive_ms(&mut self, name: &str, default: i64) -> u32 {
+    pub(crate) fn positive_ms(&mut self, name: &str, default: i64) -> u32 {
         self.int(name, default, POSITIVE, MILLISECONDS) as u32
     }
 
     /// A negative number counts as 0.
-    pub fn count(&mut self, name: &str, default: i64) -> u32 {
+    pub(crate) fn count(&mut self, name: &str, default: i64) -> u32 {
         self.int(name, default, INT, COUNT).max(0) as u32
     }
 
     /// `None` for 0 and for a negative number.
-    pub fn limit(&mut self, name: &str, default: i64, what: &str) -> Option<u32> {
+    pub(crate) fn limit(&mut self, name: &str, default: i64, what: &str) -> Option<u32> {
         let number = self.int(name, default, INT, what);
         (number > 0).then_some(number as u32)
     }
 
     /// Reads an integer. `what` describes the value in messages ("a number of milliseconds").
-    pub fn int(&mut self, name: &str, default: i64, range: RangeInclusive<i64>, what: &str) -> i64 {
+    pub(crate) fn int(
+        &mut self,
+        name: &str,
+        default: i64,
+        range: RangeInclusive<i64>,
+        what: &str,
+    ) -> i64 {
         let expected = format!("{what}{}", bounds(&range));
         self.parsed(name, default, &expected, |text| {
             values::integer(text).filter(|number| range.contains(number))
         })
     }
 
-    pub fn decimal(&mut self, name: &str, default: f64) -> f64 {
+    pub(crate) fn decimal(&mut self, name: &str, default: f64) -> f64 {
         self.parsed(name, default, "a number", values::decimal)
     }
 
     /// Reads a value with a custom parser.
-    pub fn parsed<T: std::fmt::Display>(
+    pub(crate) fn parsed<T: std::fmt::Display>(
         &mut self,
         name: &str,
         default: T,
@@ -359,7 +365,7 @@ impl<'a> Reader<'a> {
         default
     }
 
-    pub fn boolean(&mut self, name: &str, default: bool) -> bool {
+    pub(crate) fn boolean(&mut self, name: &str, default: bool) -> bool {
         let Some(setting) = self.setting_or(name, &default) else {
             return default;
         };
@@ -382,7 +388,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether the value is exactly `word`. For switches that use a word other than true or false.
-    pub fn is_word(&mut self, name: &str, word: &str) -> bool {
+    pub(crate) fn is_word(&mut self, name: &str, word: &str) -> bool {
         let value = self.text(name).unwrap_or_default();
         let confusing = ["yes", "no", "true", "false", "on", "off", "0", "1"];
         let other = if word == "no" { "yes" } else { "no" };

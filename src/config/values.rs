@@ -12,12 +12,12 @@ use nom::{IResult, Parser};
 
 /// A decimal number with an optional sign, or a hexadecimal one after `0x`, as the documentation writes
 /// `jute.maxbuffer`.
-pub fn integer(text: &str) -> Option<i64> {
+pub(crate) fn integer(text: &str) -> Option<i64> {
     complete(signed, text)
 }
 
 /// Parses a number of hours, or a number with one of the units `ms s m h d`, into milliseconds.
-pub fn hours_or_duration_ms(text: &str) -> Option<i64> {
+pub(crate) fn hours_or_duration_ms(text: &str) -> Option<i64> {
     complete(duration, text)
 }
 

@@ -10,14 +10,14 @@ macro_rules! pages {
     };
 }
 
-pub const PAGES: &[Page] = pages!(
+pub(crate) const PAGES: &[Page] = pages!(
     troubleshooting alarms operations recovery backups sizing failover monitoring tools security containers migration
     compatibility settings performance versions changelog
 );
 
 const TABLE_WIDTH_MAX: usize = 118;
 
-pub struct Page {
+pub(crate) struct Page {
     pub name: &'static str,
     markdown: &'static str,
 }
@@ -29,17 +29,17 @@ enum Line {
 }
 
 impl Page {
-    pub fn find(name: &str) -> Option<&'static Page> {
+    pub(crate) fn find(name: &str) -> Option<&'static Page> {
         PAGES.iter().find(|page| page.name == name)
     }
 
     /// The whole page, for a terminal.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         self.render(self.lines())
     }
 
     /// One section with its subsections. `name` is the heading, or the heading's anchor.
-    pub fn section(&self, name: &str) -> Option<String> {
+    pub(crate) fn section(&self, name: &str) -> Option<String> {
         let wanted = anchor_of(name);
         let mut lines = self.lines();
         let (top, heading) = lines.find_map(|(kind, text)| match kind {
@@ -51,7 +51,7 @@ impl Page {
         Some(self.render(std::iter::once(heading).chain(body)))
     }
 
-    pub fn anchors(&self) -> Vec<String> {
+    pub(crate) fn anchors(&self) -> Vec<String> {
         let anchors = self.lines().filter_map(|(kind, _)| match kind {
             Line::Heading { level, anchor } if level > 1 => Some(anchor),
             _ => None,

@@ -24,12 +24,12 @@ use crate::{UNEXPECTED, VERSION};
 /// here through JAVA_HOME.
 const SEARCHED: &str = "FERROKEEPER_JAVA_SEARCHED";
 
-pub fn is_called() -> bool {
+pub(crate) fn is_called() -> bool {
     let program = env::args_os().next().unwrap_or_default();
     Path::new(&program).ends_with("java")
 }
 
-pub fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let words = env::args_os().skip(1);
     let line = CommandLine::parse(words.map(|word| word.to_string_lossy().into_owned()));
     line.and_then(|line| run(&line)).unwrap_or_else(|why| {
@@ -95,7 +95,7 @@ fn serve(line: &CommandLine) -> ExitCode {
 }
 
 /// Warns about differences from Java that an unchanged configuration hides.
-pub fn warn_of_differences(config: &Config) {
+pub(crate) fn warn_of_differences(config: &Config) {
     // Listening on all addresses could open what was closed: without Jetty's jars, Java has no AdminServer.
     if config.admin.enabled && !config.admin.is_address_explicit {
         tracing::warn!(

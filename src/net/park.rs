@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 /// How long a thread spins before parking.
-pub const SPIN_TIME: Duration = Duration::from_micros(200);
+pub(crate) const SPIN_TIME: Duration = Duration::from_micros(200);
 /// A thread tries spinning if the average idle period is shorter than this: much of that time may be wakeup latency,
 /// here and at the client.
 const TRIED_BELOW: Duration = Duration::from_micros(400);
@@ -23,7 +23,7 @@ const WORTH_PERCENT: u128 = 150;
 const HOLDS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
 
 /// The state of one thread.
-pub struct ParkPolicy {
+pub(crate) struct ParkPolicy {
     mode: Mode,
     window: Window,
     /// When the current mode is re-evaluated.
@@ -67,7 +67,7 @@ struct Window {
 }
 
 impl ParkPolicy {
-    pub fn new(now: Instant) -> ParkPolicy {
+    pub(crate) fn new(now: Instant) -> ParkPolicy {
         ParkPolicy {
             mode: Mode::Park,
             window: Window::default(),
@@ -80,7 +80,12 @@ impl ParkPolicy {
 
     /// Called when the thread goes idle. `work` counts the work done so far, and `cpu` returns the thread's CPU time.
     /// Returns true if the thread should spin before parking.
-    pub fn begin_idle(&mut self, now: Instant, work: u64, cpu: impl FnOnce() -> Duration) -> bool {
+    pub(crate) fn begin_idle(
+        &mut self,
+        now: Instant,
+        work: u64,
+        cpu: impl FnOnce() -> Duration,
+    ) -> bool {
         self.idle_since = now;
         self.window.idle_periods += 1;
         if self.window.idle_periods >= WINDOW_IDLE_PERIODS {
@@ -90,12 +95,12 @@ impl ParkPolicy {
     }
 
     /// Called when the thread wakes up.
-    pub fn end_idle(&mut self, now: Instant) {
+    pub(crate) fn end_idle(&mut self, now: Instant) {
         self.window.idle_time += now - self.idle_since;
     }
 
     /// Records a spin that lasted `took`. `in_vain` means that nothing arrived, so `work` has not changed.
-    pub fn record_spin(&mut self, took: Duration, work: u64, in_vain: bool) {
+    pub(crate) fn record_spin(&mut self, took: Duration, work: u64, in_vain: bool) {
         self.window.idle_time += took;
         if in_vain {
             self.window.in_vain += 1;

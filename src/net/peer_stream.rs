@@ -119,7 +119,7 @@ impl PeerStream {
     }
 
     /// Version and cipher suite, for the log.
-    pub fn negotiated(&self) -> String {
+    pub(crate) fn negotiated(&self) -> String {
         self.tls()
             .map_or_else(|| "plaintext".to_owned(), Session::negotiated)
     }

@@ -21,11 +21,11 @@ use crate::{names, within};
 const HEAD_START: Duration = Duration::from_millis(30);
 
 /// The address of a server to connect to.
-pub trait Address {
+pub(crate) trait Address {
     fn connect(&self) -> Connecting<'_>;
 }
 
-pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send + 'a>>;
+pub(crate) type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send + 'a>>;
 
 impl Address for String {
     fn connect(&self) -> Connecting<'_> {
@@ -40,7 +40,7 @@ impl Address for (String, u16) {
 }
 
 /// Iterates over the addresses, trying each once.
-pub struct Tries<'a, A> {
+pub(crate) struct Tries<'a, A> {
     addresses: &'a [A],
     connect_timeout: Duration,
     answered: Option<(usize, TcpStream)>,
@@ -50,7 +50,7 @@ pub struct Tries<'a, A> {
 impl<'a, A: Address> Tries<'a, A> {
     /// `check` is how long the addresses are tried in parallel. `connect_timeout` is the connect timeout for a single
     /// address.
-    pub async fn begin(
+    pub(crate) async fn begin(
         addresses: &'a [A],
         check: Option<Duration>,
         connect_timeout: Duration,
@@ -71,7 +71,7 @@ impl<'a, A: Address> Tries<'a, A> {
     }
 
     /// Returns the next address and the result of connecting to it. Call until a connection works.
-    pub async fn next(&mut self) -> Option<(&'a A, io::Result<TcpStream>)> {
+    pub(crate) async fn next(&mut self) -> Option<(&'a A, io::Result<TcpStream>)> {
         let address = self.addresses.get(self.left.next()?)?;
         if let Some((_, tcp)) = self.answered.take() {
             return Some((address, Ok(tcp)));

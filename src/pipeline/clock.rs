@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 pub(crate) struct SessionClock(Instant);
 
 impl SessionClock {
-    pub fn start() -> SessionClock {
+    pub(crate) fn start() -> SessionClock {
         SessionClock(Instant::now())
     }
 
     #[inline]
-    pub fn at(self, instant: Instant) -> Duration {
+    pub(crate) fn at(self, instant: Instant) -> Duration {
         instant - self.0
     }
 
     #[inline]
-    pub fn now(self) -> Duration {
+    pub(crate) fn now(self) -> Duration {
         self.0.elapsed()
     }
 }

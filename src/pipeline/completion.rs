@@ -18,7 +18,7 @@ pub(crate) struct Completion {
 }
 
 impl Completion {
-    pub fn new(client: Arc<Client>, held: Held) -> Completion {
+    pub(crate) fn new(client: Arc<Client>, held: Held) -> Completion {
         let client = Some(client);
         Completion {
             client,
@@ -27,12 +27,12 @@ impl Completion {
         }
     }
 
-    pub fn hold(&mut self, permit: Permit) {
+    pub(crate) fn hold(&mut self, permit: Permit) {
         self.admission = Some(permit);
     }
 
     /// The waiting connection. If the handle has none, `find` may supply one.
-    pub fn client_or(
+    pub(crate) fn client_or(
         &mut self,
         find: impl FnOnce() -> Option<Arc<Client>>,
     ) -> Option<&Arc<Client>> {
@@ -42,7 +42,7 @@ impl Completion {
         self.client.as_ref()
     }
 
-    pub fn release_permits(&mut self) {
+    pub(crate) fn release_permits(&mut self) {
         self.held = None;
         self.admission = None;
     }

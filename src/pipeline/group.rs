@@ -38,7 +38,7 @@ pub(crate) enum GroupSource {
 }
 
 impl GroupSource {
-    pub fn add(&mut self, other: GroupSource) {
+    pub(crate) fn add(&mut self, other: GroupSource) {
         if *self == GroupSource::Nobody {
             *self = other;
         } else if *self != other {
@@ -55,7 +55,7 @@ pub(crate) struct Queued {
 }
 
 impl Group {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.txns.is_empty()
     }
 
@@ -66,7 +66,7 @@ impl Group {
     }
 
     /// Appends the next group, so that both are written together.
-    pub fn absorb(&mut self, next: Group) {
+    pub(crate) fn absorb(&mut self, next: Group) {
         next.assert_follows(self.last);
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&next.bytes);
@@ -79,7 +79,7 @@ impl Group {
     }
 
     /// Appends a transaction that was received from a leader or read from the log.
-    pub fn push(&mut self, zxid: Zxid, txn: &[u8]) {
+    pub(crate) fn push(&mut self, zxid: Zxid, txn: &[u8]) {
         self.bytes
             .extend_from_slice(&(txn.len() as u32).to_be_bytes());
         let start = self.bytes.len();
@@ -94,7 +94,7 @@ impl Group {
     }
 
     /// The transactions in the form in which they are proposed.
-    pub fn proposals(&self) -> Vec<Txn> {
+    pub(crate) fn proposals(&self) -> Vec<Txn> {
         let bytes = Bytes::copy_from_slice(&self.bytes);
         let txns = self.txns.iter();
         txns.map(|txn| Txn {
@@ -106,7 +106,7 @@ impl Group {
 
     /// Asserts that the group is not empty, and continues the history that ends at `previous`.
     #[track_caller]
-    pub fn assert_follows(&self, previous: Zxid) {
+    pub(crate) fn assert_follows(&self, previous: Zxid) {
         let first = self.zxid_of(self.txns.first().expect("stages pass on no empty group"));
         assert!(
             first.follows(previous),
@@ -121,7 +121,7 @@ impl Group {
 
     /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew
     /// between servers and are skipped.
-    pub fn record_ages(&self, now: i64, summaries: &[&DetailedSummary]) {
+    pub(crate) fn record_ages(&self, now: i64, summaries: &[&DetailedSummary]) {
         let made = |txn: &Queued| TxnHeader::time_of(&self.bytes[txn.start..txn.end]);
         // Transactions of a burst share a timestamp.
         for together in self.txns.chunk_by(|one, next| made(one) == made(next)) {
@@ -134,7 +134,7 @@ impl Group {
     }
 
     /// Splits off the transactions up to `zxid`, if there are any.
-    pub fn take_up_to(&mut self, zxid: Zxid) -> Option<Group> {
+    pub(crate) fn take_up_to(&mut self, zxid: Zxid) -> Option<Group> {
         let count = self.txns.partition_point(|txn| self.zxid_of(txn) <= zxid);
         let (last, end) = {
             let last = self.txns.get(count.checked_sub(1)?)?;
@@ -166,7 +166,7 @@ pub(crate) struct Totals {
 
 impl Totals {
     /// For consecutive transactions of one group.
-    pub fn of(txns: &[Queued]) -> Totals {
+    pub(crate) fn of(txns: &[Queued]) -> Totals {
         let ends = txns.first().zip(txns.last());
         Totals {
             txns: txns.len(),
@@ -180,7 +180,7 @@ impl Totals {
 pub(crate) struct GroupPool(Mutex<Vec<Group>>);
 
 impl GroupPool {
-    pub fn put(&self, mut group: Group) {
+    pub(crate) fn put(&self, mut group: Group) {
         group.clear();
         let mut spare = self.0.lock();
         if spare.len() < SPARE_GROUPS_MAX && group.bytes.capacity() <= SPARE_BYTES_MAX {
@@ -188,7 +188,7 @@ impl GroupPool {
         }
     }
 
-    pub fn take(&self) -> Group {
+    pub(crate) fn take(&self) -> Group {
         self.0.lock().pop().unwrap_or_default()
     }
 }

@@ -86,7 +86,7 @@ fn random() -> u32 {
 }
 
 impl HotPaths {
-    pub fn is_counting(&self) -> bool {
+    pub(crate) fn is_counting(&self) -> bool {
         self.is_counting.load(Ordering::Relaxed)
     }
 

@@ -34,16 +34,16 @@ const ROLES: [Role; 5] = [
 pub(crate) struct CurrentRole(AtomicU8);
 
 impl CurrentRole {
-    pub fn new(role: Role) -> Self {
+    pub(crate) fn new(role: Role) -> Self {
         CurrentRole(AtomicU8::new(role as u8))
     }
 
     #[inline]
-    pub fn get(&self) -> Role {
+    pub(crate) fn get(&self) -> Role {
         ROLES[usize::from(self.0.load(Ordering::Acquire))]
     }
 
-    pub fn set(&self, role: Role, _under_write_lock: &mut Tree) {
+    pub(crate) fn set(&self, role: Role, _under_write_lock: &mut Tree) {
         self.0.store(role as u8, Ordering::Release);
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Stages<'a> {
 
 impl Stages<'_> {
     /// Submits a server-generated request. Returns false if this server is neither leader nor standalone.
-    pub fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
+    pub(crate) fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
         let tree = self.context.tree.read();
         let mut preparing = self.prep.lock();
         let Some(prep) = preparing.prep() else {

@@ -104,7 +104,7 @@ impl Stats {
 
 impl Stats {
     /// Counts requests from this server's clients. An extension counts as the closest ZooKeeper operation.
-    pub fn count_requests(&self, op: OpCode, count: u64) {
+    pub(crate) fn count_requests(&self, op: OpCode, count: u64) {
         let metrics = &self.metrics;
         let counter = match op {
             OpCode::ADD_WATCH => &metrics.op_count_add_watch,

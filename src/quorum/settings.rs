@@ -54,7 +54,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         id: ServerId,
         security: PeerSecurity,

@@ -34,7 +34,11 @@ pub(crate) struct AlarmMonitor {
 }
 
 impl AlarmMonitor {
-    pub fn new(config: &Config, log: LogHandle, certificates: Arc<Certificates>) -> AlarmMonitor {
+    pub(crate) fn new(
+        config: &Config,
+        log: LogHandle,
+        certificates: Arc<Certificates>,
+    ) -> AlarmMonitor {
         AlarmMonitor {
             log,
             certificates,
@@ -46,7 +50,7 @@ impl AlarmMonitor {
     }
 
     /// Call about once a second.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         pipeline: &Pipeline,
         member: Option<&QuorumPeer>,

@@ -33,7 +33,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub fn new(data_dir: &Path) -> Writer {
+    pub(crate) fn new(data_dir: &Path) -> Writer {
         Writer {
             file: file(data_dir),
             has_warned: false,
@@ -41,7 +41,7 @@ impl Writer {
     }
 
     /// Logs only the first failure.
-    pub fn append(&mut self, lines: &str) {
+    pub(crate) fn append(&mut self, lines: &str) {
         if let Err(e) = append(&self.file, lines)
             && !std::mem::replace(&mut self.has_warned, true)
         {

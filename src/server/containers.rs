@@ -16,7 +16,7 @@ pub(super) struct Containers {
 }
 
 impl Containers {
-    pub fn new(settings: &config::Container, now: Instant) -> Containers {
+    pub(crate) fn new(settings: &config::Container, now: Instant) -> Containers {
         let per_minute = u64::from(settings.deletions_per_minute_max);
         let interval = if per_minute == 0 {
             Duration::from_secs(365 * 24 * 3600)
@@ -33,7 +33,7 @@ impl Containers {
     }
 
     /// Removes one node if one is due.
-    pub fn act(&mut self, pipeline: &Pipeline, now: Instant) {
+    pub(crate) fn act(&mut self, pipeline: &Pipeline, now: Instant) {
         if now < self.next {
             return;
         }

@@ -28,7 +28,7 @@ pub(crate) struct DataDirMonitor {
 }
 
 impl DataDirMonitor {
-    pub fn new(sync_limit: Duration) -> DataDirMonitor {
+    pub(crate) fn new(sync_limit: Duration) -> DataDirMonitor {
         DataDirMonitor {
             writing_since: WritingSince::default(),
             hang_limit: sync_limit.max(HANG_MIN),
@@ -39,7 +39,7 @@ impl DataDirMonitor {
     }
 
     /// Call about once a second.
-    pub fn poll(&mut self, applied: Zxid, now: Instant) -> DataDirHealth {
+    pub(crate) fn poll(&mut self, applied: Zxid, now: Instant) -> DataDirHealth {
         let has_committed = std::mem::replace(&mut self.applied, applied) != applied;
         let writing_since = *self.writing_since.lock();
         if writing_since.is_some_and(|since| now - since >= SLOW_ROUND) {

@@ -66,7 +66,7 @@ pub(crate) struct Housekeeper {
 }
 
 impl Housekeeper {
-    pub fn new(config: &Config, alarms: AlarmMonitor) -> Housekeeper {
+    pub(crate) fn new(config: &Config, alarms: AlarmMonitor) -> Housekeeper {
         let (now, tick) = (Instant::now(), Duration::from_millis(config.tick_ms.into()));
         Housekeeper {
             containers: Containers::new(&config.container, now),
@@ -81,7 +81,12 @@ impl Housekeeper {
     }
 
     /// Runs until `stop` is set and the thread is unparked.
-    pub fn run(mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>, stop: &AtomicBool) {
+    pub(crate) fn run(
+        mut self,
+        pipeline: &Pipeline,
+        member: Option<&Arc<QuorumPeer>>,
+        stop: &AtomicBool,
+    ) {
         while !stop.load(Ordering::Relaxed) {
             let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
             std::thread::park_timeout(self.until_due(pipeline).min(until_overdue));

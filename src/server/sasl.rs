@@ -26,14 +26,14 @@ use crate::error::ServerError;
 const SUPER: &str = "super";
 
 #[derive(Debug, Default)]
-pub struct SaslAccounts {
+pub(crate) struct SaslAccounts {
     /// `None`: clients cannot use SASL.
     pub clients: Option<Mechanism>,
     /// `None`: members do not authenticate.
     pub members: Option<Arc<PeerAuth>>,
 }
 
-pub fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
+pub(crate) fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
     let Some(path) = &config.jaas_file else {
         if config.is_expected_of_clients {
             tracing::warn!(

@@ -23,7 +23,7 @@ pub(crate) struct Notifier(Option<(Sender<Arc<Status>>, JoinHandle<()>)>);
 
 impl Notifier {
     /// Only for a server that has the process to itself.
-    pub fn start() -> io::Result<Notifier> {
+    pub(crate) fn start() -> io::Result<Notifier> {
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return Ok(Notifier::default());
         }
@@ -36,13 +36,13 @@ impl Notifier {
         Ok(Notifier(Some((sender, reporter))))
     }
 
-    pub fn ready(&self, status: &Arc<Status>) {
+    pub(crate) fn ready(&self, status: &Arc<Status>) {
         if let Some((sender, _)) = &self.0 {
             let _ = sender.send(status.clone());
         }
     }
 
-    pub fn stopping(self) {
+    pub(crate) fn stopping(self) {
         if let Some((sender, reporter)) = self.0 {
             drop(sender);
             let _ = reporter.join();

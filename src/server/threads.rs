@@ -34,7 +34,7 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    pub fn start(
+    pub(crate) fn start(
         config: &Config,
         pipeline: &Arc<Pipeline>,
         member: Option<&Arc<QuorumPeer>>,
@@ -73,7 +73,7 @@ impl Threads {
     }
 
     /// Hands leadership over, stops reading client requests, finishes the accepted ones, and writes a final checkpoint.
-    pub fn stop(self) {
+    pub(crate) fn stop(self) {
         if let Some(member) = &self.member {
             member.hand_over_before_stop();
         }

@@ -21,7 +21,7 @@ use crate::error::ServerError;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS settings of all ports.
-pub struct TlsContexts {
+pub(crate) struct TlsContexts {
     pub clients: Option<Arc<ClientSecurity>>,
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
@@ -34,11 +34,11 @@ pub struct TlsContexts {
 }
 
 /// The contexts of all ports, each with a name for the log.
-pub struct Certificates(Vec<(&'static str, Arc<Context>)>);
+pub(crate) struct Certificates(Vec<(&'static str, Arc<Context>)>);
 
 impl Certificates {
     /// For SIGHUP. Blocks.
-    pub fn reload_all(&self) {
+    pub(crate) fn reload_all(&self) {
         if self.0.is_empty() {
             tracing::info!("SIGHUP: there are no certificates to reload");
         }
@@ -55,7 +55,7 @@ impl Certificates {
     }
 
     /// The validity of each of this server's certificates, in Unix seconds.
-    pub fn validities(&self) -> impl Iterator<Item = (&'static str, RangeInclusive<i64>)> {
+    pub(crate) fn validities(&self) -> impl Iterator<Item = (&'static str, RangeInclusive<i64>)> {
         self.0.iter().flat_map(|(what, context)| {
             let validities = context.current().validities.clone();
             validities.into_iter().map(|validity| (*what, validity))
@@ -64,7 +64,7 @@ impl Certificates {
 }
 
 impl TlsContexts {
-    pub fn new(config: &Config) -> Result<TlsContexts, ServerError> {
+    pub(crate) fn new(config: &Config) -> Result<TlsContexts, ServerError> {
         let mut all = Vec::new();
         let mut context = |what, tls: &config::Tls| {
             let context =
@@ -118,7 +118,7 @@ impl TlsContexts {
     }
 
     /// Starts a thread that polls for changes until `stop` is set. Returns `None` if no context has reloading enabled.
-    pub fn watch(&self, stop: Arc<AtomicBool>) -> io::Result<Option<JoinHandle<()>>> {
+    pub(crate) fn watch(&self, stop: Arc<AtomicBool>) -> io::Result<Option<JoinHandle<()>>> {
         let mut contexts = self.certificates.0.clone();
         contexts.retain(|(_, context)| context.settings().reload);
         if contexts.is_empty() {

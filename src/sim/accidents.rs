@@ -21,7 +21,7 @@ use crate::workload::MS;
 use crate::world::{Event, Phase, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Accident {
+pub(crate) enum Accident {
     /// The server starts with an empty disk.
     Wipe,
     /// The server crashes. Once it lags behind, the leader is wiped, and these two start before the others.
@@ -41,7 +41,7 @@ pub enum Accident {
 
 /// What a server's disk holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Data {
+pub(crate) enum Data {
     Own,
     /// The data was lost, and the server has not served since.
     Lost,
@@ -55,13 +55,13 @@ pub enum Data {
 
 impl Data {
     /// Whether the server must stay out of the ensemble.
-    pub fn is_foreign(self) -> bool {
+    pub(crate) fn is_foreign(self) -> bool {
         matches!(self, Data::Foreign | Data::Superseded)
     }
 }
 
 impl World {
-    pub fn accident(&mut self) {
+    pub(crate) fn accident(&mut self) {
         if self.phase != Phase::Faults {
             return;
         }
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// The second half of [`Accident::LagThenWipe`].
-    pub fn wipe_leader(&mut self, lagging: NodeIx) {
+    pub(crate) fn wipe_leader(&mut self, lagging: NodeIx) {
         let leader = self.leader().filter(|_| self.phase == Phase::Faults);
         let Some(leader) = leader.filter(|leader| self.may_lose_data(*leader)) else {
             return;
@@ -174,7 +174,7 @@ impl World {
 
     /// Whether this empty server has to wait before it starts. A quorum of empty servers that hears from nobody else
     /// cannot know that it is not a new ensemble.
-    pub fn would_found_ensemble(&self, node: NodeIx) -> bool {
+    pub(crate) fn would_found_ensemble(&self, node: NodeIx) -> bool {
         let is_blank = |server: &Server| {
             let record = &server.disk.stable.record;
             server.data == Data::Lost && !record.has_lost_data && record.identity.is_none()
@@ -279,7 +279,7 @@ impl World {
     }
 
     /// The operator mounts the right disk again, or moves the superseded data away.
-    pub fn replace_foreign_disk(&mut self, node: NodeIx) {
+    pub(crate) fn replace_foreign_disk(&mut self, node: NodeIx) {
         self.trace(|| format!("server {node} is rid of its foreign data"));
         self.crash(node);
         let server = &mut self.servers[node];

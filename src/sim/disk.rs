@@ -151,7 +151,7 @@ impl Stable {
     }
 }
 
-pub struct Disk<M> {
+pub(crate) struct Disk<M> {
     pub stable: Stable,
     /// Writes that are not synced yet.
     queue: VecDeque<(Write, M)>,
@@ -163,7 +163,7 @@ pub struct Disk<M> {
 const GROUP_MAX: usize = 16;
 
 impl<M: Clone> Disk<M> {
-    pub fn of(stable: Stable) -> Disk<M> {
+    pub(crate) fn of(stable: Stable) -> Disk<M> {
         Disk {
             stable,
             queue: VecDeque::new(),
@@ -172,12 +172,12 @@ impl<M: Clone> Disk<M> {
     }
 
     /// [`Disk::finish`] returns `mark` when the write is durable.
-    pub fn push(&mut self, write: Write, mark: M) {
+    pub(crate) fn push(&mut self, write: Write, mark: M) {
         self.queue.push_back((write, mark));
     }
 
     /// Starts an fsync if writes are queued and no fsync is in progress.
-    pub fn begin(&mut self) -> bool {
+    pub(crate) fn begin(&mut self) -> bool {
         if self.syncing > 0 || self.queue.is_empty() {
             return false;
         }
@@ -193,7 +193,7 @@ impl<M: Clone> Disk<M> {
 
     /// Completes the fsync and returns the marks of its writes, in order. `look` is called before each write takes
     /// effect.
-    pub fn finish(&mut self, mut look: impl FnMut(&Stable, &Write)) -> Vec<M> {
+    pub(crate) fn finish(&mut self, mut look: impl FnMut(&Stable, &Write)) -> Vec<M> {
         let done = self.queue.drain(..self.syncing);
         self.syncing = 0;
         let mut marks = Vec::new();
@@ -205,13 +205,13 @@ impl<M: Clone> Disk<M> {
         marks
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// Simulates a process or machine crash. A prefix of the unsynced writes may reach the disk, including a prefix of
     /// the transactions of an append. A torn transaction is detected and dropped when the log is opened.
-    pub fn crash(&mut self, rng: &mut Rng, mut look: impl FnMut(&Stable, &Write)) {
+    pub(crate) fn crash(&mut self, rng: &mut Rng, mut look: impl FnMut(&Stable, &Write)) {
         let queue = std::mem::take(&mut self.queue);
         let reached = if rng.chance(700) {
             0
@@ -238,7 +238,7 @@ impl<M: Clone> Disk<M> {
 
     /// Stores a checkpoint of transactions that are durable in the log, and purges the log below it except for `retain`
     /// transactions.
-    pub fn checkpoint(&mut self, image: Arc<Image>, retain: usize) {
+    pub(crate) fn checkpoint(&mut self, image: Arc<Image>, retain: usize) {
         assert!(
             image.zxid <= self.stable.log.last(),
             "the state is at {}, ahead of the log's {}",

@@ -21,7 +21,7 @@ use crate::world::{Event, Phase, World};
 type Inputs = VecDeque<Input>;
 
 impl World {
-    pub fn start(&mut self, node: NodeIx) {
+    pub(crate) fn start(&mut self, node: NodeIx) {
         if self.servers[node].process.is_some() {
             return;
         }
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Crashes the process, or the whole machine, at an arbitrary point.
-    pub fn crash(&mut self, node: NodeIx) {
+    pub(crate) fn crash(&mut self, node: NodeIx) {
         if self.servers[node].process.take().is_none() {
             return;
         }
@@ -157,11 +157,11 @@ impl World {
         self.schedule(back, Event::Start(node));
     }
 
-    pub fn alive(&self, node: NodeIx, incarnation: u32) -> bool {
+    pub(crate) fn alive(&self, node: NodeIx, incarnation: u32) -> bool {
         self.servers[node].incarnation == incarnation && self.servers[node].process.is_some()
     }
 
-    pub fn input(&mut self, node: NodeIx, input: Input) {
+    pub(crate) fn input(&mut self, node: NodeIx, input: Input) {
         self.inputs(node, VecDeque::from([input]));
     }
 
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    pub fn timer(&mut self, node: NodeIx, incarnation: u32) {
+    pub(crate) fn timer(&mut self, node: NodeIx, incarnation: u32) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -254,7 +254,7 @@ impl World {
         }
     }
 
-    pub fn disk_done(&mut self, node: NodeIx, incarnation: u32) {
+    pub(crate) fn disk_done(&mut self, node: NodeIx, incarnation: u32) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -305,7 +305,7 @@ impl World {
         self.schedule(at, Event::Disk(node, incarnation));
     }
 
-    pub fn half_tick(&mut self, node: NodeIx, incarnation: u32) {
+    pub(crate) fn half_tick(&mut self, node: NodeIx, incarnation: u32) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -342,7 +342,7 @@ impl World {
         server.disk.checkpoint(image, retain);
     }
 
-    pub fn flush(&mut self, node: NodeIx, incarnation: u32) {
+    pub(crate) fn flush(&mut self, node: NodeIx, incarnation: u32) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -351,7 +351,7 @@ impl World {
         self.inputs(node, inputs);
     }
 
-    pub fn propose_group(&mut self, node: NodeIx, inputs: &mut Inputs) {
+    pub(crate) fn propose_group(&mut self, node: NodeIx, inputs: &mut Inputs) {
         if let Some(process) = &mut self.servers[node].process
             && !process.group.is_empty()
         {

@@ -7,7 +7,7 @@ use crate::workload::MS;
 use crate::world::{Event, Phase, World};
 
 impl World {
-    pub fn nemesis(&mut self) {
+    pub(crate) fn nemesis(&mut self) {
         if self.phase != Phase::Faults {
             return;
         }
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Asks any server for a hand-over to any server, whether a voter or not. Sometimes a server then crashes midway.
-    pub fn ask_for_hand_over(&mut self) {
+    pub(crate) fn ask_for_hand_over(&mut self) {
         let pause = self.scenario.pause_of_hand_overs;
         let Some(pause) = pause.filter(|_| self.phase == Phase::Faults) else {
             return;
@@ -128,7 +128,7 @@ impl World {
         self.input(asked, Input::HandOver { to, ticket: 0 });
     }
 
-    pub fn leader(&self) -> Option<NodeIx> {
+    pub(crate) fn leader(&self) -> Option<NodeIx> {
         self.servers.iter().position(|s| {
             s.process
                 .as_ref()
@@ -137,7 +137,7 @@ impl World {
     }
 
     /// Picks the server to hit, preferring the leader.
-    pub fn victim(&mut self) -> NodeIx {
+    pub(crate) fn victim(&mut self) -> NodeIx {
         match self.leader() {
             Some(leader) if self.rng.chance(400) => leader,
             _ => self.rng.index(self.servers.len()),
@@ -149,13 +149,13 @@ impl World {
         self.schedule(at, Event::Heal);
     }
 
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.trace(|| "the network is whole".to_owned());
         self.network.heal();
     }
 
     /// Ends all faults and repairs everything.
-    pub fn end_faults(&mut self) {
+    pub(crate) fn end_faults(&mut self) {
         self.heal();
         self.slow_link_until = 0;
         self.scenario.fsync_fails = 0;

@@ -82,7 +82,7 @@ impl Image {
 }
 
 /// Equal for equal trees and session tables, regardless of insertion order.
-pub fn digest(tree: &Tree) -> u64 {
+pub(crate) fn digest(tree: &Tree) -> u64 {
     let mut sum = 0u64;
     for (id, node) in tree.all() {
         sum = sum.wrapping_add(node_hash(tree, &tree.path_of(id), node));
@@ -96,7 +96,7 @@ pub fn digest(tree: &Tree) -> u64 {
 }
 
 /// Describes where `tree` differs from the expected tree `right`.
-pub fn difference(tree: &Tree, right: &Tree) -> String {
+pub(crate) fn difference(tree: &Tree, right: &Tree) -> String {
     let paths = [tree, right].map(|tree| tree.all().map(|(id, _)| tree.path_of(id)));
     let hash = |tree: &Tree, path: &str| tree.get(path).map(|node| node_hash(tree, path, node));
     let mut paths = paths.into_iter().flatten();
@@ -133,7 +133,7 @@ fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
 }
 
 /// FNV-1a, because the standard hasher is randomly keyed.
-pub struct Fnv(u64);
+pub(crate) struct Fnv(u64);
 
 impl Default for Fnv {
     fn default() -> Self {

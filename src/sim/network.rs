@@ -12,10 +12,10 @@ use base::ids::LinkId;
 use crate::image::Image;
 
 /// The index of a server in the world.
-pub type NodeIx = usize;
+pub(crate) type NodeIx = usize;
 
 #[derive(Clone)]
-pub enum Payload {
+pub(crate) enum Payload {
     Packet(Vec<u8>),
     /// The snapshot stream after a SNAP packet, including the end marker.
     Stream(Arc<Image>),
@@ -24,13 +24,13 @@ pub enum Payload {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Side {
+pub(crate) enum Side {
     Dialler,
     Listener,
 }
 
 impl Side {
-    pub fn other(self) -> Side {
+    pub(crate) fn other(self) -> Side {
         match self {
             Side::Dialler => Side::Listener,
             Side::Listener => Side::Dialler,
@@ -44,14 +44,14 @@ impl Side {
 
 /// Identifies a link in the world. Each end has its own [`LinkId`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct WireId(pub u64);
+pub(crate) struct WireId(pub u64);
 
 impl WireId {
-    pub fn link(self, side: Side) -> LinkId {
+    pub(crate) fn link(self, side: Side) -> LinkId {
         LinkId(self.0 * 2 + side.at() as u64)
     }
 
-    pub fn of(link: LinkId) -> (WireId, Side) {
+    pub(crate) fn of(link: LinkId) -> (WireId, Side) {
         let side = if link.0.is_multiple_of(2) {
             Side::Dialler
         } else {
@@ -62,42 +62,42 @@ impl WireId {
 }
 
 #[derive(Clone, Copy)]
-pub struct End {
+pub(crate) struct End {
     pub node: NodeIx,
     pub open: bool,
 }
 
 /// One direction of a link.
 #[derive(Default)]
-pub struct Pipe {
+pub(crate) struct Pipe {
     pub in_flight: VecDeque<Payload>,
     /// The arrival time of the last payload in flight. Later payloads never arrive earlier.
     pub last_at: u64,
 }
 
-pub struct Wire {
+pub(crate) struct Wire {
     pub ends: [End; 2],
     /// Indexed by the sending side.
     pub pipes: [Pipe; 2],
 }
 
 impl Wire {
-    pub fn end(&self, side: Side) -> &End {
+    pub(crate) fn end(&self, side: Side) -> &End {
         &self.ends[side.at()]
     }
 
-    pub fn end_mut(&mut self, side: Side) -> &mut End {
+    pub(crate) fn end_mut(&mut self, side: Side) -> &mut End {
         &mut self.ends[side.at()]
     }
 
-    pub fn pipe(&mut self, from: Side) -> &mut Pipe {
+    pub(crate) fn pipe(&mut self, from: Side) -> &mut Pipe {
         &mut self.pipes[from.at()]
     }
 }
 
 /// One direction of an election connection. At most one message is queued, and a newer one replaces the queued one.
 #[derive(Default)]
-pub struct Lane {
+pub(crate) struct Lane {
     pub waiting: Option<Vec<u8>>,
     /// The last message, which is resent after a reconnect unless a newer one is queued.
     pub last: Option<Vec<u8>>,
@@ -106,7 +106,7 @@ pub struct Lane {
     pub broken: bool,
 }
 
-pub struct Network {
+pub(crate) struct Network {
     nodes: usize,
     blocked: Vec<bool>,
     pub lanes: Vec<Lane>,
@@ -115,7 +115,7 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(nodes: usize) -> Network {
+    pub(crate) fn new(nodes: usize) -> Network {
         Network {
             nodes,
             blocked: vec![false; nodes * nodes],
@@ -125,29 +125,29 @@ impl Network {
         }
     }
 
-    pub fn is_blocked(&self, from: NodeIx, to: NodeIx) -> bool {
+    pub(crate) fn is_blocked(&self, from: NodeIx, to: NodeIx) -> bool {
         self.blocked[from * self.nodes + to]
     }
 
-    pub fn block(&mut self, from: NodeIx, to: NodeIx) {
+    pub(crate) fn block(&mut self, from: NodeIx, to: NodeIx) {
         if from != to {
             self.blocked[from * self.nodes + to] = true;
         }
     }
 
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.blocked.fill(false);
     }
 
-    pub fn can_talk(&self, a: NodeIx, b: NodeIx) -> bool {
+    pub(crate) fn can_talk(&self, a: NodeIx, b: NodeIx) -> bool {
         !self.is_blocked(a, b) && !self.is_blocked(b, a)
     }
 
-    pub fn lane(&mut self, from: NodeIx, to: NodeIx) -> &mut Lane {
+    pub(crate) fn lane(&mut self, from: NodeIx, to: NodeIx) -> &mut Lane {
         &mut self.lanes[from * self.nodes + to]
     }
 
-    pub fn connect(&mut self, dialler: NodeIx, listener: NodeIx) -> WireId {
+    pub(crate) fn connect(&mut self, dialler: NodeIx, listener: NodeIx) -> WireId {
         let id = WireId(self.next_wire);
         self.next_wire += 1;
         let end = |node| End { node, open: true };
@@ -162,13 +162,13 @@ impl Network {
     }
 
     /// Removes links that are closed at both ends.
-    pub fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         self.wires
             .retain(|_, wire| wire.ends.iter().any(|end| end.open));
     }
 
     /// The open link ends of a server, oldest first.
-    pub fn ends_of(&self, node: NodeIx) -> Vec<(WireId, Side)> {
+    pub(crate) fn ends_of(&self, node: NodeIx) -> Vec<(WireId, Side)> {
         let mut found = Vec::new();
         for (id, wire) in &self.wires {
             for side in [Side::Dialler, Side::Listener] {

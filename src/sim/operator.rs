@@ -15,13 +15,13 @@ use crate::network::NodeIx;
 use crate::workload::MS;
 use crate::world::{Event, Phase, World};
 
-pub const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     standalone_enabled: false,
     multiple_addresses: false,
 };
 
 /// The membership as a leader's prep stage needs it.
-pub fn members_of(peer: &Peer, id: ServerId) -> Members {
+pub(crate) fn members_of(peer: &Peer, id: ServerId) -> Members {
     let mut members = Members::new(id, LIMITS, quorum::is_quorum, peer.committed_config());
     let learners = peer.learners().into_iter();
     let synced = learners.filter(|learner| learner.is_synced && !learner.is_observer);
@@ -34,7 +34,7 @@ impl World {
     /// the server to its local file. The file keeps its version: a server that forgot which configuration it had
     /// acknowledged could form a quorum with others that never saw that configuration. The server is added as an
     /// observer, because it has no vote until a reconfiguration adds it.
-    pub fn configs_at_start(&mut self, node: NodeIx) -> (Membership, Option<Membership>) {
+    pub(crate) fn configs_at_start(&mut self, node: NodeIx) -> (Membership, Option<Membership>) {
         let stable = &self.servers[node].disk.stable;
         let last_seen = stable.seen_config.clone();
         let own = &self.lines[node];
@@ -53,7 +53,7 @@ impl World {
         (committed, last_seen)
     }
 
-    pub fn operate(&mut self) {
+    pub(crate) fn operate(&mut self) {
         if self.phase != Phase::Faults {
             return;
         }

@@ -19,7 +19,7 @@ use crate::disk::{Stable, Write};
 use crate::network::NodeIx;
 use crate::truth::Truth;
 
-pub struct Oracle {
+pub(crate) struct Oracle {
     pub truth: Truth,
     pub configs: Configs,
     pub delivery: Delivery,
@@ -32,7 +32,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    pub fn new(nodes: usize, members: Membership) -> Oracle {
+    pub(crate) fn new(nodes: usize, members: Membership) -> Oracle {
         Oracle {
             truth: Truth::default(),
             configs: Configs::new(members),
@@ -46,7 +46,7 @@ impl Oracle {
     }
 
     /// Starts over after a recovery. The survivor's history is now the committed one, including the end of its log.
-    pub fn recovered_from(&mut self, survivor: &Stable) {
+    pub(crate) fn recovered_from(&mut self, survivor: &Stable) {
         let new = Oracle::new(self.delivery.servers(), self.configs.newest().clone());
         let old = std::mem::replace(self, new);
         self.violation = old.violation;
@@ -62,17 +62,17 @@ impl Oracle {
         }
     }
 
-    pub fn note(&mut self, verdict: Verdict) {
+    pub(crate) fn note(&mut self, verdict: Verdict) {
         if let Err(violation) = verdict {
             self.violation.get_or_insert(violation);
         }
     }
 
-    pub fn fail(&mut self, checker: &'static str, what: String) {
+    pub(crate) fn fail(&mut self, checker: &'static str, what: String) {
         self.note(Err(Violation { checker, what }));
     }
 
-    pub fn proposed(&mut self, by: NodeIx, zxid: Zxid, bytes: &Bytes) {
+    pub(crate) fn proposed(&mut self, by: NodeIx, zxid: Zxid, bytes: &Bytes) {
         let earlier = self.truth.proposed.insert(
             zxid,
             crate::truth::Proposal {
@@ -91,7 +91,7 @@ impl Oracle {
 
     /// Checks a transaction that a server delivered. At the first delivery, the transaction must be on the disks of a
     /// quorum.
-    pub fn delivered<'a>(
+    pub(crate) fn delivered<'a>(
         &mut self,
         node: NodeIx,
         zxid: Zxid,
@@ -111,24 +111,24 @@ impl Oracle {
         }
     }
 
-    pub fn tree_is_at(&mut self, node: NodeIx, tree: &Tree) {
+    pub(crate) fn tree_is_at(&mut self, node: NodeIx, tree: &Tree) {
         let verdict = self.digests.at(node, tree.last_zxid(), tree);
         self.note(verdict);
     }
 
-    pub fn restored(&mut self, node: NodeIx, zxid: Zxid) {
+    pub(crate) fn restored(&mut self, node: NodeIx, zxid: Zxid) {
         let verdict = self.delivery.restored(&self.truth, node, zxid);
         self.note(verdict);
     }
 
-    pub fn leader_serves(&mut self, node: NodeIx, term: u64, epoch: Epoch) {
+    pub(crate) fn leader_serves(&mut self, node: NodeIx, term: u64, epoch: Epoch) {
         let verdict = self.leadership.established(epoch, node, term);
         self.note(verdict);
         let verdict = self.delivery.leader_serves(&self.truth, node, epoch);
         self.note(verdict);
     }
 
-    pub fn writes(&mut self, node: NodeIx, stable: &Stable, write: &Write, leads: bool) {
+    pub(crate) fn writes(&mut self, node: NodeIx, stable: &Stable, write: &Write, leads: bool) {
         let verdict = logs::about_to_write(&self.truth, node, stable, write, &mut self.lost);
         self.note(verdict);
         if let Write::CurrentEpoch(epoch) = write {
@@ -143,7 +143,10 @@ impl Oracle {
     }
 
     /// Called after a disk write. A quorum must still have any committed transactions that the write removed.
-    pub fn wrote<'a>(&mut self, disks: impl Iterator<Item = (ServerId, &'a Stable)> + Clone) {
+    pub(crate) fn wrote<'a>(
+        &mut self,
+        disks: impl Iterator<Item = (ServerId, &'a Stable)> + Clone,
+    ) {
         for zxid in std::mem::take(&mut self.lost) {
             let newest = std::iter::once(Quorum::new(self.configs.newest()));
             let verdict = Durability::committed(&self.truth, zxid, newest, disks.clone());
@@ -153,7 +156,7 @@ impl Oracle {
 
     /// Checks a packet that a server sends on a quorum link. `asked` is the epoch that the leader announced on this
     /// link.
-    pub fn sends(
+    pub(crate) fn sends(
         &mut self,
         node: NodeIx,
         link: LinkId,
@@ -192,7 +195,7 @@ impl Oracle {
     }
 
     /// Checks a notification from one voter to another. Non-voters are sent the vote of the last election instead.
-    pub fn notifies(&mut self, node: NodeIx, id: i64, stable: &Stable, vote: &Notification) {
+    pub(crate) fn notifies(&mut self, node: NodeIx, id: i64, stable: &Stable, vote: &Notification) {
         let counts = Zxid(vote.zxid) != Vote::LOST_DATA;
         if vote.state == PeerState::Looking && vote.leader == id && counts {
             let output = (Zxid(vote.zxid), Epoch(vote.peer_epoch));

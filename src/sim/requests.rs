@@ -9,14 +9,14 @@ use proto::client::{
 use proto::{Acl, ErrorCode, Id, OpCode};
 
 /// A jute record is just its fields in order, so a tuple works too.
-pub fn bytes<T: serde::Serialize>(record: &T) -> Vec<u8> {
+pub(crate) fn bytes<T: serde::Serialize>(record: &T) -> Vec<u8> {
     jute::to_vec(record).expect("a record of our own fits the format")
 }
 
-pub const PERSISTENT: i32 = 0;
-pub const EPHEMERAL: i32 = 1;
-pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
-pub const CONTAINER: i32 = 4;
+pub(crate) const PERSISTENT: i32 = 0;
+pub(crate) const EPHEMERAL: i32 = 1;
+pub(crate) const EPHEMERAL_SEQUENTIAL: i32 = 3;
+pub(crate) const CONTAINER: i32 = 4;
 const SEQUENTIAL_WITH_TTL: i32 = 6;
 
 /// An ACL that grants all permissions to one identity.
@@ -28,7 +28,7 @@ fn acl(scheme: &'static str, id: &'static str) -> Option<Vec<Acl<'static>>> {
     }])
 }
 
-pub fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
+pub(crate) fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
     bytes(&CreateRequest {
         path: Text::from(path),
         data: Buffer::from(data),
@@ -37,20 +37,20 @@ pub fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
     })
 }
 
-pub fn create_ttl(prefix: &str, ttl_ms: i64) -> Vec<u8> {
+pub(crate) fn create_ttl(prefix: &str, ttl_ms: i64) -> Vec<u8> {
     [create(prefix, b"", SEQUENTIAL_WITH_TTL), bytes(&ttl_ms)].concat()
 }
 
 /// Creates a znode that only the connection's identities may access.
-pub fn create_own(path: &str, flags: i32) -> Vec<u8> {
+pub(crate) fn create_own(path: &str, flags: i32) -> Vec<u8> {
     bytes(&(path, "", acl("auth", ""), flags))
 }
 
-pub fn set_own_acl(path: &str) -> Vec<u8> {
+pub(crate) fn set_own_acl(path: &str) -> Vec<u8> {
     bytes(&(path, acl("auth", ""), -1))
 }
 
-pub fn reconfig(joining: Option<&str>, leaving: Option<&str>, all: Option<&str>) -> Vec<u8> {
+pub(crate) fn reconfig(joining: Option<&str>, leaving: Option<&str>, all: Option<&str>) -> Vec<u8> {
     bytes(&ReconfigRequest {
         joining_servers: joining.into(),
         leaving_servers: leaving.into(),
@@ -59,22 +59,22 @@ pub fn reconfig(joining: Option<&str>, leaving: Option<&str>, all: Option<&str>)
     })
 }
 
-pub fn auth(credentials: &str) -> Vec<u8> {
+pub(crate) fn auth(credentials: &str) -> Vec<u8> {
     bytes(&(0, "digest", credentials))
 }
 
 /// Each field of the stat is -1, which matches every value.
-pub fn check_any_stat(path: &str) -> Vec<u8> {
+pub(crate) fn check_any_stat(path: &str) -> Vec<u8> {
     const STAT_BYTES: usize = 68;
     [bytes(&(path, -1)), vec![0xff; STAT_BYTES]].concat()
 }
 
 /// A setWatches2 whose first four lists are empty.
-pub fn set_recursive_watch(path: &str) -> Vec<u8> {
+pub(crate) fn set_recursive_watch(path: &str) -> Vec<u8> {
     bytes(&(0_i64, 0, 0, 0, 0, vec![path]))
 }
 
-pub fn set(path: &str, data: &[u8], version: i32) -> Vec<u8> {
+pub(crate) fn set(path: &str, data: &[u8], version: i32) -> Vec<u8> {
     bytes(&SetDataRequest {
         path: Text::from(path),
         data: Buffer::from(data),
@@ -82,49 +82,49 @@ pub fn set(path: &str, data: &[u8], version: i32) -> Vec<u8> {
     })
 }
 
-pub fn delete(path: &str, version: i32) -> Vec<u8> {
+pub(crate) fn delete(path: &str, version: i32) -> Vec<u8> {
     bytes(&DeleteRequest {
         path: Text::from(path),
         version,
     })
 }
 
-pub fn remove_recursive(path: &str) -> Vec<u8> {
+pub(crate) fn remove_recursive(path: &str) -> Vec<u8> {
     bytes(&RemoveRecursiveRequest {
         path: Text::from(path),
         limit: 10,
     })
 }
 
-pub fn get(path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn get(path: &str, watch: bool) -> Vec<u8> {
     bytes(&GetDataRequest {
         path: Text::from(path),
         watch,
     })
 }
 
-pub fn exists(path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn exists(path: &str, watch: bool) -> Vec<u8> {
     bytes(&ExistsRequest {
         path: Text::from(path),
         watch,
     })
 }
 
-pub fn children(path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn children(path: &str, watch: bool) -> Vec<u8> {
     bytes(&GetChildrenRequest {
         path: Text::from(path),
         watch,
     })
 }
 
-pub fn sync(path: &str) -> Vec<u8> {
+pub(crate) fn sync(path: &str) -> Vec<u8> {
     bytes(&SyncRequest {
         path: Text::from(path),
     })
 }
 
 /// A multi that checks that the first znode exists, then sets the data of all the znodes.
-pub fn multi(sets: &[(&str, &[u8])]) -> Vec<u8> {
+pub(crate) fn multi(sets: &[(&str, &[u8])]) -> Vec<u8> {
     let check = sets
         .first()
         .map(|(path, _)| (OpCode::CHECK, bytes(&(path, -1))));
@@ -134,7 +134,7 @@ pub fn multi(sets: &[(&str, &[u8])]) -> Vec<u8> {
     multi_of(check.into_iter().chain(sets))
 }
 
-pub fn multi_of(parts: impl IntoIterator<Item = (OpCode, Vec<u8>)>) -> Vec<u8> {
+pub(crate) fn multi_of(parts: impl IntoIterator<Item = (OpCode, Vec<u8>)>) -> Vec<u8> {
     let mut out = Vec::new();
     for (op, body) in parts {
         out.extend(bytes(&MultiHeader::request(op)));
@@ -145,12 +145,17 @@ pub fn multi_of(parts: impl IntoIterator<Item = (OpCode, Vec<u8>)>) -> Vec<u8> {
 }
 
 /// The result of the first operation of a multiRead, unless that operation failed.
-pub fn first_part(mut body: &[u8]) -> Option<&[u8]> {
+pub(crate) fn first_part(mut body: &[u8]) -> Option<&[u8]> {
     let header: MultiHeader = jute::read(&mut body).ok()?;
     (header.err == ErrorCode::OK).then_some(body)
 }
 
-pub fn set_watches(last_zxid: i64, data: &[String], exist: &[String], child: &[String]) -> Vec<u8> {
+pub(crate) fn set_watches(
+    last_zxid: i64,
+    data: &[String],
+    exist: &[String],
+    child: &[String],
+) -> Vec<u8> {
     let texts = |paths: &[String]| {
         Some(
             paths
@@ -168,12 +173,12 @@ pub fn set_watches(last_zxid: i64, data: &[String], exist: &[String], child: &[S
 }
 
 /// The data and version in a getData response.
-pub fn data(body: &[u8]) -> Option<(Vec<u8>, i32)> {
+pub(crate) fn data(body: &[u8]) -> Option<(Vec<u8>, i32)> {
     let response: GetDataResponse<'_> = jute::from_slice(body).ok()?;
     Some((response.data.or_empty().to_vec(), response.stat.version))
 }
 
-pub fn names(body: &[u8]) -> Option<Vec<String>> {
+pub(crate) fn names(body: &[u8]) -> Option<Vec<String>> {
     let response: GetChildrenResponse<'_> = jute::from_slice(body).ok()?;
     Some(
         response

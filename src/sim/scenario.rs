@@ -8,7 +8,7 @@ use crate::workload::{MS, Time};
 
 /// The probability, per mille, that the nemesis chooses each fault.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Faults {
+pub(crate) struct Faults {
     pub crash: u64,
     pub crash_all: u64,
     /// The server crashes at its n-th output from now.
@@ -22,7 +22,7 @@ pub struct Faults {
 }
 
 #[derive(Clone, Debug)]
-pub struct Scenario {
+pub(crate) struct Scenario {
     pub voters: usize,
     pub observers: usize,
     /// The longest pause between a member's writes or syncs.
@@ -90,7 +90,7 @@ const ACCIDENTS: &[(u64, &[Accident])] = {
 };
 
 impl Scenario {
-    pub fn of(seed: u64, servers: Option<usize>) -> (Scenario, Rng) {
+    pub(crate) fn of(seed: u64, servers: Option<usize>) -> (Scenario, Rng) {
         let mut rng = Rng::new(seed);
         let voters = servers.unwrap_or_else(|| *rng.pick(&[3, 3, 3, 3, 3, 5, 5, 7]));
         let observers = if rng.chance(250) {

@@ -14,7 +14,7 @@ use crate::network::NodeIx;
 use crate::work::Serving;
 use crate::workload::Time;
 
-pub struct Server {
+pub(crate) struct Server {
     pub id: ServerId,
     pub disk: Disk<Mark>,
     pub data: Data,
@@ -36,20 +36,20 @@ pub struct Server {
 
 impl Server {
     /// The disks that may back this server's acknowledgements. An acknowledgement can outlive its disk.
-    pub fn disks(&self) -> impl Iterator<Item = (ServerId, &Stable)> + Clone {
+    pub(crate) fn disks(&self) -> impl Iterator<Item = (ServerId, &Stable)> + Clone {
         let own = (!self.data.is_foreign()).then_some(&self.disk.stable);
         let all = self.former_disks.iter().chain(own);
         all.map(|stable| (self.id, stable))
     }
 
     /// Milliseconds on the server's own clock.
-    pub fn clock_ms(&self, now: Time) -> u64 {
+    pub(crate) fn clock_ms(&self, now: Time) -> u64 {
         let gained = (i128::from(now) * i128::from(self.clock_ppm) / 1_000_000) as i64;
         now.saturating_add_signed(gained) / 1000 + self.clock_offset_ms
     }
 
     /// The world's time at which the server's clock will show `clock_ms`.
-    pub fn when(&self, clock_ms: u64) -> Time {
+    pub(crate) fn when(&self, clock_ms: u64) -> Time {
         let own = clock_ms.saturating_sub(self.clock_offset_ms) * 1000;
         let lost = (i128::from(own) * i128::from(self.clock_ppm) / 1_000_000) as i64;
         own.saturating_add_signed(-lost)
@@ -57,13 +57,13 @@ impl Server {
 }
 
 /// An attempt to connect to a leader.
-pub struct Dial {
+pub(crate) struct Dial {
     pub to: NodeIx,
     pub tries: u32,
     pub number: u64,
 }
 
-pub struct Process {
+pub(crate) struct Process {
     pub peer: Peer,
     pub tree: Tree,
     /// Includes transactions that are not durable yet.

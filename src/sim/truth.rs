@@ -238,7 +238,7 @@ impl Truth {
 }
 
 /// The result that the client gets: the error code, and the path of the created znode, if any.
-pub fn outcome(applied: &Applied<'_>) -> (ErrorCode, Option<String>) {
+pub(crate) fn outcome(applied: &Applied<'_>) -> (ErrorCode, Option<String>) {
     match applied {
         Applied::Error(code) => (*code, None),
         Applied::Path(path) | Applied::PathStat(path, _) => {

@@ -22,7 +22,7 @@ use crate::workload::MS;
 use crate::world::{Event, Phase, World};
 
 /// The state of a member while it serves.
-pub struct Serving {
+pub(crate) struct Serving {
     pub epoch: Epoch,
     pub leader: Option<Leader>,
     /// When the leader of a later epoch began to serve, on this member's clock.
@@ -31,7 +31,7 @@ pub struct Serving {
     syncs: VecDeque<usize>,
 }
 
-pub struct Leader {
+pub(crate) struct Leader {
     pub members: Members,
     pending: Pending,
     last: Zxid,
@@ -41,7 +41,7 @@ pub struct Leader {
 }
 
 impl Serving {
-    pub fn new(epoch: Epoch, leader: Option<Leader>) -> Serving {
+    pub(crate) fn new(epoch: Epoch, leader: Option<Leader>) -> Serving {
         Serving {
             epoch,
             leader,
@@ -50,7 +50,7 @@ impl Serving {
         }
     }
 
-    pub fn applied(&mut self, zxid: Zxid) {
+    pub(crate) fn applied(&mut self, zxid: Zxid) {
         if let Some(leader) = &mut self.leader {
             leader.pending.applied(zxid.0);
         }
@@ -58,7 +58,7 @@ impl Serving {
 }
 
 impl Leader {
-    pub fn new(epoch: Epoch, counter_end: u32, members: Members) -> Leader {
+    pub(crate) fn new(epoch: Epoch, counter_end: u32, members: Members) -> Leader {
         Leader {
             members,
             pending: Pending::default(),
@@ -123,7 +123,7 @@ fn random_write(rng: &mut Rng) -> (ops::Write, Vec<u8>) {
 
 impl World {
     /// Makes a member write or sync, and schedules the member's next action.
-    pub fn work(&mut self, node: NodeIx, incarnation: u32) {
+    pub(crate) fn work(&mut self, node: NodeIx, incarnation: u32) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -140,14 +140,14 @@ impl World {
         }
     }
 
-    pub fn write_something(&mut self, node: NodeIx) {
+    pub(crate) fn write_something(&mut self, node: NodeIx) {
         let (op, body) = random_write(&mut self.rng);
         self.write(node, op, &body);
     }
 
     /// Prepares a write if this server is a serving leader. The transaction is proposed a little later, as part of a
     /// group.
-    pub fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
+    pub(crate) fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
         let server = &mut self.servers[node];
         let (incarnation, time) = (server.incarnation, server.clock_ms(self.now) as i64);
         let Some(process) = &mut server.process else {
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// Pauses or resumes a leader's writes. Returns the last prepared zxid.
-    pub fn pause_prep(&mut self, node: NodeIx, is_paused: bool) -> Option<Zxid> {
+    pub(crate) fn pause_prep(&mut self, node: NodeIx, is_paused: bool) -> Option<Zxid> {
         let serving = self.servers[node].process.as_mut()?.serving.as_mut()?;
         let leader = serving.leader.as_mut()?;
         leader.is_paused = is_paused;

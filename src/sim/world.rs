@@ -23,7 +23,7 @@ use crate::scenario::Scenario;
 use crate::server::Server;
 use crate::workload::{MS, Time};
 
-pub enum Event {
+pub(crate) enum Event {
     Start(NodeIx),
     /// A peer's deadline is reached.
     Timer(NodeIx, u32),
@@ -84,7 +84,7 @@ impl Ord for Scheduled {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Phase {
+pub(crate) enum Phase {
     Faults,
     /// The faults are over. New transactions must be committed.
     Recovery,
@@ -93,7 +93,7 @@ pub enum Phase {
     Over,
 }
 
-pub struct World {
+pub(crate) struct World {
     pub now: Time,
     sequence: u64,
     queue: BinaryHeap<Reverse<Scheduled>>,
@@ -138,7 +138,7 @@ pub struct Outcome {
 }
 
 impl World {
-    pub fn new(scenario: Scenario, mut rng: Rng, tracing: bool) -> World {
+    pub(crate) fn new(scenario: Scenario, mut rng: Rng, tracing: bool) -> World {
         let nodes = scenario.voters + scenario.observers + scenario.spares;
         let empty = Arc::new(Image::of(&Tree::new(true)));
         let servers = (0..nodes)
@@ -211,7 +211,7 @@ impl World {
         world
     }
 
-    pub fn schedule(&mut self, at: Time, event: Event) {
+    pub(crate) fn schedule(&mut self, at: Time, event: Event) {
         self.sequence += 1;
         self.queue.push(Reverse(Scheduled {
             at: at.max(self.now),
@@ -220,14 +220,14 @@ impl World {
         }));
     }
 
-    pub fn trace(&self, line: impl FnOnce() -> String) {
+    pub(crate) fn trace(&self, line: impl FnOnce() -> String) {
         if self.tracing {
             println!("{:>10.3} ms  {}", self.now as f64 / 1000.0, line());
         }
     }
 
     /// Runs until a check fails or everything is done.
-    pub fn run(&mut self) -> Outcome {
+    pub(crate) fn run(&mut self) -> Outcome {
         while self.phase != Phase::Over && self.oracle.violation.is_none() {
             let Some(Reverse(next)) = self.queue.pop() else {
                 self.oracle

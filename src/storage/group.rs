@@ -52,7 +52,7 @@ impl<'a> Txns<'a> {
     }
 
     /// The number of bytes not yet consumed.
-    pub fn rest_len(&self) -> usize {
+    pub(crate) fn rest_len(&self) -> usize {
         self.rest.len()
     }
 }

@@ -404,7 +404,7 @@ fn name(kind: DirectoryKind) -> &'static str {
 }
 
 /// Whether a directory has stores of this program.
-pub fn is_there(data_dir: &Path) -> bool {
+pub(crate) fn is_there(data_dir: &Path) -> bool {
     has_store(data_dir, "state")
 }
 

@@ -8,13 +8,13 @@ use config::{Config, SystemProperties};
 use crate::error::Result;
 
 /// The Java system properties, from `-D` and from the variables of ZooKeeper's scripts.
-pub struct Environment<'a> {
+pub(crate) struct Environment<'a> {
     pub server: &'a SystemProperties,
     pub client: &'a Properties,
 }
 
 impl Environment<'_> {
-    pub fn load(&self, file: &Path) -> Result<Config> {
+    pub(crate) fn load(&self, file: &Path) -> Result<Config> {
         Ok(Config::load(file, self.server)?.0)
     }
 }

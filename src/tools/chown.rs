@@ -16,7 +16,7 @@ pub(super) struct ChownGuard {
 
 impl ChownGuard {
     /// `place` may already exist. Returns `None` if no chown is needed.
-    pub fn of(place: &Path) -> Option<ChownGuard> {
+    pub(crate) fn of(place: &Path) -> Option<ChownGuard> {
         let is_root = nix::unistd::geteuid().is_root();
         let (place, around) = first_missing(place)?;
         (is_root && around.uid() != 0).then(|| ChownGuard {

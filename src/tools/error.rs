@@ -7,7 +7,7 @@ use std::path::Path;
 pub(crate) const FAILED: u8 = 1;
 pub(crate) const WRONG: u8 = 2;
 
-pub type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -144,7 +144,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
 
 /// One change: a whole transaction, or one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub(crate) struct Change {
     pub op: &'static str,
     pub path: Option<String>,
     /// A description that never includes znode data.

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct LeaderArgs {
+pub(crate) struct LeaderArgs {
     /// The id of the next leader. By default the leader chooses a voter that is up to date
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]
     to: Option<i64>,

@@ -172,7 +172,7 @@ pub(super) fn apply(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<()> {
 }
 
 /// Writes this server's data to `to/version-2`, from which a Java server can start.
-pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated> {
+pub(crate) fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated> {
     // Locking may create files.
     let _own = chown_guards(config);
     let (view, _locks) = salvage::open_stopped(config)?;

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::text::escaped;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
-pub struct Output {
+pub(crate) struct Output {
     /// The format of the output
     #[arg(long = "output", value_enum, default_value_t)]
     format: Format,
@@ -23,12 +23,12 @@ enum Format {
 }
 
 impl Output {
-    pub fn is_json(self) -> bool {
+    pub(crate) fn is_json(self) -> bool {
         self.format == Format::Json
     }
 
     /// Prints one of the two forms of a result. The lines of the text are escaped.
-    pub fn print(self, text: impl Display, json: impl Display) -> Result<()> {
+    pub(crate) fn print(self, text: impl Display, json: impl Display) -> Result<()> {
         if self.is_json() {
             return print_line(json);
         }
@@ -38,6 +38,6 @@ impl Output {
 }
 
 /// Unlike `println`, does not panic if the reader has closed the pipe.
-pub fn print_line(line: impl Display) -> Result<()> {
+pub(crate) fn print_line(line: impl Display) -> Result<()> {
     Ok(writeln!(io::stdout(), "{line}")?)
 }

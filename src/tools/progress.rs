@@ -51,17 +51,17 @@ enum Unit {
 }
 
 /// One phase of a tool's work, which ends when this is dropped. Drop it before printing or prompting.
-pub struct Progress(Arc<AtomicU64>);
+pub(crate) struct Progress(Arc<AtomicU64>);
 
 /// Starts the thread that reports. Call once, when the tool begins.
-pub fn enable() {
+pub(crate) fn enable() {
     let thread = std::thread::Builder::new().name("progress".to_owned());
     // The tool works without progress reports.
     let _ = thread.spawn(report);
 }
 
 /// Escapes a warning or a note, and prints it to stderr, in place of the bar if there is one.
-pub fn note(line: impl ToString) {
+pub(crate) fn note(line: impl ToString) {
     let mut screen = SCREEN.lock();
     screen.erase_bar();
     print(&(text::escaped(&line.to_string()) + "\n"));
@@ -77,16 +77,16 @@ impl Screen {
 
 impl Progress {
     /// `total` is zero if unknown.
-    pub fn new(label: impl Into<String>, total: u64) -> Progress {
+    pub(crate) fn new(label: impl Into<String>, total: u64) -> Progress {
         Progress::begin(label.into(), Unit::Items, total)
     }
 
-    pub fn bytes(label: impl Into<String>, total: u64) -> Progress {
+    pub(crate) fn bytes(label: impl Into<String>, total: u64) -> Progress {
         Progress::begin(label.into(), Unit::Bytes, total)
     }
 
     /// For a phase that also writes to stdout. On a terminal that output shows the progress, and a bar would garble it.
-    pub fn beside_output(label: impl Into<String>, total: u64) -> Progress {
+    pub(crate) fn beside_output(label: impl Into<String>, total: u64) -> Progress {
         if io::stdout().is_terminal() {
             Progress(Arc::default())
         } else {
@@ -105,15 +105,15 @@ impl Progress {
         Progress(done)
     }
 
-    pub fn at(&self, done: u64) {
+    pub(crate) fn at(&self, done: u64) {
         self.0.store(done, Ordering::Relaxed);
     }
 
-    pub fn add(&self, done: u64) {
+    pub(crate) fn add(&self, done: u64) {
         self.0.fetch_add(done, Ordering::Relaxed);
     }
 
-    pub fn set_label(&self, label: impl Into<String>) {
+    pub(crate) fn set_label(&self, label: impl Into<String>) {
         let mut screen = SCREEN.lock();
         if let Some(phase) = screen.phases.iter_mut().find(|phase| self.is(phase)) {
             phase.label = label.into();

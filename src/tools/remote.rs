@@ -40,7 +40,7 @@ const SYSTEM_AUTHORITIES: [&str; 3] = [
 const CONNECTION: &str = "Connection";
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct RemoteArgs {
+pub(crate) struct RemoteArgs {
     /// Any member: host:port, several separated by commas, or a zoo.cfg [default: localhost:2181]
     #[arg(long, env = "FERROKEEPER_SERVER", help_heading = CONNECTION)]
     pub server: Option<String>,
@@ -69,7 +69,7 @@ pub struct RemoteArgs {
 
 impl RemoteArgs {
     /// Reads the files that the options name. Contacts no server.
-    pub fn open(&self, environment: &Environment) -> Result<Remote> {
+    pub(crate) fn open(&self, environment: &Environment) -> Result<Remote> {
         let client = environment.client;
         let sasl = client::sasl::settings(client).map_err(Error::wrong)?;
         if let Some(remark) = &sasl.remark {
@@ -136,7 +136,7 @@ pub(crate) fn connect_string(server: &str) -> Result<ConnectString> {
 
 /// The value of `--auth`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     pub scheme: String,
     pub secret: String,
 }
@@ -178,7 +178,7 @@ impl TypedValueParser for CredentialsParser {
 
 /// A client port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Address {
+pub(crate) struct Address {
     pub host: String,
     pub port: u16,
 }
@@ -191,7 +191,7 @@ impl fmt::Display for Address {
 
 /// How to reach the servers.
 #[derive(Default)]
-pub struct Remote {
+pub(crate) struct Remote {
     pub output: Output,
     login: Option<Mechanism>,
     auth: Vec<Credentials>,
@@ -205,7 +205,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    pub fn of_servers(servers: ConnectString, tls: Option<Arc<ClientTls>>) -> Remote {
+    pub(crate) fn of_servers(servers: ConnectString, tls: Option<Arc<ClientTls>>) -> Remote {
         Remote {
             servers,
             given_tls: tls.clone(),
@@ -216,7 +216,7 @@ impl Remote {
 
     /// The server of this configuration and its ensemble, without credentials.
     /// If the server has only a TLS port and the options say nothing of TLS, the server's own stores are used.
-    pub fn of_file(config: &Config, tls: Option<Arc<ClientTls>>) -> Result<Remote> {
+    pub(crate) fn of_file(config: &Config, tls: Option<Arc<ClientTls>>) -> Result<Remote> {
         let listeners = config.client_listeners();
         let fitting = listeners.iter().find(|at| at.is_secure == tls.is_some());
         let listener = fitting.or(listeners.first());
@@ -235,34 +235,34 @@ impl Remote {
         Ok(remote)
     }
 
-    pub fn uses_tls(&self) -> bool {
+    pub(crate) fn uses_tls(&self) -> bool {
         self.given_tls.is_some()
     }
 
     /// The `user:password` of each `--auth digest:`.
-    pub fn digest_credentials(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn digest_credentials(&self) -> impl Iterator<Item = &str> {
         let digests = self.auth.iter().filter(|given| given.scheme == "digest");
         digests.map(|given| given.secret.as_str())
     }
 
     /// The addresses that the operator gave.
-    pub fn addresses(&self) -> Vec<Address> {
+    pub(crate) fn addresses(&self) -> Vec<Address> {
         let servers = self.servers.servers.iter().cloned();
         servers.map(|(host, port)| Address { host, port }).collect()
     }
 
     /// The members according to the configuration file, if the operator gave a member's file.
-    pub fn membership_of_file(&self) -> Option<&Membership> {
+    pub(crate) fn membership_of_file(&self) -> Option<&Membership> {
         self.membership.as_ref()
     }
 
     /// Opens a session at any of the given addresses, with the chroot of the connect string.
-    pub fn session(&self) -> Result<Client> {
+    pub(crate) fn session(&self) -> Result<Client> {
         self.connect(self.servers.clone(), &self.addresses())
     }
 
     /// Opens a session at one of these addresses, without a chroot.
-    pub fn session_at(&self, addresses: &[Address]) -> Result<Client> {
+    pub(crate) fn session_at(&self, addresses: &[Address]) -> Result<Client> {
         if addresses.is_empty() {
             bail!("no member serves clients: `ferrokeeper ensemble` shows why");
         }
@@ -321,12 +321,17 @@ impl Remote {
     }
 
     /// Sends a four-letter command, and returns the response.
-    pub fn ask(&self, address: &Address, word: &str) -> io::Result<String> {
+    pub(crate) fn ask(&self, address: &Address, word: &str) -> io::Result<String> {
         self.ask_within(address, word, COMMAND_TIMEOUT)
     }
 
     /// The limit covers everything, also the DNS lookup. The error's text says what to do, where that is known.
-    pub fn ask_within(&self, address: &Address, word: &str, limit: Duration) -> io::Result<String> {
+    pub(crate) fn ask_within(
+        &self,
+        address: &Address,
+        word: &str,
+        limit: Duration,
+    ) -> io::Result<String> {
         let tls = self.tls_for(std::slice::from_ref(address));
         let (address, word) = (address.clone(), word.to_owned());
         let (sender, receiver) = mpsc::channel();
@@ -349,7 +354,7 @@ impl Remote {
         })
     }
 
-    pub fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {
+    pub(crate) fn tls_for(&self, addresses: &[Address]) -> Option<Arc<ClientTls>> {
         let given = self.addresses();
         if addresses.iter().all(|address| given.contains(address)) {
             self.given_tls.clone()
@@ -382,7 +387,7 @@ fn naming_tls_options(advice: String) -> String {
 }
 
 /// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the order.
-pub fn in_parallel<T: Send, R: Send>(
+pub(crate) fn in_parallel<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> R + Sync,
 ) -> Vec<R> {

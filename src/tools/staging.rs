@@ -19,20 +19,20 @@ pub(super) struct Staging(PathBuf);
 impl Staging {
     /// Clears the leftovers of a killed run in `dir`. The staging directory is inside `version-2`, which may be a
     /// separate file system and, in a backup, is closed to other users.
-    pub fn begin(dir: &Path) -> Result<Staging> {
+    pub(crate) fn begin(dir: &Path) -> Result<Staging> {
         let staging = java::version_dir(dir)?.join(STAGING);
         clear(&staging)?;
         Ok(Staging(staging))
     }
 
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.0
     }
 
     /// Durably moves the files to `dir/version-2`. The log moves before the snapshot, because Java does not start from
     /// a log alone. The current epoch moves last, because with that epoch a member with an empty tree could win an
     /// election.
-    pub fn move_to(self, dir: &Path) -> Result<()> {
+    pub(crate) fn move_to(self, dir: &Path) -> Result<()> {
         let mut names = java::files(&self.0);
         names.sort_unstable();
         names.push(CURRENT_EPOCH.into());
@@ -40,7 +40,7 @@ impl Staging {
     }
 
     /// Durably moves one file, if that file was staged.
-    pub fn move_file(&self, name: &str, dir: &Path) -> Result<()> {
+    pub(crate) fn move_file(&self, name: &str, dir: &Path) -> Result<()> {
         let (staged, place) = (self.0.join(name), dir.join(name));
         if !staged.exists() {
             return Ok(());

@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-pub use client::shell::print::escaped;
+pub(crate) use client::shell::print::escaped;
 
 /// `1 znode`, `2 znodes`.
-pub fn count(number: u64, noun: &str) -> String {
+pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// `512 B`, `1.5 KiB`, `68 GiB`.
-pub fn bytes(count: u64) -> String {
+pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let power = count.checked_ilog(1024).unwrap_or(0);
     let (value, unit) = (
@@ -22,14 +22,14 @@ pub fn bytes(count: u64) -> String {
 }
 
 /// Aligned columns under a line of headings. `Display` ends each line with a newline.
-pub struct Table {
+pub(crate) struct Table {
     is_right_aligned: Vec<bool>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// A heading that begins with `>` makes a right-aligned column.
-    pub fn new(headings: &[&str]) -> Table {
+    pub(crate) fn new(headings: &[&str]) -> Table {
         let names = headings.iter().map(|name| name.trim_start_matches('>'));
         Table {
             is_right_aligned: headings.iter().map(|name| name.starts_with('>')).collect(),
@@ -38,7 +38,7 @@ impl Table {
     }
 
     /// Escapes the cells.
-    pub fn row(&mut self, cells: Vec<String>) {
+    pub(crate) fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.is_right_aligned.len());
         self.rows
             .push(cells.iter().map(|cell| escaped(cell)).collect());

@@ -10,7 +10,7 @@ const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local
                      ago, or milliseconds since 1970";
 
 /// Returns milliseconds since the Unix epoch.
-pub fn parse(text: &str) -> Result<i64, String> {
+pub(crate) fn parse(text: &str) -> Result<i64, String> {
     parse_at(text, wall_ms()).ok_or_else(|| FORMS.to_owned())
 }
 
@@ -26,7 +26,7 @@ fn parse_at(text: &str, now_ms: i64) -> Option<i64> {
 }
 
 /// Parses `500ms`, `90s`, `5m`, `2h`, `7d`, `2w` or `0`.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (count, unit) = text.split_at(digits);
     let unit_ms = match unit {

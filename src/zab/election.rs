@@ -227,7 +227,7 @@ impl Election {
     }
 
     /// Sets what later notifications say about this server.
-    pub fn set_trailer(&mut self, trailer: Trailer) {
+    pub(crate) fn set_trailer(&mut self, trailer: Trailer) {
         self.trailer = Some(Box::new(trailer));
     }
 
@@ -300,7 +300,7 @@ impl Election {
     }
 
     /// Settles without an election, because the previous leader designated the new one.
-    pub fn designate(&mut self, vote: Vote, out_of: Status) {
+    pub(crate) fn designate(&mut self, vote: Vote, out_of: Status) {
         self.vote = vote;
         self.decided_by.clear();
         (self.counting, self.invites) = (Counting::IntactVoters, false);
@@ -308,7 +308,7 @@ impl Election {
     }
 
     /// Whether `voter` supported the winner of this server's last election.
-    pub fn was_decided_by(&self, voter: ServerId) -> bool {
+    pub(crate) fn was_decided_by(&self, voter: ServerId) -> bool {
         self.decided_by.contains(&voter)
     }
 

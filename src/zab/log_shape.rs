@@ -54,7 +54,7 @@ impl LogShape {
     }
 
     /// Whether `next` may be the next entry.
-    pub fn continues_with(&self, next: Zxid) -> bool {
+    pub(crate) fn continues_with(&self, next: Zxid) -> bool {
         next.follows(self.last())
     }
 
@@ -63,7 +63,7 @@ impl LogShape {
     }
 
     /// Appends entries of one epoch without a gap, both ends included.
-    pub fn append_run(&mut self, first: Zxid, last: Zxid) -> Result<(), Gap> {
+    fn append_run(&mut self, first: Zxid, last: Zxid) -> Result<(), Gap> {
         let gap = |last, next| Err(Gap { last, next });
         if !self.continues_with(first) {
             return gap(self.last(), first);

@@ -8,7 +8,7 @@ use base::ids::Zxid;
 use crate::LogShape;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SyncPlan {
+pub(crate) enum SyncPlan {
     /// The learner's history is a prefix of the leader's, and ends at this zxid.
     Diff {
         after: Zxid,
@@ -24,7 +24,7 @@ pub enum SyncPlan {
 
 impl SyncPlan {
     /// Describes the plan for a log message.
-    pub fn told(self, end: Zxid) -> String {
+    pub(crate) fn told(self, end: Zxid) -> String {
         match self {
             SyncPlan::Diff { after } if after == end => format!("is up to date at zxid {end}"),
             SyncPlan::Diff { after } => format!("gets a DIFF after zxid {after}, up to {end}"),
@@ -36,7 +36,7 @@ impl SyncPlan {
 
 /// Only the part of `log` up to `end` counts. Later entries are sent as proposals. A learner that lacks more than
 /// `history_max` transactions gets a snapshot.
-pub fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> SyncPlan {
+pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> SyncPlan {
     let plan = place(learner, log, end);
     let after = match plan {
         SyncPlan::Diff { after } => after,

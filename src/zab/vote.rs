@@ -19,9 +19,9 @@ pub struct Vote {
 
 impl Vote {
     /// The vote of a server without a candidate has no leader, no history and no epoch.
-    pub const NOBODY: ServerId = ServerId(i64::MIN);
-    pub const NO_HISTORY: Zxid = Zxid(i64::MIN);
-    pub const NO_EPOCH: Epoch = Epoch(i64::MIN);
+    pub(crate) const NOBODY: ServerId = ServerId(i64::MIN);
+    pub(crate) const NO_HISTORY: Zxid = Zxid(i64::MIN);
+    pub(crate) const NO_EPOCH: Epoch = Epoch(i64::MIN);
     /// The end of the log is unknown. A vote with this zxid does not count.
     pub const LOST_DATA: Zxid = Zxid(-1);
 
@@ -70,7 +70,7 @@ impl Received {
     /// Whether both support the same leader. For servers that have a leader, zxid and round are not compared: they come
     /// from the election that found the leader, or from what the server heard later (ZOOKEEPER-1805). Servers that send
     /// no version do not update the epoch of their vote either (ZOOKEEPER-1732).
-    pub fn agrees_with(&self, other: &Received) -> bool {
+    pub(crate) fn agrees_with(&self, other: &Received) -> bool {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote;
         }

@@ -2,10 +2,10 @@
 
 use datatree::tree::{Kind, NewNode, Tree};
 
-pub const PARENTS: usize = 100;
-pub const LEAVES: usize = 1000;
+pub(crate) const PARENTS: usize = 100;
+pub(crate) const LEAVES: usize = 1000;
 
-pub fn leaf(n: usize) -> String {
+pub(crate) fn leaf(n: usize) -> String {
     format!(
         "/benchmark000/parent{:06}/leaf{:08}",
         n / LEAVES,
@@ -13,7 +13,7 @@ pub fn leaf(n: usize) -> String {
     )
 }
 
-pub fn new_node<'a>(tree: &Tree, path: &'a str, data: &'a [u8]) -> NewNode<'a> {
+pub(crate) fn new_node<'a>(tree: &Tree, path: &'a str, data: &'a [u8]) -> NewNode<'a> {
     NewNode {
         path,
         data: Some(data),
@@ -25,13 +25,13 @@ pub fn new_node<'a>(tree: &Tree, path: &'a str, data: &'a [u8]) -> NewNode<'a> {
     }
 }
 
-pub fn add(tree: &mut Tree, path: &str) {
+pub(crate) fn add(tree: &mut Tree, path: &str) {
     let node = new_node(tree, path, &[7; 100]);
     tree.create(node)
         .expect("parents come first and every path once");
 }
 
-pub fn filled() -> (Tree, Vec<String>) {
+pub(crate) fn filled() -> (Tree, Vec<String>) {
     let mut tree = Tree::new(false);
     add(&mut tree, "/benchmark000");
     for n in 0..PARENTS {

@@ -9,14 +9,14 @@ const PEM: [&str; 2] = [
     include_str!("../../../src/security/tls/testdata/server.pem"),
 ];
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let _ = subject_of(input);
     for host in ["a.example.com", "127.0.0.1", "[::1]"] {
         let _ = check_host(input, host);
     }
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let blocks = PEM
         .iter()
         .flat_map(|file| file.split("-----BEGIN CERTIFICATE-----").skip(1));

@@ -28,7 +28,7 @@ fn verify(response: &[u8]) -> Result<Verified, Refusal> {
     )
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     if let Ok(verified) = verify(input) {
         assert_eq!(verified.user, USER);
     }
@@ -41,7 +41,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let challenge = server().challenge();
     let (response, _) = respond(&challenge).expect("our own challenge");
     let other = br#"nonce="a\"b", qop="auth,auth-int",algorithm=md5-sess,rspauth=00"#;

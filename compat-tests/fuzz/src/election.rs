@@ -6,7 +6,7 @@ use proto::election::{Greeting, Notification};
 
 use crate::seeds::golden;
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let _ = Greeting::decode(&mut BytesMut::from(input));
     // Older versions are read, but never written.
     if let Ok(notification) = Notification::decode(input)
@@ -18,14 +18,14 @@ pub fn run(input: &[u8]) {
     }
 }
 
-pub fn trailer() -> Trailer {
+pub(crate) fn trailer() -> Trailer {
     let text = "identity=1f\nconfirmed=true\npredecessor=2e\nreached=1:7\nstandalone=4c,5\nhad-data=1,2\n\
                 lost-data=true\nimported=true\nrecovering=true\nempty=true\ncounts-lost=true\nrefusal=true\n\
                 fenced-since=6\nclient=a:2181\nsecure-client=[::1]:2281\n";
     Trailer::decode(text).expect("a valid trailer")
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = golden("notification");
     let mut notification = Notification::decode(&seeds[1]).expect("Java's notification");
     assert!(

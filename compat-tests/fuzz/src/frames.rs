@@ -9,7 +9,7 @@ use crate::seeds::{encoded, golden};
 
 const FRAME_LEN_MAX: usize = 64;
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((&piece_len, stream)) = input.split_first() else {
         return;
     };
@@ -58,7 +58,7 @@ pub fn run(input: &[u8]) {
     assert_eq!(written, stream[..length]);
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let seed = |record: &Vec<u8>| encoded((3u8, Buffer::from(&record[..])));
     golden("record").iter().map(seed).collect()
 }

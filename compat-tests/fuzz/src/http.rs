@@ -2,7 +2,7 @@
 
 use net::http::head::{self, HEAD_BYTES_MAX};
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     if let Ok(Some((parsed, len))) = head::parse(input) {
         assert!(len <= HEAD_BYTES_MAX);
         assert!(parsed.path.starts_with('/'));
@@ -14,7 +14,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let texts = [
         "GET /commands/stat?a=%2F+b&c HTTP/1.1\r\nHost: a\r\nAuthorization: digest a:b\r\nConnection: close\r\n\r\n",
         "\r\nPOST http://a/b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n0\r\n\r\n",

@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 16;
 /// The zxid before the first one of the golden log.
 const BEFORE: i64 = 0x5_0000_0000;
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     // The file has no name, so that it goes when libFuzzer ends the process.
     static FILE: LazyLock<File> = LazyLock::new(|| tempfile::tempfile().expect("a temporary file"));
     let path = format!("/proc/self/fd/{}", FILE.as_raw_fd());
@@ -42,7 +42,7 @@ pub fn run(input: &[u8]) {
 }
 
 /// The offset and the transaction of each entry: a checksum, a length, the transaction and one more byte.
-pub fn entries(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+pub(crate) fn entries(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut next = HEADER_BYTES;
     std::iter::from_fn(move || {
         let at = next;
@@ -53,6 +53,6 @@ pub fn entries(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     })
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     golden("log")
 }

@@ -3,7 +3,7 @@
 use proto::membership::Membership;
 use proto::membership::change::{self, Limits};
 
-pub const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     standalone_enabled: false,
     multiple_addresses: true,
 };
@@ -13,11 +13,11 @@ const THREE: &str = "server.1=a:2888:3888:participant;0.0.0.0:2181\n\
                      server.3=c:2888:3888:observer;2181;2281\n\
                      version=100000000";
 
-pub fn three() -> Membership {
+pub(crate) fn three() -> Membership {
     THREE.parse().expect("a valid membership")
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(membership) = text.parse::<Membership>() {
         let _ = (membership.to_string(), membership.effective_weights());
@@ -37,7 +37,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let groups = "server.1=a:1:2;3\nserver.2=b:1:2;3\ngroup.1=1:2\nweight.1=2\nweight.2=1";
     let texts = [
         THREE,

@@ -29,7 +29,7 @@ fn receive(stream: &[u8], piece_len: usize) -> (Vec<QuorumPacket>, bool) {
     (packets, false)
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((&piece_len, stream)) = input.split_first() else {
         return;
     };
@@ -55,7 +55,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let kinds = PacketKind::NAMED
         .iter()
         .chain(PacketKind::ADDED)

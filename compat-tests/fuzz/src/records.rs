@@ -35,10 +35,10 @@ macro_rules! check_all {
     )*};
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     list::with_every_record!(check_all, input);
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     golden("record")
 }

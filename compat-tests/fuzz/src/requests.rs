@@ -24,7 +24,7 @@ use proto::client::{AuthPacket, MultiHeader};
 use crate::seeds::{encoded, join, split};
 use crate::{membership, snapshot};
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let mut server = Server::new();
     for mut request in split(input) {
         let Ok(op) = jute::read::<OpCode>(&mut request) else {
@@ -172,7 +172,7 @@ impl Server {
 }
 
 /// Each operation, alone and in a multi, after the requests that it needs to succeed.
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     // The fields of a record follow each other, as do those of a tuple.
     macro_rules! request {
         ($op:ident $(, $field:expr)*) => { encoded((OpCode::$op, $($field,)*)) };

@@ -6,11 +6,11 @@ const FILES: &str = include_str!("../../protocol/golden/files.txt");
 /// Unlike a length, a separator survives the insertion or removal of bytes.
 const SEPARATOR: u8 = 0xa5;
 
-pub fn join(messages: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn join(messages: &[Vec<u8>]) -> Vec<u8> {
     messages.join(&[SEPARATOR; 2][..])
 }
 
-pub fn split(input: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn split(input: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(input);
     std::iter::from_fn(move || {
         let bytes = rest?;
@@ -21,7 +21,7 @@ pub fn split(input: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// What Java wrote, from the golden files: the last field of every line that begins with `kind`.
-pub fn golden(kind: &str) -> Vec<Vec<u8>> {
+pub(crate) fn golden(kind: &str) -> Vec<Vec<u8>> {
     let lines = RECORDS.lines().chain(FILES.lines());
     let found: Vec<_> = lines
         .filter(|line| line.split(' ').next() == Some(kind))
@@ -36,6 +36,6 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     (0..text.len()).step_by(2).map(byte).collect()
 }
 
-pub fn encoded(record: impl serde::Serialize) -> Vec<u8> {
+pub(crate) fn encoded(record: impl serde::Serialize) -> Vec<u8> {
     jute::to_vec(&record).expect("a seed is short")
 }

@@ -12,7 +12,7 @@ const LIMITS: Limits = Limits {
     field_bytes_max: 1 << 20,
 };
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((&piece_len, bytes)) = input.split_first() else {
         return;
     };
@@ -44,7 +44,7 @@ fn read(mut reader: SnapshotReader, bytes: &[u8], piece_len: usize) -> Option<Tr
 }
 
 /// Checks that a learner can read the snapshot of a tree.
-pub fn pass_on(tree: &Tree) {
+pub(crate) fn pass_on(tree: &Tree) {
     let (mut writer, mut stream) = (SnapshotWriter::packet(tree), Vec::new());
     while writer.fill(tree, 1024, &mut stream) {}
     let mut reader = SnapshotReader::packet(Tree::bare(true), LIMITS);
@@ -65,7 +65,7 @@ fn sealed(file: &[u8]) -> Vec<u8> {
     file
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let (files, packets) = (golden("snapshot"), golden("packet"));
     assert_eq!(sealed(&files[0]), files[0]);
     let seed = |bytes: &Vec<u8>| [&[200], &bytes[..]].concat();

@@ -8,7 +8,7 @@ use proto::txn::TxnHeader;
 use crate::java_log;
 use crate::seeds::{encoded, golden, join, split};
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let mut tree = Tree::new(true);
     for (zxid, mut record) in (1..).zip(split(input)) {
         let Ok(header) = jute::read::<TxnHeader>(&mut record) else {
@@ -23,7 +23,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-pub fn seeds() -> Vec<Vec<u8>> {
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let logs = golden("log");
     let txns: Vec<_> = java_log::entries(&logs[0])
         .map(|(_, txn)| txn.to_vec())

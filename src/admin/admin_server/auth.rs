@@ -19,14 +19,14 @@ pub(crate) enum Denied {
 }
 
 impl Denied {
-    pub fn status(self) -> u16 {
+    pub(crate) fn status(self) -> u16 {
         match self {
             Denied::Missing | Denied::NotAuthenticated => 401,
             Denied::Forbidden(_) => 403,
         }
     }
 
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Denied::Missing => "Auth info is missing for the command",
             Denied::NotAuthenticated => "Not authenticated",

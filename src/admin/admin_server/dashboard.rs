@@ -71,7 +71,7 @@ pub(super) struct Dashboard {
 }
 
 impl Dashboard {
-    pub fn new(status: Arc<Status>) -> Arc<Dashboard> {
+    pub(crate) fn new(status: Arc<Status>) -> Arc<Dashboard> {
         let dashboard = Arc::new(Dashboard {
             status,
             members: Default::default(),
@@ -84,7 +84,7 @@ impl Dashboard {
     }
 
     /// Returns `None` if the request is not for the dashboard.
-    pub async fn respond(
+    pub(crate) async fn respond(
         self: &Arc<Self>,
         request: &Request,
         body: &mut Body<'_>,
@@ -150,7 +150,7 @@ impl Dashboard {
     }
 
     /// Also serves the AdminServer's `children` command.
-    pub async fn children(&self, request: &Request) -> Result<Value, auth::Denied> {
+    pub(crate) async fn children(&self, request: &Request) -> Result<Value, auth::Denied> {
         let asked = ViewRequest::new(&self.status, request)?;
         let pool = &self.status.pools.expensive;
         let listed = children::children(asked, pool, request.remote.ip()).await;

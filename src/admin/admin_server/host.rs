@@ -14,7 +14,7 @@ const PRIVATE: [&str; 4] = ["localhost", "local", "internal", "svc"];
 pub(super) struct Hosts(Vec<String>);
 
 impl Hosts {
-    pub fn new(config: &Config) -> Hosts {
+    pub(crate) fn new(config: &Config) -> Hosts {
         let members = config.membership.servers.values();
         let members = members.flat_map(|server| server.addresses.iter().map(|at| at.host.clone()));
         let listen = [Some(&config.admin.address), config.client_address.as_ref()];
@@ -37,7 +37,7 @@ impl Hosts {
         )
     }
 
-    pub fn allow(&self, request: &Request) -> bool {
+    pub(crate) fn allow(&self, request: &Request) -> bool {
         // With TLS the browser has already verified the name against the certificate.
         request.is_secure || self.has(request.head.header("host").unwrap_or_default())
     }

@@ -10,14 +10,14 @@ pub(super) struct Limiter {
 }
 
 impl Limiter {
-    pub fn new(interval: Duration) -> Limiter {
+    pub(crate) fn new(interval: Duration) -> Limiter {
         Limiter {
             interval,
             last: Mutex::default(),
         }
     }
 
-    pub fn allow(&self) -> bool {
+    pub(crate) fn allow(&self) -> bool {
         self.allow_at(Instant::now())
     }
 

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use crate::status::Status;
 
 /// May block: some commands take locks, and some stat many files.
-pub type Reply = fn(&Status, &Arguments) -> Value;
+pub(crate) type Reply = fn(&Status, &Arguments) -> Value;
 
 /// How a command is executed.
 #[derive(Clone, Copy)]
-pub enum Action {
+pub(crate) enum Action {
     /// Needs only the [`Status`].
     Reply(Reply),
     /// Like `Reply`, but clients can make the response arbitrarily large.
@@ -30,7 +30,7 @@ pub enum Action {
     Shed,
 }
 
-pub struct Command {
+pub(crate) struct Command {
     /// The primary name, which appears in responses, followed by aliases.
     pub names: &'static [&'static str],
     /// The command fails while this server is not serving clients.
@@ -39,16 +39,16 @@ pub struct Command {
 }
 
 impl Command {
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         self.names[0]
     }
 
     /// Whether this [`Action::Reply`] scans the data directories, and so may block on a hung disk.
-    pub fn reads_directories(&self) -> bool {
+    pub(crate) fn reads_directories(&self) -> bool {
         matches!(self.name(), "dirs" | "server_stats")
     }
 
-    pub fn is_post(&self) -> bool {
+    pub(crate) fn is_post(&self) -> bool {
         matches!(self.action, Action::Restore | Action::Shed)
     }
 }
@@ -81,7 +81,7 @@ const fn serving(names: &'static [&'static str], action: Action) -> Command {
 static CHILDREN: Command = serving(&["children"], Action::Children);
 
 /// Sorted by primary name, as on the index page.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     command(&["configuration", "conf", "config"], replies::configuration),
     command(
         &["connection_stat_reset", "crst"],
@@ -120,7 +120,7 @@ pub const COMMANDS: &[Command] = &[
     always(&["zabstate"], replies::zab_state),
 ];
 
-pub fn find(name: &str) -> Option<&'static Command> {
+pub(crate) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS
         .iter()
         .chain([&CHILDREN])
@@ -128,7 +128,7 @@ pub fn find(name: &str) -> Option<&'static Command> {
 }
 
 /// Adds the common fields, `command` and `error`. An error set by the command is preserved.
-pub fn finished(mut response: Value, name: &str) -> Value {
+pub(crate) fn finished(mut response: Value, name: &str) -> Value {
     response["command"] = name.into();
     if response.get("error").is_none() {
         response["error"] = Value::Null;
@@ -137,7 +137,7 @@ pub fn finished(mut response: Value, name: &str) -> Value {
 }
 
 /// The index page, with a link to every command.
-pub fn links(command_url: &str) -> String {
+pub(crate) fn links(command_url: &str) -> String {
     let lines = COMMANDS.iter().map(|command| {
         let name = command.name();
         format!("<a href=\"{command_url}/{name}\">{name}</a>\n<br/>\n")

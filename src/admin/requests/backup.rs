@@ -106,7 +106,7 @@ struct Download {
 
 impl RemoteBackups {
     /// The request is authorized up to the zxid `applied`. Whatever the log truncates or appends later lies beyond.
-    pub fn execute(
+    pub(crate) fn execute(
         &self,
         status: &Status,
         request: &AdminRequest,

@@ -77,7 +77,7 @@ fn update(change: impl FnOnce(Option<(Level, Instant)>) -> Option<(Level, Instan
 pub(super) struct Filter(Targets);
 
 impl Filter {
-    pub fn new(targets: Targets) -> Filter {
+    pub(crate) fn new(targets: Targets) -> Filter {
         let most_verbose = Layer::<Registry>::max_level_hint(&targets);
         CONFIGURED.get_or_init(|| most_verbose.unwrap_or(LevelFilter::TRACE));
         Filter(targets)

@@ -25,7 +25,7 @@ pub(super) struct LossyWriter<W> {
 }
 
 impl<W: Write + AsFd> LossyWriter<W> {
-    pub fn new(out: W, shape: LogFormat, timeout: Duration) -> LossyWriter<W> {
+    pub(crate) fn new(out: W, shape: LogFormat, timeout: Duration) -> LossyWriter<W> {
         LossyWriter {
             out,
             shape,

@@ -28,7 +28,7 @@ impl<K> Default for CallSiteLimiter<K> {
 
 impl<K: Eq + Hash> CallSiteLimiter<K> {
     /// Returns how many lines of this call site were dropped before this one, or `None` if this one must be dropped.
-    pub fn admit(&mut self, call_site: K, now: Instant) -> Option<u64> {
+    pub(crate) fn admit(&mut self, call_site: K, now: Instant) -> Option<u64> {
         let call_site = self.0.entry(call_site).or_insert(CallSite {
             left: BURST_LINES,
             since: now,

@@ -24,7 +24,7 @@ pub fn directory() -> Option<PathBuf> {
 }
 
 /// Runs `test` in a child that `launcher` starts. The launcher gets the child's command line as its last arguments.
-pub fn run_under(launcher: &[&str], test: impl FnOnce()) {
+fn run_under(launcher: &[&str], test: impl FnOnce()) {
     if directory().is_some() {
         return test();
     }

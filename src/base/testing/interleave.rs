@@ -25,7 +25,7 @@ thread_local! {
 
 /// Tries the lock each time the thread is scheduled. Returns `None` on a thread that is not run by [`interleave`] and
 /// so locks normally.
-pub fn lock_interleaved<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
+pub(crate) fn lock_interleaved<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
     crate::hooks::may_preempt();
     while OWN.try_with(|own| own.get().is_some_and(Handover::pass)) == Ok(true) {
         if let Some(guard) = try_lock() {

@@ -3,16 +3,16 @@
 //! `DefaultParser`.
 
 /// The names of a command's options, separated by spaces. As for `getopt`, a colon marks an option that takes a value.
-pub type Specs = &'static str;
+pub(crate) type Specs = &'static str;
 
 /// Each option's name, and whether a value follows the option.
-pub fn each(specs: Specs) -> impl Iterator<Item = (&'static str, bool)> {
+pub(crate) fn each(specs: Specs) -> impl Iterator<Item = (&'static str, bool)> {
     let specs = specs.split_whitespace();
     specs.map(|spec| (spec.trim_end_matches(':'), spec.ends_with(':')))
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Parsed {
+pub(crate) struct Parsed {
     /// In the order of the command line.
     pub options: Vec<(&'static str, Option<String>)>,
     /// All words that are neither options nor their values.
@@ -20,22 +20,22 @@ pub struct Parsed {
 }
 
 impl Parsed {
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.options.iter().any(|(given, _)| *given == name)
     }
 
-    pub fn value(&self, name: &str) -> Option<&str> {
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
         let mut values = self.options.iter().filter(|(given, _)| *given == name);
         values.next()?.1.as_deref()
     }
 
-    pub fn argument(&self, at: usize) -> Option<&str> {
+    pub(crate) fn argument(&self, at: usize) -> Option<&str> {
         self.arguments.get(at).map(String::as_str)
     }
 }
 
 /// `tokens` are the words after the command's name.
-pub fn parse(specs: Specs, tokens: &[String]) -> Result<Parsed, String> {
+pub(crate) fn parse(specs: Specs, tokens: &[String]) -> Result<Parsed, String> {
     let mut parsed = Parsed::default();
     let mut tokens = tokens.iter();
     while let Some(token) = tokens.next() {

@@ -5,7 +5,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use proto::Stat;
 use serde_json::{Value, json};
 
-pub fn stat_lines(stat: &Stat) -> String {
+pub(crate) fn stat_lines(stat: &Stat) -> String {
     let date = |unix_ms| timestamp::local(unix_ms, timestamp::JAVA_DATE);
     format!(
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\n\
@@ -57,7 +57,7 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// A hex dump in Netty's format. Empty if there is no data.
-pub fn hex_dump(data: &[u8]) -> String {
+pub(crate) fn hex_dump(data: &[u8]) -> String {
     if data.is_empty() {
         return String::new();
     }

@@ -23,10 +23,10 @@ const RED: &str = "31";
 const CYAN: &str = "36";
 
 /// A callback that prints text above the line being edited.
-pub type Above = Box<dyn FnMut(String) + Send>;
+pub(crate) type Above = Box<dyn FnMut(String) + Send>;
 
 #[derive(Default)]
-pub struct Printer {
+pub(crate) struct Printer {
     pub is_json: bool,
     /// Prints only results.
     pub is_quiet: bool,
@@ -38,7 +38,7 @@ pub struct Printer {
 }
 
 impl Printer {
-    pub fn new(is_json: bool, is_quiet: bool) -> Printer {
+    pub(crate) fn new(is_json: bool, is_quiet: bool) -> Printer {
         Printer {
             is_json,
             is_quiet,
@@ -49,12 +49,12 @@ impl Printer {
     }
 
     /// From now on events are printed above the line that is being edited.
-    pub fn print_events_above(&self, above: Above) {
+    pub(crate) fn print_events_above(&self, above: Above) {
         *self.above.lock() = Some(above);
     }
 
     /// Prints a line of a result. Does nothing if results are JSON.
-    pub fn line(&self, text: impl AsRef<str>) {
+    pub(crate) fn line(&self, text: impl AsRef<str>) {
         self.print_events();
         if !self.is_json {
             out(text.as_ref());
@@ -62,7 +62,7 @@ impl Printer {
     }
 
     /// Prints a list of names, in columns if the list is wider than the terminal.
-    pub fn names(&self, names: &[String]) {
+    pub(crate) fn names(&self, names: &[String]) {
         let list = format!("[{}]", names.join(", "));
         if self.is_json || !io::stdout().is_terminal() {
             return self.line(list);
@@ -85,7 +85,7 @@ impl Printer {
     }
 
     /// Prints a message that zkCli.sh prints on stderr. Does nothing if results are JSON.
-    pub fn stderr_line(&self, text: impl AsRef<str>) {
+    pub(crate) fn stderr_line(&self, text: impl AsRef<str>) {
         self.print_events();
         if !self.is_json {
             let mut stderr = io::stderr();
@@ -95,25 +95,25 @@ impl Printer {
     }
 
     /// Whether a person reads the messages, rather than a script that expects zkCli.sh's.
-    pub fn is_for_human(&self) -> bool {
+    pub(crate) fn is_for_human(&self) -> bool {
         !self.is_json && io::stderr().is_terminal()
     }
 
-    pub fn json(&self, value: &Value) {
+    pub(crate) fn json(&self, value: &Value) {
         if self.is_json && *value != Value::Null {
             out(&value.to_string());
         }
     }
 
     /// Prints a greeting or another message that is not a result.
-    pub fn remark(&self, text: &str) {
+    pub(crate) fn remark(&self, text: &str) {
         self.print_events();
         if !self.is_json && !self.is_quiet {
             out(text);
         }
     }
 
-    pub fn event(&self, event: &Event) {
+    pub(crate) fn event(&self, event: &Event) {
         let of_session = event.kind == EventType::NONE;
         if !self.shows_events.load(Ordering::Relaxed) || (of_session && self.is_quiet) {
             return;
@@ -134,7 +134,7 @@ impl Printer {
     }
 
     /// Prints the queued events. Called before each result, so that results never overtake events.
-    pub fn print_events(&self) {
+    pub(crate) fn print_events(&self) {
         let mut above = self.above.lock();
         let events = std::mem::take(&mut *self.events.lock());
         for text in events {
@@ -146,7 +146,7 @@ impl Printer {
     }
 
     /// Does not return.
-    pub fn run_event_loop(&self) {
+    pub(crate) fn run_event_loop(&self) {
         loop {
             let mut events = self.events.lock();
             self.event_came
@@ -157,7 +157,7 @@ impl Printer {
     }
 }
 
-pub fn complain(text: &str) {
+pub(crate) fn complain(text: &str) {
     let mut stderr = io::stderr();
     let _ = if stderr.is_terminal() {
         writeln!(stderr, "{}", painted(RED, &for_terminal(text, true)))
@@ -172,7 +172,7 @@ fn has_colours() -> bool {
     !is_set("NO_COLOR") && std::env::var_os("TERM").is_some_and(|term| term != "dumb")
 }
 
-pub fn painted(colour: &str, text: &str) -> String {
+pub(crate) fn painted(colour: &str, text: &str) -> String {
     if has_colours() {
         format!("\x1b[{colour}m{text}\x1b[0m")
     } else {

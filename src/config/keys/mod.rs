@@ -7,13 +7,13 @@ mod table;
 
 pub(crate) use table::{JAVA_FILES, RESPONSE_CACHE, SECTIONS, THROTTLE_SHUTDOWN};
 
-pub fn all() -> impl Iterator<Item = &'static Key> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
     SECTIONS.iter().flat_map(|(_, keys)| *keys)
 }
 
 /// How this server handles a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Read into `Config`.
     Honour,
     /// The value must be valid for Java, but has no effect. Keys with the same reason share one warning.
@@ -31,7 +31,7 @@ pub enum Verdict {
 
 /// Whether a key can also be a Java system property, and under which name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Property {
+pub(crate) enum Property {
     /// Only in the file.
     None,
     /// `-Dzookeeper.<name>`
@@ -41,7 +41,7 @@ pub enum Property {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Key {
+pub(crate) struct Key {
     /// The spelling in zoo.cfg. `x.*` means every key that begins with `x.`.
     pub name: &'static str,
     pub property: Property,
@@ -55,7 +55,7 @@ pub struct Key {
 }
 
 impl Key {
-    pub fn matches(&self, name: &str) -> bool {
+    pub(crate) fn matches(&self, name: &str) -> bool {
         match self.family() {
             Some(prefix) => name.len() > prefix.len() && name.starts_with(prefix),
             None => name == self.name,
@@ -63,23 +63,23 @@ impl Key {
     }
 
     /// The prefix of a key family: `x.` for `x.*`.
-    pub fn family(&self) -> Option<&'static str> {
+    pub(crate) fn family(&self) -> Option<&'static str> {
         self.name.strip_suffix('*')
     }
 
     /// Whether an invalid value prevents startup. Java parses file-only keys strictly, but falls back to the default
     /// for an invalid system property.
-    pub fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict(&self) -> bool {
         self.property == Property::None
     }
 
     /// Whether `build` gets to see the value.
-    pub fn is_read(&self) -> bool {
+    pub(crate) fn is_read(&self) -> bool {
         !matches!(self.verdict, Verdict::NoEffect(_) | Verdict::Silent)
     }
 
     /// The system property for `name`, which is this key or a member of its family.
-    pub fn property_name(&self, name: &str) -> Option<String> {
+    pub(crate) fn property_name(&self, name: &str) -> Option<String> {
         match self.property {
             Property::None => None,
             Property::Prefixed => Some(format!("zookeeper.{name}")),
@@ -100,7 +100,7 @@ impl Key {
 
 /// A known key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub(crate) struct Found {
     pub key: &'static Key,
     /// The canonical spelling, which `build` uses.
     pub name: String,
@@ -112,7 +112,7 @@ fn found(key: &'static Key, name: &str) -> Found {
 }
 
 /// Finds a key by its spelling in zoo.cfg. Exact names win over families.
-pub fn find(given: &str) -> Option<Found> {
+pub(crate) fn find(given: &str) -> Option<Found> {
     let exact = all().find(|key| key.name == given);
     if let Some(key) = exact.or_else(|| longest_family(given)) {
         return Some(found(key, given));
@@ -125,7 +125,7 @@ pub fn find(given: &str) -> Option<Found> {
 }
 
 /// Finds a key by the full name of its Java system property.
-pub fn find_property(property: &str) -> Option<Found> {
+pub(crate) fn find_property(property: &str) -> Option<Found> {
     let named = all().find(|key| key.family().is_none() && key.has_property(property));
     if let Some(key) = named {
         return Some(found(key, key.name));
@@ -141,7 +141,7 @@ fn longest_family(given: &str) -> Option<&'static Key> {
 }
 
 /// The known spelling closest to an unknown key, if any is close enough.
-pub fn nearest(given: &str) -> Option<&'static str> {
+pub(crate) fn nearest(given: &str) -> Option<&'static str> {
     let spellings = all().flat_map(|key| std::iter::once(&key.name).chain(key.aliases));
     let candidates = spellings.filter(|spelling| !spelling.ends_with('*'));
     let lower: String = given.to_lowercase().chars().take(200).collect();

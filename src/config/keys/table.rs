@@ -69,10 +69,11 @@ const fn prop(name: &'static str) -> Key {
     Key::new(name, Property::Prefixed)
 }
 
-pub const JAVA_FILES: &str =
+pub(crate) const JAVA_FILES: &str =
     "logs and snapshots use this server's own format, and are written and purged automatically";
-pub const THROTTLE_SHUTDOWN: &str = "throttled requests get no response when the server stops";
-pub const RESPONSE_CACHE: &str = "reads are served from memory, without a response cache";
+pub(crate) const THROTTLE_SHUTDOWN: &str =
+    "throttled requests get no response when the server stops";
+pub(crate) const RESPONSE_CACHE: &str = "reads are served from memory, without a response cache";
 const THREADS: &str = "this server sizes its thread pools automatically";
 const JAVA_PIPELINE: &str = "it only tunes Java's request pipeline";
 const TESTING: &str = "it exists for ZooKeeper's own tests";

@@ -71,7 +71,7 @@ impl<I: Deref<Target = [Id]>> IndexedIds<I> {
 
 impl Providers {
     /// Validates an ACL requested by a client with `ids`, and returns the ACL to store.
-    pub fn fix_up(
+    pub(crate) fn fix_up(
         &self,
         requested: Option<Vec<RequestedAcl<'_>>>,
         ids: &[Id],
@@ -233,7 +233,7 @@ impl Providers {
     }
 
     /// The ACL that getACL returns to a client with `ids`, or `None` if the client may not see it.
-    pub fn visible_acl<'a>(&self, acl: &'a Acl, ids: &[Id]) -> Option<Cow<'a, Acl>> {
+    pub(crate) fn visible_acl<'a>(&self, acl: &'a Acl, ids: &[Id]) -> Option<Cow<'a, Acl>> {
         if self.check(acl, perm::ADMIN, ids) {
             Some(Cow::Borrowed(acl))
         } else if self.check(acl, perm::READ, ids) {

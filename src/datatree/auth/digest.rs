@@ -79,13 +79,13 @@ pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
 }
 
 /// The user part of an id.
-pub fn user_of(id: &str) -> &str {
+pub(crate) fn user_of(id: &str) -> &str {
     id.split_once(':').map_or(id, |(user, _)| user)
 }
 
 /// Whether `id` is valid in an ACL: two colon-separated parts, ignoring trailing empty parts. The hash itself is not
 /// checked.
-pub fn is_valid_id(id: &str) -> bool {
+pub(crate) fn is_valid_id(id: &str) -> bool {
     let counted = id.trim_end_matches(':');
     !counted.is_empty() && counted.bytes().filter(|byte| *byte == b':').count() == 1
 }

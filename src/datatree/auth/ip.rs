@@ -17,20 +17,20 @@ const GROUPS: usize = 8;
 
 /// An address and prefix length from an ACL entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Pattern {
+pub(crate) struct Pattern {
     address: IpAddr,
     bits: u32,
 }
 
 impl Pattern {
     /// Parses `address[/bits]`.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (_, pattern) = all_consuming(pattern).parse(text).ok()?;
         Some(pattern)
     }
 
     /// Whether `ip` is of the same family and has the same leading bits.
-    pub fn matches(&self, ip: IpAddr) -> bool {
+    pub(crate) fn matches(&self, ip: IpAddr) -> bool {
         match (self.address, ip) {
             (IpAddr::V4(mine), IpAddr::V4(other)) => {
                 let mask = u32::MAX.checked_shl(32 - self.bits).unwrap_or(0);
@@ -45,7 +45,7 @@ impl Pattern {
     }
 }
 
-pub fn parse(text: &str) -> Option<IpAddr> {
+pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     let (_, address) = all_consuming(address).parse(text).ok()?;
     Some(address)
 }

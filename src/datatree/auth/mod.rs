@@ -44,7 +44,7 @@ pub mod scheme {
 }
 
 /// The id of world entries.
-pub const ANYONE: &str = "anyone";
+pub(crate) const ANYONE: &str = "anyone";
 
 /// An identity of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -113,7 +113,7 @@ impl AclEntry {
         AclEntry::new(perms, scheme::WORLD, ANYONE)
     }
 
-    pub fn is_world(&self) -> bool {
+    pub(crate) fn is_world(&self) -> bool {
         &*self.scheme == scheme::WORLD && &*self.id == ANYONE
     }
 }
@@ -343,7 +343,7 @@ impl Providers {
     }
 
     /// The user name of an identity for whoAmI.
-    pub fn user_name<'a>(&self, id: &'a Id) -> &'a str {
+    pub(crate) fn user_name<'a>(&self, id: &'a Id) -> &'a str {
         match self.provider(&id.scheme) {
             Some(Provider::Digest) => digest::user_of(&id.id),
             Some(_) => &id.id,

@@ -3,10 +3,10 @@
 //! Corresponds to Java's `SASLAuthenticationProvider` and the name parser in `KerberosName`.
 
 /// A SASL user of this name matches every sasl entry.
-pub const SUPER_USER: &str = "super";
+pub(crate) const SUPER_USER: &str = "super";
 
 /// Whether `name` is `primary[/host]@realm`, or has no `@` at all.
-pub fn is_valid_name(name: &str) -> bool {
+pub(crate) fn is_valid_name(name: &str) -> bool {
     let Some((principal, realm)) = name.split_once('@') else {
         return true;
     };

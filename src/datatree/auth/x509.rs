@@ -32,7 +32,7 @@ const KEYWORDS: [&str; 21] = [
 ];
 
 /// Whether `name` is a distinguished name. The empty name is valid.
-pub fn is_valid_name(name: &str) -> bool {
+pub(crate) fn is_valid_name(name: &str) -> bool {
     let mut input = name.as_bytes();
     loop {
         match attribute(input) {

@@ -44,13 +44,13 @@ impl Members {
     }
 
     /// Whether a reconfig is in progress. No other reconfig is allowed until the new configuration is active.
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn is_changing(&self) -> bool {
         self.last_seen.version != self.committed
     }
 
     /// Whether a quorum of the given membership is synced with the leader, so that the ensemble can switch to it
     /// without losing quorum.
-    pub fn are_synced(&self, of: &Membership) -> bool {
+    pub(crate) fn are_synced(&self, of: &Membership) -> bool {
         (self.is_quorum)(of, &|id| self.is_synced(id))
     }
 

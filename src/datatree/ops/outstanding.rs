@@ -67,7 +67,7 @@ impl ChangeRecord {
         usage::node_bytes(name_len, self.data_len, self.kind)
     }
 
-    pub fn client_stat(&self) -> Stat {
+    pub(crate) fn client_stat(&self) -> Stat {
         client_stat(&self.stat, self.kind, self.data_len, self.children)
     }
 }
@@ -238,18 +238,18 @@ impl Pending {
     }
 
     /// Records that the last change replaces `old` bytes of the tree's content with `new` bytes.
-    pub fn resizes_tree(&mut self, old: usize, new: usize) {
+    pub(crate) fn resizes_tree(&mut self, old: usize, new: usize) {
         self.added_bytes += new as isize - old as isize;
     }
 
     /// Whether the changes since [`Pending::begin`] add to the tree's content in total.
-    pub fn request_grows_tree(&self) -> bool {
+    pub(crate) fn request_grows_tree(&self) -> bool {
         let undo = self.undo.as_ref();
         undo.is_some_and(|undo| self.added_bytes > undo.added_bytes)
     }
 
     /// The bytes that all outstanding changes will add to the tree's content.
-    pub fn tree_growth(&mut self, tree: &Tree) -> isize {
+    pub(crate) fn tree_growth(&mut self, tree: &Tree) -> isize {
         // Some of the changes may already have been applied.
         self.applied(tree.applied_zxid().0);
         let oldest = self.changes.front();
@@ -388,7 +388,7 @@ impl Pending {
 
     /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding
     /// change touches the subtree. That includes creates, because each create also records a change to the parent.
-    pub fn unchanged_subtree_paths(
+    pub(crate) fn unchanged_subtree_paths(
         &self,
         tree: &Tree,
         top: &str,
@@ -411,7 +411,7 @@ impl Pending {
 
     /// The paths in a subtree with all outstanding changes applied, parents first. `None` if there are more than `max`
     /// znodes, or their paths exceed `bytes_max`. Adds the cost, in comparisons, to `work`.
-    pub fn subtree_paths(
+    pub(crate) fn subtree_paths(
         &self,
         tree: &Tree,
         top: &str,

@@ -5,7 +5,7 @@
 //! for two thirds of the timeout. All times are in milliseconds on one member's clock.
 
 /// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get this lease too.
-pub const LEASE_MS_MIN: i64 = 1000;
+const LEASE_MS_MIN: i64 = 1000;
 
 /// For how long after its last contact with the quorum a member may send to a session. A third would be safe, and the
 /// difference leaves time for the response to arrive.

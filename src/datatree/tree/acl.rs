@@ -47,7 +47,7 @@ struct HashedId {
 }
 
 /// Id 0 is `world:anyone` with all permissions, which nearly every node has. It is never removed.
-pub struct AclTable {
+pub(crate) struct AclTable {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     by_list: HashTable<HashedId>,
@@ -85,14 +85,14 @@ impl Default for AclTable {
 }
 
 impl AclTable {
-    pub fn get(&self, id: u32) -> &AclList {
+    pub(crate) fn get(&self, id: u32) -> &AclList {
         match self.slots.get(id as usize) {
             Some(Some(slot)) => &slot.list,
             _ => panic!("a node names ACL {id}, which is not in the table"),
         }
     }
 
-    pub fn find(&self, id: u32) -> Option<&AclList> {
+    pub(crate) fn find(&self, id: u32) -> Option<&AclList> {
         Some(&self.slots.get(id as usize)?.as_ref()?.list)
     }
 

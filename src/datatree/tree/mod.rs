@@ -32,7 +32,8 @@ use changes::Changes;
 use digest::{NodeDigest, TreeDigest};
 use hashbrown::{HashMap, HashSet};
 use index::PathIndex;
-pub use node::{Descendants, Kind, Node, NodeId, TTL_MS_MAX};
+pub(crate) use node::TTL_MS_MAX;
+pub use node::{Descendants, Kind, Node, NodeId};
 use node::{Dir, Slab};
 use proto::txn::TxnDigest;
 use proto::{Stat, StatPersisted};
@@ -199,7 +200,7 @@ impl Tree {
     }
 
     /// Upper bounds on any node's data length and ACL [`crate::auth::weight`].
-    pub fn largest_node(&self) -> (usize, usize) {
+    pub(crate) fn largest_node(&self) -> (usize, usize) {
         let root = self.slab.get(NodeId::ROOT).data_len();
         (self.longest_data.max(root), self.acls.heaviest)
     }
@@ -227,7 +228,7 @@ impl Tree {
     }
 
     /// Like [`Tree::path_of`], but writes into a reusable buffer.
-    pub fn path_into(&self, id: NodeId, path: &mut String) {
+    pub(crate) fn path_into(&self, id: NodeId, path: &mut String) {
         if id == NodeId::ROOT {
             "/".clone_into(path);
             return;
@@ -280,7 +281,7 @@ impl Tree {
     }
 
     /// The encoded length of the child list, if the list is cached.
-    pub fn cached_listing_bytes(&self, id: NodeId) -> Option<usize> {
+    pub(crate) fn cached_listing_bytes(&self, id: NodeId) -> Option<usize> {
         Some(self.dir(id)?.listing.get()?.len())
     }
 
@@ -562,7 +563,7 @@ impl Tree {
 
     /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy snapshot may contain
     /// the parent from before the delete, but not the child.
-    pub fn delete_missing_child(&mut self, path: &str, zxid: i64) {
+    pub(crate) fn delete_missing_child(&mut self, path: &str, zxid: i64) {
         let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
         if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
             self.mark(parent);
@@ -589,7 +590,7 @@ impl Tree {
     }
 
     /// Replaces the data without touching version, mzxid or mtime. Used for quota usage updates.
-    pub fn replace_data(&mut self, id: NodeId, data: Option<&[u8]>) {
+    pub(crate) fn replace_data(&mut self, id: NodeId, data: Option<&[u8]>) {
         self.put_data(id, data);
         self.rehash(id);
     }
@@ -636,7 +637,7 @@ impl Tree {
         self.changes.sessions.insert(session);
     }
 
-    pub fn remove_session(&mut self, session: SessionId) {
+    pub(crate) fn remove_session(&mut self, session: SessionId) {
         self.sessions.remove(&session);
         self.changes.sessions.insert(session);
     }

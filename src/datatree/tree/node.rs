@@ -26,11 +26,11 @@ impl NodeId {
 }
 
 /// The stored `ephemeralOwner` of a container.
-pub const CONTAINER_OWNER: i64 = i64::MIN;
+const CONTAINER_OWNER: i64 = i64::MIN;
 /// Bits 63 to 56 of the stored owner of a TTL node; bits 39 to 0 hold the milliseconds.
 const TTL_MARK: u64 = 0xff << 56;
 /// The largest TTL that fits in 40 bits.
-pub const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
+pub(crate) const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
 
 /// The type of a node, from its stored `ephemeralOwner`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Kind {
         }
     }
 
-    pub fn allows_children(self) -> bool {
+    pub(crate) fn allows_children(self) -> bool {
         !matches!(self, Kind::Ephemeral(_))
     }
 }
@@ -96,7 +96,7 @@ pub struct Node {
 
 /// State of a node that has or had children.
 #[derive(Debug)]
-pub struct Dir {
+pub(crate) struct Dir {
     /// No trailing slash. The root's path is empty, so `path + "/" + name` works for every child.
     pub path: Box<str>,
     pub(super) first: NodeId,

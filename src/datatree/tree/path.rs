@@ -63,7 +63,7 @@ fn is_allowed(c: char) -> bool {
 }
 
 /// Preliminary validation before the parent lookup: the path has a parent and contains no NUL.
-pub fn has_parent(path: &str) -> bool {
+pub(crate) fn has_parent(path: &str) -> bool {
     path.contains('/') && !path.contains('\0')
 }
 

@@ -34,7 +34,7 @@ const ROOT: u64 = 0;
 
 impl<T, S: BuildHasher> PrefixIndex<T, S> {
     /// `path` must start with a slash: the first character is not hashed.
-    pub fn insert(&mut self, path: &str, value: T) {
+    pub(crate) fn insert(&mut self, path: &str, value: T) {
         let hash = self.hash(path);
         let is_match = |top: &PrefixEntry<T>| *top.path == *path;
         match self.entries.entry(hash, is_match, |top| top.hash) {
@@ -46,29 +46,32 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
         }
     }
 
-    pub fn remove(&mut self, path: &str) -> Option<T> {
+    pub(crate) fn remove(&mut self, path: &str) -> Option<T> {
         let hash = self.hash(path);
         let entry = self.entries.find_entry(hash, |top| *top.path == *path);
         Some(entry.ok()?.remove().0.value)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
         self.entries.iter().map(|top| &*top.path)
     }
 
     /// Returns the entries for `path` and its ancestors, from the root down.
-    pub fn over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
+    pub(crate) fn over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
         self.likely_over(path)
             .filter(move |(top, _)| path.starts_with(top))
     }
 
     /// Like `over`, but skips the string comparison. The caller must filter out false positives, which are not prefixes
     /// of `path`.
-    pub fn likely_over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
+    pub(crate) fn likely_over<'a>(
+        &'a self,
+        path: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a T)> {
         self.prefixes(path).flat_map(|(hash, end)| {
             let found = self.entries.iter_hash(hash);
             let likely = found.filter(move |top| top.hash == hash && top.path.len() == end);
@@ -78,7 +81,7 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
 
     /// The last item of [`PrefixIndex::over`]. Avoids string comparisons for the other items, since there may be one at
     /// each level.
-    pub fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
+    pub(crate) fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
         let is_likely = |(hash, end): &(u64, usize)| {
             let found = self.entries.find(*hash, |top| top.path.len() == *end);
             found.is_some()

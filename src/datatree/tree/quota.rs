@@ -10,9 +10,9 @@ use super::prefix_index::PrefixIndex;
 /// The parent of all quota nodes.
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";
 /// Name of the leaf znode that holds a quota's limits.
-pub const LIMITS_NODE: &str = "zookeeper_limits";
+pub(crate) const LIMITS_NODE: &str = "zookeeper_limits";
 /// Name of the leaf znode that holds a quota's usage.
-pub const STATS_NODE: &str = "zookeeper_stats";
+const STATS_NODE: &str = "zookeeper_stats";
 
 const COUNT: &str = "count";
 const BYTES: &str = "bytes";
@@ -36,7 +36,7 @@ pub fn limited_path(path: &str) -> Option<&str> {
 }
 
 /// Maps a `zookeeper_stats` znode to the path that it tracks.
-pub fn tracked_path(path: &str) -> Option<&str> {
+pub(crate) fn tracked_path(path: &str) -> Option<&str> {
     quota_of(path, STATS_NODE)
 }
 
@@ -108,7 +108,7 @@ fn entry(part: &str) -> Option<(&str, i64)> {
 
 /// The limits of a path; -1 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct QuotaLimits {
+pub(crate) struct QuotaLimits {
     pub count: i64,
     pub bytes: i64,
     pub count_hard: i64,
@@ -117,7 +117,7 @@ pub struct QuotaLimits {
 
 impl QuotaLimits {
     /// Reads a limits znode. A missing or malformed number means no limit.
-    pub fn parse(data: Option<&[u8]>) -> Self {
+    pub(crate) fn parse(data: Option<&[u8]>) -> Self {
         let text = String::from_utf8_lossy(data.unwrap_or_default());
         let entries = Entries::parse(&text);
         QuotaLimits {
@@ -150,20 +150,20 @@ impl fmt::Display for QuotaLimits {
 
 /// The usage of a subtree, including its root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct QuotaUsage {
+pub(crate) struct QuotaUsage {
     pub count: i64,
     pub bytes: i64,
 }
 
 impl QuotaUsage {
     /// Reads a stats znode. A missing or malformed number is -1.
-    pub fn parse(data: Option<&[u8]>) -> Self {
+    pub(crate) fn parse(data: Option<&[u8]>) -> Self {
         let QuotaLimits { count, bytes, .. } = QuotaLimits::parse(data);
         QuotaUsage { count, bytes }
     }
 
     /// Returns the updated data of a stats znode. Extra entries written by clients are preserved, sorted by name.
-    pub fn charge(data: Option<&[u8]>, count_change: i64, bytes_change: i64) -> Vec<u8> {
+    pub(crate) fn charge(data: Option<&[u8]>, count_change: i64, bytes_change: i64) -> Vec<u8> {
         let usage = Self::parse(data);
         let text = String::from_utf8_lossy(data.unwrap_or_default());
         let entries = Entries::parse(&text);
@@ -199,7 +199,7 @@ impl fmt::Display for QuotaUsage {
 
 /// A limit that a write would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Exceeded {
+pub(crate) struct Exceeded {
     pub dimension: Dimension,
     /// A hard limit rejects the write; a soft limit is only logged.
     pub hard: bool,
@@ -216,7 +216,7 @@ pub enum Dimension {
 
 impl Exceeded {
     /// The message that the Java server logs.
-    pub fn message(&self, path: &str) -> String {
+    pub(crate) fn message(&self, path: &str) -> String {
         let (dimension, limit) = match self.dimension {
             Dimension::Count => ("count", "CountLimit"),
             Dimension::Bytes => ("bytes", "ByteLimit"),
@@ -231,7 +231,7 @@ impl Exceeded {
 
 /// The limits that a write with these deltas would exceed, count before bytes. Stops after the first exceeded hard
 /// limit.
-pub fn exceeds(
+pub(crate) fn exceeds(
     usage: QuotaUsage,
     limits: QuotaLimits,
     count_change: i64,
@@ -258,33 +258,33 @@ pub fn exceeds(
 
 /// The paths that have a quota.
 #[derive(Debug, Clone, Default)]
-pub struct QuotaIndex {
+pub(crate) struct QuotaIndex {
     marked: PrefixIndex<()>,
 }
 
 impl QuotaIndex {
     /// Adds a quota for `path`. The root cannot have one.
-    pub fn mark(&mut self, path: &str) {
+    pub(crate) fn mark(&mut self, path: &str) {
         if path.len() > 1 && path.starts_with('/') {
             self.marked.insert(path, ());
         }
     }
 
     /// Removes the quota of `path`.
-    pub fn unmark(&mut self, path: &str) {
+    pub(crate) fn unmark(&mut self, path: &str) {
         self.marked.remove(path);
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.marked.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
         self.marked.iter()
     }
 
     /// The path whose quota applies to `path`: the path itself or its nearest ancestor with a quota.
-    pub fn deepest<'a>(&self, path: &'a str) -> Option<&'a str> {
+    pub(crate) fn deepest<'a>(&self, path: &'a str) -> Option<&'a str> {
         if self.marked.is_empty() {
             None
         } else {

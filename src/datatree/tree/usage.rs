@@ -22,13 +22,13 @@ const SESSION_BYTES: usize = 256;
 /// The memory of a znode without children, excluding its ACL. The name counts a second time, with a length prefix,
 /// because any read may cache the parent's child list.
 #[inline]
-pub fn node_bytes(name_len: usize, data_len: usize, kind: Kind) -> usize {
+pub(crate) fn node_bytes(name_len: usize, data_len: usize, kind: Kind) -> usize {
     let in_set = usize::from(kind != Kind::Persistent) * SET_ENTRY_BYTES;
     SLOT_BYTES + allocated(name_len + data_len) + size_of::<u32>() + name_len + in_set
 }
 
 /// The memory that a znode's first child adds to the znode.
-pub fn dir_bytes(path_len: usize) -> usize {
+pub(crate) fn dir_bytes(path_len: usize) -> usize {
     allocated(size_of::<Dir>()) + allocated(path_len)
 }
 
@@ -53,7 +53,7 @@ impl Tree {
 
     /// The memory that one more znode with this ACL adds to the ACL table.
     #[inline]
-    pub fn new_acl_bytes(&self, list: &AclList) -> usize {
+    pub(crate) fn new_acl_bytes(&self, list: &AclList) -> usize {
         self.acls.id_of(list).map_or_else(|| acl_bytes(list), |_| 0)
     }
 

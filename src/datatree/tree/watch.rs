@@ -18,8 +18,8 @@ pub struct Modes(u8);
 
 impl Modes {
     pub const DATA: Modes = Modes(1);
-    pub const CHILD: Modes = Modes(2);
-    pub const DATA_PERSISTENT: Modes = Modes(4);
+    pub(crate) const CHILD: Modes = Modes(2);
+    pub(crate) const DATA_PERSISTENT: Modes = Modes(4);
     pub const PERSISTENT: Modes = Modes(4 | 8);
     pub const RECURSIVE: Modes = Modes(16);
     pub const ANY: Modes = Modes(31);

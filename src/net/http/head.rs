@@ -188,7 +188,7 @@ pub fn chunk_line(bytes: &[u8]) -> Result<Option<(u64, usize)>, Refused> {
 /// Parses a line between chunks. Returns the line and its length including the CRLF, or `None` if the line is
 /// incomplete. A bare CR or LF is an error: only some implementations accept a bare LF, so a proxy and this server
 /// could see different requests.
-pub fn crlf_line(bytes: &[u8], bytes_max: usize) -> Result<Option<(&[u8], usize)>, Refused> {
+pub(crate) fn crlf_line(bytes: &[u8], bytes_max: usize) -> Result<Option<(&[u8], usize)>, Refused> {
     let end = bytes.iter().position(|b| matches!(b, b'\r' | b'\n'));
     match end.map_or(&[][..], |end| &bytes[end..]) {
         _ if end.unwrap_or(bytes.len()) > bytes_max => Err(BAD_REQUEST),

@@ -11,13 +11,13 @@ const NOTED_MAX: u32 = 64;
 pub(super) struct Ages(VecDeque<(Instant, i64)>);
 
 impl Ages {
-    pub fn new(last: i64, now: Instant) -> Ages {
+    pub(crate) fn new(last: i64, now: Instant) -> Ages {
         Ages([(now, last)].into())
     }
 
     /// Returns the zxid up to which the log is older than `age`. `last` is the log's current last zxid. `by_time`
     /// computes the result from the timestamps in the log.
-    pub fn outdated<E>(
+    pub(crate) fn outdated<E>(
         &mut self,
         age: Duration,
         last: i64,

@@ -110,7 +110,7 @@ pub fn check_types(tree: &Tree) -> Result<(), String> {
 }
 
 /// Removes ephemerals that have no session, since nothing else would ever delete them.
-pub fn remove_orphans(tree: &mut Tree) {
+pub(crate) fn remove_orphans(tree: &mut Tree) {
     let orphans = tree.orphans();
     if !orphans.is_empty() {
         tracing::warn!(

@@ -27,12 +27,12 @@ struct State {
 }
 
 impl ApplyQueue {
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let state = self.state.lock();
         state.groups.is_empty() && !state.is_applying
     }
 
-    pub fn push(&self, group: Group) {
+    pub(crate) fn push(&self, group: Group) {
         let mut state = self.state.lock();
         while state.groups.len() >= GROUPS_MAX {
             self.taken.wait(&mut state);
@@ -46,7 +46,7 @@ impl ApplyQueue {
     }
 
     /// Waits for the next group, which also marks the previous one as applied. `None` once closed and drained.
-    pub fn take(&self) -> Option<Group> {
+    pub(crate) fn take(&self) -> Option<Group> {
         let mut state = self.state.lock();
         state.is_applying = false;
         loop {
@@ -63,7 +63,7 @@ impl ApplyQueue {
         }
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.lock().is_closed = true;
         self.added.notify_one();
     }

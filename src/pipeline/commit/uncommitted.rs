@@ -31,14 +31,14 @@ struct Logged {
 }
 
 impl Uncommitted {
-    pub fn new(log: LogHandle) -> Uncommitted {
+    pub(crate) fn new(log: LogHandle) -> Uncommitted {
         let cached = Mutex::default();
         Uncommitted { log, cached }
     }
 
     /// Caches the group that was just written behind `after`, if the group fits. A group prepared here is always kept,
     /// because it carries the completion handles. The cache takes at most half of `memory`.
-    pub fn push(&self, after: Zxid, group: Group, memory: &Account) {
+    pub(crate) fn push(&self, after: Zxid, group: Group, memory: &Account) {
         let end = self.log.appended_bytes();
         let mut cached = self.cached.lock();
         if let Some(previous) = cached.back().map(|logged| logged.group.last) {
@@ -60,7 +60,7 @@ impl Uncommitted {
 
     /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is the zxid up to which
     /// the log must be read.
-    pub fn take_cached(&self, applied: Zxid, up_to: Zxid) -> Result<Group, Zxid> {
+    pub(crate) fn take_cached(&self, applied: Zxid, up_to: Zxid) -> Result<Group, Zxid> {
         let mut cached = self.cached.lock();
         while cached.front().is_some_and(|l| l.group.last <= applied) {
             cached.pop_front();
@@ -80,7 +80,7 @@ impl Uncommitted {
     }
 
     /// Reads the next transactions after `after` from the log.
-    pub fn read(&self, after: Zxid, up_to: Zxid) -> Result<Group, StorageError> {
+    pub(crate) fn read(&self, after: Zxid, up_to: Zxid) -> Result<Group, StorageError> {
         let mut group = Group {
             last: after,
             ..Group::default()
@@ -107,7 +107,7 @@ impl Uncommitted {
         Ok(group)
     }
 
-    pub fn forget_after(&self, zxid: Zxid) {
+    pub(crate) fn forget_after(&self, zxid: Zxid) {
         let mut cached = self.cached.lock();
         cached.retain(|logged| logged.group.last <= zxid);
     }

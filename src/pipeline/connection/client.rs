@@ -289,7 +289,7 @@ impl Client {
     /// Whether the connection has been idle for too long. Called periodically. An established connection is covered by
     /// its session timeout instead. Others get `patience` to send their handshake or, when closing, to read more of the
     /// remaining responses.
-    pub fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
+    pub(crate) fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
         let is_finishing = state.lifecycle == Lifecycle::Finishing;
         let patience = match state.output.status() {

@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// Collects the events of the transaction that is being applied.
 #[derive(Default)]
-pub struct EventCollector {
+pub(crate) struct EventCollector {
     frames: Vec<u8>,
     list: Vec<Event>,
     audiences: Vec<Audience>,
@@ -65,7 +65,7 @@ fn pointer(acl: Option<&AclList>) -> Option<*const ()> {
 
 /// One connection's subset of the events.
 #[derive(Default)]
-pub struct EventSelection {
+pub(crate) struct EventSelection {
     /// The next event of each audience that the connection belongs to.
     next: BinaryHeap<Reverse<u32>>,
     pub events: u64,
@@ -74,7 +74,7 @@ pub struct EventSelection {
 }
 
 impl EventCollector {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.audiences.is_empty()
     }
 
@@ -83,14 +83,14 @@ impl EventCollector {
     }
 
     /// Finds an existing audience.
-    pub fn find(&self, watching: &[ConnId], acl: Option<&AclList>) -> Option<usize> {
+    pub(crate) fn find(&self, watching: &[ConnId], acl: Option<&AclList>) -> Option<usize> {
         let is_match = |(_, number): &(u64, usize)| self.audiences[*number].is(watching, acl);
         let found = self.numbers.find(self.hash(watching, acl), is_match);
         found.map(|(_, number)| *number)
     }
 
     /// Adds an audience. `recipients` are the connections that `acl` allows to read the znode.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         watching: &[ConnId],
         acl: Option<&AclList>,
@@ -111,7 +111,7 @@ impl EventCollector {
         number
     }
 
-    pub fn push(&mut self, audience: usize, put_event: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn push(&mut self, audience: usize, put_event: impl FnOnce(&mut Vec<u8>)) {
         let audience = &mut self.audiences[audience];
         if audience.recipients.is_empty() {
             return;
@@ -133,7 +133,7 @@ impl EventCollector {
     }
 
     /// Returns the events, and the selection of each connection that receives any, sorted by id.
-    pub fn finish(self) -> (Arc<Events>, Vec<(ConnId, EventSelection)>) {
+    pub(crate) fn finish(self) -> (Arc<Events>, Vec<(ConnId, EventSelection)>) {
         let mut selections = HashMap::<ConnId, EventSelection, RandomState>::default();
         for audience in &self.audiences {
             for conn in &audience.recipients {
@@ -155,25 +155,25 @@ impl EventCollector {
 }
 
 /// The shared events of an applied transaction.
-pub struct Events {
+pub(crate) struct Events {
     frames: Vec<u8>,
     list: Vec<Event>,
     charge: OnceLock<Reservation>,
 }
 
 impl Events {
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.frames.capacity() + self.list.capacity() * size_of::<Event>()
     }
 
     /// Charges the events once, until the last connection has consumed them.
-    pub fn charge(&self, account: &Account) {
+    pub(crate) fn charge(&self, account: &Account) {
         self.charge.get_or_init(|| account.reserve(self.bytes()));
     }
 }
 
 /// The shared events that one connection has not consumed yet.
-pub struct EventCursor {
+pub(crate) struct EventCursor {
     pub events: Arc<Events>,
     pub selection: EventSelection,
 }
@@ -191,7 +191,7 @@ impl EventCursor {
     }
 
     /// Copies out the next events.
-    pub fn next_chunk(&mut self) -> Vec<u8> {
+    pub(crate) fn next_chunk(&mut self) -> Vec<u8> {
         let events = &*self.events;
         let mut out = Vec::with_capacity(self.len().min(CHUNK_BYTES));
         while out.len() < CHUNK_BYTES
@@ -216,7 +216,7 @@ impl EventCursor {
     }
 
     /// Memory used by this connection only.
-    pub fn own_bytes(&self) -> usize {
+    pub(crate) fn own_bytes(&self) -> usize {
         self.selection.next.capacity() * size_of::<u32>()
     }
 }

@@ -130,7 +130,7 @@ pub(crate) struct Overrun {
 
 impl Overrun {
     /// Adds `more` for a read that arrived at `came`, and returns the total.
-    pub fn add(&mut self, more: usize, came: Instant) -> usize {
+    pub(crate) fn add(&mut self, more: usize, came: Instant) -> usize {
         if self.since.is_none_or(|since| came > since) {
             (self.bytes, self.since) = (0, Some(Instant::now()));
         }
@@ -160,45 +160,45 @@ pub(crate) struct RequestQueue {
 }
 
 impl RequestQueue {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.requests.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.requests.len() >= REQUESTS_MAX
             || self.is_suspended
             || matches!(self.front(), Some(Waiting::Job { .. }))
     }
 
     /// The output that the queued requests will add at once.
-    pub fn read_bytes(&self) -> usize {
+    pub(crate) fn read_bytes(&self) -> usize {
         self.read_bytes
     }
 
-    pub fn front(&self) -> Option<&Waiting> {
+    pub(crate) fn front(&self) -> Option<&Waiting> {
         self.requests.front()
     }
 
     /// Whether the last request closes the connection.
-    pub fn ends_with_close(&self) -> bool {
+    pub(crate) fn ends_with_close(&self) -> bool {
         matches!(
             self.requests.back(),
             Some(Waiting::Close | Waiting::CloseLocal { .. })
         )
     }
 
-    pub fn has_writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         let is_write =
             |request: &Waiting| matches!(request, Waiting::Write { .. } | Waiting::Fence { .. });
         self.requests.iter().any(is_write)
     }
 
     #[inline]
-    pub fn push_back(&mut self, request: Waiting) {
+    pub(crate) fn push_back(&mut self, request: Waiting) {
         self.read_bytes += request.read_bytes();
         if let Waiting::Write { bytes, .. } = request {
             self.write_bytes += bytes;
@@ -208,7 +208,7 @@ impl RequestQueue {
     }
 
     #[inline]
-    pub fn pop_front(&mut self) -> Option<Waiting> {
+    pub(crate) fn pop_front(&mut self) -> Option<Waiting> {
         let request = self.requests.pop_front()?;
         self.read_bytes -= request.read_bytes();
         if let Waiting::Write {
@@ -232,7 +232,7 @@ impl RequestQueue {
 
     /// Keeps the body of the write that is pushed next, which must have `resend_ids`.
     #[inline]
-    pub fn push_body(&mut self, body: &[u8]) {
+    pub(crate) fn push_body(&mut self, body: &[u8]) {
         self.resend_buffer.extend(body);
     }
 
@@ -247,23 +247,23 @@ impl RequestQueue {
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Waiting> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Waiting> {
         self.requests.iter()
     }
 
     /// Call when the role ends.
-    pub fn suspend(&mut self) {
+    pub(crate) fn suspend(&mut self) {
         self.is_suspended = !self.is_empty();
     }
 
     /// The number of writes that wait to be resent.
-    pub fn suspended_writes(&self) -> usize {
+    pub(crate) fn suspended_writes(&self) -> usize {
         let is_write = |request: &&Waiting| matches!(request, Waiting::Write { .. });
         usize::from(self.is_suspended) * self.iter().filter(is_write).count()
     }
 
     /// The length of the longest request that waits to be resent, and how often the queue was resent in vain.
-    pub fn longest_suspended(&self) -> Option<(usize, u8)> {
+    pub(crate) fn longest_suspended(&self) -> Option<(usize, u8)> {
         let lengths = self.iter().filter_map(|request| match request {
             Waiting::Write { bytes, .. } => Some(*bytes),
             Waiting::Sync { body, .. } => Some(body.len()),
@@ -275,7 +275,7 @@ impl RequestQueue {
 
     /// Ends a suspension. Returns the requests, each with its buffered body or an empty one. The caller may change the
     /// numbers and permits of the requests.
-    pub fn resume(&mut self) -> Vec<(&mut Waiting, &[u8])> {
+    pub(crate) fn resume(&mut self) -> Vec<(&mut Waiting, &[u8])> {
         if !std::mem::take(&mut self.is_suspended) {
             return Vec::new();
         }
@@ -299,7 +299,7 @@ impl RequestQueue {
     }
 
     /// If the oldest write of a suspended queue has this number, marks the syncs before that write as complete.
-    pub fn complete_syncs_before(&mut self, write: i32) -> bool {
+    pub(crate) fn complete_syncs_before(&mut self, write: i32) -> bool {
         let is_write = |request: &Waiting| matches!(request, Waiting::Write { .. });
         let Some(at) = self.requests.iter().position(is_write) else {
             return false;
@@ -319,7 +319,7 @@ impl RequestQueue {
 
     /// Pops the head, unless the head is waiting for a transaction or a sync.
     #[inline]
-    pub fn pop_ready(&mut self) -> Option<Waiting> {
+    pub(crate) fn pop_ready(&mut self) -> Option<Waiting> {
         if self.read_bytes == 0 {
             self.borrowed = None;
         }
@@ -328,7 +328,7 @@ impl RequestQueue {
     }
 
     /// Marks the oldest pending sync as complete. Returns false if there is none.
-    pub fn sync_done(&mut self) -> bool {
+    pub(crate) fn sync_done(&mut self) -> bool {
         let oldest = self.requests.iter_mut().find_map(|request| match request {
             Waiting::Sync { synced, .. } if !*synced => Some(synced),
             _ => None,
@@ -339,7 +339,7 @@ impl RequestQueue {
     /// Returns the bytes to charge for a read of this estimated cost, or `None` if the read is too expensive for the
     /// applying thread, which may be a link's thread.
     #[inline]
-    pub fn admit_read(
+    pub(crate) fn admit_read(
         &mut self,
         op: Read,
         cost_bytes: usize,
@@ -368,7 +368,7 @@ impl RequestQueue {
 
     /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the total is now beyond
     /// this connection's allowance.
-    pub fn overruns(&mut self, more: usize, came: Instant) -> bool {
+    pub(crate) fn overruns(&mut self, more: usize, came: Instant) -> bool {
         let allowance = match self.borrowed {
             Some(_) => OUT_BYTES_HIGH,
             None => READ_BYTES_FREE,

@@ -35,7 +35,7 @@ fn recycle(mut buffer: Vec<u8>) {
 }
 
 #[derive(Default)]
-pub struct Segments {
+pub(crate) struct Segments {
     /// No segment is empty.
     queue: VecDeque<Segment>,
     /// The sums of [`Segment::len`] and [`Segment::own_bytes`] over `queue`.
@@ -55,7 +55,7 @@ enum Segment {
 
 /// The outcome of [`Segments::send`].
 #[derive(Clone, Copy, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     pub bytes: usize,
     pub is_full: bool,
 }
@@ -188,7 +188,7 @@ impl Segments {
 
     /// Sends and removes bytes until none are left, the socket is full, or it is time to yield. `last`: no bytes will
     /// follow these.
-    pub fn send(&mut self, sink: &dyn Sink, last: bool) -> io::Result<Progress> {
+    pub(crate) fn send(&mut self, sink: &dyn Sink, last: bool) -> io::Result<Progress> {
         let mut progress = Progress::default();
         let mut event_chunks = 0;
         while self.len() > 0 && !progress.is_full {

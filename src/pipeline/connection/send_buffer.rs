@@ -22,7 +22,7 @@ use crate::connection::events::EventCursor;
 use crate::flow::buffer_budget::BufferCharge;
 
 /// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
-pub const OUT_BYTES_HIGH: usize = 1 << 20;
+pub(crate) const OUT_BYTES_HIGH: usize = 1 << 20;
 /// Replaces [`OUT_BYTES_HIGH`] while the memory for output is scarce.
 const OUT_BYTES_LOW: usize = 16 << 10;
 /// A client is disconnected when its unsent output exceeds this, not counting one response of any size. Backpressure
@@ -33,7 +33,7 @@ const SENDS_MAX: usize = 4;
 
 /// The state of the socket's sending side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SendStatus {
+pub(crate) enum SendStatus {
     /// The next flush sends.
     Idle,
     /// A thread is sending without the lock, and will also send what is appended meanwhile.
@@ -46,7 +46,7 @@ pub enum SendStatus {
     Ended,
 }
 
-pub struct SendBuffer {
+pub(crate) struct SendBuffer {
     unsent: Segments,
     status: SendStatus,
     charge: BufferCharge,
@@ -64,7 +64,7 @@ pub struct SendBuffer {
 }
 
 impl SendBuffer {
-    pub fn new(charge: BufferCharge) -> SendBuffer {
+    pub(crate) fn new(charge: BufferCharge) -> SendBuffer {
         SendBuffer {
             unsent: Segments::default(),
             status: SendStatus::Idle,
@@ -78,37 +78,37 @@ impl SendBuffer {
         }
     }
 
-    pub fn status(&self) -> SendStatus {
+    pub(crate) fn status(&self) -> SendStatus {
         self.status
     }
 
     /// The unsent bytes, except those that a thread is sending right now.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.unsent.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Whether to accept no more requests, given the estimated size of the responses to the queued requests.
-    pub fn is_backpressured(&self, queued_bytes: usize) -> bool {
+    pub(crate) fn is_backpressured(&self, queued_bytes: usize) -> bool {
         let bytes = self.len() + queued_bytes;
         bytes > hooks::scaled(OUT_BYTES_HIGH) || bytes > OUT_BYTES_LOW && self.charge.is_scarce()
     }
 
     /// The memory that only this connection uses. A response that ends as an error still leaves its buffer grown.
-    pub fn own_bytes(&self) -> usize {
+    pub(crate) fn own_bytes(&self) -> usize {
         self.unsent.own_bytes() + self.xid64.as_ref().map_or(0, |xids| xids.own_bytes())
     }
 
     /// The charged memory that this connection keeps alive, alone or with others.
-    pub fn retained_bytes(&self) -> usize {
+    pub(crate) fn retained_bytes(&self) -> usize {
         self.unsent.retained_bytes()
     }
 
     /// The end of the output, for appending whole frames.
-    pub fn tail(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         // A stalled connection would keep the thread's buffer, which may be large, for a few bytes.
         if self.status != SendStatus::Full {
             self.unsent.adopt_spare();
@@ -118,7 +118,7 @@ impl SendBuffer {
 
     /// Completes the read response that begins at offset `start` of the tail, by inserting the values that the read did
     /// not copy. Returns the full length of the response. Call while the tree is still locked.
-    pub fn end_response(&mut self, start: usize, values: SharedValues) -> usize {
+    pub(crate) fn end_response(&mut self, start: usize, values: SharedValues) -> usize {
         let tail = self.unsent.tail();
         self.response_bytes = tail.len() - start + values.bytes();
         if values.bytes() > 0 {
@@ -133,7 +133,7 @@ impl SendBuffer {
     }
 
     /// Appends `bytes`, without a copy if the tail is empty.
-    pub fn push_bytes(&mut self, bytes: Vec<u8>) {
+    pub(crate) fn push_bytes(&mut self, bytes: Vec<u8>) {
         self.response_bytes = bytes.len();
         match self.unsent.tail() {
             tail if tail.is_empty() => *tail = bytes,
@@ -142,24 +142,24 @@ impl SendBuffer {
     }
 
     /// Appends this connection's part of the shared events of a large transaction.
-    pub fn push_events(&mut self, cursor: EventCursor) {
+    pub(crate) fn push_events(&mut self, cursor: EventCursor) {
         cursor.events.charge(self.charge.account());
         self.unsent.push_events(cursor);
     }
 
     /// Drops the unsent output, and releases its charge.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.unsent = Segments::default();
         self.charge.set(0);
     }
 
     /// Returns true if the caller must add the connection to its list of connections to flush.
-    pub fn schedule_flush(&mut self) -> bool {
+    pub(crate) fn schedule_flush(&mut self) -> bool {
         !std::mem::replace(&mut self.is_scheduled, true)
     }
 
     /// Call when the full socket has become writable.
-    pub fn set_writable(&mut self) {
+    pub(crate) fn set_writable(&mut self) {
         if self.status == SendStatus::Full {
             self.status = SendStatus::Idle;
         }
@@ -168,7 +168,7 @@ impl SendBuffer {
     /// Call at the start of each flush. Returns false if the client has too much unsent output and must be
     /// disconnected.
     #[must_use]
-    pub fn begin_flush(&mut self) -> bool {
+    pub(crate) fn begin_flush(&mut self) -> bool {
         self.is_scheduled = false;
         match self.status {
             SendStatus::Full => {
@@ -182,12 +182,12 @@ impl SendBuffer {
     }
 
     /// Whether there is output that the caller may send.
-    pub fn is_sendable(&self) -> bool {
+    pub(crate) fn is_sendable(&self) -> bool {
         self.status == SendStatus::Idle && !self.is_empty()
     }
 
     /// Takes the unsent output, if there is any and the caller may send it.
-    pub fn start_send(&mut self) -> Option<Segments> {
+    pub(crate) fn start_send(&mut self) -> Option<Segments> {
         if !self.is_sendable() {
             return None;
         }
@@ -199,7 +199,7 @@ impl SendBuffer {
     }
 
     /// Takes back what the socket did not accept. `sends` counts the sends of the current flush, including this one.
-    pub fn finish_send(&mut self, remainder: Segments, progress: Progress, sends: usize) {
+    pub(crate) fn finish_send(&mut self, remainder: Segments, progress: Progress, sends: usize) {
         assert_eq!(self.status, SendStatus::Sending);
         if progress.bytes > 0 {
             self.sent_bytes += progress.bytes as u64;
@@ -225,7 +225,7 @@ impl SendBuffer {
     }
 
     /// Returns true, once, if all output is sent. The caller must then call [`Sink::end`].
-    pub fn try_end(&mut self) -> bool {
+    pub(crate) fn try_end(&mut self) -> bool {
         let is_done = self.status == SendStatus::Idle && self.is_empty();
         if is_done {
             self.status = SendStatus::Ended;
@@ -233,28 +233,28 @@ impl SendBuffer {
         is_done
     }
 
-    pub fn sent_bytes(&self) -> u64 {
+    pub(crate) fn sent_bytes(&self) -> u64 {
         self.sent_bytes
     }
 
     /// Ready when a large read need no longer wait for memory.
-    pub fn poll_memory(&self, waker: &Waker) -> Poll<()> {
+    pub(crate) fn poll_memory(&self, waker: &Waker) -> Poll<()> {
         self.charge.poll_uncontended(waker)
     }
 
     /// Whether the client has received anything since the last call.
-    pub fn made_progress(&mut self, sink: &dyn Sink) -> bool {
+    pub(crate) fn made_progress(&mut self, sink: &dyn Sink) -> bool {
         let now = (self.sent_bytes, sink.under_way());
         std::mem::replace(&mut self.last_progress, now) != now
     }
 
     /// For how long no bytes were sent. Call periodically: sending does not read the clock.
-    pub fn idle_for(&mut self, now: Instant) -> Duration {
+    pub(crate) fn idle_for(&mut self, now: Instant) -> Duration {
         now - *self.idle_since.get_or_insert(now)
     }
 
     /// Charges the output that has to wait.
-    pub fn update_charge(&self) {
+    pub(crate) fn update_charge(&self) {
         let bytes = if self.is_empty() { 0 } else { self.own_bytes() };
         // A buffer that has grown by doubling takes up to twice the length of its response.
         let response = bytes.min(2 * self.response_bytes);

@@ -65,7 +65,7 @@ pub(crate) struct Xid64 {
 
 impl Xid64 {
     /// Records a request, and returns its alias.
-    pub fn enter(&mut self, xid: i64, op: OpCode) -> i32 {
+    pub(crate) fn enter(&mut self, xid: i64, op: OpCode) -> i32 {
         // The response to a ping does not echo the xid.
         let is_ping = op == OpCode::PING;
         let xid = if is_ping { Xid::PING.0.into() } else { xid };
@@ -74,7 +74,7 @@ impl Xid64 {
     }
 
     /// Forgets the last request, which will enter again.
-    pub fn retract(&mut self) {
+    pub(crate) fn retract(&mut self) {
         self.unanswered.pop_back();
     }
 

@@ -104,7 +104,7 @@ impl Final for FinalProcessor {
 }
 
 impl FinalProcessor {
-    pub fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         connections: &Arc<Connections>,
         prep: &Arc<PrepProcessor>,
@@ -279,7 +279,7 @@ impl FinalProcessor {
 
     /// Responds to the client's oldest sync, whose preceding transactions are all applied, and to the reads behind the
     /// sync. The caller must hold no lock.
-    pub fn complete_sync(&self, client: &Client) {
+    pub(crate) fn complete_sync(&self, client: &Client) {
         self.connections.enforce_response_budget();
         let tree = self.context.tree.read();
         let mut state = client.state();

@@ -114,7 +114,7 @@ impl FinalProcessor {
 
     /// Responds to all queued requests up to the next write, and returns their number. Sets `oldest`, if unset, to the
     /// arrival time of the first.
-    pub fn respond_to_waiting(
+    pub(crate) fn respond_to_waiting(
         &self,
         client: &Client,
         state: &mut State,
@@ -279,7 +279,7 @@ struct Unrecorded {
 }
 
 impl ResponseMetrics<'_> {
-    pub fn new(context: &Context, now: Instant) -> ResponseMetrics<'_> {
+    pub(crate) fn new(context: &Context, now: Instant) -> ResponseMetrics<'_> {
         ResponseMetrics {
             context,
             now,
@@ -288,7 +288,7 @@ impl ResponseMetrics<'_> {
         }
     }
 
-    pub fn add(&mut self, client: &Arc<Client>, responses: Responses, zxid: Zxid) {
+    pub(crate) fn add(&mut self, client: &Arc<Client>, responses: Responses, zxid: Zxid) {
         let differs = |u: &Unrecorded| u.arrived != responses.oldest || u.client.id != client.id;
         if self.unrecorded.as_ref().is_some_and(differs) {
             self.flush();
@@ -305,7 +305,7 @@ impl ResponseMetrics<'_> {
         same.last = zxid;
     }
 
-    pub fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let Some(batch) = self.unrecorded.take() else {
             return;
         };

@@ -110,7 +110,7 @@ const GROUPING_WORK_MAX: usize = 1 << 23;
 const FEW_CONNS: usize = 16;
 
 impl<'a> WatchDispatcher<'a> {
-    pub fn new(
+    pub(crate) fn new(
         watchers: &'a mut Watchers,
         rules: &'a Rules,
         metrics: &'a Metrics,
@@ -223,7 +223,7 @@ impl<'a> WatchDispatcher<'a> {
     }
 
     /// Call after each transaction.
-    pub fn end_txn(&mut self) {
+    pub(crate) fn end_txn(&mut self) {
         self.copies = 0;
         if !self.shared.is_empty() {
             self.distribute_shared();
@@ -232,7 +232,7 @@ impl<'a> WatchDispatcher<'a> {
 
     /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
     /// must precede the response.
-    pub fn state_for_response<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
+    pub(crate) fn state_for_response<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
         if self.watchers.recipients.binary_search(&client.id).is_ok() {
             self.distribute();
         }
@@ -240,7 +240,7 @@ impl<'a> WatchDispatcher<'a> {
     }
 
     /// Call before unlocking the tree, so that no connection can read a change before its event is queued.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.distribute();
     }
 
@@ -277,7 +277,7 @@ impl<'a> WatchDispatcher<'a> {
         self.events = 0;
     }
 
-    pub fn took_long(&self) -> bool {
+    pub(crate) fn took_long(&self) -> bool {
         self.readers.work > WORK_MAX
     }
 

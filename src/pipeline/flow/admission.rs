@@ -88,7 +88,7 @@ impl Admission {
 
     /// Applies a leader's limit on top of this server's own. A larger window wakes nobody: a write waits only while
     /// permits are held, and the next release wakes the head.
-    pub fn set_window(&self, bytes: Option<usize>) {
+    pub(crate) fn set_window(&self, bytes: Option<usize>) {
         let bytes = bytes.unwrap_or(usize::MAX);
         self.window_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -118,7 +118,7 @@ impl Admission {
 
     /// Lends capacity for the responses of reads that are queued behind writes. Half of the capacity is always left to
     /// writes.
-    pub fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
+    pub(crate) fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
         (self.bytes() + bytes <= self.bytes_max() / 2).then(|| self.charge(0, bytes))
     }
 

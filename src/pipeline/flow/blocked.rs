@@ -23,12 +23,12 @@ pub enum Blocked {
 
 impl Blocked {
     /// Blocked until all earlier requests of the connection have completed.
-    pub const UNTIL_IDLE: Blocked = Blocked::OwnRequests { pending: 1 };
+    pub(crate) const UNTIL_IDLE: Blocked = Blocked::OwnRequests { pending: 1 };
 
     /// Whether the reason still holds for a connection with `pending_now` requests. `Output` never does, because the
     /// caller measures the send buffer again. A wait in a queue always does, until the next batch runs.
     #[inline]
-    pub fn persists(self, pending_now: usize) -> bool {
+    pub(crate) fn persists(self, pending_now: usize) -> bool {
         match self {
             Blocked::Output => false,
             Blocked::OwnRequests { pending } => pending_now >= pending,

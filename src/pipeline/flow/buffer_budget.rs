@@ -18,11 +18,11 @@ use base::memory::{Account, Reservation};
 use hashbrown::HashMap;
 
 /// A read that costs at most this never waits for memory.
-pub const SMALL_READ_BYTES_MAX: usize = 64 << 10;
+pub(crate) const SMALL_READ_BYTES_MAX: usize = 64 << 10;
 /// Large reads stop waiting once this many consecutive checks have found half of the account in use.
-pub const SCARCE_CHECKS_MAX: usize = 3;
+pub(crate) const SCARCE_CHECKS_MAX: usize = 3;
 
-pub struct BufferBudget {
+pub(crate) struct BufferBudget {
     account: Account,
     /// The number of checks since less than half of the account was in use.
     scarce_checks: AtomicUsize,
@@ -46,7 +46,7 @@ struct Holder {
 }
 
 impl BufferBudget {
-    pub fn new(account: Account) -> Arc<BufferBudget> {
+    pub(crate) fn new(account: Account) -> Arc<BufferBudget> {
         Arc::new(BufferBudget {
             account,
             scarce_checks: AtomicUsize::new(0),
@@ -55,7 +55,7 @@ impl BufferBudget {
     }
 
     /// An empty charge for a new connection.
-    pub fn charge_for(self: &Arc<Self>, conn: ConnId) -> BufferCharge {
+    pub(crate) fn charge_for(self: &Arc<Self>, conn: ConnId) -> BufferCharge {
         BufferCharge {
             budget: self.clone(),
             conn,
@@ -64,13 +64,13 @@ impl BufferBudget {
     }
 
     #[inline]
-    pub fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.account.is_exceeded()
     }
 
     /// Whether large reads must wait.
     #[inline]
-    pub fn is_contended(&self) -> bool {
+    pub(crate) fn is_contended(&self) -> bool {
         self.is_scarce() && self.scarce_checks.load(Ordering::Relaxed) < SCARCE_CHECKS_MAX
     }
 
@@ -82,7 +82,7 @@ impl BufferBudget {
     }
 
     /// Call every second.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         let holders = self.holders.lock();
         self.scarce_checks.fetch_add(1, Ordering::Relaxed);
         self.wake_waiters(holders);
@@ -105,7 +105,7 @@ impl BufferBudget {
     /// bytes. That number is half the average. Otherwise a herd that waits for one shared value, and costs almost
     /// nothing, would be evicted before a later client that exhausts the account.
     #[cold]
-    pub fn evict(&self, mut try_evict: impl FnMut(ConnId, usize) -> bool) {
+    pub(crate) fn evict(&self, mut try_evict: impl FnMut(ConnId, usize) -> bool) {
         let holders = self.holders.lock();
         let by_conn = holders.by_conn.iter();
         let mut oldest_first: Vec<_> = by_conn.map(|(conn, one)| (one.ticket, *conn)).collect();
@@ -124,7 +124,7 @@ impl BufferBudget {
 }
 
 /// The charge for the send buffer of one connection. Released when dropped.
-pub struct BufferCharge {
+pub(crate) struct BufferCharge {
     budget: Arc<BufferBudget>,
     conn: ConnId,
     /// A copy of the reservation's size, so that an unchanged charge needs no lock. Written under the budget's lock.
@@ -133,30 +133,30 @@ pub struct BufferCharge {
 
 impl BufferCharge {
     #[inline]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// The account, for memory that several connections share.
-    pub fn account(&self) -> &Account {
+    pub(crate) fn account(&self) -> &Account {
         &self.budget.account
     }
 
     #[inline]
-    pub fn set(&self, bytes: usize) {
+    pub(crate) fn set(&self, bytes: usize) {
         if bytes != self.bytes() {
             self.change(bytes);
         }
     }
 
     #[inline]
-    pub fn is_scarce(&self) -> bool {
+    pub(crate) fn is_scarce(&self) -> bool {
         self.budget.is_scarce()
     }
 
     /// Ready when the connection may try its large read again.
     #[cold]
-    pub fn poll_uncontended(&self, waker: &Waker) -> Poll<()> {
+    pub(crate) fn poll_uncontended(&self, waker: &Waker) -> Poll<()> {
         let mut holders = self.budget.holders.lock();
         if !self.budget.is_contended() {
             return Poll::Ready(());

@@ -58,7 +58,7 @@ impl ConnectionThrottle {
         true
     }
 
-    pub fn deficit(&self) -> i64 {
+    pub(crate) fn deficit(&self) -> i64 {
         self.settings.tokens_max - self.tokens
     }
 

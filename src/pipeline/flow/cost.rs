@@ -20,7 +20,7 @@ const WEIGHT_NANOS_PER_BYTE: usize = 12;
 const FORWARDED_BYTES: usize = size_of::<QuorumPacket>() + 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cost {
+pub(crate) struct Cost {
     /// The memory that the request and its response or transaction may take, plus CPU work expressed in bytes.
     pub bytes: usize,
     /// The time for which the request may occupy its thread.
@@ -28,7 +28,7 @@ pub struct Cost {
 }
 
 impl Cost {
-    pub fn of(tree: &Tree, route: Route, body: &[u8], ids: &[Id]) -> Cost {
+    pub(crate) fn of(tree: &Tree, route: Route, body: &[u8], ids: &[Id]) -> Cost {
         match route {
             Route::Read(op) => Cost::of_read(tree, op, body, ids),
             Route::Write(op) => Cost::of_write(&ops::Forwarding::of(op, body, ids), body, ids),
@@ -37,7 +37,7 @@ impl Cost {
     }
 
     #[inline]
-    pub fn of_read(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> Cost {
+    pub(crate) fn of_read(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> Cost {
         let bytes = body.len() + ops::estimate_response_bytes(tree, op, body, ids);
         let listing = ops::new_list_bytes(tree, op, body) * NEW_LIST_NANOS_PER_BYTE;
         Cost::new(bytes, bytes / READ_BYTES_PER_NANO + listing)
@@ -46,7 +46,7 @@ impl Cost {
     /// Does not depend on the tree, because the leader's tree may differ. Includes the identities, which a learner
     /// forwards with each write.
     #[inline]
-    pub fn of_write(forwarding: &ops::Forwarding, body: &[u8], ids: &[Id]) -> Cost {
+    pub(crate) fn of_write(forwarding: &ops::Forwarding, body: &[u8], ids: &[Id]) -> Cost {
         let ids: usize = ids.iter().map(|id| id.scheme.len() + id.id.len()).sum();
         let nanos = body.len() + forwarding.weight * WEIGHT_NANOS_PER_BYTE;
         Cost::new(body.len() + ids + forwarding.weight, nanos)
@@ -55,7 +55,7 @@ impl Cost {
     /// What a learner charges for a forwarded write. At least what the leader charges for the packet in a backlog, or a
     /// learner within its own limit could exhaust the leader's account with small writes.
     #[inline]
-    pub fn forwarded_bytes(self, ids: &[Id]) -> usize {
+    pub(crate) fn forwarded_bytes(self, ids: &[Id]) -> usize {
         self.bytes + FORWARDED_BYTES + ids.len() * size_of::<proto::Id<'_>>()
     }
 
@@ -66,7 +66,7 @@ impl Cost {
     }
 
     /// Whether the request must not overtake the scheduler's queue.
-    pub fn is_slow(self) -> bool {
+    pub(crate) fn is_slow(self) -> bool {
         self.time > TimeSlice::BRIEF
     }
 }

@@ -82,7 +82,7 @@ impl Gate {
     }
 
     /// `i64::MAX` in a role without leases.
-    pub fn contact_ms(&self) -> i64 {
+    pub(crate) fn contact_ms(&self) -> i64 {
         self.contact_ms.load(Ordering::Acquire)
     }
 

@@ -138,7 +138,12 @@ pub(crate) struct Transfer {
 impl Transfer {
     /// Call periodically. Sent bytes count too, because a client may have to read responses before its request is read.
     /// The time after `polled_until_ms` does not count, because input may be waiting for a busy thread.
-    pub fn is_stalled(&mut self, sent_bytes: u64, now_ms: i64, polled_until_ms: i64) -> bool {
+    pub(crate) fn is_stalled(
+        &mut self,
+        sent_bytes: u64,
+        now_ms: i64,
+        polled_until_ms: i64,
+    ) -> bool {
         let bytes = self.received_bytes + sent_bytes;
         match self.last_progress {
             Some((at_ms, before)) if bytes - before < PROGRESS_BYTES_MIN => {

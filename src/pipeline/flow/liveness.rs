@@ -61,7 +61,7 @@ struct Pause {
 }
 
 /// What liveness needs to know about a client connection.
-pub trait Connection {
+pub(crate) trait Connection {
     /// The watermark of the connection's I/O thread.
     fn watermark(&self) -> &PollWatermark;
     /// When input was last read.
@@ -137,7 +137,7 @@ impl Liveness {
     /// For a session that has reached its deadline: a later deadline, if the server may have missed heartbeats. The
     /// session gets at least one tick, in which pending input can be read. `disk_stall` is the length so far of a stall
     /// that has not ended yet.
-    pub fn extended_deadline_ms(
+    pub(crate) fn extended_deadline_ms(
         &self,
         session: &Session,
         connection: Option<&impl Connection>,
@@ -178,7 +178,7 @@ impl Liveness {
 
     /// Whether the server must touch the session on behalf of the client, whose heartbeats may be unread because of
     /// backpressure or a busy thread. Call every second.
-    pub fn must_touch(connection: &impl Connection, session: &Session, now_ms: i64) -> bool {
+    pub(crate) fn must_touch(connection: &impl Connection, session: &Session, now_ms: i64) -> bool {
         connection.is_waiting_or_reading() || may_have_unread_ping(connection, session, now_ms)
     }
 
@@ -188,7 +188,7 @@ impl Liveness {
     }
 
     /// Records that an inline log write kept an I/O thread from its sockets.
-    pub fn record_disk_stall(&self, until_ms: i64, length_ms: i64) {
+    pub(crate) fn record_disk_stall(&self, until_ms: i64, length_ms: i64) {
         self.record(Pause {
             until_ms,
             length_ms,
@@ -197,7 +197,7 @@ impl Liveness {
     }
 
     /// Call before each check of the sessions, and at least every second.
-    pub fn detect_process_pause(&self, now_ms: i64) {
+    pub(crate) fn detect_process_pause(&self, now_ms: i64) {
         let before_ms = self.checked_at_ms.swap(now_ms, Ordering::Relaxed);
         if before_ms != 0 && now_ms - before_ms >= PROCESS_PAUSE_MS {
             self.record(Pause {

@@ -49,7 +49,7 @@ pub enum CpuShare {
 
 impl CpuShare {
     #[inline]
-    pub fn is_limited(self) -> bool {
+    pub(crate) fn is_limited(self) -> bool {
         matches!(self, CpuShare::CheapOnly | CpuShare::None)
     }
 

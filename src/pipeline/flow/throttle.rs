@@ -143,7 +143,7 @@ pub(super) struct Waiter {
 
 impl Waiter {
     /// Ready with a permit, or without one when it is time to check whether the request is stale.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<ThrottlePermit>> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<ThrottlePermit>> {
         let acquiring = self.acquiring.get_or_insert_with(|| {
             let permits = self.permits.clone();
             Box::pin(async move { permits.acquire_owned().await.ok().map(ThrottlePermit) })

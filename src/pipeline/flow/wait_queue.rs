@@ -15,11 +15,11 @@ pub(super) struct WaitQueue {
 }
 
 impl WaitQueue {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }
 
-    pub fn join(&mut self) -> Position {
+    pub(crate) fn join(&mut self) -> Position {
         self.joined += 1;
         let position = Position(self.joined);
         self.waiters.insert(position, None);
@@ -27,21 +27,21 @@ impl WaitQueue {
     }
 
     /// Registers the waker. Returns whether this waiter is the head.
-    pub fn poll_head(&mut self, position: Position, waker: &Waker) -> bool {
+    pub(crate) fn poll_head(&mut self, position: Position, waker: &Waker) -> bool {
         let before = self.waiters.insert(position, Some(waker.clone()));
         assert!(before.is_some(), "a waiter polled after leaving its queue");
         self.is_head(position)
     }
 
     /// Returns the waker of the next waiter, if that has become the head.
-    pub fn leave(&mut self, position: Position) -> Option<Waker> {
+    pub(crate) fn leave(&mut self, position: Position) -> Option<Waker> {
         let was_head = self.is_head(position);
         let removed = self.waiters.remove(&position);
         assert!(removed.is_some(), "a waiter left its queue twice");
         was_head.then(|| self.take_head_waker()).flatten()
     }
 
-    pub fn take_head_waker(&mut self) -> Option<Waker> {
+    pub(crate) fn take_head_waker(&mut self) -> Option<Waker> {
         self.waiters.values_mut().next()?.take()
     }
 

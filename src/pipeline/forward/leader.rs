@@ -53,7 +53,7 @@ impl LearnerRequests<'_> {
     ///
     /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number of packets consumed,
     /// at least one.
-    pub fn prepare(
+    pub(crate) fn prepare(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
@@ -183,7 +183,7 @@ impl LearnerRequests<'_> {
 
     /// Tracks the session of a learner's createSession. A follower does this for its observers too: they may serve and
     /// report the session long before the follower has logged the transaction.
-    pub fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
+    pub(crate) fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
         let record = request.record.first_chunk();
         let timeout_ms = record.map_or(0, |bytes| i32::from_be_bytes(*bytes));
         let id = SessionId(request.session_id);
@@ -194,7 +194,7 @@ impl LearnerRequests<'_> {
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
     /// `server_byte` is set if the learner submits the fence. Otherwise this leader does.
-    pub fn revalidate(
+    pub(crate) fn revalidate(
         &self,
         link: LinkId,
         (id, timeout_ms): (SessionId, i32),

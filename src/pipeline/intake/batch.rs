@@ -41,7 +41,7 @@ pub(crate) struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// Takes the tree's read lock.
-    pub fn new(stages: Stages<'a>) -> Batch<'a> {
+    pub(crate) fn new(stages: Stages<'a>) -> Batch<'a> {
         Batch {
             stages,
             tree: stages.context.tree.read(),
@@ -58,14 +58,14 @@ impl<'a> Batch<'a> {
 
     /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this server is leader or
     /// standalone.
-    pub fn prep(&mut self) -> Option<&mut Prep> {
+    pub(crate) fn prep(&mut self) -> Option<&mut Prep> {
         let prep = self.stages.prep;
         self.preparing.get_or_insert_with(|| prep.lock()).prep()
     }
 
     /// Makes a transaction of the request. `None` unless this server is leader or standalone.
     #[inline]
-    pub fn submit(&mut self, request: Request<'_>) -> Option<Written> {
+    pub(crate) fn submit(&mut self, request: Request<'_>) -> Option<Written> {
         let Stages { context, prep, .. } = self.stages;
         let time = *self.wall_ms.get_or_insert_with(wall_ms);
         let prep = self.preparing.get_or_insert_with(|| prep.lock()).prep()?;
@@ -77,7 +77,7 @@ impl<'a> Batch<'a> {
     /// On a learner: forwards a write, and charges admission until its transaction arrives. Returns the write's number,
     /// and whether the write uses an extension.
     #[inline]
-    pub fn forward(
+    pub(crate) fn forward(
         &mut self,
         session: SessionId,
         xid: i32,
@@ -95,7 +95,7 @@ impl<'a> Batch<'a> {
     }
 
     /// On a member: begins a sync. Returns false if the member neither learns nor leads any more.
-    pub fn sync(
+    pub(crate) fn sync(
         &mut self,
         client: &Arc<Client>,
         session: SessionId,
@@ -117,7 +117,7 @@ impl<'a> Batch<'a> {
     }
 
     /// The size of the open group, including this batch's transactions.
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         match &self.preparing {
             Some(preparing) => preparing.waiting_bytes(),
             None => self.stages.prep.waiting_bytes(),
@@ -126,13 +126,13 @@ impl<'a> Batch<'a> {
 
     /// The permits that the current request holds until the response.
     #[inline]
-    pub fn take_held(&mut self, large: Option<Large>) -> Held {
+    pub(crate) fn take_held(&mut self, large: Option<Large>) -> Held {
         held(self.throttle_permit.take(), large)
     }
 
     /// Releases the locks and passes the batch's writes on. Returns how long the locks were held. The caller must have
     /// released the connection's state, because the log may be written on this thread.
-    pub fn finish(self, client: &Client) -> Duration {
+    pub(crate) fn finish(self, client: &Client) -> Duration {
         let Stages {
             context,
             sync,

@@ -46,7 +46,11 @@ struct Incoming<'f> {
 }
 
 impl<'a, 'b> Router<'a, 'b> {
-    pub fn new(client: &'b Arc<Client>, state: &'b mut State, batch: &'b mut Batch<'a>) -> Self {
+    pub(crate) fn new(
+        client: &'b Arc<Client>,
+        state: &'b mut State,
+        batch: &'b mut Batch<'a>,
+    ) -> Self {
         Router {
             context: batch.stages.context,
             client,
@@ -59,7 +63,7 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Handles one request of an established session. After an error the request has had no effect, and must be
     /// retried.
-    pub fn route(
+    pub(crate) fn route(
         &mut self,
         header: RequestHeader,
         body: &[u8],
@@ -341,7 +345,7 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Responds, in request order, with an error that needs no transaction.
     #[cold]
-    pub fn refuse(&mut self, xid: i32, err: ErrorCode) {
+    pub(crate) fn refuse(&mut self, xid: i32, err: ErrorCode) {
         if self.state.queue.is_empty() {
             let zxid = self.state.zxid_to_tell(&self.batch.tree);
             self.state.respond_in_order(&header_frame(xid, zxid, err));
@@ -363,7 +367,7 @@ impl<'a, 'b> Router<'a, 'b> {
     }
 
     #[cold]
-    pub fn reject_large(&mut self) {
+    pub(crate) fn reject_large(&mut self) {
         self.context.stats.metrics.large_requests_rejected.add(1);
         tracing::warn!(remote = %self.client.remote, "closing a connection: too many bytes of large requests in flight");
         self.state.close_in_order();
@@ -382,7 +386,7 @@ impl<'a, 'b> Router<'a, 'b> {
     }
 
     /// Call at the end of the batch.
-    pub fn count_requests(&mut self) {
+    pub(crate) fn count_requests(&mut self) {
         for (op, count) in &mut self.uncounted {
             self.context
                 .stats

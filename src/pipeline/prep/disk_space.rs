@@ -64,7 +64,7 @@ impl DiskSpace {
     }
 
     /// Remaining bytes, excluding the reserve.
-    pub fn left_above_reserve(&self) -> i64 {
+    pub(crate) fn left_above_reserve(&self) -> i64 {
         self.left() - self.reserved.load(Ordering::Relaxed)
     }
 
@@ -97,12 +97,12 @@ impl DiskSpace {
     }
 
     /// Whether the log's disk is low on space, in which case purging the log helps.
-    pub fn is_log_disk_low(&self) -> bool {
+    pub(crate) fn is_log_disk_low(&self) -> bool {
         self.on_log_disk.is_low()
     }
 
     /// Whether even the reserve is used up.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.left() < 0
     }
 

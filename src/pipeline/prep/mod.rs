@@ -176,17 +176,17 @@ pub(crate) struct Preparing<'a> {
 
 impl Preparing<'_> {
     /// `None` unless this server is leader or standalone.
-    pub fn prep(&mut self) -> Option<&mut Prep> {
+    pub(crate) fn prep(&mut self) -> Option<&mut Prep> {
         self.queue.prep.as_mut()
     }
 
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
     }
 
     /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must
     /// schedule once it has released all locks.
-    pub fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
+    pub(crate) fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
         let (processor, queue) = (self.processor, &mut *self.queue);
         let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
             return Wake::Nobody;

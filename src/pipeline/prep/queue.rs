@@ -55,13 +55,13 @@ impl Queue {
         }
     }
 
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         let prepares = self.prep.as_ref().is_some_and(Prep::has_work);
         prepares || !self.received.is_empty() || !self.sealed.is_empty()
     }
 
     /// The open group, which is written after the sealed items. `None` if empty.
-    pub fn open_group(&mut self) -> Option<&mut Group> {
+    pub(crate) fn open_group(&mut self) -> Option<&mut Group> {
         let group = match &mut self.prep {
             Some(prep) if !prep.group.is_empty() => &mut prep.group,
             _ => &mut self.received,
@@ -70,7 +70,7 @@ impl Queue {
     }
 
     /// Takes the open group if it was prepared here, unless too much is already proposed and waiting for the log.
-    pub fn take_unproposed(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
+    pub(crate) fn take_unproposed(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
         if self.proposed_bytes() >= GROUP_BYTES_MAX {
             return None;
         }
@@ -79,7 +79,7 @@ impl Queue {
     }
 
     /// Queues a group that was proposed while the log was busy, behind the groups that were proposed earlier.
-    pub fn push_proposed(&mut self, next: Proposed) {
+    pub(crate) fn push_proposed(&mut self, next: Proposed) {
         let is_proposed = |sealed: &&Sealed| matches!(sealed, Sealed::Proposed(_));
         let count = self.sealed.iter().take_while(is_proposed).count();
         let last = count.checked_sub(1).and_then(|at| self.sealed.get_mut(at));
@@ -98,7 +98,7 @@ impl Queue {
     }
 
     /// Queues a transaction from the leader.
-    pub fn push_received(&mut self, txn: &Txn) {
+    pub(crate) fn push_received(&mut self, txn: &Txn) {
         if self.received.bytes.len() >= GROUP_BYTES_MAX {
             self.seal();
         }
@@ -115,7 +115,7 @@ impl Queue {
     }
 
     /// The total size of the queued transactions from the leader.
-    pub fn received_bytes(&self) -> usize {
+    pub(crate) fn received_bytes(&self) -> usize {
         let sealed = self.sealed.iter().map(|sealed| match sealed {
             Sealed::Received(group) => group.bytes.len(),
             _ => 0,
@@ -124,13 +124,13 @@ impl Queue {
     }
 
     /// Queues a job behind all transactions received so far.
-    pub fn push_job(&mut self, job: LogJob) {
+    pub(crate) fn push_job(&mut self, job: LogJob) {
         self.seal();
         self.sealed.push_back(Sealed::Job(job));
     }
 
     /// Removes the jobs, and leaves the groups.
-    pub fn take_jobs(&mut self) -> Vec<LogJob> {
+    pub(crate) fn take_jobs(&mut self) -> Vec<LogJob> {
         let mut jobs = Vec::new();
         for sealed in std::mem::take(&mut self.sealed) {
             match sealed {
@@ -151,7 +151,7 @@ impl Queue {
 
     /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader must then step
     /// down.
-    pub fn take_epoch_end(&mut self) -> Option<Zxid> {
+    pub(crate) fn take_epoch_end(&mut self) -> Option<Zxid> {
         self.prep.as_mut().and_then(Prep::take_end)
     }
 
@@ -171,7 +171,7 @@ pub(super) struct SingleWriterDetector {
 }
 
 impl SingleWriterDetector {
-    pub fn note(&mut self, source: GroupSource) {
+    pub(crate) fn note(&mut self, source: GroupSource) {
         let is_single = matches!(source, GroupSource::One(_));
         self.groups = if is_single && self.source == source {
             self.groups.saturating_add(1)
@@ -181,7 +181,7 @@ impl SingleWriterDetector {
         self.source = source;
     }
 
-    pub fn is(&self, source: GroupSource) -> bool {
+    pub(crate) fn is(&self, source: GroupSource) -> bool {
         self.groups >= SINGLE_WRITER_GROUPS_MIN && self.source == source
     }
 }

@@ -48,7 +48,7 @@ pub(crate) struct Request<'a> {
 
 impl Request<'_> {
     /// A request that the server generates: without identities, and without a connection that waits.
-    pub fn internal(session: SessionId, op: Write, body: &[u8]) -> Request<'_> {
+    pub(crate) fn internal(session: SessionId, op: Write, body: &[u8]) -> Request<'_> {
         Request {
             session,
             session_error: None,
@@ -84,7 +84,7 @@ impl Prep {
 
     /// The error, if any, with which local requests of a session fail. Must be checked under the prep lock, because the
     /// session may expire or move to another server just before the request is prepared.
-    pub fn refusal(&self, session: &Session) -> Option<ErrorCode> {
+    pub(crate) fn refusal(&self, session: &Session) -> Option<ErrorCode> {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
         }
@@ -92,7 +92,7 @@ impl Prep {
     }
 
     /// Adds the request's transaction, which may be an error transaction, to the open group.
-    pub fn submit(
+    pub(crate) fn submit(
         &mut self,
         tree: &Tree,
         rules: &Rules,
@@ -167,12 +167,12 @@ impl Prep {
     }
 
     /// The zxid of the last prepared transaction, proposed or not.
-    pub fn last(&self) -> Zxid {
+    pub(crate) fn last(&self) -> Zxid {
         self.last
     }
 
     /// The size of the open group.
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.group.bytes.len()
     }
 

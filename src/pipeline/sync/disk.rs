@@ -58,12 +58,12 @@ impl DiskTimer {
 
 #[cfg(test)]
 impl DiskTimer {
-    pub fn set_usual_latency(&self, latency: Duration) {
+    pub(crate) fn set_usual_latency(&self, latency: Duration) {
         let latency_us = latency.as_micros() as u64;
         self.usual_us.store(latency_us, Ordering::Relaxed);
     }
 
-    pub fn usual_latency(&self) -> Duration {
+    pub(crate) fn usual_latency(&self) -> Duration {
         Duration::from_micros(self.usual_us.load(Ordering::Relaxed))
     }
 }

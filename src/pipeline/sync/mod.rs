@@ -159,7 +159,7 @@ impl SyncProcessor {
     }
 
     /// How long the current inline write has kept its thread from reading client sockets. Zero below `PAUSE_MIN`.
-    pub fn keeps_from_clients_for(&self) -> Duration {
+    pub(crate) fn keeps_from_clients_for(&self) -> Duration {
         let busy = self.disk.is_inline().then(|| self.is_busy_for());
         busy.filter(|busy| *busy >= PAUSE_MIN).unwrap_or_default()
     }

@@ -33,7 +33,7 @@ enum Thread {
 
 impl StallMonitor {
     /// Called when a write starts.
-    pub fn write_begins(&self) {
+    pub(crate) fn write_begins(&self) {
         if self.is_quiet.load(Ordering::Relaxed) {
             self.unpark();
         }
@@ -49,13 +49,13 @@ impl StallMonitor {
         }
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         *self.thread.lock() = Thread::Closed;
         self.changed.notify_one();
     }
 
     /// Blocks until the next check is due. Returns false on shutdown.
-    pub fn wait(&self, log_is_busy: bool) -> bool {
+    pub(crate) fn wait(&self, log_is_busy: bool) -> bool {
         let mut thread = self.thread.lock();
         if self.is_quiet.swap(true, Ordering::Relaxed) && !log_is_busy && *thread != Thread::Closed
         {

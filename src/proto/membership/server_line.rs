@@ -86,7 +86,7 @@ impl ServerLine {
 
     /// Whether the ids, peer addresses, client addresses and roles are the same. With multiple addresses, the quorum
     /// addresses and the election addresses are each compared as a set.
-    pub fn is_same_member(&self, other: &ServerLine) -> bool {
+    pub(crate) fn is_same_member(&self, other: &ServerLine) -> bool {
         let set = |line: &ServerLine, address: fn(&PeerAddress) -> String| -> BTreeSet<String> {
             line.addresses.iter().map(address).collect()
         };

@@ -13,30 +13,30 @@ use crate::QuorumPeer;
 pub(crate) struct DriverHandle(Weak<QuorumPeer>, Handle);
 
 impl DriverHandle {
-    pub fn new(member: Weak<QuorumPeer>) -> DriverHandle {
+    pub(crate) fn new(member: Weak<QuorumPeer>) -> DriverHandle {
         DriverHandle(member, Handle::current())
     }
 
     /// Takes the core lock.
-    pub fn input(&self, input: Input) {
+    pub(crate) fn input(&self, input: Input) {
         self.member().input(input);
     }
 
     /// Takes no lock, and does not wait.
-    pub fn input_later(&self, input: Input) {
+    pub(crate) fn input_later(&self, input: Input) {
         let member = self.member();
         self.spawn(async move { member.input(input) });
     }
 
     /// Drains a link's backlog, in order with the other deferred work.
-    pub fn poll_backlog(&self, link: LinkId) {
+    pub(crate) fn poll_backlog(&self, link: LinkId) {
         let member = self.member();
         let mut core = member.core.lock();
         core.outbox.poll_backlog(link);
         member.finish(core);
     }
 
-    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.1.spawn(work).abort_handle()
     }
 

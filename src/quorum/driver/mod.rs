@@ -63,7 +63,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub fn new(
+    pub(crate) fn new(
         peer: Peer,
         settings: &Arc<Settings>,
         pipeline: &Arc<Pipeline>,
@@ -98,15 +98,15 @@ impl Core {
 pub(crate) struct Clock(Instant);
 
 impl Clock {
-    pub fn start() -> Clock {
+    pub(crate) fn start() -> Clock {
         Clock(Instant::now())
     }
 
-    pub fn now(self) -> Timestamp {
+    pub(crate) fn now(self) -> Timestamp {
         Timestamp(self.0.elapsed().as_millis() as u64)
     }
 
-    pub fn instant(self, at: Timestamp) -> Instant {
+    pub(crate) fn instant(self, at: Timestamp) -> Instant {
         self.0 + Duration::from_millis(at.0)
     }
 }

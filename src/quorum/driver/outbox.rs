@@ -53,7 +53,7 @@ pub(crate) enum Deferred {
 }
 
 impl Outbox {
-    pub fn new(pipeline: &Arc<Pipeline>, links: &Arc<Links>) -> Outbox {
+    pub(crate) fn new(pipeline: &Arc<Pipeline>, links: &Arc<Links>) -> Outbox {
         Outbox {
             pipeline: pipeline.clone(),
             links: links.clone(),
@@ -64,20 +64,20 @@ impl Outbox {
         }
     }
 
-    pub fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
+    pub(crate) fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
         if let Some(link) = self.link(link) {
             link.send(packet);
         }
     }
 
-    pub fn send_stream(&mut self, link: LinkId, chunks: Box<dyn Chunks>) {
+    pub(crate) fn send_stream(&mut self, link: LinkId, chunks: Box<dyn Chunks>) {
         if let Some(link) = self.link(link) {
             link.send_chunks(chunks);
         }
     }
 
     /// Returns the link, marked to be flushed when the core lock is released.
-    pub fn link(&mut self, link: LinkId) -> Option<&Arc<Link>> {
+    pub(crate) fn link(&mut self, link: LinkId) -> Option<&Arc<Link>> {
         if let Some(at) = self.unflushed.iter().position(|other| other.id == link) {
             return self.unflushed.get(at);
         }
@@ -85,12 +85,12 @@ impl Outbox {
         self.unflushed.last()
     }
 
-    pub fn append(&mut self, txns: Vec<Txn>) {
+    pub(crate) fn append(&mut self, txns: Vec<Txn>) {
         self.appends.extend(txns);
     }
 
     /// Submits the appends as one batch, so that the log writer is woken only once.
-    pub fn submit_appends(&mut self) {
+    pub(crate) fn submit_appends(&mut self) {
         if !self.appends.is_empty() {
             self.pipeline.sync.append(&self.appends);
             self.appends.clear();
@@ -98,7 +98,7 @@ impl Outbox {
     }
 
     /// Queues a job for the log writer, after the earlier appends.
-    pub fn log_job(
+    pub(crate) fn log_job(
         &mut self,
         job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
     ) {
@@ -107,7 +107,7 @@ impl Outbox {
         self.pipeline.sync.log_job(Box::new(job));
     }
 
-    pub fn take_log_jobs(&mut self) -> Vec<LogJob> {
+    pub(crate) fn take_log_jobs(&mut self) -> Vec<LogJob> {
         if std::mem::take(&mut self.has_log_jobs) {
             self.pipeline.sync.take_log_jobs()
         } else {
@@ -115,25 +115,25 @@ impl Outbox {
         }
     }
 
-    pub fn defer(&mut self, action: Deferred) {
+    pub(crate) fn defer(&mut self, action: Deferred) {
         self.deferred.push_back(action);
     }
 
-    pub fn deliver(&mut self, zxid: Zxid) {
+    pub(crate) fn deliver(&mut self, zxid: Zxid) {
         match self.deferred.back_mut() {
             Some(Deferred::Deliver(last)) => *last = zxid,
             _ => self.defer(Deferred::Deliver(zxid)),
         }
     }
 
-    pub fn forwarded(&mut self, link: LinkId, packet: QuorumPacket) {
+    pub(crate) fn forwarded(&mut self, link: LinkId, packet: QuorumPacket) {
         match self.deferred.back_mut() {
             Some(Deferred::Forwarded(of, packets)) if *of == link => packets.push(packet),
             _ => self.defer(Deferred::Forwarded(link, vec![packet])),
         }
     }
 
-    pub fn poll_backlog(&mut self, link: LinkId) {
+    pub(crate) fn poll_backlog(&mut self, link: LinkId) {
         let polls = |action: &Deferred| matches!(action, Deferred::Forwarded(of, _) if *of == link);
         if !self.deferred.iter().any(polls) {
             self.defer(Deferred::Forwarded(link, Vec::new()));

@@ -35,7 +35,7 @@ struct Suspect {
 }
 
 impl Duplicates {
-    pub fn new(sync_limit: Duration) -> Duplicates {
+    pub(crate) fn new(sync_limit: Duration) -> Duplicates {
         Duplicates {
             link_limit: 2 * sync_limit,
             suspects: BTreeMap::new(),
@@ -43,7 +43,13 @@ impl Duplicates {
     }
 
     /// Call for each notification.
-    pub fn check(&mut self, peer: &Peer, alarms: &Alarms, from: ServerId, said: &Notification) {
+    pub(crate) fn check(
+        &mut self,
+        peer: &Peer,
+        alarms: &Alarms,
+        from: ServerId,
+        said: &Notification,
+    ) {
         if said.state == PeerState::Looking
             && let Some(bond) = bond_with(peer, from)
             && self.is_proven(from, bond, Instant::now())

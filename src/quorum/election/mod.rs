@@ -30,7 +30,7 @@ pub(crate) struct ElectionPort {
 }
 
 impl ElectionPort {
-    pub async fn open(
+    pub(crate) async fn open(
         config: &Config,
         settings: &Settings,
     ) -> Result<(ElectionPort, ElectionInbox), JoinError> {
@@ -46,14 +46,14 @@ impl ElectionPort {
         Ok((ElectionPort { net, own, others }, inbox))
     }
 
-    pub fn send(&self, to: ServerId, mut notification: Notification) {
+    pub(crate) fn send(&self, to: ServerId, mut notification: Notification) {
         if let Some(trailer) = &mut notification.trailer {
             trailer.clients = self.own.clone();
         }
         self.net.send(to, &notification);
     }
 
-    pub fn learn_addresses(&self, from: ServerId, notification: &Notification) {
+    pub(crate) fn learn_addresses(&self, from: ServerId, notification: &Notification) {
         let mut others = self.others.lock();
         // The entry of a member that Java has replaced stays: the port is probably the same.
         if let Some(trailer) = &notification.trailer
@@ -63,7 +63,7 @@ impl ElectionPort {
         }
     }
 
-    pub fn client_addresses(&self, own_id: ServerId) -> BTreeMap<ServerId, ClientAddresses> {
+    pub(crate) fn client_addresses(&self, own_id: ServerId) -> BTreeMap<ServerId, ClientAddresses> {
         let mut all = self.others.lock().clone();
         all.insert(own_id, self.own.clone());
         all

@@ -44,12 +44,12 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    pub fn extend(&mut self, packets: Vec<QuorumPacket>) {
+    pub(crate) fn extend(&mut self, packets: Vec<QuorumPacket>) {
         self.waiting_bytes += packets.iter().map(bytes_of).sum::<usize>();
         self.waiting.extend(packets);
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         !self.is_paused() && self.waiting.is_empty()
     }
 
@@ -89,7 +89,7 @@ impl Backlog {
     }
 
     /// Requeues requests that were dequeued but not handled before the time slice ended.
-    pub fn stop(&mut self, left: Vec<QuorumPacket>) {
+    pub(crate) fn stop(&mut self, left: Vec<QuorumPacket>) {
         self.stopped_at = Some(Instant::now());
         for packet in left.into_iter().rev() {
             let bytes = bytes_of(&packet);
@@ -155,7 +155,7 @@ impl Forwarding {
         }
     }
 
-    pub fn drop_backlog(&self, link: LinkId) {
+    pub(crate) fn drop_backlog(&self, link: LinkId) {
         self.backlogs.lock().remove(&link);
     }
 

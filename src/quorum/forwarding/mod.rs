@@ -94,7 +94,7 @@ impl Forward for Forwarding {
 }
 
 impl Forwarding {
-    pub fn new(
+    pub(crate) fn new(
         pipeline: &Arc<Pipeline>,
         links: &Arc<Links>,
         feed: &DriverHandle,
@@ -109,7 +109,7 @@ impl Forwarding {
     }
 
     /// Call when a learner starts to serve.
-    pub fn start(&self, status: Status, upstream: LinkId) {
+    pub(crate) fn start(&self, status: Status, upstream: LinkId) {
         *self.route.write() = match (self.links.get(upstream), status) {
             (None, _) => Route::Local,
             (Some(link), Status::Observing(_)) => Route::Observer(link),
@@ -118,20 +118,20 @@ impl Forwarding {
     }
 
     /// Call when a role has ended.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         *self.route.write() = Route::Local;
         self.backlogs.lock().clear();
     }
 
-    pub fn upstream(&self) -> Option<Arc<Link>> {
+    pub(crate) fn upstream(&self) -> Option<Arc<Link>> {
         self.route.read().link().cloned()
     }
 
-    pub fn upstream_id(&self) -> Option<LinkId> {
+    pub(crate) fn upstream_id(&self) -> Option<LinkId> {
         self.route.read().link().map(|link| link.id)
     }
 
-    pub fn is_observer(&self) -> bool {
+    pub(crate) fn is_observer(&self) -> bool {
         matches!(*self.route.read(), Route::Observer(_))
     }
 
@@ -314,7 +314,7 @@ impl Forwarding {
 
     /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
     /// the input with one for that observer.
-    pub fn addressed(&self, input: Input) -> Input {
+    pub(crate) fn addressed(&self, input: Input) -> Input {
         if let Input::Packet(link, packet) = &input
             && packet.kind == PacketKind::SYNC
             && self.upstream_id() == Some(*link)
@@ -334,7 +334,7 @@ fn is_write(packet: &QuorumPacket) -> bool {
 #[cfg(test)]
 mod tests {
     impl super::Forwarding {
-        pub fn has_no_backlog(&self) -> bool {
+        pub(crate) fn has_no_backlog(&self) -> bool {
             self.backlogs.lock().is_empty()
         }
     }

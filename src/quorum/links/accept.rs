@@ -29,7 +29,7 @@ pub(crate) struct LearnerPort {
 
 impl LearnerPort {
     /// Opens or moves the port, as the committed configuration says.
-    pub fn follow(
+    pub(crate) fn follow(
         &mut self,
         peer: &Peer,
         links: &Arc<Links>,

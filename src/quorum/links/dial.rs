@@ -37,7 +37,7 @@ type Connection = (PeerStream, SocketAddr);
 
 impl Links {
     /// Where the next attempt goes. `None` if the leader is not in the configuration.
-    pub fn destination(&self, peer: &Peer, leader: ServerId) -> Option<Destination> {
+    pub(crate) fn destination(&self, peer: &Peer, leader: ServerId) -> Option<Destination> {
         let committed = peer.committed_config();
         let leader = committed.servers.get(&leader)?;
         let port = self.settings.observer_master_port;
@@ -53,7 +53,7 @@ impl Links {
     }
 
     /// Adds jitter, because many observers may have lost the same leader at once.
-    pub fn dial_delay(&self, peer: &Peer) -> Duration {
+    pub(crate) fn dial_delay(&self, peer: &Peer) -> Duration {
         if peer.is_observer() {
             Duration::from_millis(random_below(self.settings.observer_reconnect_ms_max))
         } else {
@@ -61,7 +61,11 @@ impl Links {
         }
     }
 
-    pub async fn dial(self: Arc<Self>, to: Destination, events: Arc<dyn Events>) -> io::Result<()> {
+    pub(crate) async fn dial(
+        self: Arc<Self>,
+        to: Destination,
+        events: Arc<dyn Events>,
+    ) -> io::Result<()> {
         let (stream, remote) = match to {
             Destination::Leader(hosts) => {
                 let dial = quorum::dial(&hosts, &self.settings.dialling, &self.settings.security);
@@ -125,7 +129,7 @@ impl Links {
     }
 
     /// The voter that accepted this observer last.
-    pub fn master(&self) -> Option<ServerId> {
+    pub(crate) fn master(&self) -> Option<ServerId> {
         self.masters.lock().order.first().copied()
     }
 
@@ -138,7 +142,7 @@ impl Links {
 
     /// Call when an observer is in sync. Returns true if the observer was visiting the leader, and must disconnect:
     /// the operator wants observers attached to followers.
-    pub fn end_visit(&self) -> bool {
+    pub(crate) fn end_visit(&self) -> bool {
         let mut masters = self.masters.lock();
         masters.visits_next &= !masters.visits_leader;
         masters.visits_leader

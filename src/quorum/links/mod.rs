@@ -30,7 +30,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub fn new(settings: &Arc<Settings>, pipeline: &Pipeline, log: LogHandle) -> Arc<Links> {
+    pub(crate) fn new(settings: &Arc<Settings>, pipeline: &Pipeline, log: LogHandle) -> Arc<Links> {
         let account = pipeline.settings().memory.links.clone();
         Arc::new(Links {
             settings: settings.clone(),
@@ -43,41 +43,41 @@ impl Links {
         })
     }
 
-    pub fn insert(&self, link: &Arc<Link>) {
+    pub(crate) fn insert(&self, link: &Arc<Link>) {
         self.open.lock().insert(link.id, link.clone());
     }
 
-    pub fn remove(&self, id: LinkId) {
+    pub(crate) fn remove(&self, id: LinkId) {
         self.open.lock().remove(&id);
     }
 
-    pub fn get(&self, id: LinkId) -> Option<Arc<Link>> {
+    pub(crate) fn get(&self, id: LinkId) -> Option<Arc<Link>> {
         self.open.lock().get(&id).cloned()
     }
 
     /// In the order of their ids.
-    pub fn all(&self) -> Vec<Arc<Link>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         self.open.lock().values().cloned().collect()
     }
 
-    pub fn close(&self, id: LinkId) {
+    pub(crate) fn close(&self, id: LinkId) {
         if let Some(link) = self.get(id) {
             link.close();
         }
     }
 
-    pub fn with_unread_input(&self) -> Vec<LinkId> {
+    pub(crate) fn with_unread_input(&self) -> Vec<LinkId> {
         let unread = self.all().into_iter().filter(|link| link.has_unread());
         unread.map(|link| link.id).collect()
     }
 
     /// Whether a send queue has a stub for a transaction in this part of the log.
-    pub fn need_log_up_to(&self, up_to: Zxid) -> bool {
+    pub(crate) fn need_log_up_to(&self, up_to: Zxid) -> bool {
         let has_stub = |link: &Arc<Link>| link.first_stub().is_some_and(|zxid| zxid <= up_to);
         self.open.lock().values().any(has_stub)
     }
 
-    pub fn enforce_budget(&self) {
+    pub(crate) fn enforce_budget(&self) {
         if self.transport.is_over_budget() {
             self.transport.close_largest(self.open.lock().values());
         }

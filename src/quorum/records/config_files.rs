@@ -33,7 +33,7 @@ impl ConfigFiles {
     /// Returns `None` if reconfiguration is disabled. Backs up a zoo.cfg that still lists the members, because the file
     /// will be rewritten. Also probes whether zoo.cfg can be replaced; if not, new configurations are written under
     /// dataDir.
-    pub fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, JoinError> {
+    pub(crate) fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, JoinError> {
         if !config.reconfig_enabled {
             return Ok(None);
         }
@@ -84,7 +84,7 @@ impl ConfigFiles {
     }
 
     /// Persists a proposed configuration.
-    pub fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
+    pub(crate) fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.seen_version = members.version;
         if self.unwritten.is_some() && is_first(members) {
             return Ok(());
@@ -96,7 +96,7 @@ impl ConfigFiles {
     }
 
     /// Persists a committed configuration.
-    pub fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
+    pub(crate) fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.seen_version = self.seen_version.max(members.version);
         if self.unwritten.is_some() && is_first(members) {
             self.unwritten = Some(members.clone());

@@ -46,7 +46,7 @@ pub(crate) struct Records {
 
 impl Records {
     /// Executes a write of the state machine. Call on the log writer, which keeps the writes in order.
-    pub fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
+    pub(crate) fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
         let files = self.config_files.as_ref();
         match write {
             Write::AcceptedEpoch(epoch) => self.epochs.write(|epochs| epochs.set_accepted(epoch.0)),
@@ -65,12 +65,12 @@ impl Records {
         }
     }
 
-    pub fn is_reconfig_enabled(&self) -> bool {
+    pub(crate) fn is_reconfig_enabled(&self) -> bool {
         self.config_files.is_some()
     }
 
     /// Persists the zxid up to which the log is known to be committed.
-    pub fn note_committed(&self) {
+    pub(crate) fn note_committed(&self) {
         let zxid = self.pipeline.tree().applied_zxid();
         self.epochs.write(|epochs| epochs.note_committed(zxid.0));
     }
@@ -86,7 +86,7 @@ impl Records {
     }
 
     /// Stores how far each voter is known to be. The rest of `known` must wait for its turn among the writes.
-    pub fn store_positions(&self, known: MemberRecord) {
+    pub(crate) fn store_positions(&self, known: MemberRecord) {
         self.epochs.write(|epochs| {
             let record = MemberRecord {
                 reached: known.reached,
@@ -103,7 +103,7 @@ impl Records {
 
     /// The first leader after a restore closes all restored sessions, because their clients cannot know what happened
     /// to their ephemeral znodes. Returns the sessions if this member is the restored one.
-    pub fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
+    pub(crate) fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
         let is_restored = self.epochs.read(Epochs::is_restored);
         let is_over =
             |timeout_ms| is_restored || timeout_ms == datatree::session::RESTORED_TIMEOUT_MS;
@@ -111,7 +111,7 @@ impl Records {
         is_restored.then_some(ending)
     }
 
-    pub fn forget_restore(&self) {
+    pub(crate) fn forget_restore(&self) {
         if self.epochs.read(Epochs::is_restored)
             && let Err(e) = self.epochs.write(|epochs| epochs.set_restored(false))
         {
@@ -119,7 +119,7 @@ impl Records {
         }
     }
 
-    pub fn forget_restore_once_closed(&self, sessions: &[SessionId]) {
+    pub(crate) fn forget_restore_once_closed(&self, sessions: &[SessionId]) {
         let tree = self.pipeline.tree();
         let is_closed = |id: &SessionId| tree.session_timeout(*id).is_none();
         if sessions.iter().all(is_closed) {

@@ -92,7 +92,7 @@ fn has_missed_recovery(peer: &Peer) -> bool {
 impl Records {
     /// The last zxid up to which no client has changed a znode, unless the tree shows a change already. Includes the
     /// uncommitted end of the log, which never commits once the other members have yielded.
-    pub fn unused_at(&self) -> Option<Zxid> {
+    pub(crate) fn unused_at(&self) -> Option<Zxid> {
         let mut last = self.tree_unused_at()?;
         let mut reader = self.log.read_after(last.0)?;
         for _ in 0..TAIL_TXNS_MAX {

@@ -18,7 +18,7 @@ use crate::jitter::fresh_identity;
 
 impl Records {
     /// Also returns what the state machine starts from.
-    pub fn open(
+    pub(crate) fn open(
         config: &Config,
         id: ServerId,
         pipeline: &Arc<Pipeline>,

@@ -62,7 +62,7 @@ pub(crate) struct Extensions {
 }
 
 impl Extensions {
-    pub fn new(settings: &Arc<Settings>, pipeline: &Arc<Pipeline>) -> Extensions {
+    pub(crate) fn new(settings: &Arc<Settings>, pipeline: &Arc<Pipeline>) -> Extensions {
         Extensions {
             settings: settings.clone(),
             pipeline: pipeline.clone(),

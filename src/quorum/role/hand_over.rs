@@ -30,18 +30,18 @@ struct Results {
 }
 
 impl HandOvers {
-    pub fn new(feed: &DriverHandle) -> HandOvers {
+    pub(crate) fn new(feed: &DriverHandle) -> HandOvers {
         HandOvers {
             feed: feed.clone(),
             results: Arc::default(),
         }
     }
 
-    pub fn serves(&self, leader: ServerId, epoch: Epoch) {
+    pub(crate) fn serves(&self, leader: ServerId, epoch: Epoch) {
         self.results.lock().leader = (leader.0, epoch.0);
     }
 
-    pub fn refused(&self, ticket: i64, why: Refusal) {
+    pub(crate) fn refused(&self, ticket: i64, why: Refusal) {
         let refusals = &mut self.results.lock().refusals;
         if refusals.len() == REFUSALS_MAX {
             refusals.remove(0);

@@ -52,7 +52,7 @@ pub(crate) struct Learners {
 }
 
 impl Role {
-    pub fn new(status: Status, settings: &Settings, pipeline: &Pipeline) -> Role {
+    pub(crate) fn new(status: Status, settings: &Settings, pipeline: &Pipeline) -> Role {
         let metrics = &pipeline.stats.metrics;
         match status {
             Status::Looking => Role::Looking {
@@ -72,7 +72,7 @@ impl Role {
         }
     }
 
-    pub fn learners(&mut self) -> Option<&mut Learners> {
+    pub(crate) fn learners(&mut self) -> Option<&mut Learners> {
         match self {
             Role::Leading { learners, .. } => Some(learners),
             Role::Following { observers, .. } => Some(observers),
@@ -81,12 +81,12 @@ impl Role {
     }
 
     /// A learner serves on this link. Returns the learner's previous link.
-    pub fn joined(&mut self, server: ServerId, link: LinkId) -> Option<LinkId> {
+    pub(crate) fn joined(&mut self, server: ServerId, link: LinkId) -> Option<LinkId> {
         self.learners()?.last_links.insert(server, link)
     }
 
     /// A link is down. Returns the learner that served on the link, unless the learner has a newer one.
-    pub fn left(&mut self, link: LinkId) -> Option<ServerId> {
+    pub(crate) fn left(&mut self, link: LinkId) -> Option<ServerId> {
         if let Role::Leading { acks, .. } = self {
             acks.left(link);
         }

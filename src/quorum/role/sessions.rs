@@ -54,7 +54,11 @@ enum Knowledge {
 }
 
 impl Sessions {
-    pub fn new(settings: &Arc<Settings>, pipeline: &Arc<Pipeline>, clock: Clock) -> Sessions {
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        pipeline: &Arc<Pipeline>,
+        clock: Clock,
+    ) -> Sessions {
         Sessions {
             settings: settings.clone(),
             pipeline: pipeline.clone(),
@@ -67,7 +71,7 @@ impl Sessions {
     }
 
     /// Heartbeats for a learner that takes leases overtake the proposals on the link.
-    pub fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
+    pub(crate) fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
         let heartbeats = [PacketKind::PING, PacketKind::LEASE, PacketKind::SESSIONS];
         let is_urgent = heartbeats.contains(&packet.kind)
             && self.learners.contains_key(&link)
@@ -80,7 +84,7 @@ impl Sessions {
     }
 
     /// Call after UPTODATE.
-    pub fn joined(&mut self, outbox: &mut Outbox, server: ServerId, status: &LearnerStatus) {
+    pub(crate) fn joined(&mut self, outbox: &mut Outbox, server: ServerId, status: &LearnerStatus) {
         if !status.is_ferrokeeper || !self.pipeline.settings().seamless_elections {
             return;
         }

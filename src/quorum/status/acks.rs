@@ -32,7 +32,7 @@ struct Acknowledger {
 }
 
 impl Acks {
-    pub fn new(frequency: i32, leader: ServerId, metrics: &Metrics) -> Acks {
+    pub(crate) fn new(frequency: i32, leader: ServerId, metrics: &Metrics) -> Acks {
         Acks {
             every: Some(i64::from(frequency)).filter(|every| *every > 0),
             proposed: VecDeque::new(),
@@ -44,7 +44,7 @@ impl Acks {
         }
     }
 
-    pub fn proposed(&mut self, txns: &[Txn]) {
+    pub(crate) fn proposed(&mut self, txns: &[Txn]) {
         let (Some(every), Some(first)) = (self.every, txns.first()) else {
             return;
         };
@@ -59,18 +59,18 @@ impl Acks {
         self.proposed.drain(..surplus);
     }
 
-    pub fn greeted(&mut self, link: LinkId, server: ServerId, metrics: &Metrics) {
+    pub(crate) fn greeted(&mut self, link: LinkId, server: ServerId, metrics: &Metrics) {
         let learner = Acknowledger::new(server, metrics);
         self.learners.insert(link, learner);
     }
 
-    pub fn left(&mut self, link: LinkId) {
+    pub(crate) fn left(&mut self, link: LinkId) {
         self.learners.remove(&link);
     }
 
     /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called only if a sample is
     /// recorded.
-    pub fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> i64) {
+    pub(crate) fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> i64) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
@@ -85,7 +85,7 @@ impl Acks {
     }
 
     /// Everything up to `zxid` is durable on this server.
-    pub fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> i64) {
+    pub(crate) fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> i64) {
         self.own.acknowledges(zxid, &self.proposed, now);
     }
 }

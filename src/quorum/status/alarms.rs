@@ -23,7 +23,7 @@ const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
 impl Monitor {
     /// Clears the alarm about the sender of a notification, unless the sender is still foreign.
-    pub fn notified(&self, peer: &Peer, from: ServerId, trailer: Option<&Trailer>) {
+    pub(crate) fn notified(&self, peer: &Peer, from: ServerId, trailer: Option<&Trailer>) {
         if identity::foreign(peer.record(), trailer).is_none() {
             let alarms = &self.pipeline.alarms;
             alarms.clear_about(AlarmKind::ForeignMember, from);
@@ -46,7 +46,7 @@ impl Monitor {
     }
 
     /// Raises or clears the alarm about this server's own data. Returns whether that data is foreign.
-    pub fn report_exclusion(&self, peer: &Peer) -> bool {
+    pub(crate) fn report_exclusion(&self, peer: &Peer) -> bool {
         let alarms = &self.pipeline.alarms;
         let (Some(own), Some(exclusion)) = (peer.record().identity, peer.exclusion()) else {
             alarms.clear(AlarmKind::ForeignData);

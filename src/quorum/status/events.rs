@@ -25,7 +25,7 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub fn new(committed: Membership) -> Recorder {
+    pub(crate) fn new(committed: Membership) -> Recorder {
         Recorder {
             serving: None,
             interrupted: None,
@@ -36,7 +36,7 @@ impl Recorder {
     }
 
     /// A role in which this server never served leaves no event, so that futile attempts do not flood the history.
-    pub fn role_ended(&mut self, end: &RoleEnd, events: &Events) {
+    pub(crate) fn role_ended(&mut self, end: &RoleEnd, events: &Events) {
         let Some(status) = self.serving.take() else {
             return;
         };
@@ -52,7 +52,7 @@ impl Recorder {
         events.record(EventKind::Election, text);
     }
 
-    pub fn serves(&mut self, status: Status, epoch: Epoch, events: &Events) {
+    pub(crate) fn serves(&mut self, status: Status, epoch: Epoch, events: &Events) {
         self.serving = Some(status);
         let role = match status {
             Status::Following(leader) | Status::Observing(leader) => {
@@ -68,7 +68,7 @@ impl Recorder {
         events.record(EventKind::Leader, text);
     }
 
-    pub fn configured(&mut self, committed: &Membership, events: &Events) {
+    pub(crate) fn configured(&mut self, committed: &Membership, events: &Events) {
         let change = describe(&self.committed, committed);
         // The first leader gives the operator's configuration a version, and changes nothing else.
         if change != describe(committed, committed) {
@@ -80,7 +80,7 @@ impl Recorder {
             .retain(|id, _| committed.servers.contains_key(id));
     }
 
-    pub fn heard_from(&mut self, server: ServerId) {
+    pub(crate) fn heard_from(&mut self, server: ServerId) {
         self.absent.remove(&server);
     }
 

@@ -56,7 +56,7 @@ pub(crate) struct Heard {
 impl Heard {
     /// Records packets that arrived together at wall-clock time `now`. Returns how many milliseconds this clock is
     /// ahead of the leader's, if the skew should be logged now.
-    pub fn packets(
+    pub(crate) fn packets(
         &mut self,
         packets: &[QuorumPacket],
         now: i64,
@@ -158,7 +158,7 @@ pub(crate) struct LearnerQueueMetrics {
 }
 
 impl LearnerQueueMetrics {
-    pub fn new(server: ServerId, metrics: &Metrics) -> LearnerQueueMetrics {
+    pub(crate) fn new(server: ServerId, metrics: &Metrics) -> LearnerQueueMetrics {
         let key = server.0.to_string();
         LearnerQueueMetrics {
             size: metrics.learner_handler_qp_size.of(&key),

@@ -28,7 +28,7 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// A member starts out looking for a leader.
-    pub fn new(pipeline: &Arc<Pipeline>, peer: &Peer) -> Monitor {
+    pub(crate) fn new(pipeline: &Arc<Pipeline>, peer: &Peer) -> Monitor {
         pipeline.stats.metrics.looking_count.increment();
         let now = Some(Instant::now());
         Monitor {
@@ -42,7 +42,7 @@ impl Monitor {
         }
     }
 
-    pub fn became(&mut self, peer: &Peer, status: Status) {
+    pub(crate) fn became(&mut self, peer: &Peer, status: Status) {
         let metrics = &self.pipeline.stats.metrics;
         self.syncing = None;
         if status == Status::Looking {
@@ -60,11 +60,11 @@ impl Monitor {
     }
 
     /// The leader has accepted this server, and the sync starts.
-    pub fn registered(&mut self) {
+    pub(crate) fn registered(&mut self) {
         self.syncing = Some(Instant::now());
     }
 
-    pub fn serves(&mut self, peer: &Peer, epoch: Epoch) {
+    pub(crate) fn serves(&mut self, peer: &Peer, epoch: Epoch) {
         let (status, metrics) = (peer.status(), &self.pipeline.stats.metrics);
         self.recorder
             .serves(status, epoch, &self.pipeline.alarms.events);
@@ -86,28 +86,28 @@ impl Monitor {
         }
     }
 
-    pub fn sends_diff(&self, peer: &Peer) {
+    pub(crate) fn sends_diff(&self, peer: &Peer) {
         let metrics = &self.pipeline.stats.metrics;
         metrics.diff_count.increment();
         let under_way = peer.syncs_under_way(false);
         metrics.inflight_diff_count.record(under_way as i64);
     }
 
-    pub fn sends_snapshot(&self, peer: &Peer) {
+    pub(crate) fn sends_snapshot(&self, peer: &Peer) {
         let metrics = &self.pipeline.stats.metrics;
         metrics.snap_count.increment();
         let under_way = peer.syncs_under_way(true);
         metrics.inflight_snap_count.record(under_way as i64);
     }
 
-    pub fn learner_joined(&mut self, server: ServerId) {
+    pub(crate) fn learner_joined(&mut self, server: ServerId) {
         self.recorder.heard_from(server);
         let events = &self.pipeline.alarms.events;
         let text = format!("Server {server} joined, and has caught up");
         events.record(EventKind::Join, text);
     }
 
-    pub fn learner_left(&mut self, peer: &Peer, server: ServerId) {
+    pub(crate) fn learner_left(&mut self, peer: &Peer, server: ServerId) {
         // Learners close their links when they move to the successor.
         if !peer.is_handing_over() {
             self.recorder.note_absence(server);

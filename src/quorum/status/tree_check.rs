@@ -13,7 +13,7 @@ pub(crate) struct Mismatches {
 }
 
 impl Mismatches {
-    pub fn update(&mut self, count: u64, applied: Zxid) {
+    pub(crate) fn update(&mut self, count: u64, applied: Zxid) {
         // The count restarts at zero when the tree is replaced.
         if (count, applied) != (self.count, self.applied) {
             self.are_recent = count != self.count && count > 0;

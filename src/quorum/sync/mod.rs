@@ -47,7 +47,11 @@ pub(crate) struct Synchroniser {
 }
 
 impl Synchroniser {
-    pub fn new(config: &Config, pipeline: &Arc<Pipeline>, records: &Arc<Records>) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &Config,
+        pipeline: &Arc<Pipeline>,
+        records: &Arc<Records>,
+    ) -> Arc<Self> {
         let field_bytes_max = config.field_bytes_max();
         Arc::new(Synchroniser {
             pipeline: pipeline.clone(),
@@ -64,19 +68,19 @@ impl Synchroniser {
 
     /// Whether the DIFF for a learner at `zxid` would be too large. A Java learner holds the whole DIFF in memory.
     #[cold]
-    pub fn is_far_behind(&self, zxid: Zxid) -> bool {
+    pub(crate) fn is_far_behind(&self, zxid: Zxid) -> bool {
         self.records.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.records.state.tree_bytes())
     }
 
     /// Reads the SNAP packet, if the leader's `packets` end with one.
-    pub fn read_announcement(&self, packets: &[QuorumPacket]) {
+    pub(crate) fn read_announcement(&self, packets: &[QuorumPacket]) {
         if let Some(snap) = packets.last().filter(|last| last.kind == PacketKind::SNAP) {
             *self.leader_history.lock() = EpochEnds::decode(snap.data_or_empty(), Zxid(snap.zxid));
         }
     }
 
     /// Frees the tree, and expects a snapshot on `link`.
-    pub fn receive(self: &Arc<Self>, outbox: &mut Outbox, link: LinkId, delivered: Zxid) {
+    pub(crate) fn receive(self: &Arc<Self>, outbox: &mut Outbox, link: LinkId, delivered: Zxid) {
         let reader = SnapshotReader::packet(Tree::bare(self.extended_types), self.limits);
         let previous = self.reader.lock().replace((link, reader));
         assert!(previous.is_none(), "two snapshots at once");
@@ -94,21 +98,21 @@ impl Synchroniser {
     }
 
     /// How much of the latest snapshot has arrived.
-    pub fn received_bytes(&self) -> usize {
+    pub(crate) fn received_bytes(&self) -> usize {
         self.received_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn received_nodes(&self) -> usize {
+    pub(crate) fn received_nodes(&self) -> usize {
         self.received_nodes.load(Ordering::Relaxed)
     }
 
     /// Whether the old tree still occupies the memory. Meanwhile the link must not be read.
-    pub fn awaits_release(&self) -> bool {
+    pub(crate) fn awaits_release(&self) -> bool {
         self.awaits_release.load(Ordering::Relaxed)
     }
 
     /// Consumes more of the stream. Returns true when the snapshot is complete.
-    pub fn push(&self, link: LinkId, bytes: &mut BytesMut) -> Result<bool, String> {
+    pub(crate) fn push(&self, link: LinkId, bytes: &mut BytesMut) -> Result<bool, String> {
         let mut reader = self.reader.lock();
         let Some((_, reader)) = reader.as_mut().filter(|(expected, _)| *expected == link) else {
             return Err("an unexpected snapshot".to_owned());

@@ -41,7 +41,7 @@ impl Synchroniser {
     }
 
     /// Whether the last repair is at least an hour old.
-    pub fn may_repair(&self) -> bool {
+    pub(crate) fn may_repair(&self) -> bool {
         self.records.places.repairs().wait().is_zero()
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub fn new(log: LogHandle, after: Zxid, up_to: Zxid, form: HistoryForm) -> History {
+    pub(crate) fn new(log: LogHandle, after: Zxid, up_to: Zxid, form: HistoryForm) -> History {
         History {
             log,
             after,
@@ -189,7 +189,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub fn new(pipeline: Arc<Pipeline>, log: &LogShape) -> Snapshot {
+    pub(crate) fn new(pipeline: Arc<Pipeline>, log: &LogShape) -> Snapshot {
         Snapshot {
             installs: pipeline.checkpoints.installs(),
             pipeline,

@@ -182,13 +182,13 @@ impl Context {
     }
 
     /// Establishes an initiator's context, if the acceptor's reply proves that the acceptor has the service's key.
-    pub fn verify_reply(&mut self, reply: &[u8]) -> Result<(), Error> {
+    pub(crate) fn verify_reply(&mut self, reply: &[u8]) -> Result<(), Error> {
         self.init("authenticate the server", COMPLETE, reply)?;
         Ok(())
     }
 
     /// Protects the integrity of a message, without encryption.
-    pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, Error> {
+    pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let (api, input) = (self.credentials.api, Input::new(message));
         api.call("sign a message", COMPLETE, |minor, output| {
             // SAFETY: the context and the input are live, and the null pointer is for an optional result.
@@ -197,7 +197,7 @@ impl Context {
     }
 
     /// Also rejects a token that is repeated or out of sequence.
-    pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
+    pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
         let (api, input) = (self.credentials.api, Input::new(token));
         api.call("verify a message", COMPLETE, |minor, output| {
             // SAFETY: the context and the input are live, and the null pointers are for optional results.
@@ -272,7 +272,7 @@ pub(super) struct Credentials {
 impl Credentials {
     /// The credentials are for Kerberos alone, so an acceptor rejects the tokens of SPNEGO and other mechanisms.
     /// `store` names the keytab and the caches.
-    pub fn acquire(
+    pub(crate) fn acquire(
         usage: Usage,
         name: Option<&Name>,
         store: &[(&CStr, &CStr)],
@@ -329,7 +329,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    pub fn new(principal: &str) -> Result<Name, Error> {
+    pub(crate) fn new(principal: &str) -> Result<Name, Error> {
         let api = api()?;
         let mut name = Name::null(api);
         let text = Input::new(principal.as_bytes());
@@ -361,7 +361,7 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    pub fn read() -> Result<Profile, Error> {
+    pub(crate) fn read() -> Result<Profile, Error> {
         let (api, mut handle) = (api()?, null_mut());
         // SAFETY: the pointer is valid for the result.
         let code = unsafe { (api.krb5_init_context)(&mut handle) };
@@ -373,7 +373,7 @@ impl Profile {
         Err(Error::failed("read krb5.conf", why.unwrap_or_default()))
     }
 
-    pub fn default_realm(&self) -> Option<String> {
+    pub(crate) fn default_realm(&self) -> Option<String> {
         let mut realm = null_mut();
         // SAFETY: the context is live. On success `realm` is a C string, which is copied before it is freed.
         unsafe {
@@ -387,7 +387,7 @@ impl Profile {
     }
 
     /// The host's realm according to `[domain_realm]`.
-    pub fn realm_of(&self, host: &CStr) -> Option<String> {
+    pub(crate) fn realm_of(&self, host: &CStr) -> Option<String> {
         let mut realms = null_mut();
         // SAFETY: the context is live. On success `realms` is a null-terminated list of C strings, whose first entry is
         // copied before the list is freed.
@@ -402,7 +402,7 @@ impl Profile {
     }
 
     /// Empties a ticket cache. Credentials that refer to the cache stay safe to use.
-    pub fn destroy_cache(&self, name: &CStr) {
+    pub(crate) fn destroy_cache(&self, name: &CStr) {
         let mut cache = null_mut();
         // SAFETY: the context is live. On success `cache` is a handle of ours, which the second call releases.
         unsafe {

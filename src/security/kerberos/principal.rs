@@ -43,7 +43,7 @@ impl Principal {
             && is_plain(&self.realm)
     }
 
-    pub fn primary(&self) -> &str {
+    pub(crate) fn primary(&self) -> &str {
         self.components.first().map_or("", String::as_str)
     }
 
@@ -51,7 +51,7 @@ impl Principal {
         self.components.get(1).map(String::as_str)
     }
 
-    pub fn components(&self) -> &[String] {
+    pub(crate) fn components(&self) -> &[String] {
         &self.components
     }
 

@@ -15,14 +15,14 @@ const RSA_AND_DSA_BITS_MIN: c_int = 1024;
 
 /// A parsed certificate.
 #[derive(Clone, Debug)]
-pub struct X509 {
+pub(crate) struct X509 {
     raw: Arc<Owned<sys::X509>>,
     der: Arc<[u8]>,
 }
 
 /// A parsed CRL. Takes about ten times the memory of its encoding.
 #[derive(Debug)]
-pub struct Crl {
+pub(crate) struct Crl {
     raw: Owned<sys::X509_CRL>,
     /// In Unix seconds.
     pub this_update: i64,
@@ -47,13 +47,13 @@ const OUT_OF_MEMORY: Error = Error::Other("out of memory");
 
 impl X509 {
     /// Also returns `None` if an extension is invalid, because such a certificate cannot be part of a chain.
-    pub fn parse(der: &[u8]) -> Option<X509> {
+    pub(crate) fn parse(der: &[u8]) -> Option<X509> {
         X509::new(decode(der, sys::d2i_X509, sys::X509_free)?, der)
     }
 
     /// Parses a peer's own certificate. AWS-LC takes a certificate with its CA's name for self-signed, and looks for no
     /// issuer. So the parsed subject gets another attribute. The signature is still verified over the original bytes.
-    pub fn parse_leaf(der: &[u8]) -> Option<X509> {
+    pub(crate) fn parse_leaf(der: &[u8]) -> Option<X509> {
         let raw = decode(der, sys::d2i_X509, sys::X509_free)?;
         // SAFETY: the certificate is alive, owns both names, and is not shared yet. A length of -1 means a C string.
         unsafe {
@@ -79,23 +79,23 @@ impl X509 {
         })
     }
 
-    pub fn der(&self) -> &[u8] {
+    pub(crate) fn der(&self) -> &[u8] {
         &self.der
     }
 
     /// Whether the certificate may issue others: its extensions say so, or it is self-signed and of version 1.
-    pub fn is_ca(&self) -> bool {
+    pub(crate) fn is_ca(&self) -> bool {
         // SAFETY: the certificate is alive.
         unsafe { sys::X509_check_ca(self.raw.get()) == 1 }
     }
 
-    pub fn is_version_1(&self) -> bool {
+    pub(crate) fn is_version_1(&self) -> bool {
         // SAFETY: the certificate is alive.
         unsafe { sys::X509_get_version(self.raw.get()) == 0 }
     }
 
     /// Compares only the names, ignoring case and string types.
-    pub fn names_as_issuer(&self, issuer: &X509) -> bool {
+    pub(crate) fn names_as_issuer(&self, issuer: &X509) -> bool {
         // SAFETY: both certificates are alive, and own their names.
         unsafe {
             let subject = sys::X509_get_subject_name(issuer.raw.get());
@@ -118,7 +118,7 @@ impl X509 {
 
 impl Crl {
     /// Also returns `None` if the CRL has no nextUpdate, which Java requires.
-    pub fn parse(der: &[u8]) -> Option<Crl> {
+    pub(crate) fn parse(der: &[u8]) -> Option<Crl> {
         let raw = decode(der, sys::d2i_X509_CRL, sys::X509_CRL_free)?;
         let (mut this_update, mut next_update) = (0, 0);
         // SAFETY: the CRL is alive and owns both times. Only nextUpdate is optional.
@@ -137,7 +137,7 @@ impl Crl {
     }
 
     /// Whether this CRL was issued before another from the same issuer. Within one second, the CRL numbers decide.
-    pub fn is_before(&self, other: &Crl) -> bool {
+    pub(crate) fn is_before(&self, other: &Crl) -> bool {
         if self.this_update != other.this_update {
             return self.this_update < other.this_update;
         }
@@ -161,7 +161,12 @@ impl Crl {
 }
 
 /// Builds and verifies the chain from `leaf` to `anchor`, and returns it with both. `others` may be in any order.
-pub fn verify(leaf: &X509, others: &[X509], anchor: &X509, now: i64) -> Result<Vec<X509>, Error> {
+pub(crate) fn verify(
+    leaf: &X509,
+    others: &[X509],
+    anchor: &X509,
+    now: i64,
+) -> Result<Vec<X509>, Error> {
     let chain = run(leaf, others, anchor, Check::Chain { now })?;
     if chain.iter().any(X509::has_weak_key) {
         return Err(Error::Other("a key in the chain is too short"));
@@ -171,7 +176,7 @@ pub fn verify(leaf: &X509, others: &[X509], anchor: &X509, now: i64) -> Result<V
 
 /// Whether `crl` revokes the first certificate of `chain`, which is the result of [`verify`] or a tail of it. Fails if
 /// the CRL has the wrong issuer, signature or scope. Ignores the CRL's dates.
-pub fn is_revoked(chain: &[X509], crl: &Crl) -> Result<bool, Error> {
+pub(crate) fn is_revoked(chain: &[X509], crl: &Crl) -> Result<bool, Error> {
     let [leaf, others @ .., anchor] = chain else {
         return Err(Error::UnknownIssuer);
     };

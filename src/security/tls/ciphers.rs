@@ -7,7 +7,7 @@ use rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
 use rustls::{CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite};
 
 /// The suites with these names, in the same order; all suites if there are no names.
-pub fn by_name(names: &[String]) -> Vec<SupportedCipherSuite> {
+pub(crate) fn by_name(names: &[String]) -> Vec<SupportedCipherSuite> {
     if names.is_empty() {
         return CIPHER_SUITES.into_iter().filter_map(find).collect();
     }

@@ -10,7 +10,7 @@ use super::x509::{ADDRESS, Certificate, DNS, GeneralName};
 
 /// Whether the intermediate CAs of a verified chain allow the leaf's common name. As in Java, the common name is exempt
 /// if the leaf has an alternative name of the same type.
-pub fn allow_common_name(chain: &[X509]) -> bool {
+pub(crate) fn allow_common_name(chain: &[X509]) -> bool {
     let [leaf, intermediates @ .., _anchor] = chain else {
         return true;
     };

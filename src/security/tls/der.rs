@@ -1,26 +1,26 @@
 //! The subset of DER (X.690) that keys, certificates and stores need. Parsing is zero-copy, and every length is checked
 //! against the input.
 
-pub const BOOLEAN: u8 = 0x01;
-pub const INTEGER: u8 = 0x02;
-pub const BIT_STRING: u8 = 0x03;
-pub const OCTET_STRING: u8 = 0x04;
-pub const OBJECT_IDENTIFIER: u8 = 0x06;
-pub const SEQUENCE: u8 = 0x30;
-pub const SET: u8 = 0x31;
+pub(crate) const BOOLEAN: u8 = 0x01;
+pub(crate) const INTEGER: u8 = 0x02;
+pub(crate) const BIT_STRING: u8 = 0x03;
+pub(crate) const OCTET_STRING: u8 = 0x04;
+pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
+pub(crate) const SEQUENCE: u8 = 0x30;
+pub(crate) const SET: u8 = 0x31;
 
 /// A context-specific constructed tag.
-pub const fn field(number: u8) -> u8 {
+pub(crate) const fn field(number: u8) -> u8 {
     0xa0 | number
 }
 
 /// A context-specific primitive tag.
-pub const fn plain_field(number: u8) -> u8 {
+pub(crate) const fn plain_field(number: u8) -> u8 {
     0x80 | number
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Element<'a> {
+pub(crate) struct Element<'a> {
     pub tag: u8,
     pub contents: &'a [u8],
     /// The element with its tag and length.
@@ -29,23 +29,23 @@ pub struct Element<'a> {
 
 /// Reads consecutive elements.
 #[derive(Clone, Copy, Debug)]
-pub struct Reader<'a>(&'a [u8]);
+pub(crate) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Reader<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader(bytes)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn next_is(&self, tag: u8) -> bool {
+    pub(crate) fn next_is(&self, tag: u8) -> bool {
         self.0.first() == Some(&tag)
     }
 
     /// The next element. `None` if there is none, or if it is malformed.
-    pub fn any(&mut self) -> Option<Element<'a>> {
+    pub(crate) fn any(&mut self) -> Option<Element<'a>> {
         let (&tag, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
         let (length, rest) = match first {
@@ -70,17 +70,17 @@ impl<'a> Reader<'a> {
     }
 
     /// The next element, which must have this tag.
-    pub fn take(&mut self, tag: u8) -> Option<Element<'a>> {
+    pub(crate) fn take(&mut self, tag: u8) -> Option<Element<'a>> {
         self.any().filter(|element| element.tag == tag)
     }
 
     /// The content of the next element, which must have this tag.
-    pub fn enter(&mut self, tag: u8) -> Option<Reader<'a>> {
+    pub(crate) fn enter(&mut self, tag: u8) -> Option<Reader<'a>> {
         Some(Reader(self.take(tag)?.contents))
     }
 
     /// Like [`Reader::enter`], for an optional element.
-    pub fn enter_if(&mut self, tag: u8) -> Option<Option<Reader<'a>>> {
+    pub(crate) fn enter_if(&mut self, tag: u8) -> Option<Option<Reader<'a>>> {
         if self.next_is(tag) {
             self.enter(tag).map(Some)
         } else {
@@ -89,7 +89,7 @@ impl<'a> Reader<'a> {
     }
 
     /// All remaining elements. `None` if one of them is malformed.
-    pub fn all(mut self) -> Option<Vec<Element<'a>>> {
+    pub(crate) fn all(mut self) -> Option<Vec<Element<'a>>> {
         let mut all = Vec::new();
         while !self.is_empty() {
             all.push(self.any()?);
@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
     }
 
     /// An unsigned number of up to 31 bits.
-    pub fn number(&mut self) -> Option<u32> {
+    pub(crate) fn number(&mut self) -> Option<u32> {
         let digits = self.take(INTEGER)?.contents;
         let is_known = (1..=4).contains(&digits.len()) && digits[0] & 0x80 == 0;
         is_known.then(|| digits.iter().fold(0, |sum, d| sum << 8 | u32::from(*d)))
@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Parses `bytes` as exactly one element with this tag.
-pub fn only(bytes: &[u8], tag: u8) -> Option<Element<'_>> {
+pub(crate) fn only(bytes: &[u8], tag: u8) -> Option<Element<'_>> {
     let mut reader = Reader(bytes);
     reader.take(tag).filter(|_| reader.is_empty())
 }

@@ -7,9 +7,9 @@ use sha1::{Digest, Sha1};
 use super::contents::{Contents, KeyEntry};
 use super::der::{OCTET_STRING, Reader, SEQUENCE};
 
-pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// A similar format, with secret keys and other ciphers. Not supported.
-pub const JCEKS_MAGIC: [u8; 4] = [0xce, 0xce, 0xce, 0xce];
+pub(crate) const JCEKS_MAGIC: [u8; 4] = [0xce, 0xce, 0xce, 0xce];
 
 /// The length of the digest at the end of the file, and of the one at the end of a private key.
 const DIGEST_BYTES: usize = 20;
@@ -21,7 +21,7 @@ const PROTECTOR: [u8; 12] = [
 ];
 
 /// With an empty password the digest is not checked, and only certificates, which are not secret, can be read.
-pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     // Java hashes the two bytes of each UTF-16 unit.
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let (content, digest) = file

@@ -7,18 +7,22 @@ use pkcs8::pkcs5::EncryptionScheme;
 use pkcs8::pkcs5::pbes2::Kdf;
 
 /// Limit on key derivation iterations. As in Java, which applies the same limit to the legacy algorithms.
-pub const ROUNDS_MAX: u32 = 5_000_000;
+pub(crate) const ROUNDS_MAX: u32 = 5_000_000;
 /// Memory limit for scrypt. OpenSSL uses 16 MiB.
 const SCRYPT_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// The key derivation would exceed the limits.
     TooMuchWork,
     WrongPassword,
 }
 
-pub fn open(scheme: &EncryptionScheme, password: &str, sealed: &[u8]) -> Result<Vec<u8>, Refused> {
+pub(crate) fn open(
+    scheme: &EncryptionScheme,
+    password: &str,
+    sealed: &[u8],
+) -> Result<Vec<u8>, Refused> {
     if !is_within_limits(scheme) {
         return Err(Refused::TooMuchWork);
     }

@@ -9,7 +9,7 @@ use super::contents::{Contents, KeyEntry};
 use super::pbes2::{self, Refused};
 
 /// Reads the certificates and the first key. As in Java, one file can be both key store and trust store.
-pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let text = std::str::from_utf8(file).map_err(|_| "not a PEM file: not valid UTF-8")?;
     let mut certificates = Vec::new();
     let mut keys = Vec::new();
@@ -54,7 +54,7 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
 }
 
 /// The decoded bytes of each BEGIN/END section, with its label. Lines outside a section are ignored.
-pub fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
+pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
     let mut found = Vec::new();
     let mut open: Option<(&str, String)> = None;
     for (number, line) in text.lines().enumerate() {

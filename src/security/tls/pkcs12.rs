@@ -42,7 +42,7 @@ const TRUSTED: [u8; 12] = [
     0x60, 0x86, 0x48, 0x01, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 0x01, 0x01,
 ];
 
-pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let mut found = Found::default();
     let mut store = list(file).ok_or(DAMAGED)?;
     let version = store.number();

@@ -42,7 +42,7 @@ const NO_LIST: &str = "not a valid CRL";
 type Loaded = Result<Arc<Crl>, String>;
 
 #[derive(Default)]
-pub struct CrlCache {
+pub(crate) struct CrlCache {
     cached: Mutex<HashMap<String, DistributionPoint>>,
 }
 
@@ -67,7 +67,11 @@ struct FetchState {
 
 impl CrlCache {
     /// Fails if a certificate in the chain is revoked, or is not covered by any CRL.
-    pub fn check(&self, shown: &[CertificateDer<'static>], trust: &Trust) -> Result<(), String> {
+    pub(crate) fn check(
+        &self,
+        shown: &[CertificateDer<'static>],
+        trust: &Trust,
+    ) -> Result<(), String> {
         let chain = trust.chain(shown).map_err(|e| e.to_string())?;
         let began = Instant::now();
         let now = UnixTime::now().as_secs().cast_signed();

@@ -184,7 +184,7 @@ impl Session {
 
     /// Whether this connection resumes an earlier TLS session. If so, the peer's certificates are those from the
     /// session's first handshake.
-    pub fn is_resumed(&self) -> bool {
+    pub(crate) fn is_resumed(&self) -> bool {
         self.state.lock().connection.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 

@@ -18,7 +18,7 @@ impl Default for Resumable {
 }
 
 impl Resumable {
-    pub fn forget_all(&self) {
+    pub(crate) fn forget_all(&self) {
         *self.0.write() = ServerSessionMemoryCache::new(SESSIONS_MAX);
     }
 }

@@ -38,7 +38,7 @@ pub fn read_keys(store: &TlsStore) -> Result<Vec<KeyEntry>, StoreError> {
 }
 
 /// Reads the trusted certificates, skipping those that cannot be parsed. Fails if none is left.
-pub fn read_trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+pub(crate) fn read_trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let mut trusted = read(store)?.trusted;
     let mut number = 0;
     trusted.retain(|certificate| {

@@ -27,7 +27,7 @@ const CERTIFICATES_MAX: usize = 10;
 const HINT_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Debug)]
-pub struct Trust {
+pub(crate) struct Trust {
     /// The subject and the key of each certificate in the store.
     stored: Vec<(Vec<u8>, Vec<u8>)>,
     /// The certificates in the store that may issue others.
@@ -37,7 +37,7 @@ pub struct Trust {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     Client,
     Server,
 }
@@ -50,7 +50,7 @@ struct TooManyCertificates {
 }
 
 impl Trust {
-    pub fn new(
+    pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
         known: WebPkiSupportedAlgorithms,
     ) -> Result<Trust, String> {
@@ -74,14 +74,14 @@ impl Trust {
 
     /// The subjects of the self-signed version 1 certificates. They count as CAs, because old roots look like this, but
     /// so does a client's own certificate from `openssl x509 -signkey`.
-    pub fn implicit_cas(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn implicit_cas(&self) -> impl Iterator<Item = String> {
         let old = self.anchors.iter().filter(|anchor| anchor.is_version_1());
         old.filter_map(|anchor| names::subject_of(anchor.der()).ok())
     }
 
     /// Verifies the certificates that a peer sent, and returns the chain from the leaf to the trust anchor. The chain
     /// is empty if the leaf itself is in the store.
-    pub fn chain(&self, shown: &[CertificateDer<'_>]) -> Result<Vec<X509>, Error> {
+    pub(crate) fn chain(&self, shown: &[CertificateDer<'_>]) -> Result<Vec<X509>, Error> {
         let (own, others) = shown.split_first().ok_or(Error::NoCertificatesPresented)?;
         if self.is_in_store(&parse(own)?) {
             return Ok(Vec::new());
@@ -196,7 +196,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Cer
 
 /// Verifies client certificates.
 #[derive(Debug)]
-pub struct ClientVerifier {
+pub(crate) struct ClientVerifier {
     pub trust: Arc<Trust>,
     pub wanted: ClientAuth,
 }

@@ -14,7 +14,7 @@ const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
 #[derive(Clone, Debug)]
-pub struct Certificate<'a> {
+pub(crate) struct Certificate<'a> {
     pub subject: Name<'a>,
     /// In Unix seconds.
     pub validity: RangeInclusive<i64>,
@@ -25,7 +25,7 @@ pub struct Certificate<'a> {
 
 /// The fields that only version 3 has.
 #[derive(Clone, Debug, Default)]
-pub struct Extensions<'a> {
+pub(crate) struct Extensions<'a> {
     /// Whether there is a key usage without digitalSignature.
     pub forbids_signing: bool,
     /// Extended key usage OIDs. `None` allows all purposes.
@@ -41,29 +41,29 @@ pub struct Extensions<'a> {
 }
 
 /// The tag identifies the type of name.
-pub type GeneralName<'a> = Element<'a>;
+pub(crate) type GeneralName<'a> = Element<'a>;
 
-pub const DNS: u8 = plain_field(2);
+pub(crate) const DNS: u8 = plain_field(2);
 const URI: u8 = plain_field(6);
-pub const ADDRESS: u8 = plain_field(7);
+pub(crate) const ADDRESS: u8 = plain_field(7);
 
 /// A distinguished name.
 #[derive(Clone, Debug)]
-pub struct Name<'a> {
+pub(crate) struct Name<'a> {
     pub der: &'a [u8],
     /// The RDNs, the most general first. Each has one or more attributes.
     pub parts: Vec<Vec<Attribute<'a>>>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Attribute<'a> {
+pub(crate) struct Attribute<'a> {
     /// An object identifier, in dotted notation.
     pub kind: String,
     pub value: Element<'a>,
 }
 
 impl<'a> Certificate<'a> {
-    pub fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
+    pub(crate) fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
         let mut inner = Reader::new(only(der, SEQUENCE)?.contents).enter(SEQUENCE)?;
         let _version = inner.enter_if(field(0))?;
         let _serial = inner.take(INTEGER)?;

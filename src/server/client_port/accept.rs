@@ -24,7 +24,7 @@ const ACCEPTED_AT_ONCE: usize = 32;
 
 /// Connection counts of one listener.
 #[derive(Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     by_ip: Mutex<HashMap<IpAddr, usize, RandomState>>,
     total: AtomicUsize,
 }

@@ -52,7 +52,7 @@ struct Connection {
 /// Serves a connection until closed. `tls_ids` holds the client's identities from the TLS handshake.
 ///
 /// Not an `async fn`: that future would store each argument twice, and there are many idle connections.
-pub fn serve(
+pub(crate) fn serve(
     socket: Socket,
     remote: SocketAddr,
     tls_ids: Vec<Id>,

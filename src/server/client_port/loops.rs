@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-pub struct Loops {
+pub(crate) struct Loops {
     loops: Vec<(Handle, Arc<Outbox>)>,
     next: AtomicUsize,
     stop: watch::Sender<()>,
@@ -23,7 +23,7 @@ pub struct Loops {
 
 impl Loops {
     /// Starts threads that run until [`Loops::stop`].
-    pub fn start(count: usize) -> io::Result<(Arc<Loops>, Vec<JoinHandle<()>>)> {
+    pub(crate) fn start(count: usize) -> io::Result<(Arc<Loops>, Vec<JoinHandle<()>>)> {
         let (stop, stopped) = watch::channel(());
         let mut loops = Vec::new();
         let mut threads = Vec::new();
@@ -46,12 +46,12 @@ impl Loops {
     }
 
     /// Spawns a task on the first I/O thread.
-    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.loops[0].0.spawn(task).abort_handle()
     }
 
     /// Assigns a new connection to a thread, round-robin.
-    pub fn serve<F>(&self, connection: impl FnOnce(Arc<Outbox>) -> F)
+    pub(crate) fn serve<F>(&self, connection: impl FnOnce(Arc<Outbox>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -61,7 +61,7 @@ impl Loops {
     }
 
     /// Drops all connections.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         let _ = self.stop.send(());
     }
 }
@@ -111,7 +111,7 @@ mod tests {
 
     impl Loops {
         /// Serves connections on the given runtime, without dedicated threads.
-        pub fn inside(runtime: &Handle) -> Arc<Loops> {
+        pub(crate) fn inside(runtime: &Handle) -> Arc<Loops> {
             let outbox = Arc::<Outbox>::default();
             runtime.spawn(flush_outbox(outbox.clone()));
             runtime.spawn(advance_watermark(outbox.clone()));

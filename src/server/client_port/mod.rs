@@ -5,9 +5,9 @@ mod accept;
 mod connection;
 #[cfg(test)]
 mod handshake_tests;
-pub mod loops;
+pub(crate) mod loops;
 mod socket;
-pub mod transport;
+pub(crate) mod transport;
 
 use std::fmt;
 use std::io;
@@ -32,7 +32,7 @@ use crate::client_port::transport::Security;
 /// Retry delay for binding a new address, which another server may still be releasing.
 const BIND_RETRY: Duration = Duration::from_millis(500);
 
-pub struct ClientPort {
+pub(crate) struct ClientPort {
     /// Length of the accept queue.
     backlog: u32,
     keepalive: bool,
@@ -58,7 +58,7 @@ struct State {
 }
 
 /// The addresses at which this server can be reached.
-pub struct ClientPorts {
+pub(crate) struct ClientPorts {
     pub plain: Arc<ClientPort>,
     /// `None` without certificates.
     pub secure: Option<Arc<ClientPort>>,
@@ -111,7 +111,7 @@ impl fmt::Display for ClientPorts {
 
 impl ClientPort {
     /// A closed port.
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         security: Security,
         loops: &Arc<Loops>,
@@ -132,7 +132,11 @@ impl ClientPort {
         })
     }
 
-    pub fn open(self: &Arc<Self>, address: ListenAddress, resolved: SocketAddr) -> io::Result<()> {
+    pub(crate) fn open(
+        self: &Arc<Self>,
+        address: ListenAddress,
+        resolved: SocketAddr,
+    ) -> io::Result<()> {
         let accept = self.clone().accept(self.bind(resolved)?, resolved);
         let mut state = self.state.lock();
         state.address = Some(address);

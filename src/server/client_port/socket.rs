@@ -26,7 +26,7 @@ const TLS_MAJOR: u8 = 3;
 const SEND_RETRY: Duration = Duration::from_millis(100);
 
 /// The half that a connection's task holds.
-pub struct Socket {
+pub(crate) struct Socket {
     fd: AsyncFd<Arc<Raw>>,
     /// Set only while the send buffer is full. Most connections never need this.
     room: Option<Writable>,
@@ -60,14 +60,14 @@ struct Output {
 }
 
 /// Registers the socket with this thread's reactor.
-pub fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>>> {
+pub(crate) fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>>> {
     // SAFETY: a socket owns its descriptor until dropped, and this one is not taken out of the `AsyncFd` earlier.
     Ok(unsafe { AsyncFd::register_with_interest(Arc::new(raw), interest) }?)
 }
 
 impl Socket {
     /// `raw` must be non-blocking. Call this on the thread that will serve the socket.
-    pub fn new(raw: Raw) -> io::Result<Socket> {
+    pub(crate) fn new(raw: Raw) -> io::Result<Socket> {
         Ok(Socket {
             fd: watch(raw, Interest::READABLE)?,
             room: None,
@@ -75,19 +75,19 @@ impl Socket {
         })
     }
 
-    pub fn output(&self) -> Box<dyn Sink> {
+    pub(crate) fn output(&self) -> Box<dyn Sink> {
         let (raw, tls) = (self.fd.get_ref().clone(), self.tls.clone());
         Box::new(Output { raw, tls })
     }
 
     /// Whether the peer closed without sending anything, as port probes do.
-    pub async fn is_probe(&self) -> bool {
+    pub(crate) async fn is_probe(&self) -> bool {
         let peek = |raw: &Arc<Raw>| raw.peek(&mut [MaybeUninit::uninit()]);
         !matches!(self.fd.async_io(Interest::READABLE, peek).await, Ok(1..))
     }
 
     /// Peeks at the first bytes to detect a TLS handshake.
-    pub async fn begins_with_tls(&self) -> io::Result<bool> {
+    pub(crate) async fn begins_with_tls(&self) -> io::Result<bool> {
         loop {
             let mut ready = self.fd.readable().await?;
             let is_closed = ready.ready().is_read_closed();
@@ -105,7 +105,7 @@ impl Socket {
     }
 
     /// Does the handshake. Afterwards everything is encrypted.
-    pub async fn secure(mut self, config: Arc<ServerConfig>) -> io::Result<Socket> {
+    pub(crate) async fn secure(mut self, config: Arc<ServerConfig>) -> io::Result<Socket> {
         let session = Arc::new(Session::server(config)?);
         let raw = self.fd.get_ref().clone();
         let remote = raw.peer_addr()?.as_socket();
@@ -136,12 +136,16 @@ impl Socket {
         Ok(self)
     }
 
-    pub fn tls(&self) -> Option<&Session> {
+    pub(crate) fn tls(&self) -> Option<&Session> {
         self.tls.as_deref()
     }
 
     /// Returns 0 at EOF.
-    pub fn poll_read(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_read(
+        &self,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         if let Some(tls) = &self.tls {
             return self.poll_read_tls(tls, cx, buf);
         }
@@ -198,12 +202,12 @@ impl Socket {
     }
 
     /// Shuts down the write side. The socket itself stays open as long as its `Output` exists.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         let _ = self.fd.get_ref().shutdown(Shutdown::Write);
     }
 
     /// Whether the peer has closed. Data sent earlier may still be unread.
-    pub fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
         match self.fd.poll_read_ready(cx) {
             Poll::Ready(Ok(guard)) => guard.ready().is_read_closed(),
             Poll::Ready(Err(_)) => true,
@@ -213,7 +217,7 @@ impl Socket {
 
     /// Waits until the bytes that [`Output::try_send`] left over are sent. `send` retries them, and returns whether all
     /// were sent.
-    pub fn poll_send(
+    pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
         send: impl Fn() -> bool,

@@ -22,18 +22,18 @@ use super::socket::Socket;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each. Together they leave
 /// some of tokio's 512 blocking threads free.
-pub const CHECKS_MAX: usize = 192;
+pub(crate) const CHECKS_MAX: usize = 192;
 
 /// What a listener accepts.
 #[derive(Clone)]
-pub enum Security {
+pub(crate) enum Security {
     Plain,
     /// TLS or plaintext, detected from the first bytes.
     Either(Arc<ClientSecurity>),
     Tls(Arc<ClientSecurity>),
 }
 
-pub struct ClientSecurity {
+pub(crate) struct ClientSecurity {
     pub context: Arc<Context>,
     /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the limit, so there a
     /// few that never finish lock out all other clients.
@@ -62,7 +62,7 @@ enum Refused {
 
 impl Security {
     /// Returns the socket and the identities from the client's certificate, or `None` if the connection must be closed.
-    pub async fn begin(
+    pub(crate) async fn begin(
         &self,
         socket: Socket,
         remote: SocketAddr,

@@ -38,7 +38,7 @@ impl World {
         }
     }
 
-    pub fn lane(&mut self, from: NodeIx, to: NodeIx) {
+    pub(crate) fn lane(&mut self, from: NodeIx, to: NodeIx) {
         let can_talk = self.network.can_talk(from, to) || from == to;
         let both = self.servers[from].process.is_some() && self.servers[to].process.is_some();
         let lane = self.network.lane(from, to);

@@ -51,7 +51,7 @@ impl World {
         self.schedule(self.now + delay, Event::Dial(node, incarnation, number));
     }
 
-    pub fn dial(&mut self, node: NodeIx, incarnation: u32, number: u64) {
+    pub(crate) fn dial(&mut self, node: NodeIx, incarnation: u32, number: u64) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -100,7 +100,7 @@ impl World {
             .sends(node, link, asked, &server.disk.stable, packet);
     }
 
-    pub fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
+    pub(crate) fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
         let mut bytes = BytesMut::new();
         packet.encode(&mut bytes);
         self.transmit(link, Payload::Packet(bytes.to_vec()));
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    pub fn arrive(&mut self, id: WireId, from: Side) {
+    pub(crate) fn arrive(&mut self, id: WireId, from: Side) {
         let Some(wire) = self.network.wires.get_mut(&id) else {
             return;
         };
@@ -256,7 +256,7 @@ impl World {
         self.scenario.tick_ms * self.scenario.init_limit * MS
     }
 
-    pub fn stream_limit(&mut self, node: NodeIx, incarnation: u32, link: LinkId) {
+    pub(crate) fn stream_limit(&mut self, node: NodeIx, incarnation: u32, link: LinkId) {
         if !self.alive(node, incarnation) {
             return;
         }
@@ -278,7 +278,7 @@ impl World {
     }
 
     /// Closes one end. The other end notices only after the data in flight has arrived.
-    pub fn break_wire_end(&mut self, id: WireId, side: Side) {
+    pub(crate) fn break_wire_end(&mut self, id: WireId, side: Side) {
         let now = self.now;
         let delay = self.link_delay();
         let Some(wire) = self.network.wires.get_mut(&id) else {
@@ -301,7 +301,7 @@ impl World {
     }
 
     /// Breaks the connection at both ends.
-    pub fn break_wire(&mut self, id: WireId, side: Side) {
+    pub(crate) fn break_wire(&mut self, id: WireId, side: Side) {
         for side in [side, side.other()] {
             let Some(wire) = self.network.wires.get_mut(&id) else {
                 return;

@@ -19,7 +19,7 @@ const NAME: &str = "accidents";
 
 /// What a server's disk holds.
 #[derive(Default)]
-pub enum Data {
+pub(crate) enum Data {
     #[default]
     Own,
     /// The data was lost. The loss is over when the server serves a tree with this zxid.
@@ -38,7 +38,7 @@ pub enum Data {
 
 impl Data {
     /// Whether the server's history is not the ensemble's.
-    pub fn is_foreign(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         matches!(self, Data::Away(..) | Data::Foreign(..))
     }
 }

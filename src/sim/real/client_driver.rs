@@ -6,7 +6,7 @@ use super::{MS, Time, World, failover};
 use crate::checkers::{Verdict, holders, violated};
 use crate::workload::{Action, Client, Role};
 
-pub struct ClientDriver {
+pub(crate) struct ClientDriver {
     pub client: Client,
     connection: Option<Connection>,
     pub wakes_at: Option<Time>,
@@ -23,7 +23,7 @@ pub struct ClientDriver {
 
 impl ClientDriver {
     /// The server at which the client has a session.
-    pub fn server(&self) -> Option<usize> {
+    pub(crate) fn server(&self) -> Option<usize> {
         let connection = self.connection.as_ref()?;
         self.client.is_connected().then_some(connection.server)
     }

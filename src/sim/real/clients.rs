@@ -22,7 +22,7 @@ use crate::workload::{Request, Response};
 const AUTH_XID: i32 = -4;
 
 /// A client's connection.
-pub struct Connection {
+pub(crate) struct Connection {
     pub server: usize,
     stream: Stream,
     up: Pipe,
@@ -35,7 +35,7 @@ pub struct Connection {
 }
 
 /// Session passwords, for reconnecting.
-pub type Passwords = BTreeMap<SessionId, Vec<u8>>;
+pub(crate) type Passwords = BTreeMap<SessionId, Vec<u8>>;
 
 fn frame(parts: &[Vec<u8>]) -> Vec<u8> {
     let len: usize = parts.iter().map(Vec::len).sum();
@@ -44,7 +44,7 @@ fn frame(parts: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-pub fn encode(request: &Request, passwords: &Passwords) -> Vec<u8> {
+pub(crate) fn encode(request: &Request, passwords: &Passwords) -> Vec<u8> {
     match request {
         Request::Connect {
             session,
@@ -80,7 +80,7 @@ pub fn encode(request: &Request, passwords: &Passwords) -> Vec<u8> {
 }
 
 impl Connection {
-    pub fn open(server: usize) -> io::Result<Connection> {
+    pub(crate) fn open(server: usize) -> io::Result<Connection> {
         let stream = Stream::connect(sockets::address(server, CLIENT_PORT))?;
         Ok(Connection {
             server,
@@ -95,7 +95,13 @@ impl Connection {
         })
     }
 
-    pub fn send(&mut self, now: Time, delay: Time, request: &Request, passwords: &Passwords) {
+    pub(crate) fn send(
+        &mut self,
+        now: Time,
+        delay: Time,
+        request: &Request,
+        passwords: &Passwords,
+    ) {
         if let Request::Do { op, .. } = request {
             self.asked.push_back(*op);
         }
@@ -103,7 +109,7 @@ impl Connection {
     }
 
     /// Sends the data that is due, and reads what has arrived. `epoch` is the server's epoch.
-    pub fn pass(
+    pub(crate) fn pass(
         &mut self,
         now: Time,
         delay: Time,
@@ -134,7 +140,7 @@ impl Connection {
     }
 
     /// The next response that is due.
-    pub fn next(&mut self, now: Time) -> Option<Response> {
+    pub(crate) fn next(&mut self, now: Time) -> Option<Response> {
         match self.responses.front() {
             Some((due, _)) if *due <= now => {
                 self.responses.pop_front().map(|(_, response)| response)
@@ -144,7 +150,7 @@ impl Connection {
     }
 
     /// Whether the server has closed the connection and all responses were delivered.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.ended && self.responses.is_empty()
     }
 

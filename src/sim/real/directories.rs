@@ -21,7 +21,7 @@ const INITIALIZE: &str = "data/initialize";
 const STORES: &str = "data/ferrokeeper";
 
 /// The directory of the world that runs in this process. The first call must come from outside a world.
-pub fn of_world(process: u32) -> PathBuf {
+pub(crate) fn of_world(process: u32) -> PathBuf {
     static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
         let memory = Path::new("/dev/shm");
         match disk_space(memory) {
@@ -32,7 +32,7 @@ pub fn of_world(process: u32) -> PathBuf {
     PARENT.join(format!("ferrokeeper-sim-{process:010}"))
 }
 
-pub fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
+pub(crate) fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
     let data = dir.join("data");
     fs::create_dir_all(&data).expect("there is space for a directory");
     write(&data.join("myid"), &id.to_string());
@@ -45,23 +45,23 @@ fn write(path: &Path, text: &str) {
     written.expect("there is space for a small file");
 }
 
-pub fn mark_new(dir: &Path) {
+pub(crate) fn mark_new(dir: &Path) {
     write(&dir.join(INITIALIZE), "");
 }
 
 /// The directory with the epochs and the member's record.
-pub fn state(dir: &Path) -> PathBuf {
+pub(crate) fn state(dir: &Path) -> PathBuf {
     dir.join(STORES).join("state")
 }
 
 /// How far the history of a stopped server reaches.
-pub fn history(dir: &Path) -> Zxid {
+pub(crate) fn history(dir: &Path) -> Zxid {
     let view = View::open(&StorageConfig::new(dir.join("data"))).expect("a copy can be read");
     let current = Epoch(view.epochs.current().unwrap_or(0));
     Zxid(view.log.last_zxid()).max(Zxid::new(current, 0))
 }
 
-pub fn was_repaired(dir: &Path) -> bool {
+pub(crate) fn was_repaired(dir: &Path) -> bool {
     let traces = ["interim-state", "last-repair"];
     traces
         .iter()
@@ -69,7 +69,7 @@ pub fn was_repaired(dir: &Path) -> bool {
 }
 
 /// Leaves `myid` and the configuration, as an operator does who moves the data away.
-pub fn remove_data(dir: &Path) {
+pub(crate) fn remove_data(dir: &Path) {
     let stores = dir.join(STORES);
     if stores.exists() {
         fs::remove_dir_all(stores).expect("the server is stopped");
@@ -77,7 +77,7 @@ pub fn remove_data(dir: &Path) {
 }
 
 /// Changes a few adjacent bytes in one of the server's files.
-pub fn flip_bytes(dir: &Path, rng: &mut Rng) {
+pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
     let mut files = Vec::new();
     list_files(&dir.join(STORES), &mut files).expect("no other thread runs");
     files.sort();
@@ -115,20 +115,20 @@ fn list_files(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
 }
 
 /// The directory for the next process.
-pub fn next(dir: &Path) -> PathBuf {
+pub(crate) fn next(dir: &Path) -> PathBuf {
     let name = dir.file_name().and_then(|name| name.to_str());
     let number: u32 = name.and_then(|name| name.parse().ok()).unwrap_or(0);
     dir.with_file_name((number + 1).to_string())
 }
 
 /// Copies a process's files for the next process. After a power failure, files are truncated to their synced length.
-pub fn copy(dir: &Path, power_failed: bool) -> PathBuf {
+pub(crate) fn copy(dir: &Path, power_failed: bool) -> PathBuf {
     let next = next(dir);
     copy_to(dir, &next, power_failed);
     next
 }
 
-pub fn copy_to(dir: &Path, next: &Path, power_failed: bool) {
+pub(crate) fn copy_to(dir: &Path, next: &Path, power_failed: bool) {
     copy_all(dir, next, power_failed).expect("no other thread runs");
     // The file contains the paths of the data directory and of the dynamic configuration.
     let file = next.join("zoo.cfg");

@@ -64,7 +64,7 @@ impl Failure {
 }
 
 /// One failure, from its start until all members serve again.
-pub struct Round {
+pub(crate) struct Round {
     failure: Failure,
     victim: usize,
     began_at: Time,

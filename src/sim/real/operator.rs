@@ -19,7 +19,7 @@ use crate::workload::{Request, Response};
 const RESPONSE_TIMEOUT: Time = 2000 * MS;
 const TIMEOUT_MS: i32 = 4000;
 
-pub struct Operator {
+pub(crate) struct Operator {
     /// The number of initial voters, which are numbered before the observers.
     voters: usize,
     servers: usize,
@@ -62,7 +62,7 @@ fn members(truth: &Truth) -> &str {
 }
 
 impl Operator {
-    pub fn new(voters: usize, observers: usize, rng: Rng) -> Operator {
+    pub(crate) fn new(voters: usize, observers: usize, rng: Rng) -> Operator {
         Operator {
             voters,
             servers: voters + observers,
@@ -77,7 +77,7 @@ impl Operator {
     }
 
     /// The server's configuration line, with the initial role and the latest port.
-    pub fn line(&self, at: usize) -> String {
+    pub(crate) fn line(&self, at: usize) -> String {
         line(at, at >= self.voters, self.ports[at])
     }
 
@@ -200,7 +200,7 @@ impl Operator {
 }
 
 /// A server's configuration line. `port` is an offset to the quorum port.
-pub fn line(at: usize, observes: bool, port: u16) -> String {
+pub(crate) fn line(at: usize, observes: bool, port: u16) -> String {
     let role = if observes { "observer" } else { "participant" };
     let [quorum, client] = [QUORUM_PORT + port, CLIENT_PORT].map(|port| sockets::address(at, port));
     format!("server.{}={quorum}:{ELECTION_PORT}:{role};{client}", at + 1)

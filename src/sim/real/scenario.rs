@@ -18,7 +18,7 @@ const SMALL_MEMORY_BYTES: u64 = 1 << 20;
 /// sessions. The other kinds are calm: there is one kind of disturbance, which must not cost any server its role or any
 /// client its session. In a failover, only the survivors' clients have that promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Faults,
     /// One member at a time fails, or hands over its leadership.
     Failover,
@@ -58,7 +58,7 @@ const KINDS: &[(u64, Kind)] = &[
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     Kill,
     KillAll,
     /// The server is killed before or after one of its next fsyncs.
@@ -172,7 +172,7 @@ const NETWORK: Faults = &[
 
 /// The properties of a world, chosen by its seed.
 #[derive(Debug)]
-pub struct Scenario {
+pub(crate) struct Scenario {
     pub kind: Kind,
     pub voters: usize,
     pub observers: usize,
@@ -238,7 +238,7 @@ const OPTIONS: &[&str] = &[
 ];
 
 impl Scenario {
-    pub fn of(rng: &mut Rng) -> Scenario {
+    pub(crate) fn of(rng: &mut Rng) -> Scenario {
         let kind = *rng.weighted(KINDS);
         let has_faults = kind == Kind::Faults;
         let voters = match kind {
@@ -379,26 +379,26 @@ impl Scenario {
     }
 
     /// Whether a server may refuse writes for lack of disk space or memory.
-    pub fn may_run_out_of_space(&self) -> bool {
+    pub(crate) fn may_run_out_of_space(&self) -> bool {
         self.kind == Kind::SmallDisk
             || self.has(Fault::FullDisk)
             || self.memory_limit_bytes == SMALL_MEMORY_BYTES
     }
 
-    pub fn servers(&self) -> usize {
+    pub(crate) fn servers(&self) -> usize {
         self.voters + self.observers
     }
 
-    pub fn has_accidents(&self) -> bool {
+    pub(crate) fn has_accidents(&self) -> bool {
         self.faults == ACCIDENTS
     }
 
-    pub fn has(&self, fault: Fault) -> bool {
+    pub(crate) fn has(&self, fault: Fault) -> bool {
         self.kind == Kind::Faults && self.faults.iter().any(|(_, other)| *other == fault)
     }
 
     /// The lines of `zoo.cfg` that all servers share.
-    pub fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         let mut text = format!(
             "tickTime={tick_ms}\ninitLimit=10\nsyncLimit={sync_limit}\nextendedTypesEnabled=true\n\
              znode.container.checkIntervalMs=1500\nznode.container.maxPerMinute=12000\nnio.sessionlessCnxnTimeout=2000\n\
@@ -437,7 +437,7 @@ impl Scenario {
     }
 
     /// Whether this injected bug is likely to show in this scenario. Other worlds can be skipped.
-    pub fn can_expose(&self, bug: InjectedBug) -> bool {
+    pub(crate) fn can_expose(&self, bug: InjectedBug) -> bool {
         use InjectedBug as Bug;
         let is = |kind| self.kind == kind;
         let is_shrunk = self.shrinks_by > 1;

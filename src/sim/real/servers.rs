@@ -21,7 +21,7 @@ use crate::checkers::{Verdict, violated};
 
 /// A machine with one server.
 #[derive(Default)]
-pub struct Node {
+pub(crate) struct Node {
     pub dir: PathBuf,
     /// `None` while the process runs.
     pub starts_at: Option<Time>,
@@ -49,19 +49,19 @@ impl Node {
             .map_or(Role::Looking, |pipeline| pipeline.role())
     }
 
-    pub fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         matches!(
             self.role(),
             Role::Standalone | Role::Leading | Role::Learner
         )
     }
 
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.role() == Role::Leading
     }
 }
 
-pub fn load(dir: &Path) -> Result<Config, String> {
+pub(crate) fn load(dir: &Path) -> Result<Config, String> {
     let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
     loaded.map(|(config, _)| config).map_err(|e| e.to_string())
 }

@@ -19,12 +19,12 @@ use crate::workload::{Leave, Role};
 const LENGTH_MS: (u64, u64) = (3000, 8000);
 /// A client may get its last response T/3 before the lease of T/4 ends, and gives up 2T/3 later. With this timeout,
 /// those 7T/12 cover the longest disturbance and an election.
-pub const LONG_TIMEOUT_MS: i32 = 20_000;
+pub(crate) const LONG_TIMEOUT_MS: i32 = 20_000;
 /// All members serve for this long before a disturbance, so that a quorum knows when each client was last heard.
 const REST: Time = 600 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disturbance {
+pub(crate) enum Disturbance {
     /// A follower's connections break.
     Rejoin,
     /// The leader pauses, loses its connections, or hands over.
@@ -43,7 +43,7 @@ pub enum Disturbance {
     LongLeaderStall,
 }
 
-pub const DISTURBANCES: &[Disturbance] = &[
+pub(crate) const DISTURBANCES: &[Disturbance] = &[
     Disturbance::Rejoin,
     Disturbance::Election,
     Disturbance::Outage,
@@ -56,7 +56,7 @@ pub const DISTURBANCES: &[Disturbance] = &[
 ];
 
 #[derive(Default)]
-pub struct SessionChecker {
+pub(crate) struct SessionChecker {
     /// The sessions of vanished clients, each with the service that the session may still last.
     dead: Vec<(SessionId, Time)>,
     /// The members may not have noticed yet that there is no service.

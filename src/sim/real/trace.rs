@@ -13,7 +13,7 @@ macro_rules! trace {
     ($($line:tt)+) => { $crate::real::trace::line(format_args!($($line)+)) };
 }
 
-pub fn begin(prints: bool) {
+pub(crate) fn begin(prints: bool) {
     PRINTS.store(prints, Ordering::Relaxed);
     // Allocates the stdout buffer up front.
     let _ = io::stdout().flush();
@@ -25,14 +25,14 @@ pub fn begin(prints: bool) {
         .init();
 }
 
-pub fn line(text: std::fmt::Arguments<'_>) {
+pub(crate) fn line(text: std::fmt::Arguments<'_>) {
     if PRINTS.load(Ordering::Relaxed) {
         print(text);
     }
 }
 
 /// Prints the time, the server that the line is about, and the line. Allocates nothing.
-pub fn print(text: impl std::fmt::Display) {
+pub(crate) fn print(text: impl std::fmt::Display) {
     let now = threads::now() as f64 / 1e6;
     match threads::server() {
         Some(server) => println!("{now:>9.3} s  server {}  {text}", server + 1),

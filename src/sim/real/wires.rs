@@ -10,7 +10,7 @@ use crate::workload::{MS, Time};
 
 /// One direction of a connection.
 #[derive(Default)]
-pub struct Pipe {
+pub(crate) struct Pipe {
     waiting: VecDeque<(Time, Vec<u8>)>,
     waiting_bytes: usize,
     /// The arrival time of the last queued data. Later data never arrives earlier.
@@ -21,7 +21,7 @@ pub struct Pipe {
 }
 
 impl Pipe {
-    pub fn put(&mut self, arrives: Time, bytes: Vec<u8>) {
+    pub(crate) fn put(&mut self, arrives: Time, bytes: Vec<u8>) {
         self.last = self.last.max(arrives);
         self.waiting_bytes += bytes.len();
         self.waiting.push_back((self.last, bytes));
@@ -39,7 +39,7 @@ impl Pipe {
 
     /// Writes up to `bytes_max` of the due data to `to`, and finally forwards EOF. Returns false if the connection
     /// broke.
-    pub fn empty(&mut self, to: &Stream, now: Time, mut bytes_max: usize) -> bool {
+    pub(crate) fn empty(&mut self, to: &Stream, now: Time, mut bytes_max: usize) -> bool {
         while let Some((due, bytes)) = self.waiting.front_mut() {
             if *due > now || bytes_max == 0 {
                 return true;
@@ -68,7 +68,7 @@ const THROTTLE_INTERVAL: Time = 50 * MS;
 
 /// What is wrong with one direction between two servers.
 #[derive(Clone, Copy)]
-pub enum Impairment {
+pub(crate) enum Impairment {
     Delay(Time),
     /// The delay is a part of the time that has passed, so the receiver notices no gap.
     GrowingDelay {
@@ -79,7 +79,7 @@ pub enum Impairment {
 }
 
 #[derive(Default)]
-pub struct Wires {
+pub(crate) struct Wires {
     /// The pipes are indexed by the sending end.
     wires: Vec<(Opened, [Pipe; 2])>,
     /// Directions (from, to) that are blocked.
@@ -93,17 +93,17 @@ pub struct Wires {
 }
 
 impl Wires {
-    pub fn block(&mut self, blocked: BTreeSet<(usize, usize)>) {
+    pub(crate) fn block(&mut self, blocked: BTreeSet<(usize, usize)>) {
         sockets::set_blocked(blocked.clone());
         self.blocked = blocked;
     }
 
-    pub fn blocked(&self) -> &BTreeSet<(usize, usize)> {
+    pub(crate) fn blocked(&self) -> &BTreeSet<(usize, usize)> {
         &self.blocked
     }
 
     /// Advances all connections by one step.
-    pub fn pass(&mut self, now: Time, delays: (Time, Time), rng: &mut Rng) {
+    pub(crate) fn pass(&mut self, now: Time, delays: (Time, Time), rng: &mut Rng) {
         for opened in sockets::take_opened() {
             self.wires.push((opened, Default::default()));
         }
@@ -145,7 +145,7 @@ impl Wires {
     }
 
     /// Breaks those connections of `server` for which `does` returns true.
-    pub fn cut(&mut self, server: usize, mut does: impl FnMut() -> bool) {
+    pub(crate) fn cut(&mut self, server: usize, mut does: impl FnMut() -> bool) {
         self.wires
             .retain(|(wire, _)| !(wire.servers.contains(&server) && does()));
     }

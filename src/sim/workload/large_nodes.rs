@@ -11,14 +11,14 @@ use crate::checkers::{Verdict, reads, violated};
 use crate::requests::{self, CONTAINER, PERSISTENT, bytes};
 use crate::truth::Truth;
 
-pub const LARGE_NODES_ROOT: &str = "/large";
+pub(crate) const LARGE_NODES_ROOT: &str = "/large";
 /// The addWatch mode, and the watcher type in checkWatches and removeWatches.
 const RECURSIVE_MODE: i32 = 1;
 const RECURSIVE_KIND: i32 = 5;
 
 /// The expected content of a response, beyond what is checked for every write.
 #[derive(Clone, Debug)]
-pub enum Expected {
+pub(crate) enum Expected {
     Anything,
     /// The names of this znode's children.
     Children(String),

@@ -21,8 +21,8 @@ use crate::network::NodeIx;
 use crate::requests;
 
 /// Microseconds of simulated time.
-pub type Time = u64;
-pub const MS: Time = 1000;
+pub(crate) type Time = u64;
+pub(crate) const MS: Time = 1000;
 
 /// A message from a client.
 #[derive(Clone, Debug)]
@@ -225,11 +225,11 @@ pub enum Leave {
     Vanish,
 }
 
-pub const KEYS: u32 = 4;
+pub(crate) const KEYS: u32 = 4;
 const LOCK_KEY: u32 = 50;
 const OUTSTANDING_MAX: usize = 3;
 /// The data size of a large znode.
-pub const LARGE_BYTES: usize = 3000;
+pub(crate) const LARGE_BYTES: usize = 3000;
 const LONG_NAME_BYTES: usize = 1500;
 /// The maximum number of ephemerals per client, not counting the client's znode in the lock queue.
 const EPHEMERALS_MAX: u64 = 5;

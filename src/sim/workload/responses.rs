@@ -255,7 +255,7 @@ impl Client {
     }
 }
 
-pub struct Reply {
+pub(crate) struct Reply {
     pub zxid: Zxid,
     pub error: ErrorCode,
     path: Option<String>,

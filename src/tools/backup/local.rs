@@ -29,7 +29,7 @@ pub(super) struct LocalServer<'a> {
 }
 
 impl LocalServer<'_> {
-    pub fn open(config: &Config) -> Result<LocalServer<'_>> {
+    pub(crate) fn open(config: &Config) -> Result<LocalServer<'_>> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let (asked_ms, served) = (wall_ms(), served(config));
@@ -57,7 +57,7 @@ impl LocalServer<'_> {
     }
 
     /// See [`super::BackupSummary::left_out`].
-    pub fn left_out(&self, last: Zxid) -> Result<u64> {
+    pub(crate) fn left_out(&self, last: Zxid) -> Result<u64> {
         if self.has_leader() {
             Ok(0)
         } else {

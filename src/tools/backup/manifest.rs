@@ -18,13 +18,13 @@ use sha2::{Digest, Sha256};
 
 use crate::error::bail;
 
-pub const FILE: &str = "MANIFEST";
+pub(crate) const FILE: &str = "MANIFEST";
 /// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.
 const BYTES_MAX: u64 = 64 << 20;
 const FIRST_LINE: &str = "ferrokeeper-backup 1";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SealedFile {
+pub(crate) struct SealedFile {
     /// The path relative to the backup directory.
     pub name: String,
     pub bytes: u64,
@@ -32,7 +32,7 @@ pub struct SealedFile {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Base {
+pub(crate) struct Base {
     pub zxid: i64,
     /// When the snapshot was first taken. The snapshot contains nothing newer.
     pub taken_ms: i64,
@@ -41,7 +41,7 @@ pub struct Base {
 
 /// The transactions after `after`, up to and including `last`, without a gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Segment {
+pub(crate) struct Segment {
     pub after: i64,
     pub last: i64,
     pub last_time_ms: i64,
@@ -51,7 +51,7 @@ pub struct Segment {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     pub bases: Vec<Base>,
     pub segments: Vec<Segment>,
     /// The backup includes every change up to this time. 0 if the manifest has no `until` line.
@@ -60,7 +60,7 @@ pub struct Manifest {
 
 impl Manifest {
     /// Adds a snapshot. One with the same zxid is replaced, but the earlier timestamp is kept.
-    pub fn put_base(&mut self, mut base: Base) {
+    pub(crate) fn put_base(&mut self, mut base: Base) {
         for older in self.bases.extract_if(.., |older| older.zxid == base.zxid) {
             base.taken_ms = base.taken_ms.min(older.taken_ms);
         }
@@ -68,11 +68,11 @@ impl Manifest {
     }
 
     /// `None` if there is no backup in that directory.
-    pub fn read(dir: &Path) -> Result<Option<Manifest>, String> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>, String> {
         Manifest::read_file(&dir.join(FILE))
     }
 
-    pub fn read_file(path: &Path) -> Result<Option<Manifest>, String> {
+    pub(crate) fn read_file(path: &Path) -> Result<Option<Manifest>, String> {
         let failed = |e: io::Error| format!("{}: {e}", path.display());
         let file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -90,7 +90,7 @@ impl Manifest {
     }
 
     /// Replaces the manifest atomically. Durable on return.
-    pub fn write(&self, dir: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let text = self.text();
         if text.len() as u64 > BYTES_MAX {
             let why = "the backup has too many parts: start a new backup";
@@ -99,7 +99,7 @@ impl Manifest {
         atomic_file::replace(&dir.join(FILE), text.as_bytes())
     }
 
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = format!("{FIRST_LINE}\n");
         for base in &self.bases {
             let (zxid, taken_ms) = (base.zxid, base.taken_ms);
@@ -116,20 +116,20 @@ impl Manifest {
         format!("{text}{}\n", last_line(&text))
     }
 
-    pub fn files(&self) -> impl Iterator<Item = &SealedFile> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &SealedFile> {
         let bases = self.bases.iter().map(|base| &base.file);
         bases.chain(self.segments.iter().map(|segment| &segment.file))
     }
 
     /// The last transaction in the backup.
-    pub fn last_zxid(&self) -> i64 {
+    pub(crate) fn last_zxid(&self) -> i64 {
         let bases = self.bases.iter().map(|base| base.zxid);
         let segments = self.segments.iter().map(|segment| segment.last);
         bases.chain(segments).max().unwrap_or(0)
     }
 
     /// The time up to which the backup is complete.
-    pub fn reached_ms(&self) -> i64 {
+    pub(crate) fn reached_ms(&self) -> i64 {
         let bases = self.bases.iter().map(|base| base.taken_ms);
         let segments = self.segments.iter().map(|segment| segment.last_time_ms);
         match self.until_ms {
@@ -140,7 +140,7 @@ impl Manifest {
 
     /// The zxid and time of the last transaction reachable through contiguous segments from the snapshot at `zxid`. The
     /// time is 0 if there is no such segment.
-    pub fn reached(&self, zxid: i64) -> (i64, i64) {
+    pub(crate) fn reached(&self, zxid: i64) -> (i64, i64) {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| segment.after);
         let mut reached = (zxid, 0);
@@ -153,7 +153,7 @@ impl Manifest {
     }
 
     /// The segments from `zxid` to `up_to`. `None` if there is a gap.
-    pub fn chain(&self, zxid: i64, up_to: i64) -> Option<Vec<&Segment>> {
+    pub(crate) fn chain(&self, zxid: i64, up_to: i64) -> Option<Vec<&Segment>> {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| (segment.after, std::cmp::Reverse(segment.last)));
         let (mut chain, mut at) = (Vec::new(), zxid);
@@ -172,7 +172,7 @@ impl Manifest {
 }
 
 impl SealedFile {
-    pub fn of(dir: &Path, name: String) -> io::Result<SealedFile> {
+    pub(crate) fn of(dir: &Path, name: String) -> io::Result<SealedFile> {
         let (bytes, sha256) = sum(&dir.join(&name))?;
         Ok(SealedFile {
             name,
@@ -182,7 +182,7 @@ impl SealedFile {
     }
 
     /// Checks that the file is unchanged.
-    pub fn verify(&self, dir: &Path) -> Result<PathBuf, String> {
+    pub(crate) fn verify(&self, dir: &Path) -> Result<PathBuf, String> {
         let path = dir.join(&self.name);
         let shown = path.display();
         let (bytes, sha256) = sum(&path).map_err(|e| format!("{shown}: {e}"))?;

@@ -34,7 +34,7 @@ pub(super) struct RemoteServer {
 
 impl RemoteServer {
     /// The first of the given servers that can be backed up. Others may be down, or be Java servers.
-    pub fn connect(remote: &Remote) -> Result<RemoteServer> {
+    pub(crate) fn connect(remote: &Remote) -> Result<RemoteServer> {
         let mut failures = Vec::new();
         for address in remote.addresses() {
             let _progress = Progress::new(format!("connecting to {address}"), 0);

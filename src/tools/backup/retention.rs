@@ -32,7 +32,7 @@ pub(super) struct Deleted {
 }
 
 impl Retention {
-    pub fn is_snapshot_due(self, manifest: &Manifest) -> bool {
+    pub(crate) fn is_snapshot_due(self, manifest: &Manifest) -> bool {
         let newest = manifest.bases.iter().max_by_key(|base| base.zxid);
         let outdated = newest.filter(|base| base.zxid < manifest.last_zxid());
         outdated.is_some_and(|base| {
@@ -53,7 +53,7 @@ impl Retention {
     }
 
     /// After a crash at any point the manifest lists only files that exist, and the next call finishes the work.
-    pub fn prune(self, dir: &Path) -> Result<Deleted> {
+    pub(crate) fn prune(self, dir: &Path) -> Result<Deleted> {
         let _lock = lock_directory(dir)?;
         let _progress = Progress::new("deleting old files", 0);
         let manifest = Manifest::read(dir)?.unwrap_or_default();

@@ -26,7 +26,7 @@ use crate::time;
     ferrokeeper ensemble add 4 127.0.0.1:2884:3884 --client-port 2184 --wait 0 > zoo4.cfg\n\n\
     Start the new member with the printed zoo.cfg. It is an observer until it has caught up. After an interruption or \
     --wait 0, run the command again.\nExit codes: 0 done, 1 refused or not caught up in time, 2 wrong arguments.")]
-pub struct AddArgs {
+pub(crate) struct AddArgs {
     /// The new member's id, for its file myid
     #[arg(value_parser = change::server_id)]
     id: ServerId,

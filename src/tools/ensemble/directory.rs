@@ -28,7 +28,7 @@ pub(super) struct Location {
 }
 
 impl Directory {
-    pub fn new(uses_tls: bool, given_port: u16) -> Directory {
+    pub(crate) fn new(uses_tls: bool, given_port: u16) -> Directory {
         Directory {
             uses_tls,
             given_port,
@@ -37,7 +37,7 @@ impl Directory {
     }
 
     /// Of reports that are equally trustworthy, the last one's membership wins.
-    pub fn learn(&mut self, reports: &[&Report]) {
+    pub(crate) fn learn(&mut self, reports: &[&Report]) {
         let mut reports = reports.to_vec();
         reports.sort_by_key(|report| {
             let is_in_quorum = report.is_in_quorum();
@@ -62,7 +62,7 @@ impl Directory {
         }
     }
 
-    pub fn set_membership(&mut self, membership: &Membership) {
+    pub(crate) fn set_membership(&mut self, membership: &Membership) {
         for line in membership.servers.values() {
             let mut hosts = line.addresses.iter().map(|address| &address.host);
             if let Some(host) = hosts.find(|host| !ListenAddress::new(Some(host), 0).is_wildcard())
@@ -75,7 +75,7 @@ impl Directory {
 
     /// For a Java member that the operator named. The address itself may be a load balancer's, behind which another
     /// member would pass for this one. So the host counts only if no other is known.
-    pub fn learn_java(&mut self, id: ServerId, address: &Address) {
+    pub(crate) fn learn_java(&mut self, id: ServerId, address: &Address) {
         self.hosts.entry(id).or_insert_with(|| address.host.clone());
         let port = Some(ListenAddress::new(None, address.port));
         let known = self.announced.entry(id).or_default();
@@ -86,13 +86,13 @@ impl Directory {
         }
     }
 
-    pub fn ids(&self) -> impl Iterator<Item = ServerId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = ServerId> {
         self.membership
             .iter()
             .flat_map(|members| members.servers.keys().copied())
     }
 
-    pub fn locate(&self, id: ServerId) -> Option<Location> {
+    pub(crate) fn locate(&self, id: ServerId) -> Option<Location> {
         let host = self.hosts.get(&id);
         let Some(listen) = self.listen_address(id) else {
             // Members on different machines nearly always use the same port, and on one machine they cannot.

@@ -32,7 +32,7 @@ const RETURN_TIME: Duration = Duration::from_secs(4);
     The member still votes, and takes no new clients until --undo or a restart.\n\
     Exit codes: 0 drained, 1 refused or failed, 2 wrong arguments."
 )]
-pub struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// The member's id
     #[arg(value_parser = change::server_id)]
     id: ServerId,

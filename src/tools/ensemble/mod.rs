@@ -51,7 +51,7 @@ pub struct EnsembleArgs {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum EnsembleTool {
+pub(crate) enum EnsembleTool {
     /// Move leadership and clients away from a member before maintenance, unless the quorum needs that member
     Drain(drain::DrainArgs),
     /// Add a member: print its settings, wait until it has caught up, and only then give it a vote

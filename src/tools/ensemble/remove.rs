@@ -23,7 +23,7 @@ const HAND_OVER_PATIENCE: Duration = Duration::from_secs(30);
     Drain a running member first, and stop it afterwards.\n\
     Exit codes: 0 removed, 1 refused or failed, 2 wrong arguments."
 )]
-pub struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     /// The member's id
     #[arg(value_parser = change::server_id)]
     id: ServerId,

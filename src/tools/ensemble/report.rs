@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-pub use admin::report::{Alarm, Report, Role, State};
+pub(crate) use admin::report::{Alarm, Report, Role, State};
 use base::ids::ServerId;
 use proto::membership::Membership;
 
@@ -13,7 +13,7 @@ use crate::remote::{Address, Remote};
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks any server, member or not. The error says why there is no report.
-pub fn fetch(remote: &Remote, address: &Address) -> Result<Report, String> {
+pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, String> {
     let ask = |word| remote.ask_within(address, word, TIMEOUT);
     // `srvr` goes first, because Java logs a warning about a command that it does not know.
     let srvr = ask("srvr").map_err(|e| e.to_string())?;

@@ -25,7 +25,7 @@ type Responses = BTreeMap<Address, Result<Report, String>>;
 
 /// One round of reports.
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// `None` for a standalone server, and if nobody has told.
     pub membership: Option<Membership>,
     /// By id. Without a membership, one for each given address.
@@ -37,7 +37,7 @@ pub struct Survey {
 }
 
 #[derive(Clone, Debug)]
-pub struct Member {
+pub(crate) struct Member {
     pub id: Option<ServerId>,
     pub address: Option<Address>,
     /// Nobody has told the port, so that of the other members is assumed.
@@ -69,25 +69,25 @@ impl Member {
         }
     }
 
-    pub fn reported(&self) -> Option<&Report> {
+    pub(crate) fn reported(&self) -> Option<&Report> {
         self.report.as_ref().ok()
     }
 
-    pub fn role(&self) -> Option<Role> {
+    pub(crate) fn role(&self) -> Option<Role> {
         self.reported()?.role
     }
 
-    pub fn state(&self) -> Option<State> {
+    pub(crate) fn state(&self) -> Option<State> {
         self.reported().map(|report| report.state)
     }
 
     /// Whether the member is in step with the leader. Also true of observers.
-    pub fn is_in_quorum(&self) -> bool {
+    pub(crate) fn is_in_quorum(&self) -> bool {
         !self.is_stale && self.report.as_ref().is_ok_and(Report::is_in_quorum)
     }
 
     /// For messages: `server 2`, or the address of a server without an id.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match (self.id, &self.address) {
             (None, Some(address)) => address.to_string(),
             (id, _) => id.map_or("a server".to_owned(), |id| format!("server {id}")),
@@ -95,19 +95,19 @@ impl Member {
     }
 
     /// Where the member grants a session, or why the member does not.
-    pub fn serving_address(&self) -> Result<&Address, String> {
+    pub(crate) fn serving_address(&self) -> Result<&Address, String> {
         let report = self.report.as_ref().map_err(String::clone)?;
         let address = self.address.as_ref().filter(|_| report.is_in_quorum());
         address.ok_or_else(|| format!("does not serve clients ({})", report.state.name()))
     }
 
-    pub fn is_java(&self) -> bool {
+    pub(crate) fn is_java(&self) -> bool {
         self.report.as_ref().is_ok_and(|report| report.is_java)
     }
 }
 
 impl Survey {
-    pub fn take(remote: &Remote) -> Survey {
+    pub(crate) fn take(remote: &Remote) -> Survey {
         let given_port = remote.addresses().first().map_or(0, |given| given.port);
         let mut directory = Directory::new(remote.uses_tls(), given_port);
         if let Some(membership) = remote.membership_of_file() {
@@ -118,7 +118,7 @@ impl Survey {
 
     /// Waits until a second has passed, and takes the next round, which has rates. The given member may be gone by
     /// then.
-    pub fn again(&self, remote: &Remote) -> Survey {
+    pub(crate) fn again(&self, remote: &Remote) -> Survey {
         let reports = self.members.iter().filter_map(Member::reported);
         let latest = reports.filter_map(|report| report.received_at).max();
         thread::sleep(latest.map_or(INTERVAL, |at| INTERVAL.saturating_sub(at.elapsed())));
@@ -127,11 +127,11 @@ impl Survey {
         next
     }
 
-    pub fn member(&self, id: ServerId) -> Option<&Member> {
+    pub(crate) fn member(&self, id: ServerId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == Some(id))
     }
 
-    pub fn leader(&self) -> Option<&Member> {
+    pub(crate) fn leader(&self) -> Option<&Member> {
         let in_quorum = self.members.iter().filter(|member| member.is_in_quorum());
         in_quorum
             .filter(|member| member.role() == Some(Role::Leader))

@@ -12,7 +12,7 @@ use super::survey::{Member, Survey};
 const LOG_WAIT_MS_MAX: u64 = 2000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm.
     Healthy,
     Degraded,
@@ -21,7 +21,7 @@ pub enum Health {
 }
 
 impl Health {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Health::Healthy => "healthy",
             Health::Degraded => "degraded",
@@ -31,13 +31,13 @@ impl Health {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     pub health: Health,
     pub summary: String,
 }
 
 impl Survey {
-    pub fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         let (mut health, mut summary) = match &self.membership {
             Some(membership) => self.judge_quorum(membership),
             None => self.judge_without_membership(),
@@ -56,7 +56,7 @@ impl Survey {
 
     /// Whether the ensemble was healthy in both rounds, and nothing has restarted or changed roles in between. One
     /// round is not enough: a member that was just told to stop may not have noticed yet.
-    pub fn has_settled_since(&self, earlier: &Survey) -> bool {
+    pub(crate) fn has_settled_since(&self, earlier: &Survey) -> bool {
         let marks = |survey: &Survey| {
             Vec::from_iter(survey.members.iter().map(|member| {
                 let report = member.reported();

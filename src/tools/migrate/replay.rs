@@ -18,7 +18,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub fn new(java: JavaData, up_to: Option<Zxid>) -> Replay {
+    pub(crate) fn new(java: JavaData, up_to: Option<Zxid>) -> Replay {
         Replay {
             last: java.zxid,
             java,
@@ -28,17 +28,17 @@ impl Replay {
         }
     }
 
-    pub fn tree(&self) -> &Tree {
+    pub(crate) fn tree(&self) -> &Tree {
         &self.java.snapshot.tree
     }
 
     /// Whether the snapshot contains parts of transactions that are yet to be applied.
-    pub fn is_fuzzy(&self) -> bool {
+    pub(crate) fn is_fuzzy(&self) -> bool {
         self.last < self.tree().exact_from()
     }
 
     /// Applies and returns the next transaction, if one is wanted.
-    pub fn step(&mut self) -> Result<Option<Vec<u8>>> {
+    pub(crate) fn step(&mut self) -> Result<Option<Vec<u8>>> {
         let Some((zxid, txn)) = self.java.log.next()? else {
             return Ok(None);
         };
@@ -53,7 +53,7 @@ impl Replay {
     }
 
     /// Whether the tree is at the zxid of the snapshot's digest but has a different digest.
-    pub fn differs(&self) -> bool {
+    pub(crate) fn differs(&self) -> bool {
         let tree = self.tree();
         self.java.snapshot.digest.is_some_and(|(at, sum)| {
             let is_there = at == tree.last_zxid() && at >= tree.exact_from();
@@ -62,7 +62,7 @@ impl Replay {
     }
 
     /// After the last step: fails unless the tree has all transactions that are wanted.
-    pub fn check_complete(&self) -> Result<()> {
+    pub(crate) fn check_complete(&self) -> Result<()> {
         let last = self.last;
         match (self.up_to, self.java.unreadable.first()) {
             (Some(up_to), _) if up_to != last => {

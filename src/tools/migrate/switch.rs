@@ -253,7 +253,7 @@ fn export_at_stop(config: &Config, tree: &Tree) -> Result<()> {
 }
 
 /// Does for a stopped server what a clean stop does during a migration.
-pub fn export_in_place(config: &Config) -> Result<Migrated> {
+pub(crate) fn export_in_place(config: &Config) -> Result<Migrated> {
     let _chown_guards = (chown_guards(config), java_chown_guards(config));
     let (view, _locks) = salvage::open_stopped(config)?;
     check_java_has_stopped(config)?;

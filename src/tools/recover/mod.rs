@@ -34,7 +34,7 @@ use crate::migrate::{chown_guards, storage_config, unseen_epoch};
 use crate::salvage::{self, QuarantineArgs, no_data};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// The member's configuration file
     file: PathBuf,
     #[command(flatten)]

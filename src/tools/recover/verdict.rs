@@ -41,13 +41,13 @@ impl Survey {
         reports.filter(|(_, report)| !report.is_unused && !self.is_foreign(report))
     }
 
-    pub fn is_foreign(&self, report: &HistoryReport) -> bool {
+    pub(crate) fn is_foreign(&self, report: &HistoryReport) -> bool {
         let ids = confirmed(&self.own).zip(confirmed(report));
         ids.is_some_and(|(own, other)| own != other)
     }
 
     /// A member of an ensemble that has been recovered already, and that this server can join.
-    pub fn successor(&self) -> Option<(ServerId, Identity, &HistoryReport)> {
+    pub(crate) fn successor(&self) -> Option<(ServerId, Identity, &HistoryReport)> {
         let own = &self.own.record;
         self.reports().find_map(|(id, report)| {
             let identity = report.record.identity?;
@@ -61,17 +61,21 @@ impl Survey {
     }
 
     /// The identity of the other survivors.
-    pub fn old_identity(&self) -> Option<EnsembleId> {
+    pub(crate) fn old_identity(&self) -> Option<EnsembleId> {
         self.survivors().find_map(|(_, report)| confirmed(report))
     }
 
-    pub fn highest_epoch(&self) -> Epoch {
+    pub(crate) fn highest_epoch(&self) -> Epoch {
         let epochs = self.reports().map(|(_, report)| report.accepted_epoch);
         epochs.fold(self.own.accepted_epoch, Epoch::max)
     }
 
     /// The reason not to recover from this server's data. `kept` is the membership after `--keep`.
-    pub fn objection(&self, members: &Membership, kept: Option<&Membership>) -> Option<String> {
+    pub(crate) fn objection(
+        &self,
+        members: &Membership,
+        kept: Option<&Membership>,
+    ) -> Option<String> {
         let stays = |id| kept.is_none_or(|kept| kept.is_voter(id));
         for (id, report) in self.reports() {
             if !report.is_serving || report.is_unused {

@@ -20,7 +20,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub fn omission(&self) -> Option<&'static str> {
+    pub(crate) fn omission(&self) -> Option<&'static str> {
         if !self.is_complete {
             Some("the response to `cons` is too long, so some clients are missing, and all paths")
         } else if self.is_java {
@@ -36,7 +36,7 @@ impl Sample {
 pub(super) struct Sampler(Option<Client>);
 
 impl Sampler {
-    pub fn sample(
+    pub(crate) fn sample(
         &mut self,
         remote: &Remote,
         server: Option<ServerId>,

@@ -81,7 +81,7 @@ impl Load {
 }
 
 impl View {
-    pub fn new(members: usize, warnings: Vec<String>) -> View {
+    pub(crate) fn new(members: usize, warnings: Vec<String>) -> View {
         View {
             members,
             warnings,
@@ -89,12 +89,12 @@ impl View {
         }
     }
 
-    pub fn warn(&mut self, warning: String) {
+    pub(crate) fn warn(&mut self, warning: String) {
         self.warnings.push(warning);
     }
 
     /// Adds what happened at one member between two samples.
-    pub fn add(&mut self, before: &Sample, now: &Sample) {
+    pub(crate) fn add(&mut self, before: &Sample, now: &Sample) {
         let seconds = (now.at - before.at).as_secs_f64();
         let earlier = before.connections.iter();
         let earlier: HashMap<_, _> = earlier
@@ -139,7 +139,7 @@ impl View {
     }
 
     /// Sums the clients up by host, and keeps the first rows of each table. Call once, after the last `add`.
-    pub fn rank(&mut self, order: Order, rows: usize) {
+    pub(crate) fn rank(&mut self, order: Order, rows: usize) {
         let mut hosts = BTreeMap::<String, Load>::new();
         for client in &self.clients {
             let host = host_of(&client.connection.address);
@@ -154,12 +154,12 @@ impl View {
     }
 
     /// Whole lines, for a terminal.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         let warnings = self.warnings.iter();
         warnings.map(|text| format!("warning: {}\n", escaped(text)))
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let clients = self.clients.iter().map(|client| {
             let connection = &client.connection;
             let object = json!({

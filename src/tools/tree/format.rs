@@ -130,7 +130,7 @@ pub(super) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    pub fn new(input: R) -> Result<Reader<R>, String> {
+    pub(crate) fn new(input: R) -> Result<Reader<R>, String> {
         let mut reader = Reader {
             input,
             line: Vec::new(),
@@ -151,7 +151,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Not to be called after [`Line::End`].
-    pub fn read(&mut self) -> Result<Line, String> {
+    pub(crate) fn read(&mut self) -> Result<Line, String> {
         let truncated = |lines| format!("the dump is truncated after line {lines}: dump again");
         if !self.read_line()? {
             return Err(truncated(self.line_number));

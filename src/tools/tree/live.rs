@@ -52,7 +52,7 @@ pub(super) enum Found<T> {
 }
 
 impl<T> Found<T> {
-    pub fn of(result: Result<T, ErrorCode>) -> Result<Found<T>, ErrorCode> {
+    pub(crate) fn of(result: Result<T, ErrorCode>) -> Result<Found<T>, ErrorCode> {
         match result {
             Ok(value) => Ok(Found::Readable(value)),
             Err(ErrorCode::NO_AUTH) => Ok(Found::Unreadable),

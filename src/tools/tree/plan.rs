@@ -68,7 +68,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub fn missing(record: &Record) -> Step {
+    pub(crate) fn missing(record: &Record) -> Step {
         let lets_anybody_load = |entry: &Acl<'_>| {
             entry.id.scheme.or_empty() == "world" && entry.perms & PARENT_PERMS == PARENT_PERMS
         };
@@ -79,7 +79,7 @@ impl Step {
         }
     }
 
-    pub fn unreadable(record: &Record, overwrite: bool) -> Step {
+    pub(crate) fn unreadable(record: &Record, overwrite: bool) -> Step {
         let action = match (record.is_implied, overwrite) {
             (true, _) => Action::Keep,
             (false, true) => Action::Overwrite,
@@ -93,7 +93,7 @@ impl Step {
         }
     }
 
-    pub fn existing(
+    pub(crate) fn existing(
         record: &Record,
         data: &[u8],
         acl: &[Acl<'_>],
@@ -118,11 +118,11 @@ impl Step {
         }
     }
 
-    pub fn replaces_data_and_acl(&self) -> bool {
+    pub(crate) fn replaces_data_and_acl(&self) -> bool {
         self.sets_data && self.sets_acl
     }
 
-    pub fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
+    pub(crate) fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
         let temporary = || acl::entry("auth", "", PARENT_PERMS | perm::ADMIN);
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
@@ -170,14 +170,14 @@ pub(super) struct Ancestors(Vec<Parent>);
 
 impl Ancestors {
     /// Whether the load has created an ancestor of `path`, so that `path` cannot exist yet.
-    pub fn is_below_new(&self, path: &str) -> bool {
+    pub(crate) fn is_below_new(&self, path: &str) -> bool {
         self.0
             .iter()
             .any(|parent| parent.is_new && is_within(path, &parent.path))
     }
 
     /// Records a completed step. Appends the znodes whose descendants are now all loaded to `finished`.
-    pub fn push(&mut self, record: Record, step: Step, finished: &mut Vec<Parent>) {
+    pub(crate) fn push(&mut self, record: Record, step: Step, finished: &mut Vec<Parent>) {
         let is_finished = |parent: &mut Parent| {
             parent.path == record.path || !is_within(&record.path, &parent.path)
         };
@@ -196,11 +196,11 @@ impl Ancestors {
         });
     }
 
-    pub fn finish(&mut self) -> Vec<Parent> {
+    pub(crate) fn finish(&mut self) -> Vec<Parent> {
         self.0.drain(..).rev().collect()
     }
 
-    pub fn has_unfinished_acls(&self) -> bool {
+    pub(crate) fn has_unfinished_acls(&self) -> bool {
         self.0.iter().any(|parent| parent.final_acl.is_some())
     }
 }

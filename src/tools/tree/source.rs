@@ -119,7 +119,7 @@ pub(super) fn check_complete(unreadable: u64) -> Result<()> {
 
 impl Source {
     /// The zxid at which the stream is exact. A server's tree may change during the walk.
-    pub fn zxid(&self) -> Option<Zxid> {
+    pub(crate) fn zxid(&self) -> Option<Zxid> {
         match self.origin {
             Origin::Server(_) => None,
             Origin::InMemory(_, zxid) => Some(zxid),
@@ -127,7 +127,7 @@ impl Source {
     }
 
     /// Returns the number of unreadable znodes.
-    pub fn walk(
+    pub(crate) fn walk(
         &self,
         scope: Scope,
         progress: Progress,
@@ -196,7 +196,7 @@ mod tests {
 
     impl Znode {
         /// A persistent znode in a walk from the root.
-        pub fn example(path: &str, data_length: i32) -> Znode {
+        pub(crate) fn example(path: &str, data_length: i32) -> Znode {
             Znode {
                 path: path.to_owned(),
                 depth: path.trim_end_matches('/').matches('/').count(),

@@ -16,12 +16,13 @@ use zookeeper_client::{
 /// How long a test waits for something that has to happen. Only a broken server or client reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub const ALL: Acls<'static> = Acls::anyone_all();
-pub const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(ALL);
-pub const SEQUENTIAL: CreateOptions<'static> = CreateMode::PersistentSequential.with_acls(ALL);
-pub const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(ALL);
+pub(crate) const ALL: Acls<'static> = Acls::anyone_all();
+pub(crate) const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(ALL);
+pub(crate) const SEQUENTIAL: CreateOptions<'static> =
+    CreateMode::PersistentSequential.with_acls(ALL);
+pub(crate) const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(ALL);
 
-pub struct Server {
+pub(crate) struct Server {
     directory: PathBuf,
     pub port: u16,
     process: Child,
@@ -29,7 +30,7 @@ pub struct Server {
 
 impl Server {
     /// A server for the caller alone.
-    pub fn start(name: &str) -> Server {
+    pub(crate) fn start(name: &str) -> Server {
         let work = variable("WORK");
         let directory = PathBuf::from(work).join(name);
         let port = free_port();
@@ -61,7 +62,7 @@ impl Server {
         process
     }
 
-    pub fn end(&mut self, signal: &str) {
+    pub(crate) fn end(&mut self, signal: &str) {
         // The shell's builtin: a minimal system has no `kill` program.
         let sent = Command::new("sh")
             .args(["-c", &format!("kill -s {signal} {}", self.process.id())])
@@ -71,7 +72,7 @@ impl Server {
         self.process.wait().unwrap();
     }
 
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.process = Server::run(&self.directory, self.port);
     }
 }
@@ -109,7 +110,7 @@ fn serves(port: u16) -> bool {
 }
 
 /// The port of the server shared by all tests that do not stop theirs. The pytest harness kills it at the end.
-pub fn shared() -> u16 {
+pub(crate) fn shared() -> u16 {
     static SERVER: OnceLock<Mutex<Server>> = OnceLock::new();
     SERVER
         .get_or_init(|| Mutex::new(Server::start("shared")))
@@ -119,13 +120,13 @@ pub fn shared() -> u16 {
 }
 
 /// Forwards a port to another, except while it is cut.
-pub struct Relay {
+pub(crate) struct Relay {
     pub port: u16,
     cut: watch::Sender<bool>,
 }
 
 impl Relay {
-    pub async fn to(port: u16) -> Relay {
+    pub(crate) async fn to(port: u16) -> Relay {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let own = listener.local_addr().unwrap().port();
         let (cut, state) = watch::channel(false);
@@ -150,20 +151,20 @@ impl Relay {
         Relay { port: own, cut }
     }
 
-    pub fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.cut.send_replace(true);
     }
 
-    pub fn join(&self) {
+    pub(crate) fn join(&self) {
         self.cut.send_replace(false);
     }
 }
 
-pub async fn connect(port: u16) -> Client {
+pub(crate) async fn connect(port: u16) -> Client {
     connect_for(port, Duration::from_secs(20)).await
 }
 
-pub async fn connect_for(port: u16, timeout: Duration) -> Client {
+pub(crate) async fn connect_for(port: u16, timeout: Duration) -> Client {
     Client::connector()
         .with_session_timeout(timeout)
         .connect(&format!("127.0.0.1:{port}"))
@@ -172,21 +173,21 @@ pub async fn connect_for(port: u16, timeout: Duration) -> Client {
 }
 
 /// A fresh znode's path.
-pub async fn home(client: &Client) -> String {
+pub(crate) async fn home(client: &Client) -> String {
     static SERIAL: AtomicUsize = AtomicUsize::new(0);
     let path = format!("/rust-{}", SERIAL.fetch_add(1, Ordering::Relaxed));
     client.create(&path, b"", &PERSISTENT).await.unwrap();
     path
 }
 
-pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future)
         .await
         .unwrap_or_else(|_| panic!("{what} never came"))
 }
 
 /// Waits until the session has been in that state.
-pub async fn state(states: &mut StateWatcher, wanted: SessionState) {
+pub(crate) async fn state(states: &mut StateWatcher, wanted: SessionState) {
     soon(&format!("state {wanted}"), async {
         let mut state = states.state();
         while state != wanted {
@@ -197,7 +198,7 @@ pub async fn state(states: &mut StateWatcher, wanted: SessionState) {
 }
 
 /// Waits for an event and checks it; returns its zxid.
-pub async fn event(
+pub(crate) async fn event(
     changed: impl Future<Output = WatchedEvent>,
     kind: EventType,
     path: &str,

@@ -13,12 +13,12 @@ use crate::connection::{Connection, Incoming};
 use crate::reply::{Cursor, Header, View, header};
 use crate::request::{Field, Request, framed};
 
-pub const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+pub(crate) const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 const SUPER: &[u8] = b"super:test";
 /// Requests per socket write.
 const BURST: usize = 200;
 
-pub struct Admin {
+pub(crate) struct Admin {
     connection: Connection,
     pub address: SocketAddr,
     pub zxid: i64,
@@ -34,7 +34,7 @@ struct Counters {
     pzxid: i64,
 }
 
-pub fn open_acl(perms: i32) -> Field {
+pub(crate) fn open_acl(perms: i32) -> Field {
     Field::List(vec![Field::Acl(
         perms,
         Box::new(Field::str("world")),
@@ -43,7 +43,7 @@ pub fn open_acl(perms: i32) -> Field {
 }
 
 impl Admin {
-    pub fn open(address: SocketAddr) -> Result<Admin> {
+    pub(crate) fn open(address: SocketAddr) -> Result<Admin> {
         let mut connection = Connection::open(address)?;
         let mut hello = vec![0; 12];
         hello.extend_from_slice(&600_000i32.to_be_bytes());
@@ -75,7 +75,7 @@ impl Admin {
     }
 
     /// Sends the requests in bursts, and returns the responses in order.
-    pub fn call(&mut self, requests: &[Request]) -> Result<Vec<(Header, Vec<u8>)>> {
+    pub(crate) fn call(&mut self, requests: &[Request]) -> Result<Vec<(Header, Vec<u8>)>> {
         let mut replies = Vec::new();
         for burst in requests.chunks(BURST) {
             let bytes: Vec<u8> = burst.iter().flat_map(|r| r.frame(1, 0)).collect();
@@ -94,7 +94,7 @@ impl Admin {
     }
 
     /// All paths, parents first, siblings sorted.
-    pub fn paths(&mut self) -> Result<Vec<Vec<u8>>> {
+    pub(crate) fn paths(&mut self) -> Result<Vec<Vec<u8>>> {
         let mut all: Vec<Vec<u8>> = vec![b"/".to_vec()];
         let mut level = 0..1;
         while !level.is_empty() {
@@ -125,7 +125,7 @@ impl Admin {
     }
 
     /// Waits until the server has applied that transaction.
-    pub fn await_zxid(&mut self, zxid: i64, timeout: Duration) -> Result<()> {
+    pub(crate) fn await_zxid(&mut self, zxid: i64, timeout: Duration) -> Result<()> {
         let deadline = Instant::now() + timeout;
         loop {
             let replies = self.call(&[Request::new(11, vec![])])?;
@@ -141,7 +141,7 @@ impl Admin {
     }
 
     /// Dumps the data, stat and ACL of each znode as text.
-    pub fn dump(&mut self, view: &mut View) -> Result<Vec<(String, String)>> {
+    pub(crate) fn dump(&mut self, view: &mut View) -> Result<Vec<(String, String)>> {
         let paths = self.paths()?;
         let requests: Vec<Request> = paths
             .iter()
@@ -164,7 +164,7 @@ impl Admin {
     }
 
     /// Deletes everything that can be deleted.
-    pub fn wipe(&mut self) -> Result<()> {
+    pub(crate) fn wipe(&mut self) -> Result<()> {
         let paths = self.paths()?;
         let requests: Vec<Request> = paths
             .iter()
@@ -264,7 +264,7 @@ fn counter(zxid: i64) -> i64 {
 
 /// Empties both trees and makes the servers equal in everything that a script can observe. Returns their zxids, which
 /// differ only in the epoch.
-pub fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
+pub(crate) fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
     let emptied = |admin: &mut Admin| {
         admin.wipe()?;
         admin.counters()

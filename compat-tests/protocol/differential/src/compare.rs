@@ -5,14 +5,18 @@ use std::collections::BTreeSet;
 use crate::play::{Entry, Transcript};
 
 #[derive(Clone, Debug)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// Equal for differences that probably have the same cause.
     pub signature: String,
     pub report: String,
 }
 
 /// Skips differences with a signature that contains any string in `ignored`.
-pub fn compare(left: &Transcript, right: &Transcript, ignored: &[String]) -> Option<Difference> {
+pub(crate) fn compare(
+    left: &Transcript,
+    right: &Transcript,
+    ignored: &[String],
+) -> Option<Difference> {
     for (step, (l, r)) in left.steps.iter().zip(&right.steps).enumerate() {
         for i in 0..l.len().max(r.len()) {
             let (a, b) = (l.get(i), r.get(i));

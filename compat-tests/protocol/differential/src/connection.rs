@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-pub struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     input: Vec<u8>,
     start: usize,
@@ -13,7 +13,7 @@ pub struct Connection {
     pub knows_flags: bool,
 }
 
-pub enum Incoming {
+pub(crate) enum Incoming {
     Frame(Vec<u8>),
     Closed,
     /// The read timed out.
@@ -21,7 +21,7 @@ pub enum Incoming {
 }
 
 impl Connection {
-    pub fn open(address: SocketAddr) -> std::io::Result<Connection> {
+    pub(crate) fn open(address: SocketAddr) -> std::io::Result<Connection> {
         let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10))?;
         stream.set_nodelay(true)?;
         Ok(Connection {
@@ -34,16 +34,16 @@ impl Connection {
     }
 
     /// Ignores errors: the next read shows what the server did.
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
     /// Queues frames to be received before any other input.
-    pub fn put_back(&mut self, frames: Vec<u8>) {
+    pub(crate) fn put_back(&mut self, frames: Vec<u8>) {
         self.input.splice(self.start..self.start, frames);
     }
 
-    pub fn receive(&mut self, timeout: Duration) -> Incoming {
+    pub(crate) fn receive(&mut self, timeout: Duration) -> Incoming {
         let deadline = Instant::now() + timeout;
         loop {
             if let Some(frame) = self.buffered() {

@@ -8,7 +8,7 @@ use crate::profile::Covers;
 use crate::request::{OPCODES, op_name};
 
 #[derive(Default)]
-pub struct Coverage {
+pub(crate) struct Coverage {
     counts: BTreeMap<String, BTreeMap<i32, u64>>,
     notifications: BTreeMap<String, u64>,
 }
@@ -26,7 +26,7 @@ const QUOTA_EXCEEDED: i32 = -125;
 const MULTI_WRITES: [i32; 7] = [1, 2, 5, 13, 15, 19, 21];
 
 impl Coverage {
-    pub fn add(&mut self, transcript: &Transcript) {
+    pub(crate) fn add(&mut self, transcript: &Transcript) {
         for entry in transcript.steps.iter().flatten() {
             for (op, err) in &entry.outcomes {
                 *self
@@ -47,7 +47,7 @@ impl Coverage {
         }
     }
 
-    pub fn print(&self) {
+    pub(crate) fn print(&self) {
         println!("\n{:<32} answers (code x times)", "operation");
         for (op, codes) in &self.counts {
             let codes: Vec<String> = codes
@@ -66,7 +66,7 @@ impl Coverage {
     }
 
     /// Lists the expected outcomes that never occurred.
-    pub fn gaps(&self, covers: Covers) -> Vec<String> {
+    pub(crate) fn gaps(&self, covers: Covers) -> Vec<String> {
         match covers {
             Covers::Protocol => [
                 self.operation_gaps(|op| !NOT_SENT.contains(&op) && !keeper::OPS.contains(&op)),

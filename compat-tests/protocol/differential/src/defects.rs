@@ -17,7 +17,12 @@ struct Case {
     requests: Vec<(Request, i32)>,
 }
 
-pub fn run(launcher: &Path, directory: &Path, kind: &str, report: &mut Report) -> Result<()> {
+pub(crate) fn run(
+    launcher: &Path,
+    directory: &Path,
+    kind: &str,
+    report: &mut Report,
+) -> Result<()> {
     let profile = Profile::named("quota").context("the configuration that enforces quotas")?;
     let mut server = Server::start(kind, launcher, directory.join("defects"), &profile)?;
     for case in cases() {

@@ -7,12 +7,12 @@
 use crate::reply::Cursor;
 use crate::request::{Field, Request};
 
-pub struct Deliberate {
+pub(crate) struct Deliberate {
     pub name: &'static str,
     pub reason: &'static str,
 }
 
-pub const LIST: &[Deliberate] = &[
+pub(crate) const LIST: &[Deliberate] = &[
     Deliberate {
         name: "negative-ttl",
         reason: "createTTL with flags 0-4 and a negative ttl stops the Java server while it applies the transaction, \
@@ -100,12 +100,12 @@ pub const LIST: &[Deliberate] = &[
 ];
 
 /// Whether only the header of this response is compared.
-pub fn body_is_ignored(op: i32, err: i32) -> bool {
+pub(crate) fn body_is_ignored(op: i32, err: i32) -> bool {
     matches!((op, err), (22, -5 | -8))
 }
 
 /// Sorts adjacent digest entries with equal permissions. Entries have the form `perms:"scheme":"id"`.
-pub fn sort_expanded_auth(entries: &mut [String]) {
+pub(crate) fn sort_expanded_auth(entries: &mut [String]) {
     let key = |e: &str| {
         e.split_once(":\"digest\":")
             .map(|(perms, _)| perms.to_string())
@@ -116,7 +116,7 @@ pub fn sort_expanded_auth(entries: &mut [String]) {
 }
 
 /// The name of the deliberate difference that forbids sending this request, if any.
-pub fn avoided(request: &Request) -> Option<&'static str> {
+pub(crate) fn avoided(request: &Request) -> Option<&'static str> {
     if request.op == -10 {
         return Some("internal-opcodes");
     }
@@ -137,7 +137,7 @@ pub fn avoided(request: &Request) -> Option<&'static str> {
 }
 
 /// Whether this request triggers the difference "undecodable-write".
-pub fn stops_followers(request: &Request) -> bool {
+pub(crate) fn stops_followers(request: &Request) -> bool {
     let frame = request.frame(0, 0);
     let mut c = Cursor { rest: &frame[12..] };
     decoded(request.op, &mut c).is_none()
@@ -186,14 +186,14 @@ fn created(c: &mut Cursor<'_>) -> Option<()> {
 
 /// Where a request may appear in a pipelined burst (one socket write).
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum BurstPosition {
+pub(crate) enum BurstPosition {
     Anywhere,
     First,
     Last,
     Alone,
 }
 
-pub fn burst_position(request: &Request) -> BurstPosition {
+pub(crate) fn burst_position(request: &Request) -> BurstPosition {
     match request.op {
         // A rejected auth closes the connection while later requests are still unread.
         100 if request.cut == 0 => match request.fields.as_slice() {

@@ -119,7 +119,7 @@ const USAGE: &[&str] = &[
 ];
 
 /// Hashes of the users that the scripts log in as (SHA-1 and SHA-256 of `user:password`).
-pub const DIGEST_IDS: &[&str] = &[
+pub(crate) const DIGEST_IDS: &[&str] = &[
     "alice:AIueg8ag5ALfqeEyKdLnva1Wvi0=",
     "bob:LcrmCNs/wfVD+i5a5yaz89GyjIM=",
     "alice:DEiyweFegiwnTyn6Rh8CY29u/r+EErWMQdWaUvOs4Vk=",
@@ -184,7 +184,7 @@ const GOOD_IDS: &[(&str, &str)] = &[
     ("digest", "carol:nohash"),
 ];
 
-pub fn generate(seed: u64, profile: &Profile) -> Script {
+pub(crate) fn generate(seed: u64, profile: &Profile) -> Script {
     let config = profile.name.to_string();
     if profile.extensions {
         let steps = crate::keeper::steps(seed);
@@ -219,7 +219,7 @@ pub fn generate(seed: u64, profile: &Profile) -> Script {
     Script { config, steps }
 }
 
-pub fn create(op: i32, path: &str, flags: i32) -> Request {
+pub(crate) fn create(op: i32, path: &str, flags: i32) -> Request {
     Request::new(
         op,
         vec![
@@ -235,7 +235,7 @@ fn acl(perms: i32, scheme: &str, id: &str) -> Field {
     Field::List(vec![entry(perms, scheme, id)])
 }
 
-pub fn entry(perms: i32, scheme: &str, id: &str) -> Field {
+pub(crate) fn entry(perms: i32, scheme: &str, id: &str) -> Field {
     Field::Acl(
         perms,
         Box::new(Field::str(scheme)),

@@ -21,7 +21,7 @@ use crate::script::{Action, Hello, Password, Script, Step, request_text};
 
 /// One observation.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub client: usize,
     /// The request, for display in a difference report.
     pub cause: String,
@@ -34,13 +34,13 @@ pub struct Entry {
 }
 
 /// The entries of each step. The script's steps are followed by steps that close all sessions and dump the tree.
-pub struct Transcript {
+pub(crate) struct Transcript {
     pub steps: Vec<Vec<Entry>>,
 }
 
 /// Timeouts for expected responses and disconnects.
 #[derive(Clone, Copy)]
-pub struct Timeouts {
+pub(crate) struct Timeouts {
     pub reply: Duration,
     pub close: Duration,
 }
@@ -54,7 +54,7 @@ struct Client {
     session: Option<Session>,
 }
 
-pub struct Player<'a> {
+pub(crate) struct Player<'a> {
     /// The servers, assigned to clients round-robin.
     addresses: Vec<SocketAddr>,
     admins: &'a mut [Admin],
@@ -72,7 +72,7 @@ pub struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    pub fn new(
+    pub(crate) fn new(
         addresses: Vec<SocketAddr>,
         admins: &'a mut [Admin],
         zxid_base: i64,
@@ -93,11 +93,11 @@ impl<'a> Player<'a> {
     }
 
     /// Sets whether the model of ClickHouse Keeper's extensions sits between the clients and the server.
-    pub fn with_model(self, has_model: bool) -> Self {
+    pub(crate) fn with_model(self, has_model: bool) -> Self {
         Player { has_model, ..self }
     }
 
-    pub fn play(mut self, script: &Script) -> Result<Transcript> {
+    pub(crate) fn play(mut self, script: &Script) -> Result<Transcript> {
         let count = script.steps.iter().map(|s| s.client + 1).max().unwrap_or(0);
         self.clients.resize_with(count, Client::default);
         let mut steps = Vec::new();
@@ -462,7 +462,7 @@ impl<'a> Player<'a> {
 }
 
 #[cfg(test)]
-pub fn entry_for_tests(op: &str, text: &str) -> Entry {
+pub(crate) fn entry_for_tests(op: &str, text: &str) -> Entry {
     Entry {
         client: 0,
         cause: String::new(),

@@ -1,7 +1,7 @@
 //! The configurations in which both servers are compared.
 
 #[derive(Clone, Copy)]
-pub struct Profile {
+pub(crate) struct Profile {
     pub name: &'static str,
     /// Lines of zoo.cfg, the same for both servers.
     pub lines: &'static [&'static str],
@@ -16,7 +16,7 @@ pub struct Profile {
 
 /// What a long run of a configuration must have exercised; see `Coverage::gaps`.
 #[derive(Clone, Copy)]
-pub enum Covers {
+pub(crate) enum Covers {
     /// Every operation, error code and notification type of ZooKeeper, except for quotas.
     Protocol,
     Quotas,
@@ -25,10 +25,10 @@ pub enum Covers {
 }
 
 /// Session expiry and container cleanup must not happen, because their timing would differ between two runs.
-pub const COMMON: &[&str] = &["minSessionTimeout=60000", "maxSessionTimeout=600000"];
+pub(crate) const COMMON: &[&str] = &["minSessionTimeout=60000", "maxSessionTimeout=600000"];
 
 /// Properties that zoo.cfg cannot set.
-pub const JVMFLAGS: &str = "-Dznode.container.checkIntervalMs=86400000";
+pub(crate) const JVMFLAGS: &str = "-Dznode.container.checkIntervalMs=86400000";
 
 const PROFILES: &[Profile] = &[
     Profile {
@@ -86,20 +86,20 @@ const PROFILES: &[Profile] = &[
 const RECONFIG: &str = "reconfigEnabled=true";
 
 impl Profile {
-    pub fn of_ensemble(self) -> Profile {
+    pub(crate) fn of_ensemble(self) -> Profile {
         Profile {
             ensemble: true,
             ..self
         }
     }
 
-    pub fn lines(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &'static str> {
         let ensemble = self.ensemble;
         let all = COMMON.iter().chain(self.lines).copied();
         all.filter(move |line| !ensemble || *line != RECONFIG)
     }
 
-    pub fn named(name: &str) -> Option<Profile> {
+    pub(crate) fn named(name: &str) -> Option<Profile> {
         PROFILES.iter().copied().find(|p| p.name == name)
     }
 }

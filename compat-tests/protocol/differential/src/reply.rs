@@ -16,7 +16,7 @@ use crate::request::{Field, Request, op_name};
 use crate::script::{escape, hex};
 
 /// The sessions and timestamps that one server has reported so far in one script.
-pub struct View {
+pub(crate) struct View {
     pub zxid_base: i64,
     sessions: Vec<i64>,
     time_of: HashMap<i64, i64>,
@@ -24,17 +24,17 @@ pub struct View {
 
 /// A reply's three header fields.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Header {
+pub(crate) struct Header {
     pub xid: i32,
     pub zxid: i64,
     pub err: i32,
 }
 
 /// (operation, error code), for the coverage table.
-pub type Outcome = (String, i32);
+pub(crate) type Outcome = (String, i32);
 
 impl View {
-    pub fn new(zxid_base: i64) -> View {
+    pub(crate) fn new(zxid_base: i64) -> View {
         View {
             zxid_base,
             sessions: Vec::new(),
@@ -42,7 +42,7 @@ impl View {
         }
     }
 
-    pub fn zxid(&self, zxid: i64) -> String {
+    pub(crate) fn zxid(&self, zxid: i64) -> String {
         if zxid > self.zxid_base {
             format!("+{}", zxid - self.zxid_base)
         } else {
@@ -50,7 +50,7 @@ impl View {
         }
     }
 
-    pub fn opened(&mut self, session: i64) -> String {
+    pub(crate) fn opened(&mut self, session: i64) -> String {
         if !self.sessions.contains(&session) {
             self.sessions.push(session);
         }
@@ -78,11 +78,11 @@ impl View {
         }
     }
 
-    pub fn header(&self, h: Header) -> String {
+    pub(crate) fn header(&self, h: Header) -> String {
         format!("xid={} zxid={} err={}", h.xid, self.zxid(h.zxid), h.err)
     }
 
-    pub fn notification(&self, h: Header, body: &[u8]) -> String {
+    pub(crate) fn notification(&self, h: Header, body: &[u8]) -> String {
         let mut c = Cursor { rest: body };
         let decoded = (|| {
             let (kind, state, path) = (c.int()?, c.int()?, c.string()?);
@@ -97,7 +97,12 @@ impl View {
     }
 
     /// Renders the body of the response to `request`, and returns the outcomes for the coverage table.
-    pub fn body(&mut self, request: &Request, err: i32, body: &[u8]) -> (String, Vec<Outcome>) {
+    pub(crate) fn body(
+        &mut self,
+        request: &Request,
+        err: i32,
+        body: &[u8],
+    ) -> (String, Vec<Outcome>) {
         let mut outcomes = vec![(op_name(request.op), err)];
         if err != 0 {
             let silent = body.is_empty() || body_is_ignored(request.op, err);
@@ -208,7 +213,7 @@ impl View {
     }
 
     /// Renders a handshake response. Also returns the session id and password if a session was granted.
-    pub fn hello(&mut self, body: &[u8]) -> (String, Option<(i64, Vec<u8>)>) {
+    pub(crate) fn hello(&mut self, body: &[u8]) -> (String, Option<(i64, Vec<u8>)>) {
         let mut c = Cursor { rest: body };
         let decoded = (|| {
             let (version, timeout, session) = (c.int()?, c.int()?, c.long()?);
@@ -241,7 +246,7 @@ impl View {
 }
 
 /// The password for a session id: four outputs of `java.util.Random`.
-pub fn password_of(session: i64) -> Vec<u8> {
+pub(crate) fn password_of(session: i64) -> Vec<u8> {
     const MASK: u64 = (1 << 48) - 1;
     let mut state = ((session as u64 ^ 0xB341_5C00) ^ 0x5_DEEC_E66D) & MASK;
     let mut out = Vec::with_capacity(16);
@@ -252,7 +257,7 @@ pub fn password_of(session: i64) -> Vec<u8> {
     out
 }
 
-pub fn header(frame: &[u8]) -> Option<(Header, &[u8])> {
+pub(crate) fn header(frame: &[u8]) -> Option<(Header, &[u8])> {
     let mut c = Cursor { rest: frame };
     let h = Header {
         xid: c.int()?,
@@ -262,7 +267,7 @@ pub fn header(frame: &[u8]) -> Option<(Header, &[u8])> {
     Some((h, c.rest))
 }
 
-pub fn raw(bytes: &[u8]) -> String {
+pub(crate) fn raw(bytes: &[u8]) -> String {
     format!("raw={}", hex(bytes))
 }
 
@@ -278,7 +283,7 @@ fn shown(bytes: &[u8]) -> String {
 }
 
 /// A reader of wire fields. `None` means too few bytes or an invalid value.
-pub struct Cursor<'a> {
+pub(crate) struct Cursor<'a> {
     pub rest: &'a [u8],
 }
 
@@ -289,15 +294,15 @@ impl<'a> Cursor<'a> {
         Some(head)
     }
 
-    pub fn int(&mut self) -> Option<i32> {
+    pub(crate) fn int(&mut self) -> Option<i32> {
         Some(i32::from_be_bytes(self.take(4)?.try_into().ok()?))
     }
 
-    pub fn long(&mut self) -> Option<i64> {
+    pub(crate) fn long(&mut self) -> Option<i64> {
         Some(i64::from_be_bytes(self.take(8)?.try_into().ok()?))
     }
 
-    pub fn boolean(&mut self) -> Option<bool> {
+    pub(crate) fn boolean(&mut self) -> Option<bool> {
         match self.take(1)? {
             [0] => Some(false),
             [1] => Some(true),
@@ -306,7 +311,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// The inner `None` is null.
-    pub fn buffer(&mut self) -> Option<Option<&'a [u8]>> {
+    pub(crate) fn buffer(&mut self) -> Option<Option<&'a [u8]>> {
         match self.int()? {
             -1 => Some(None),
             n => Some(Some(self.take(usize::try_from(n).ok()?)?)),
@@ -370,11 +375,11 @@ impl<'a> Cursor<'a> {
     }
 
     /// The raw names of a children list, for walking the tree.
-    pub fn names(&mut self) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn names(&mut self) -> Option<Vec<Vec<u8>>> {
         self.vector(|c| Some(c.buffer()??.to_vec()))?
     }
 
-    pub fn acl(&mut self) -> Option<String> {
+    pub(crate) fn acl(&mut self) -> Option<String> {
         let entries =
             self.vector(|c| Some(format!("{}:{}:{}", c.int()?, c.string()?, c.string()?)))?;
         Some(entries.map_or("null".into(), |mut entries| {

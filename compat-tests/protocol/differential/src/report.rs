@@ -3,14 +3,14 @@
 use anyhow::{Result, ensure};
 
 #[derive(Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// The name and the details of each failed case.
     failures: Vec<(String, String)>,
 }
 
 impl Report {
     /// A case passes if `failure` is `None`.
-    pub fn record(&mut self, name: &str, failure: Option<String>) {
+    pub(crate) fn record(&mut self, name: &str, failure: Option<String>) {
         let result = if failure.is_some() { "FAILED" } else { "ok" };
         println!("test {name} ... {result}");
         self.failures
@@ -18,7 +18,7 @@ impl Report {
     }
 
     /// Prints the details of the failures, and fails if there are any.
-    pub fn finish(self) -> Result<()> {
+    pub(crate) fn finish(self) -> Result<()> {
         for (name, details) in &self.failures {
             println!("\n---- {name} stdout ----\n{details}");
         }

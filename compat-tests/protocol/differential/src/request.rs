@@ -4,7 +4,7 @@
 //! invalid field is as easy to express as a valid one.
 
 /// Operation names and codes, in the order of the coverage table.
-pub const OPCODES: &[(&str, i32)] = &[
+pub(crate) const OPCODES: &[(&str, i32)] = &[
     ("create", 1),
     ("delete", 2),
     ("exists", 3),
@@ -46,14 +46,14 @@ pub const OPCODES: &[(&str, i32)] = &[
     ("closeSession", -11),
 ];
 
-pub fn op_name(code: i32) -> String {
+pub(crate) fn op_name(code: i32) -> String {
     match OPCODES.iter().find(|(_, c)| *c == code) {
         Some((name, _)) => (*name).to_string(),
         None => format!("op#{code}"),
     }
 }
 
-pub fn op_code(name: &str) -> Option<i32> {
+pub(crate) fn op_code(name: &str) -> Option<i32> {
     if let Some(number) = name.strip_prefix("op#") {
         return number.parse().ok();
     }
@@ -61,7 +61,7 @@ pub fn op_code(name: &str) -> Option<i32> {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Field {
+pub(crate) enum Field {
     Int(i32),
     Long(i64),
     /// A zxid relative to the zxid at the start of the script.
@@ -81,7 +81,7 @@ pub enum Field {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Request {
+pub(crate) struct Request {
     pub op: i32,
     pub fields: Vec<Field>,
     /// Overrides the connection's next xid.
@@ -91,7 +91,7 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn new(op: i32, fields: Vec<Field>) -> Request {
+    pub(crate) fn new(op: i32, fields: Vec<Field>) -> Request {
         Request {
             op,
             fields,
@@ -101,7 +101,7 @@ impl Request {
     }
 
     /// Encodes the request as a length-prefixed frame.
-    pub fn frame(&self, xid: i32, zxid_base: i64) -> Vec<u8> {
+    pub(crate) fn frame(&self, xid: i32, zxid_base: i64) -> Vec<u8> {
         let mut body = Vec::new();
         body.extend_from_slice(&xid.to_be_bytes());
         body.extend_from_slice(&self.op.to_be_bytes());
@@ -112,7 +112,7 @@ impl Request {
         framed(&body)
     }
 
-    pub fn path(&self) -> Option<&[u8]> {
+    pub(crate) fn path(&self) -> Option<&[u8]> {
         match self.fields.first() {
             Some(Field::Str(s)) => Some(s),
             _ => None,
@@ -120,7 +120,7 @@ impl Request {
     }
 }
 
-pub fn framed(body: &[u8]) -> Vec<u8> {
+pub(crate) fn framed(body: &[u8]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(body.len() + 4);
     frame.extend_from_slice(&(body.len() as i32).to_be_bytes());
     frame.extend_from_slice(body);
@@ -128,11 +128,11 @@ pub fn framed(body: &[u8]) -> Vec<u8> {
 }
 
 impl Field {
-    pub fn str(s: &str) -> Field {
+    pub(crate) fn str(s: &str) -> Field {
         Field::Str(s.as_bytes().to_vec())
     }
 
-    pub fn put(&self, zxid_base: i64, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, zxid_base: i64, out: &mut Vec<u8>) {
         match self {
             Field::Int(v) => out.extend_from_slice(&v.to_be_bytes()),
             Field::Long(v) => out.extend_from_slice(&v.to_be_bytes()),

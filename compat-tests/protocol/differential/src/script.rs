@@ -7,20 +7,20 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::request::{Field, Request, op_code, op_name};
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Script {
+pub(crate) struct Script {
     pub config: String,
     pub steps: Vec<Step>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Step {
+pub(crate) struct Step {
     /// The index of the acting client.
     pub client: usize,
     pub action: Action,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Sends the handshake for a new session. Does nothing if the client is connected.
     Connect(Hello),
     /// Like `Connect`, with requests pipelined in the same socket write.
@@ -38,7 +38,7 @@ pub enum Action {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Hello {
+pub(crate) struct Hello {
     pub timeout: i32,
     /// Omits the trailing read-only byte, as old clients do.
     pub legacy: bool,
@@ -50,7 +50,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    pub const USUAL: Hello = Hello {
+    pub(crate) const USUAL: Hello = Hello {
         timeout: 100_000,
         legacy: false,
         read_only: false,
@@ -60,14 +60,14 @@ impl Hello {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Password {
+pub(crate) enum Password {
     Own,
     Wrong,
     Empty,
 }
 
 impl Script {
-    pub fn requests(&self) -> usize {
+    pub(crate) fn requests(&self) -> usize {
         self.steps
             .iter()
             .map(|s| {
@@ -80,7 +80,7 @@ impl Script {
             .sum()
     }
 
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut out = format!("config {}\n", self.config);
         for step in &self.steps {
             let c = step.client;
@@ -103,7 +103,7 @@ impl Script {
         out
     }
 
-    pub fn parse(text: &str) -> Result<Script> {
+    pub(crate) fn parse(text: &str) -> Result<Script> {
         let mut script = Script {
             config: "plain".into(),
             steps: Vec::new(),
@@ -184,7 +184,7 @@ fn parse_hello(words: &[&str]) -> Result<Hello> {
     Ok(h)
 }
 
-pub fn request_text(request: &Request) -> String {
+pub(crate) fn request_text(request: &Request) -> String {
     let mut out = op_name(request.op);
     for field in &request.fields {
         out.push(' ');
@@ -225,7 +225,7 @@ fn field_text(field: &Field) -> String {
 }
 
 /// Keeps printable ASCII and writes everything else as `\xNN`, so that any bytes round-trip through a file.
-pub fn escape(bytes: &[u8]) -> String {
+pub(crate) fn escape(bytes: &[u8]) -> String {
     let mut out = String::new();
     for &b in bytes {
         if (0x20..0x7f).contains(&b) && b != b'"' && b != b'\\' {
@@ -237,7 +237,7 @@ pub fn escape(bytes: &[u8]) -> String {
     out
 }
 
-pub fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut s, b| {
         let _ = write!(s, "{b:02x}");
         s

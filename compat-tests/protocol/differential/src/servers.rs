@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use crate::admin::Admin;
 use crate::profile::{JVMFLAGS, Profile};
 
-pub struct Server {
+pub(crate) struct Server {
     pub kind: String,
     launcher: PathBuf,
     directory: PathBuf,
@@ -25,7 +25,7 @@ pub struct Server {
 
 impl Server {
     /// A comma-separated `kind` starts an ensemble.
-    pub fn start(
+    pub(crate) fn start(
         kind: &str,
         launcher: &Path,
         directory: PathBuf,
@@ -46,7 +46,7 @@ impl Server {
     }
 
     /// Stops the previous server, and starts a new one with empty directories.
-    pub fn restart(&mut self) -> Result<()> {
+    pub(crate) fn restart(&mut self) -> Result<()> {
         self.stop();
         self.starts += 1;
         let directory = self
@@ -83,21 +83,21 @@ impl Server {
     }
 
     /// The superuser session on the leader.
-    pub fn admin(&mut self) -> Result<&mut Admin> {
+    pub(crate) fn admin(&mut self) -> Result<&mut Admin> {
         self.admins.first_mut().context("the server is not running")
     }
 
-    pub fn admins(&mut self) -> &mut [Admin] {
+    pub(crate) fn admins(&mut self) -> &mut [Admin] {
         &mut self.admins
     }
 
     /// The leader's client address.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.addresses[0]
     }
 
     /// The addresses for a script's clients, rotated by `turn`. Each client gets its own member, if there are enough.
-    pub fn addresses(&self, turn: u64) -> Vec<SocketAddr> {
+    pub(crate) fn addresses(&self, turn: u64) -> Vec<SocketAddr> {
         let mut addresses = self.addresses.clone();
         let members = addresses.len().max(1) as u64;
         addresses.rotate_left((turn % members) as usize);
@@ -105,7 +105,7 @@ impl Server {
     }
 
     /// Fails if the process has exited on its own.
-    pub fn check(&mut self) -> Result<()> {
+    pub(crate) fn check(&mut self) -> Result<()> {
         let Some(child) = &mut self.child else {
             anyhow::bail!("not running")
         };
@@ -114,13 +114,13 @@ impl Server {
     }
 
     /// How many transactions carried a digest that differed from the tree's digest after the transaction was applied.
-    pub fn digest_mismatches(&self) -> Result<u64> {
+    pub(crate) fn digest_mismatches(&self) -> Result<u64> {
         let counts = self.addresses.iter().map(digest_mismatches_at);
         Ok(counts.collect::<Result<Vec<u64>>>()?.iter().sum())
     }
 
     /// Java's `PrepRequestProcessor` computes wrong digests in corner cases that the scripts reach.
-    pub fn has_reliable_digests(&self) -> bool {
+    pub(crate) fn has_reliable_digests(&self) -> bool {
         self.kind.starts_with("ferrokeeper")
     }
 

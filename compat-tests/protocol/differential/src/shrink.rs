@@ -4,7 +4,11 @@ use crate::request::{Field, Request};
 use crate::script::{Action, Script, Step};
 
 /// `shows` says whether a script still shows the difference. At most `attempts` scripts are tried.
-pub fn shrink(script: &Script, attempts: usize, mut shows: impl FnMut(&Script) -> bool) -> Script {
+pub(crate) fn shrink(
+    script: &Script,
+    attempts: usize,
+    mut shows: impl FnMut(&Script) -> bool,
+) -> Script {
     let mut best = script.clone();
     let mut left = attempts;
     loop {

@@ -7,7 +7,7 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, SeqAcces
 type Error = serde::de::value::Error;
 
 /// Supplies values for the field named `key`.
-pub trait Source {
+pub(crate) trait Source {
     fn bool(&mut self, key: &str) -> bool;
     fn int(&mut self, key: &str) -> i32;
     fn long(&mut self, key: &str) -> i64;
@@ -18,7 +18,7 @@ pub trait Source {
 }
 
 /// Builds a record from the values of `source`. `name` is the record's name in the schema.
-pub fn record<T: Deserialize<'static>>(name: &str, source: &mut dyn Source) -> T {
+pub(crate) fn record<T: Deserialize<'static>>(name: &str, source: &mut dyn Source) -> T {
     let filler = Filler {
         source,
         name: name.to_owned(),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::fill::{self, Source};
 use crate::list::with_every_record;
 
-pub const GOLDEN: &str = include_str!("golden.txt");
+pub(crate) const GOLDEN: &str = include_str!("golden.txt");
 
 /// Records that are in the schema, but that no operation reads or writes.
 const UNUSED: [&str; 6] = [
@@ -22,7 +22,7 @@ const UNUSED: [&str; 6] = [
 ];
 
 /// Bytes by record and variant.
-pub fn golden() -> BTreeMap<(&'static str, &'static str), Vec<u8>> {
+pub(crate) fn golden() -> BTreeMap<(&'static str, &'static str), Vec<u8>> {
     let lines = GOLDEN
         .lines()
         .map(|line| line.split(' ').collect::<Vec<_>>());
@@ -32,7 +32,7 @@ pub fn golden() -> BTreeMap<(&'static str, &'static str), Vec<u8>> {
         .collect()
 }
 
-pub fn hex(text: &str) -> Vec<u8> {
+pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits = text.as_bytes().chunks_exact(2);
     digits
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap())
@@ -40,7 +40,7 @@ pub fn hex(text: &str) -> Vec<u8> {
 }
 
 /// The field values that `Golden.java` uses.
-pub struct Variant {
+pub(crate) struct Variant {
     pub name: &'static str,
     /// The variant called for a null vector, but the record cannot distinguish null from empty.
     pub null_as_empty: bool,

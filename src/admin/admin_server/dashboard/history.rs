@@ -46,7 +46,7 @@ struct Ring {
 
 impl History {
     /// Takes samples until the server stops.
-    pub async fn record(&self, pipeline: &Pipeline, lately: &RecentRequests) {
+    pub(crate) async fn record(&self, pipeline: &Pipeline, lately: &RecentRequests) {
         let stats = &pipeline.stats;
         let stages = [&stats.stages.read, &stats.stages.write, &stats.stages.sync];
         let mut stages = stages.map(|stage| (stage, Recent::default()));
@@ -75,7 +75,7 @@ impl History {
     }
 
     /// All samples but the first `seen`.
-    pub fn show(&self, seen: usize) -> Value {
+    pub(crate) fn show(&self, seen: usize) -> Value {
         let ring = self.0.lock();
         let new = ring.taken.saturating_sub(seen).min(ring.samples.len());
         let samples = ring.samples.iter().skip(ring.samples.len() - new);

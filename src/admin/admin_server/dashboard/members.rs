@@ -85,7 +85,7 @@ pub(super) struct Poll(HashMap<ServerId, Result<PolledMember, Failure>>);
 pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
 
 impl Poller {
-    pub async fn look(&self, status: &Status) -> Poll {
+    pub(crate) async fn look(&self, status: &Status) -> Poll {
         let Some(own) = &status.member else {
             return Poll::default();
         };

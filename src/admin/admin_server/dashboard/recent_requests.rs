@@ -21,7 +21,7 @@ impl Default for RecentRequests {
 
 impl RecentRequests {
     /// Call every few seconds. Records each client's request count once a minute.
-    pub fn beat(&self, pipeline: &Pipeline) {
+    pub(crate) fn beat(&self, pipeline: &Pipeline) {
         let mut totals = self.0.lock();
         if totals[1].0.elapsed() < RECENT_WINDOW {
             return;

@@ -21,7 +21,10 @@ pub(super) struct ViewRequest {
 }
 
 impl ViewRequest {
-    pub fn new(status: &Arc<Status>, request: &Request) -> Result<ViewRequest, auth::Denied> {
+    pub(crate) fn new(
+        status: &Arc<Status>,
+        request: &Request,
+    ) -> Result<ViewRequest, auth::Denied> {
         let ids = match request.head.header("authorization") {
             None => Vec::new(),
             Some(_) => auth::identities(status, request)?,
@@ -34,22 +37,22 @@ impl ViewRequest {
         })
     }
 
-    pub fn argument(&self, name: &str) -> &str {
+    pub(crate) fn argument(&self, name: &str) -> &str {
         self.arguments.get(name).map_or("", String::as_str)
     }
 
-    pub fn may_read(&self, tree: &Tree, node: &Node) -> bool {
+    pub(crate) fn may_read(&self, tree: &Tree, node: &Node) -> bool {
         let providers = &self.status.pipeline.rules().providers;
         self.is_served && providers.check(tree.acl(node), perm::READ, &self.ids)
     }
 
-    pub fn may_operate(&self) -> bool {
+    pub(crate) fn may_operate(&self) -> bool {
         let pipeline = &self.status.pipeline;
         let user = pipeline.user(&self.ids);
         self.is_served && user.authorize(Right::Operate, pipeline.tree()).is_ok()
     }
 
-    pub fn may_find(&self, path: &str) -> bool {
+    pub(crate) fn may_find(&self, path: &str) -> bool {
         let providers = &self.status.pipeline.rules().providers;
         may_find(&self.status.pipeline.tree(), providers, path, &self.ids)
     }

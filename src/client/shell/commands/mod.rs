@@ -15,7 +15,7 @@ use crate::Client;
 
 type Run = fn(&Call<'_>) -> Result<Value, Failed>;
 
-pub struct Command {
+pub(crate) struct Command {
     pub name: &'static str,
     /// The argument syntax shown to the user.
     pub syntax: &'static str,
@@ -79,15 +79,15 @@ impl Call<'_> {
 }
 
 impl Command {
-    pub fn find(name: &str) -> Option<&'static Command> {
+    pub(crate) fn find(name: &str) -> Option<&'static Command> {
         ALL.iter().find(|command| command.name == name)
     }
 
-    pub fn options(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub(crate) fn options(&self) -> impl Iterator<Item = &'static str> + use<> {
         options::each(self.specs).map(|(name, _)| name)
     }
 
-    pub fn usage(&self) -> String {
+    pub(crate) fn usage(&self) -> String {
         let help = match self.name {
             "create" => nodes::CREATE_HELP,
             "get" => nodes::GET_HELP,
@@ -97,7 +97,7 @@ impl Command {
         format!("{} {}{help}", self.name, self.syntax)
     }
 
-    pub fn run(
+    pub(crate) fn run(
         &'static self,
         client: &Client,
         out: &Printer,
@@ -162,7 +162,7 @@ const fn command(
     }
 }
 
-pub const ALL: &[Command] = &[
+pub(crate) const ALL: &[Command] = &[
     command("addWatch", watching::ADD_SYNTAX, "m:", 1, watching::add),
     command("addauth", "scheme auth", "", 1, access::add_auth),
     command("close", "", "", 0, |_| Ok(Value::Null)),

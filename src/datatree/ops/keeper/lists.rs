@@ -46,12 +46,12 @@ impl Filter {
 }
 
 /// Whether a filtered list must visit every child and check its ACL, regardless of the response size.
-pub fn looks_at_children(body: &[u8]) -> bool {
+pub(crate) fn looks_at_children(body: &[u8]) -> bool {
     jute::from_slice::<FilteredListRequest<'_>>(body)
         .is_ok_and(|request| Filter::of(request.filter) != Ok(Filter::All))
 }
 
-pub fn filtered(
+pub(crate) fn filtered(
     ctx: &mut ReadContext<'_>,
     request: &FilteredListRequest<'_>,
     out: &mut Vec<u8>,
@@ -88,7 +88,7 @@ fn virtual_children(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<String>> {
     Some(names.map(|name| format!("{path}/{name}")).collect())
 }
 
-pub fn with_stats_and_data(
+pub(crate) fn with_stats_and_data(
     ctx: &mut ReadContext<'_>,
     request: &ListWithStatsAndDataRequest<'_>,
     out: &mut Vec<u8>,
@@ -176,7 +176,7 @@ fn list<'t>(
 }
 
 /// Lists all descendants breadth-first. A znode that the client may not read is omitted along with its subtree.
-pub fn recursive(
+pub(crate) fn recursive(
     ctx: &ReadContext<'_>,
     request: &ListRecursiveRequest<'_>,
     out: &mut Vec<u8>,

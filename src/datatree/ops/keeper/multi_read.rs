@@ -12,7 +12,7 @@ use super::super::{LIMIT_EXCEEDED, Read, estimate_response_bytes, put, read};
 use crate::auth::Id;
 use crate::tree::{NodeId, Tree};
 
-pub fn multi_read(
+pub(crate) fn multi_read(
     ctx: &mut ReadContext<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
@@ -61,7 +61,7 @@ pub fn multi_read(
 
 /// The sum of [`estimate_response_bytes`] over a multiRead's operations, or `None` if there are too many or one is
 /// malformed. Also handles ZooKeeper's multiRead, which has the same records.
-pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
+pub(crate) fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
     let mut bytes = 0;
     for _ in 0..=PARTS_MAX {

@@ -72,7 +72,7 @@ impl Flag {
 const API_VERSION: &[u8] = b"3";
 
 /// Whether a check or removal of `path` targets a virtual znode or a path below one.
-pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
+pub(crate) fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
     let is_inside = path
         .strip_prefix(TOP)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
@@ -80,7 +80,7 @@ pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
 }
 
 /// The data of a virtual znode. Reading the feature flags marks the client as aware of the extensions.
-pub fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
+pub(crate) fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     let data = content(ctx, path)?;
     if path == Flag::PATH {
         ctx.is_extended.store(true, Ordering::Relaxed);
@@ -103,7 +103,7 @@ fn content(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     }
 }
 
-pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
+pub(crate) fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     let data_length = content(ctx, path)?.len() as i32;
     let num_children = children(ctx, path)?.len() as i32;
     Some(Stat {
@@ -115,11 +115,11 @@ pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
 
 /// The response to `exists`, which hides `/keeper` itself. A client creates a znode only if it does not exist, and
 /// `/keeper` must really be created before it can have children.
-pub fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
+pub(crate) fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     stat(ctx, path).filter(|_| path != TOP)
 }
 
-pub fn children(ctx: &ReadContext<'_>, path: &str) -> Option<&'static [&'static str]> {
+pub(crate) fn children(ctx: &ReadContext<'_>, path: &str) -> Option<&'static [&'static str]> {
     content(ctx, path)?;
     Some(if path == TOP { &NAMES } else { &[] })
 }

@@ -14,7 +14,7 @@ use crate::auth::perm;
 use crate::ops::create::NO_TTL;
 use crate::tree::path;
 
-pub enum Request<'a> {
+pub(crate) enum Request<'a> {
     CheckNotExists(CheckVersionRequest<'a>),
     CreateIfNotExists(CreateRequest<'a>),
     RemoveRecursive(RemoveRecursiveRequest<'a>),
@@ -24,7 +24,10 @@ pub enum Request<'a> {
 
 impl<'a> Request<'a> {
     /// `None` for other operations.
-    pub fn read(op: OpCode, rest: &mut &'a [u8]) -> Result<Option<Request<'a>>, jute::Error> {
+    pub(crate) fn read(
+        op: OpCode,
+        rest: &mut &'a [u8],
+    ) -> Result<Option<Request<'a>>, jute::Error> {
         Ok(Some(match op {
             OpCode::CHECK_NOT_EXISTS => Request::CheckNotExists(jute::read(rest)?),
             OpCode::CREATE_IF_NOT_EXISTS => Request::CreateIfNotExists(jute::read(rest)?),
@@ -35,7 +38,7 @@ impl<'a> Request<'a> {
         }))
     }
 
-    pub fn op(&self) -> OpCode {
+    pub(crate) fn op(&self) -> OpCode {
         match self {
             Request::CheckNotExists(_) => OpCode::CHECK_NOT_EXISTS,
             Request::CreateIfNotExists(_) => OpCode::CREATE_IF_NOT_EXISTS,
@@ -45,7 +48,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    pub fn path(&self) -> &Text<'a> {
+    pub(crate) fn path(&self) -> &Text<'a> {
         match self {
             Request::CheckNotExists(r) => &r.path,
             Request::CreateIfNotExists(r) => &r.path,
@@ -59,7 +62,7 @@ impl<'a> Request<'a> {
 /// Appends the request's sub-transactions and returns their count. Only the last one has the request's path, which lets
 /// `responses` map them back to the request. A no-op is encoded as a check. `bytes_before` is the size of the multi so
 /// far.
-pub fn check(
+pub(crate) fn check(
     ctx: &mut WriteContext<'_>,
     request: &Request<'_>,
     bytes_before: usize,

@@ -18,7 +18,7 @@ use crate::requests::{self, PERSISTENT};
 use crate::workload::{LARGE_BYTES, Request};
 
 /// Increments a counter in a znode while taking backups. Then restores a random point in time for a new server.
-pub fn backs_up(mut context: ScriptContext) -> Outcome {
+pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     const PATH: &str = "/counter";
     let config = servers::load(&context.dir)?;
     let backup = context.dir.with_file_name("backup");
@@ -56,7 +56,7 @@ pub fn backs_up(mut context: ScriptContext) -> Outcome {
 }
 
 /// Fetches a snapshot from the AdminServer, and restores the snapshot later.
-pub fn restores(mut context: ScriptContext) -> Outcome {
+pub(crate) fn restores(mut context: ScriptContext) -> Outcome {
     threads::sleep(context.rng.below(2000) * MS);
     let snapshot = http(&context, "GET /commands/snapshot", &[])?;
     threads::sleep(context.rng.between(1000, 5000) * MS);
@@ -71,14 +71,14 @@ pub fn restores(mut context: ScriptContext) -> Outcome {
 }
 
 /// Runs `ferrokeeper ensemble recover` on a stopped server.
-pub fn recovers(context: ScriptContext) -> Outcome {
+pub(crate) fn recovers(context: ScriptContext) -> Outcome {
     let config = servers::load(&context.dir)?;
     recover::plan(&config, &recover::Options::default())?.execute()?;
     Ok(())
 }
 
 /// The same while the ensemble is intact.
-pub fn recovers_a_clone(context: ScriptContext) -> Outcome {
+pub(crate) fn recovers_a_clone(context: ScriptContext) -> Outcome {
     let options = recover::Options {
         force: true,
         ..recover::Options::default()
@@ -89,7 +89,7 @@ pub fn recovers_a_clone(context: ScriptContext) -> Outcome {
 }
 
 /// Waits for a server that is starting, and creates a znode there.
-pub fn writes_once(context: ScriptContext) -> Outcome {
+pub(crate) fn writes_once(context: ScriptContext) -> Outcome {
     let write = || {
         let mut session = Session::open(&context, "the client of a server by itself")?;
         let path = format!("/away{}", threads::now());
@@ -103,7 +103,7 @@ pub fn writes_once(context: ScriptContext) -> Outcome {
 }
 
 /// Asks the leader to hand over to this server, or this server to hand over to any other.
-pub fn asks_for_leadership(mut context: ScriptContext) -> Outcome {
+pub(crate) fn asks_for_leadership(mut context: ScriptContext) -> Outcome {
     let mut stream = context.connect()?;
     stream.write_all(*context.rng.pick(&[b"rqld", b"ydld"]))?;
     stream.read_to_end(&mut Vec::new())?;
@@ -111,7 +111,7 @@ pub fn asks_for_leadership(mut context: ScriptContext) -> Outcome {
 }
 
 /// Freezes the leader long enough that the other members may elect a new one.
-pub fn freezes_during_ttl_cleanup(mut context: ScriptContext) -> Outcome {
+pub(crate) fn freezes_during_ttl_cleanup(mut context: ScriptContext) -> Outcome {
     await_removals(&context)?;
     threads::freeze(
         context.server,
@@ -141,7 +141,7 @@ fn await_removals(context: &ScriptContext) -> Outcome {
     Err("outdated nodes stay".into())
 }
 
-pub fn moves_the_quorum_port(context: ScriptContext) -> Outcome {
+pub(crate) fn moves_the_quorum_port(context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the operator")?;
     session.send(&[Request::Auth(SUPER.to_owned())])?;
     let joining = operator::line(context.server, false, 1);
@@ -174,7 +174,7 @@ fn http(context: &ScriptContext, request: &str, body: &[u8]) -> Outcome<Vec<u8>>
 
 /// Writes until the server rejects writes. A new session must then be able to delete. Finally fills the disk
 /// completely, and the server must still start.
-pub fn fills_the_disk(mut context: ScriptContext) -> Outcome {
+pub(crate) fn fills_the_disk(mut context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the client that fills the disk")?;
     let data: Vec<u8> = (0..200_000).map(|_| context.rng.next_u64() as u8).collect();
     let mut count = 0;

@@ -7,7 +7,7 @@ use crate::real::system::disks;
 use crate::requests::{self, EPHEMERAL};
 use crate::workload::{LARGE_BYTES, Request};
 
-pub const ALL: &[Script] = &[
+pub(crate) const ALL: &[Script] = &[
     floods,
     reads_behind_a_write,
     reads_slowly,
@@ -103,7 +103,7 @@ fn adds_identities(context: ScriptContext) -> Outcome {
     Ok(())
 }
 
-pub fn writes_behind_syncs(context: ScriptContext) -> Outcome {
+pub(crate) fn writes_behind_syncs(context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "a client that writes behind a sync")?;
     for _ in 0..30 {
         let sync = session.request(OpCode::SYNC, requests::sync("/"));
@@ -153,7 +153,7 @@ fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
 }
 
 /// Holds a lock while the server's disk is stalled.
-pub fn outlasts_a_stalled_disk(context: ScriptContext) -> Outcome {
+pub(crate) fn outlasts_a_stalled_disk(context: ScriptContext) -> Outcome {
     let (mut session, _) = reader(&context, "/held", 0)?;
     disks::of(context.server).hangs_until = threads::now() + 5500 * MS;
     ping(&mut session)?;
@@ -162,7 +162,7 @@ pub fn outlasts_a_stalled_disk(context: ScriptContext) -> Outcome {
 }
 
 /// Writes 5 MB as fast as a quorum takes them.
-pub fn writes_a_burst(context: ScriptContext) -> Outcome {
+pub(crate) fn writes_a_burst(context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the writer of a burst")?;
     let path = format!("/burst-{}", session.id);
     let create = requests::create(&path, b"", requests::EPHEMERAL);
@@ -174,7 +174,7 @@ pub fn writes_a_burst(context: ScriptContext) -> Outcome {
 }
 
 /// Stalls the server's disk for up to 7 s, on the write of a connection that has been the only writer for a while.
-pub fn stalls_the_disk(mut context: ScriptContext) -> Outcome {
+pub(crate) fn stalls_the_disk(mut context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the lone writer")?;
     let path = format!("/lone-{}", session.id);
     let create = requests::create(&path, b"", requests::EPHEMERAL);

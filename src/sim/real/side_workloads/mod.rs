@@ -1,8 +1,8 @@
 //! Side workloads: short scripts that each run against one server, on their own thread and with blocking sockets. In a
 //! calm scenario every script must succeed. When faults are injected, the scripts only add stress.
 
-pub mod administrator;
-pub mod hostile_clients;
+pub(crate) mod administrator;
+pub(crate) mod hostile_clients;
 
 use std::error::Error;
 use std::io::{Read, Write};
@@ -25,9 +25,9 @@ use crate::workload::Request;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 type Script = fn(ScriptContext) -> Outcome;
-pub type SideWorkload = JoinHandle<Outcome>;
+pub(crate) type SideWorkload = JoinHandle<Outcome>;
 
-pub struct ScriptContext {
+pub(crate) struct ScriptContext {
     server: usize,
     /// The server's directory.
     dir: PathBuf,
@@ -68,7 +68,7 @@ impl World {
 }
 
 /// Keeps more silent connections open to the server's election port than the port has connection slots.
-pub fn flood_election_port(server: usize) {
+pub(crate) fn flood_election_port(server: usize) {
     const CONNECTIONS: usize = 130;
     let address = sockets::address(server, ELECTION_PORT);
     threads::spawn(Owner::SideWorkload, move || {

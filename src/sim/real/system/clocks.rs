@@ -15,7 +15,7 @@ const UP_S: i64 = 60;
 
 static SKEW_S: [AtomicI64; SERVERS_MAX] = [const { AtomicI64::new(0) }; SERVERS_MAX];
 
-pub fn set_skew(server: usize, seconds: i64) {
+pub(crate) fn set_skew(server: usize, seconds: i64) {
     SKEW_S[server].store(seconds, Ordering::Relaxed);
 }
 

@@ -19,7 +19,7 @@ const DISK_BYTES: u64 = 48 << 20;
 const SLOW: Time = 400 * MS;
 
 #[derive(Default)]
-pub struct Disk {
+pub(crate) struct Disk {
     /// The minimum and maximum fsync latency.
     pub delay: (Time, Time),
     pub slow_until: Time,
@@ -36,21 +36,21 @@ pub struct Disk {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum SyncFault {
+pub(crate) enum SyncFault {
     SyncFails,
     KilledBeforeSync,
     KilledAfterSync,
 }
 
 /// The guard must be dropped before the thread blocks.
-pub fn of(server: usize) -> MutexGuard<'static, Disk> {
+pub(crate) fn of(server: usize) -> MutexGuard<'static, Disk> {
     static DISKS: LazyLock<[Mutex<Disk>; SERVERS_MAX]> = LazyLock::new(Default::default);
     DISKS[server].lock()
 }
 
 impl Disk {
     /// Makes other programs use all but `left_bytes` of the free space.
-    pub fn fill(&mut self, left_bytes: u64) {
+    pub(crate) fn fill(&mut self, left_bytes: u64) {
         self.others_bytes += self.free_bytes().unwrap_or(0).saturating_sub(left_bytes);
     }
 
@@ -86,12 +86,12 @@ fn bytes_below(path: PathBuf) -> u64 {
 /// For each file, the length that survives a power failure.
 static SYNCED: Mutex<BTreeMap<Inode, u64>> = Mutex::new(BTreeMap::new());
 
-pub fn synced_bytes(file: &Metadata) -> u64 {
+pub(crate) fn synced_bytes(file: &Metadata) -> u64 {
     let synced = SYNCED.lock();
     synced.get(&(file.dev(), file.ino())).map_or(0, |b| *b)
 }
 
-pub fn set_synced_bytes(file: &Metadata, bytes: u64) {
+pub(crate) fn set_synced_bytes(file: &Metadata, bytes: u64) {
     SYNCED.lock().insert((file.dev(), file.ino()), bytes);
 }
 

@@ -24,7 +24,7 @@ macro_rules! replace {
         pub(super) mod real {
             use super::*;
             $(
-                pub unsafe fn $name($($argument: $kind),*) -> $result {
+                pub(crate) unsafe fn $name($($argument: $kind),*) -> $result {
                     use $crate::real::system::Original;
                     type Function = unsafe extern "C" fn($($kind),*) -> $result;
                     static ORIGINAL: Original = Original::named(concat!(stringify!($name), "\0"));
@@ -36,16 +36,16 @@ macro_rules! replace {
     };
 }
 
-pub mod clocks;
-pub mod disks;
-pub mod sockets;
-pub mod threads;
+pub(crate) mod clocks;
+pub(crate) mod disks;
+pub(crate) mod sockets;
+pub(crate) mod threads;
 mod waits;
 
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-pub const SERVERS_MAX: usize = 8;
+pub(crate) const SERVERS_MAX: usize = 8;
 
 /// A function of the C library. Resolved without a lock, because the locking functions are interposed too.
 struct Original {

@@ -30,7 +30,7 @@ struct Network {
 }
 
 /// A new connection between two servers, and the world's socket towards each of them.
-pub struct Opened {
+pub(crate) struct Opened {
     pub servers: [usize; 2],
     pub streams: [Stream; 2],
 }
@@ -41,7 +41,7 @@ static NETWORK: Mutex<Network> = Mutex::new(Network {
     opened: Vec::new(),
 });
 
-pub fn address(server: usize, port: u16) -> SocketAddrV4 {
+pub(crate) fn address(server: usize, port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(127, 0, 1, server as u8 + 1), port)
 }
 
@@ -50,22 +50,22 @@ fn server_at(address: SocketAddrV4) -> usize {
 }
 
 /// How many bytes a socket buffers before the sender has to wait.
-pub fn buffer_bytes() -> usize {
+pub(crate) fn buffer_bytes() -> usize {
     scaled(1 << 20).min(100 << 10)
 }
 
 /// Servers cannot connect if one of the directions (from, to) between them is blocked.
-pub fn set_blocked(blocked: BTreeSet<(usize, usize)>) {
+pub(crate) fn set_blocked(blocked: BTreeSet<(usize, usize)>) {
     NETWORK.lock().blocked = blocked;
 }
 
-pub fn take_opened() -> Vec<Opened> {
+pub(crate) fn take_opened() -> Vec<Opened> {
     std::mem::take(&mut NETWORK.lock().opened)
 }
 
 /// Closes the sockets of a dead process. The descriptor numbers stay allocated, because the process's memory still
 /// refers to them.
-pub fn close_all(server: usize) -> io::Result<()> {
+pub(crate) fn close_all(server: usize) -> io::Result<()> {
     let mut network = NETWORK.lock();
     let owned = network.owners.extract_if(.., |_, owner| *owner == server);
     let owned: BTreeMap<Inode, usize> = owned.collect();
@@ -85,10 +85,10 @@ pub fn close_all(server: usize) -> io::Result<()> {
 }
 
 /// A socket owned by the world. Never blocks, and a read makes no system call unless data has arrived.
-pub struct Stream(Socket);
+pub(crate) struct Stream(Socket);
 
 impl Stream {
-    pub fn connect(to: SocketAddrV4) -> io::Result<Stream> {
+    pub(crate) fn connect(to: SocketAddrV4) -> io::Result<Stream> {
         let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
         socket.connect(&name(to))?;
         Ok(Stream::new(socket))
@@ -101,7 +101,7 @@ impl Stream {
     }
 
     /// Appends the available data, up to about `bytes_max`. Returns false at the end of the connection.
-    pub fn read(&self, into: &mut Vec<u8>, bytes_max: usize) -> bool {
+    pub(crate) fn read(&self, into: &mut Vec<u8>, bytes_max: usize) -> bool {
         let fd = self.0.as_raw_fd();
         while into.len() < bytes_max && threads::is_readable(fd) {
             let mut piece = [0; 4096];
@@ -114,12 +114,12 @@ impl Stream {
         true
     }
 
-    pub fn write(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         (&self.0).write(bytes)
     }
 
     /// Shuts down the write side, so that the peer reads EOF.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         let _ = self.0.shutdown(Shutdown::Write);
     }
 }

@@ -15,7 +15,7 @@ use crate::workload::{MS, Time};
 
 /// The component that a thread belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub(crate) enum Owner {
     World,
     SideWorkload,
     Server(usize),
@@ -25,7 +25,7 @@ pub enum Owner {
 
 /// What a thread waits for, besides its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Key {
+pub(crate) enum Key {
     /// A futex, mutex or condition variable.
     Address(usize),
     Readable(c_int),
@@ -33,7 +33,7 @@ pub enum Key {
     End(libc::pthread_t),
 }
 
-pub const NEVER: Time = Time::MAX;
+pub(crate) const NEVER: Time = Time::MAX;
 /// The longest time for which a thread is preempted.
 const PREEMPTED_MAX: Time = 8 * MS;
 const DESCRIPTORS_MAX: usize = 8192;
@@ -82,7 +82,7 @@ fn scheduler() -> MutexGuard<'static, Scheduler> {
 }
 
 /// Makes the calling thread the first thread of a world. All threads that it spawns belong to the world too.
-pub fn begin(rng: Rng, preemptions: u64) {
+pub(crate) fn begin(rng: Rng, preemptions: u64) {
     prepare_process();
     let baton = Baton::new();
     // SAFETY: the call has no precondition.
@@ -114,18 +114,18 @@ fn prepare_process() {
 }
 
 /// `None` outside of a world.
-pub fn owner() -> Option<Owner> {
+pub(crate) fn owner() -> Option<Owner> {
     ME.get().map(|(owner, _)| owner)
 }
 
-pub fn server() -> Option<usize> {
+pub(crate) fn server() -> Option<usize> {
     match owner()? {
         Owner::Server(server) => Some(server),
         _ => None,
     }
 }
 
-pub fn now() -> Time {
+pub(crate) fn now() -> Time {
     NOW.load(Ordering::Relaxed)
 }
 
@@ -134,7 +134,7 @@ pub(super) fn with_rng<T>(draw: impl FnOnce(&mut Rng) -> T) -> T {
 }
 
 /// Starts the first thread of another owner.
-pub fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     owner: Owner,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> std::thread::JoinHandle<T> {
@@ -173,7 +173,7 @@ pub(super) fn is_alive(handle: libc::pthread_t) -> bool {
 }
 
 /// Stops the server's threads permanently, wherever they are. Does not return if the caller is one of those threads.
-pub fn kill(server: usize) {
+pub(crate) fn kill(server: usize) {
     freeze(server, 0);
     remove(|thread| thread.owner == Owner::Server(server));
 }
@@ -188,7 +188,7 @@ fn remove(goes: impl Fn(&Thread) -> bool) {
 }
 
 /// Suspends the server's threads until this time.
-pub fn freeze(server: usize, until: Time) {
+pub(crate) fn freeze(server: usize, until: Time) {
     scheduler().frozen_until[server] = until;
 }
 
@@ -201,7 +201,7 @@ pub(super) fn wait(key: Option<Key>, until: Time) -> bool {
     scheduler().me().key.take() != key
 }
 
-pub fn sleep(time: Time) {
+pub(crate) fn sleep(time: Time) {
     wait(None, now().saturating_add(time));
 }
 

@@ -12,7 +12,7 @@ const PATHS: &[&str] = &[
     "/a", "/b", "/a/a", "/a/b", "/a/a/a", "/a-", "/a/a/b", "/a/c", "/b/a",
 ];
 
-pub fn steps(seed: u64) -> Vec<Step> {
+pub(crate) fn steps(seed: u64) -> Vec<Step> {
     let mut g = Generator(Rng::new(seed));
     let send = |client, requests| Step {
         client,

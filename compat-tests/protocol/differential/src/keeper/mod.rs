@@ -9,7 +9,7 @@ mod writes;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub use generate::steps;
+pub(crate) use generate::steps;
 
 use crate::admin::Admin;
 use crate::connection::{Connection, Incoming};
@@ -24,8 +24,8 @@ const CHECK_STAT: i32 = 504;
 const TRY_REMOVE: i32 = 505;
 const LIST_WITH_STATS_AND_DATA: i32 = 506;
 const LIST_RECURSIVE: i32 = 507;
-pub const OPS: RangeInclusive<i32> = FILTERED_LIST..=LIST_RECURSIVE;
-pub const WRITES: RangeInclusive<i32> = CHECK_NOT_EXISTS..=TRY_REMOVE;
+pub(crate) const OPS: RangeInclusive<i32> = FILTERED_LIST..=LIST_RECURSIVE;
+pub(crate) const WRITES: RangeInclusive<i32> = CHECK_NOT_EXISTS..=TRY_REMOVE;
 
 const BAD_ARGUMENTS: i32 = -8;
 const NO_AUTH: i32 = -102;
@@ -48,7 +48,7 @@ const PZXID: usize = 10;
 /// decoded.
 type Answer = Result<Vec<u8>, i32>;
 
-pub struct Model<'a> {
+pub(crate) struct Model<'a> {
     pub connection: &'a mut Connection,
     /// A superuser session on the same server.
     pub admin: &'a mut Admin,
@@ -62,7 +62,7 @@ pub struct Model<'a> {
 
 impl Model<'_> {
     /// Queues the responses on the connection, as if the server had sent them.
-    pub fn serve(mut self, requests: &[Request]) -> Option<()> {
+    pub(crate) fn serve(mut self, requests: &[Request]) -> Option<()> {
         for request in requests {
             let xid = request.xid.unwrap_or(self.connection.next_xid);
             self.connection.next_xid += 1;
