@@ -164,6 +164,15 @@ def test_salvage_points_to_the_intact_export(sandbox, migrated, writes):
     writes.extend(migrated.start())
 
 
+def test_java_does_not_start_empty_beside_restored_data(sandbox, migrated, writes):
+    migrated.stop()
+    ferrokeeper("backup", migrated.config, sandbox.path / "backup")
+    ferrokeeper("reset", migrated.config)
+    ferrokeeper("restore", sandbox.path / "backup", migrated.config)
+    refusal(migrated, "java")
+    writes.extend(switch(migrated, "ferrokeeper"))
+
+
 def test_ensemble_switches_at_once_and_a_member_is_reset(start_ensemble, writes):
     ensemble = start_ensemble(["java"] * 3)
     # The member that stays with Ferrokeeper must accept the two that return.

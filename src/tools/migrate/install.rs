@@ -67,6 +67,7 @@ pub(crate) fn install(
         java.current_epoch = Some(end.epoch().0);
     }
     write_records(config, purpose, &replay.java, &mut store.epochs)?;
+    super::switch::keep_java_from_starting_empty(config)?;
     // Write the list before installing the stores, because startup checks Java's files against it.
     taken_over.write(&config.data_dir).map_err(Error::failed)?;
     install.switch(&mut store.log, &store.state)?;

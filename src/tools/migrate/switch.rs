@@ -179,6 +179,15 @@ pub(crate) fn check_no_intact_copy(config: &Config) -> Result<()> {
     Ok(())
 }
 
+/// Call before data is restored after a reset.
+pub(super) fn keep_java_from_starting_empty(config: &Config) -> Result<()> {
+    if config.data_dir.join(BEGUN).exists() && !has_java_files(config) {
+        let _chown_guards = java_chown_guards(config);
+        guard::create(&config.data_dir)?;
+    }
+    Ok(())
+}
+
 fn mark_begun(config: &Config) -> std::io::Result<()> {
     let path = config.data_dir.join(BEGUN);
     if !path.exists() {
