@@ -73,6 +73,7 @@ def test_java_needs_an_export_after_a_crash_and_after_the_finish(migrated, write
     writes.extend(switch(migrated, "ferrokeeper")).wait_log("ferrokeeper finish-migration")
     ferrokeeper("finish-migration", migrated.config)
     migrated.stop()
+    assert GUARD in (migrated.data / "ferrokeeper/taken-over").read_text(), "earlier versions refuse unlisted files"
     refusal(migrated, "java")
     writes.extend(switch(migrated, "ferrokeeper"))
 
@@ -143,7 +144,10 @@ def test_tree_that_java_began_empty_does_not_replace_the_data(migrated, how):
     migrated.stop(how)
     for base in (migrated.data, migrated.settings["dataLogDir"]):
         shutil.rmtree(base / "version-2")
-    switch(migrated, "java").stop()
+    session = switch(migrated, "java").session()
+    for _ in range(20):  # Java's zxid overtakes ours.
+        session.set("/", b"")
+    migrated.stop()
     assert "may lack this server's writes" in refusal(migrated, "ferrokeeper")
 
 

@@ -16,8 +16,12 @@ pub(super) const PREFIX: &str = "snapshot.7ffffffffffffff";
 const ADVICE: &str = "/ferrokeeper/ has the data, because Ferrokeeper is running, has not stopped cleanly, or has \
     finished the migration. DO NOT DELETE THIS FILE. Stop Ferrokeeper, and run `ferrokeeper export zoo.cfg`";
 
+pub(super) fn names() -> [String; 2] {
+    ['f', 'e'].map(|digit| format!("{VERSION_DIR}/{PREFIX}{digit}"))
+}
+
 fn paths(data_dir: &Path) -> [PathBuf; 2] {
-    ['f', 'e'].map(|digit| data_dir.join(format!("{VERSION_DIR}/{PREFIX}{digit}")))
+    names().map(|name| data_dir.join(name))
 }
 
 pub fn exists(data_dir: &Path) -> bool {

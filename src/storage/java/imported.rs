@@ -86,6 +86,7 @@ impl ImportedFiles {
                 Some(("end", end)) => taken.end = parse_end(end),
                 Some(("origin", "import")) => taken.origin = Some(Origin::Import),
                 Some(("origin", "export")) => taken.origin = Some(Origin::Export),
+                _ if line.contains(guard::PREFIX) => {}
                 _ => taken.files.push(line.to_owned()),
             }
         }
@@ -102,13 +103,26 @@ impl ImportedFiles {
             Origin::Import => "origin import".to_owned(),
             Origin::Export => "origin export".to_owned(),
         });
-        let lines: Vec<String> = origin.chain(self.files.clone()).chain(end).collect();
+        // Earlier versions would take an unlisted guard for newer data.
+        let files = self.files.iter().cloned().chain(guard::names());
+        let lines: Vec<String> = origin.chain(files).chain(end).collect();
         atomic_file::replace(&place(data_dir), lines.join("\n").as_bytes())
     }
 
     /// Call when the files are gone. Durable on return.
     pub fn forget(data_dir: &Path) -> io::Result<()> {
-        atomic_file::remove(&place(data_dir))
+        let none = ImportedFiles::default();
+        // A restart needs no disk space.
+        if place(data_dir).exists() && ImportedFiles::read(data_dir)? == none {
+            return Ok(());
+        }
+        none.write(data_dir)
+    }
+
+    /// Whether a Java server has since started with an empty tree, which Java saves at once.
+    pub fn has_java_started_empty(&self, data_dir: &Path) -> bool {
+        let is_first = |name: &String| number(name).ends_with("/snapshot.0");
+        files(data_dir).iter().any(is_first) && !self.files.iter().any(is_first)
     }
 }
 

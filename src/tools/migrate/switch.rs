@@ -138,15 +138,17 @@ pub(super) fn prepare_import(config: &Config) -> Result<()> {
             Ok(view) => view.log.last_zxid(),
             Err(_) => 0,
         };
-        if last_zxid_of_java(config)? < committed {
-            // Java has started empty, or from an old copy.
+        // A member that starts empty gets the history from its leader.
+        let is_new_history = !config.is_distributed()
+            && ImportedFiles::read(&config.data_dir)?.has_java_started_empty(&config.data_dir);
+        if last_zxid_of_java(config)? < committed || (is_new_history && committed > 0) {
             storage::check_no_newer_java_data(&storage)?;
         }
         let why = "a Java server has continued from this data";
         let copy =
             quarantine::move_stores(&storage, Reason::Exported, why).map_err(Error::failed)?;
-        tracing::info!(
-            "the previous data stays in {} until you delete it",
+        tracing::warn!(
+            "Java's data replaces this server's, which stays in {} until you delete it",
             copy.display()
         );
     }
