@@ -120,7 +120,4 @@ if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
 fi
 [ -f "$ZOO_DATA_DIR/myid" ] || echo "${ZOO_MY_ID:-${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-1}}}" > "$ZOO_DATA_DIR/myid"
 
-# With this directory, a new server also leaves its data to the old image at every stop. The chart replaces no image.
-[[ $program != zkServer.sh || -d $ZOO_DATA_DIR/ferrokeeper || -n ${IS_CHART:-} ]] || mkdir -p "$ZOO_DATA_DIR/version-2"
-
 exec "$@"
