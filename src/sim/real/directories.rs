@@ -1,6 +1,7 @@
 //! The directories of simulated servers, in shared memory if available. Each new process of a server gets a copy of the
 //! previous process's directory, because the files of a killed process stay open and locked.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -129,7 +130,7 @@ pub(crate) fn copy(dir: &Path, power_failed: bool) -> PathBuf {
 }
 
 pub(crate) fn copy_to(dir: &Path, next: &Path, power_failed: bool) {
-    copy_all(dir, next, power_failed).expect("no other thread runs");
+    copy_all(dir, next, power_failed, &mut BTreeMap::new()).expect("no other thread runs");
     // The file contains the paths of the data directory and of the dynamic configuration.
     let file = next.join("zoo.cfg");
     let text = fs::read_to_string(&file).expect("a server always has its zoo.cfg");
@@ -137,13 +138,23 @@ pub(crate) fn copy_to(dir: &Path, next: &Path, power_failed: bool) {
     write(&file, &text.replace(&old, &new));
 }
 
-fn copy_all(from: &Path, to: &Path, power_failed: bool) -> io::Result<()> {
+/// `copies` has a copy of each inode so far. Hard links are kept, or the copy would take more space than the original.
+fn copy_all(
+    from: &Path,
+    to: &Path,
+    power_failed: bool,
+    copies: &mut BTreeMap<u64, PathBuf>,
+) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to, about) = (entry.path(), to.join(entry.file_name()), entry.metadata()?);
         if about.is_dir() {
-            copy_all(&from, &to, power_failed)?;
+            copy_all(&from, &to, power_failed, copies)?;
+            continue;
+        }
+        if let Some(copy) = copies.insert(about.ino(), to.clone()) {
+            fs::hard_link(copy, to)?;
             continue;
         }
         let mut copy = File::create(to)?;
