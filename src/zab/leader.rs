@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
-use proto::additions::identity::Identity;
+use proto::additions::identity::{Identity, MemberRecord};
 use proto::membership::Membership;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 use reconfig::Overlap;
@@ -36,7 +36,7 @@ use crate::election::Counting;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, syncs_under_way};
 use crate::proposals::Proposals;
 use crate::role::{Ctx, End};
-use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Write, identity};
+use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Write, identity, recovery};
 
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -359,8 +359,11 @@ impl Leader {
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::EnteringEpoch, ctx);
                 identity::choose(self.identities.values().copied(), ctx);
-                ctx.disk
-                    .update_record(|record| record.is_imported = false, ctx.out);
+                let enter = |record: &mut MemberRecord| {
+                    record.is_imported = false;
+                    recovery::note_position(record, self.id, self.proposals.last());
+                };
+                ctx.disk.update_record(enter, ctx.out);
                 ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }

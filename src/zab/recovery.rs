@@ -3,7 +3,7 @@
 //! A recovery starts a new ensemble with the history of one member. The new identity names the old one as its
 //! predecessor, so old members that return count for nothing. Java has no counterpart.
 
-use base::ids::Zxid;
+use base::ids::{ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
 
 use crate::disk::Disk;
@@ -12,13 +12,16 @@ use crate::role::End;
 /// The record of the member whose history the new ensemble starts with. `predecessor` is used if the member's own data
 /// has no identity, as after a restore.
 ///
-/// Repeating a recovery keeps its identity, which other members may have joined already.
+/// Repeating a recovery keeps its identity, which other members may have joined already. That ends once the member
+/// has a position: the member has then sent its history to others, which may have served without the member.
 pub fn recovered(
     old: &MemberRecord,
     fresh: EnsembleId,
     predecessor: Option<EnsembleId>,
 ) -> MemberRecord {
-    let repeated = old.identity.filter(|_| old.is_recovering);
+    let repeated = old
+        .identity
+        .filter(|_| old.is_recovering && old.reached.is_empty());
     let identity = repeated.unwrap_or(Identity {
         id: fresh,
         is_confirmed: true,
@@ -28,6 +31,13 @@ pub fn recovered(
         identity: Some(identity),
         is_recovering: true,
         ..MemberRecord::default()
+    }
+}
+
+/// Call before a leader sends its history, which ends at `last`. The operator's decision has committed a recovered one.
+pub(super) fn note_position(record: &mut MemberRecord, id: ServerId, last: Zxid) {
+    if record.is_recovering {
+        record.reached.insert(id, last);
     }
 }
 

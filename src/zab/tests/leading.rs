@@ -793,3 +793,25 @@ fn silent_learner_is_disconnected_except_during_transfer() {
         assert!(wait(&mut script).contains(&"4 close".to_owned()));
     }
 }
+
+/// The follower may serve with an empty voter, while this server crashes before it serves.
+#[test]
+fn recovery_is_no_longer_repeatable_once_the_history_is_sent() {
+    let record = recovery::recovered(&MemberRecord::default(), EnsembleId(1), None);
+    let mut script = Script::leading(Durable {
+        record,
+        ..used(3, 3)
+    });
+    let next_identity = |script: &Script| {
+        let record = recovery::recovered(script.peer.record(), EnsembleId(2), None);
+        record.identity.unwrap().id
+    };
+    script.greet(1, 0);
+    script.persist_all();
+    assert_eq!(next_identity(&script), EnsembleId(1));
+    assert_eq!(
+        script.ack_epoch(1, 0, Zxid::ZERO),
+        ["write record", "write current 2"]
+    );
+    assert_eq!(next_identity(&script), EnsembleId(2));
+}
