@@ -1,4 +1,4 @@
-//! Three voters with elections, crashes, lost messages, accidents of volumes, and a write that is resent.
+//! Three voters with elections, crashes, lost messages, accidents of volumes, early commits, and a write that is resent.
 //!
 //! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and calls the real rules:
 //! the quorum, the order of votes, who is stale, foreign or a successor, and where a log is cut. A message takes effect
@@ -21,6 +21,7 @@ const ONE_HISTORY: &str =
 const ONE_COPY: &str = "an acknowledged write survives while a voter has kept it";
 const AT_MOST_ONCE: &str = "a write takes effect at most once, and not after its session has moved";
 const MAJORITY_WORKS: &str = "an intact majority can elect a leader";
+const FRESH_SYNC: &str = "a sync covers every acknowledged write";
 const NO_RIVAL: &str = "members that hear a successor elect no leader";
 
 /// A rule of the page, changed or left out.
@@ -42,6 +43,11 @@ enum Wrong {
     OldLinkNotDropped,
     FenceIgnored,
     OwnerIgnored,
+    EarlyCommitBeforeDurable,
+    AppliedBeforeDurable,
+    EarlyCommitsForgotten,
+    SyncOmitsEarlyCommits,
+    SyncWithoutPartner,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -52,7 +58,7 @@ struct State {
     /// How many more of each may happen.
     left: Bounds,
     write: Write,
-    /// The longest history that a leader has committed.
+    /// The longest history that a member has applied.
     acknowledged: Vec<Txn>,
     /// The epochs in which a leader has served.
     served: Vec<i64>,
@@ -68,6 +74,7 @@ struct Bounds {
     swaps: u8,
     /// A member finds its files damaged, and so knows of its loss.
     damages: u8,
+    early_commits: u8,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -109,6 +116,8 @@ struct Leader {
     /// Lengths of the log. `None` before the acknowledgement of NEWLEADER, and before the leader serves.
     acked: [Option<usize>; 3],
     committed: Option<usize>,
+    /// How far each follower has been sent early commits. 0 once `committed` has caught up.
+    early: [usize; 3],
     /// Copies of the client's write that wait for prep.
     queued: u8,
     has_session_moved: bool,
@@ -144,6 +153,10 @@ enum Action {
     Replicate(usize),
     Propose(usize, Kind),
     Commit(usize),
+    /// The leader sends this follower COMMIT for the whole log.
+    CommitEarly(usize),
+    /// This follower applies its early commits, and responds to clients.
+    Apply(usize),
     /// This follower gets the subject's position.
     Ping(usize),
     /// The member crashes, or loses its links.
@@ -173,6 +186,13 @@ impl Member {
             Role::Leading(leader) => Some(leader),
             _ => None,
         }
+    }
+}
+
+impl Leader {
+    /// The last COMMIT for a member.
+    fn commit_sent(&self, at: usize) -> Option<usize> {
+        Some(self.committed?.max(self.early[at]))
     }
 }
 
@@ -339,6 +359,9 @@ impl Ensemble {
         if at == state.subject && !self.is(Wrong::OldLinkNotDropped) {
             leader.queued = 0;
         }
+        if self.is(Wrong::EarlyCommitsForgotten) {
+            leader.early[at] = 0;
+        }
         (state.members[at].accepted, state.members[at].role) = (epoch, Role::Joining);
         Some(())
     }
@@ -349,7 +372,7 @@ impl Ensemble {
         if member.role == Role::Following {
             member.log.push(*leader.log.get(member.log.len())?);
         } else {
-            let end = leader.leader()?.committed.unwrap_or(leader.log.len());
+            let end = leader.leader()?.commit_sent(at).unwrap_or(leader.log.len());
             let mut shape = LogShape::default();
             leader
                 .log
@@ -410,6 +433,9 @@ impl Ensemble {
             .quorum
             .highest_reached(acked)?
             .filter(|length| Some(*length) > leader.committed)?;
+        leader.early = leader
+            .early
+            .map(|early| if early > committed { early } else { 0 });
         if leader.committed.replace(committed).is_none() {
             if state.served.contains(&epoch) {
                 state.broken = Some(ONE_LEADER);
@@ -417,10 +443,38 @@ impl Ensemble {
             }
             state.served.push(epoch);
         }
-        let history = state.members[at].log[..committed].to_vec();
-        let is_deposed = state.served.iter().any(|other| *other > epoch);
-        if is_deposed && state.acknowledged.starts_with(&history) {
-            return Some(());
+        Self::acknowledge(state, at, committed);
+        Some(())
+    }
+
+    /// Each of three voters forms a quorum with the leader.
+    fn commit_early(state: &mut State, at: usize) -> Option<()> {
+        let (of, leader) = state.leader_of(at)?;
+        let length = state.members[of].log.len();
+        require(length > leader.commit_sent(at)?)?;
+        state.members[of].leader()?.early[at] = length;
+        spend(&mut state.left.early_commits)
+    }
+
+    fn apply(&self, state: &mut State, at: usize) -> Option<()> {
+        let (of, leader) = state.leader_of(at)?;
+        let mut length = leader.early[at];
+        if !self.is(Wrong::AppliedBeforeDurable) {
+            length = length.min(state.members[at].log.len());
+        }
+        require(length > leader.committed?)?;
+        Self::acknowledge(state, of, length);
+        Some(())
+    }
+
+    /// A member applies this much of a leader's log.
+    fn acknowledge(state: &mut State, leader: usize, length: usize) {
+        let Member { log, current, .. } = &state.members[leader];
+        let history = log[..length].to_vec();
+        let is_deposed = state.served.iter().any(|other| other > current);
+        let may_lag = is_deposed || log.starts_with(&state.acknowledged);
+        if may_lag && state.acknowledged.starts_with(&history) {
+            return;
         }
         let mut missing = state
             .acknowledged
@@ -439,7 +493,28 @@ impl Ensemble {
             }
             _ => state.acknowledged = history,
         }
-        Some(())
+    }
+
+    fn leave(&self, state: &mut State, at: usize) {
+        let member = &mut state.members[at];
+        if self.is(Wrong::EarlyCommitBeforeDurable)
+            && let Some(committed) = member.leader().and_then(|leader| leader.committed)
+        {
+            member.log.truncate(committed);
+        }
+        state.set_role(at, Role::Looking);
+    }
+
+    /// What a client of this member would see after a sync, if the sync can complete without the third member.
+    fn after_sync<'a>(&self, state: &'a State, at: usize) -> Option<&'a [Txn]> {
+        require(state.members[at].role == Role::Following || self.is(Wrong::SyncWithoutPartner))?;
+        let (of, leader) = state.leader_of(at)?;
+        let (log, committed) = (&state.members[of].log, leader.committed?);
+        Some(if self.is(Wrong::SyncOmitsEarlyCommits) {
+            &log[..committed]
+        } else {
+            log
+        })
     }
 
     fn ping(&self, state: &mut State, at: usize) -> Option<()> {
@@ -496,7 +571,7 @@ impl Ensemble {
         let (of, leader) = state
             .leader_of(state.subject)
             .filter(|_| member.role != Role::Joining)?;
-        let applied = &member.log[..leader.committed?.min(member.log.len())];
+        let applied = &member.log[..leader.commit_sent(state.subject)?.min(member.log.len())];
         let is_synced =
             applied.len() == state.members[of].log.len() || self.is(Wrong::ResendWithoutSync);
         let has = |kind| applied.iter().any(|txn| txn.1 == kind);
@@ -558,7 +633,13 @@ impl Model for Ensemble {
             actions.extend((state.left.damages > 0).then_some(Damage(at)));
             match state.members[at].role {
                 Role::Looking => actions.extend(ALL.map(|leader| Join(at, leader))),
-                Role::Joining | Role::Following => actions.extend([Replicate(at), Leave(at)]),
+                Role::Joining => actions.extend([Replicate(at), Leave(at)]),
+                Role::Following => {
+                    actions.extend([Replicate(at), Leave(at)]);
+                    if self.bounds.early_commits > 0 {
+                        actions.extend([CommitEarly(at), Apply(at)]);
+                    }
+                }
                 Role::Leading(_) => {
                     actions.extend([Commit(at), Leave(at)]);
                     actions.extend(
@@ -586,8 +667,10 @@ impl Model for Ensemble {
             Action::Replicate(at) => self.replicate(&mut state, at)?,
             Action::Propose(at, kind) => self.propose(&mut state, at, kind)?,
             Action::Commit(at) => self.commit(&mut state, at)?,
+            Action::CommitEarly(at) => Self::commit_early(&mut state, at)?,
+            Action::Apply(at) => self.apply(&mut state, at)?,
             Action::Ping(at) => self.ping(&mut state, at)?,
-            Action::Leave(at) => state.set_role(at, Role::Looking),
+            Action::Leave(at) => self.leave(&mut state, at),
             Action::Swap(Volume::Rewound) => {
                 self.swap(&mut state, Volume::Rewound, Vec::new(), 0)?
             }
@@ -634,6 +717,10 @@ impl Model for Ensemble {
                     .skip(1)
                     .all(|txn| txn.1 != Kind::Write)
             }),
+            Property::<Self>::always(FRESH_SYNC, |model, state| {
+                let mut seen = ALL.iter().filter_map(|at| model.after_sync(state, *at));
+                state.has_alarm || seen.all(|log| log.starts_with(&state.acknowledged))
+            }),
             Property::<Self>::always(MAJORITY_WORKS, |model, state| {
                 let is_intact = |at: &usize| {
                     matches!(
@@ -663,6 +750,7 @@ const ONE_VOLUME: Bounds = Bounds {
     txns: 2,
     swaps: 1,
     damages: 0,
+    early_commits: 0,
 };
 const TWO_VOLUMES: Bounds = Bounds {
     elections: 2,
@@ -674,6 +762,21 @@ const RESENDS: Bounds = Bounds {
     swaps: 0,
     ..ONE_VOLUME
 };
+const EARLY_COMMITS: Bounds = Bounds {
+    elections: 2,
+    early_commits: 2,
+    ..ONE_VOLUME
+};
+
+#[test]
+fn promises_hold_with_early_commits() {
+    crate::assert_holds("early commits", Ensemble::new(EARLY_COMMITS, None));
+    let resends = Bounds {
+        swaps: 0,
+        ..EARLY_COMMITS
+    };
+    crate::assert_holds("early commits and resends", Ensemble::new(resends, None));
+}
 
 #[test]
 fn promises_hold_when_a_volume_is_lost() {
@@ -708,6 +811,11 @@ fn each_wrong_rule_breaks_a_promise() {
         (Wrong::OldLinkNotDropped, RESENDS, AT_MOST_ONCE),
         (Wrong::FenceIgnored, RESENDS, AT_MOST_ONCE),
         (Wrong::OwnerIgnored, RESENDS, AT_MOST_ONCE),
+        (Wrong::EarlyCommitBeforeDurable, EARLY_COMMITS, ONE_COPY),
+        (Wrong::AppliedBeforeDurable, EARLY_COMMITS, ONE_COPY),
+        (Wrong::EarlyCommitsForgotten, EARLY_COMMITS, ONE_COPY),
+        (Wrong::SyncOmitsEarlyCommits, EARLY_COMMITS, FRESH_SYNC),
+        (Wrong::SyncWithoutPartner, EARLY_COMMITS, FRESH_SYNC),
     ] {
         crate::assert_breaks(wrong, Ensemble::new(bounds, Some(wrong)), promise);
     }
