@@ -54,6 +54,12 @@ injected_bugs! {
         MembersForgotten,
         /// A quorum of the new members alone commits proposals made while a reconfiguration is pending.
         OverlapByNewQuorum,
+        /// A follower gets early commits for proposals that are not on the leader's disk yet.
+        EarlyCommitBeforeDurable,
+        /// A follower gets early commits although it forms no quorum with the leader.
+        EarlyCommitWithoutQuorum,
+        /// A returning follower has to truncate its early commits.
+        EarlyCommitsForgotten,
         /// Members do not compare identities, so the data of another ensemble counts like their own.
         IdentityIgnored,
         /// Members forget who has had data, so a member that lost its data votes like a new one.

@@ -208,16 +208,13 @@ impl World {
                 inputs.push_back(Input::Sync(link, Zxid::ZERO));
             }
             (PacketKind::SYNC, Some(serving)) if serving.leader.is_none() => {
-                let epoch = serving.epoch;
                 let Some(committed) = serving.syncs.pop_front() else {
                     let what =
                         format!("server {node} has the response to a sync that it did not ask for");
                     return self.oracle.fail("sync", what);
                 };
-                // A deposed leader that does not know of its successor responds from stale state.
-                let is_newest = self.oracle.leadership.newest() == Some(epoch);
                 let has = self.oracle.delivery.position(node);
-                if is_newest && has < committed {
+                if has < committed {
                     let what =
                         format!("server {node} has {has} of {committed} transactions after a sync");
                     self.oracle.note(violated("sync", what));

@@ -22,7 +22,7 @@ pub(super) struct Disk {
     log: LogShape,
     /// The log is durable up to here.
     durable: Zxid,
-    /// The log is known to be committed up to here.
+    /// The log is known to be committed up to here. After an early commit, only the part that is durable is.
     committed: Zxid,
     delivered: Zxid,
     /// Sync responses for the driver. Each is emitted after its zxid is delivered, and before any later zxid is.
@@ -360,7 +360,13 @@ impl Disk {
     /// Queues the response to a sync. It is emitted after everything committed so far and before any later commit: the
     /// client may have pipelined more requests after the sync, and gets all responses in order.
     pub(super) fn upward(&mut self, answer: Output, out: &mut Vec<Output>) {
-        self.upward.push_back((self.committed, answer));
+        self.upward_at(self.committed, answer, out);
+    }
+
+    /// The same at a later zxid, which may not be in the log yet.
+    pub(super) fn upward_at(&mut self, zxid: Zxid, answer: Output, out: &mut Vec<Output>) {
+        let at = self.upward.partition_point(|(after, _)| *after <= zxid);
+        self.upward.insert(at, (zxid, answer));
         self.deliver(out);
     }
 

@@ -66,6 +66,8 @@ pub(super) struct Leader {
     /// Learners have synced or disconnected since the last [`Output::Synced`].
     links_changed: bool,
     proposals: Proposals,
+    /// The last early commit that each follower was sent. Outlives the link, because the follower may have applied it.
+    early_commits: BTreeMap<ServerId, Zxid>,
     /// A configuration that is proposed and not committed yet.
     reconfig: Option<(Zxid, Membership)>,
     overlap: Option<Overlap>,
@@ -136,6 +138,7 @@ impl Leader {
             links: BTreeMap::new(),
             links_changed: false,
             proposals: Proposals::after(history),
+            early_commits: BTreeMap::new(),
             reconfig: None,
             overlap: None,
             hand_over: None,
@@ -329,6 +332,7 @@ impl Leader {
             }
             (Phase::Serving, Mark::Log(durable)) => {
                 self.advance_commit(ctx);
+                self.commit_early(durable, ctx);
                 self.proposals.forget(durable);
             }
             _ => {}

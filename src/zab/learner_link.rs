@@ -221,6 +221,16 @@ impl LearnerLink {
         matches!(self.phase, Phase::Live { .. })
     }
 
+    /// Whether this is a live follower that takes early commits, and forms a quorum with this server alone.
+    pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
+        let has_asked = |trailer: &Trailer| trailer.takes_early_commits;
+        self.is_live()
+            && self.trailer.as_ref().is_some_and(has_asked)
+            && ctx
+                .configs
+                .met(|id| id == ctx.config.id || self.is_follower(id))
+    }
+
     /// Whether NEWLEADER was sent. From then on only pings tell the learner that the leader is alive.
     pub(super) fn is_pinged(&self) -> bool {
         self.is_synced() || matches!(self.phase, Phase::Syncing { .. })

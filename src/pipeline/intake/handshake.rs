@@ -38,7 +38,7 @@ pub(crate) fn connect(
     state: &mut State,
     frame: &[u8],
 ) -> Option<Resumed> {
-    let (context, last_zxid) = (batch.stages.context, batch.tree.last_zxid());
+    let context = batch.stages.context;
     let Ok(request) = jute::from_slice::<ConnectRequest<'_>>(frame) else {
         tracing::warn!(remote = %client.remote, "closing a connection: its first frame is not a connect request");
         state.finish();
@@ -46,6 +46,7 @@ pub(crate) fn connect(
     };
     let id = SessionId(request.session_id);
     let is_new = id == SessionId::NONE;
+    let last_zxid = first_visible_zxid(batch, id, Zxid(request.last_zxid_seen));
     let is_accepted =
         admits(context, client, is_new) && can_serve(context, client, &request, last_zxid);
     if !is_accepted {
@@ -78,6 +79,24 @@ pub(crate) fn connect(
         None
     } else {
         handshake.resume(batch, id, request.passwd.or_empty())
+    }
+}
+
+/// The zxid that the client's first request is sure to see. After an early commit, a client may come to the leader with
+/// a zxid that is only proposed here. That client waits for the createSession or the fence, which a local session lacks.
+fn first_visible_zxid(batch: &Batch<'_>, id: SessionId, seen: Zxid) -> Zxid {
+    let (context, applied) = (batch.stages.context, batch.tree.last_zxid());
+    let is_local = || match id {
+        SessionId::NONE => context.settings.local_sessions,
+        _ => context
+            .sessions
+            .get(id)
+            .is_some_and(|session| session.is_local()),
+    };
+    if seen > applied && context.role() == Role::Leading && !is_local() {
+        batch.stages.prep.prepared().unwrap_or(applied)
+    } else {
+        applied
     }
 }
 
@@ -322,7 +341,7 @@ pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resum
     state.phase = Phase::Established;
     if state.is_open()
         && let Some(session) = &state.session
-        && let Some(number) = submit_fence(&mut batch, client, session)
+        && let Some(number) = submit_fence(&mut batch, client, session, state.zxid_seen)
     {
         state.queue.push_back(Waiting::Fence { number });
     }
@@ -343,13 +362,15 @@ fn submit_fence(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
     session: &Arc<Session>,
+    zxid_seen: Zxid,
 ) -> Option<i32> {
     let forwarder = batch.stages.forwarder;
     forwarder.touched(session, session.heard_ms());
     let may_have_moved = !session.is_local() && forwarder.fences();
+    let applied = batch.tree.last_zxid();
     // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this
     // server are awaited even if moves are not logged.
-    if !session.take_orphaned_writes() && !may_have_moved {
+    if !session.take_orphaned_writes() && !may_have_moved && zxid_seen <= applied {
         return None;
     }
     let body = fence::body();
@@ -357,7 +378,6 @@ fn submit_fence(
         batch.forwarded = true;
         return Some(forwarder.write(session.id, 0, OpCode::MULTI, &body, &[]));
     }
-    let applied = batch.tree.last_zxid();
     let prep = batch.prep()?;
     if prep.last() <= applied && !may_have_moved {
         return None;

@@ -1,11 +1,14 @@
 //! The leader's broadcast phase: proposes, counts ACKs and commits. Corresponds to Java's `Leader.propose`,
 //! `processAck` and `tryToCommit`.
+//!
+//! Unlike Java, the leader sends an **early commit** to a follower whose own fsync will complete the quorum. So the
+//! follower's tree can be ahead of the leader's. See `PROTOCOL.md`.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
 
 use super::{CloseReason, Leader, Phase};
-use crate::learner_link::{Phase as LinkPhase, links_where};
+use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where};
 use crate::role::{Ctx, End, simple, with_txn};
 use crate::{Output, Txn};
 
@@ -135,38 +138,50 @@ impl Leader {
         }
     }
 
-    /// Commits up to `to`. A sync response is sent right after the commit that it waits for, because a learner expects
-    /// responses in request order.
-    pub(super) fn commit(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
-        loop {
-            let committed = self.proposals.committed();
-            let next = self.syncs.next_awaited(committed).filter(|at| *at < to);
-            self.commit_up_to(next.unwrap_or(to), ctx);
-            if next.is_none() {
-                return;
+    fn commit(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
+        if to > self.proposals.committed() {
+            for link in links_where(&self.links, LearnerLink::is_live) {
+                self.send_commits(link, to, ctx);
             }
+            self.committed(to, ctx);
         }
     }
 
-    pub(super) fn commit_up_to(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
-        let from = self.proposals.committed();
-        if to <= from {
+    /// Sends the partners COMMIT for what is durable here.
+    pub(super) fn commit_early(&mut self, durable: Zxid, ctx: &mut Ctx<'_>) {
+        if self.is_reconfiguring() || durable <= self.proposals.committed() {
             return;
         }
-        self.answer_overtaken_syncs(ctx);
-        for (link, learner) in &self.links {
-            if learner.is_live() {
-                let packet_of = if learner.is_observer {
-                    |txn| with_txn(PacketKind::INFORM, txn)
-                } else {
-                    |txn: &Txn| simple(PacketKind::COMMIT, txn.zxid)
-                };
-                let packets = self.proposals.between(from, to).map(packet_of);
-                ctx.out
-                    .extend(packets.map(|packet| Output::Send(*link, packet)));
-            }
+        for link in links_where(&self.links, |learner| learner.is_partner(ctx)) {
+            self.commit_early_at(link, durable, ctx);
         }
-        self.committed(to, ctx);
+        self.respond_to_syncs(ctx);
+    }
+
+    pub(super) fn commit_early_at(&mut self, link: LinkId, to: Zxid, ctx: &mut Ctx<'_>) {
+        self.send_commits(link, to, ctx);
+        self.early_commits.insert(self.links[&link].server, to);
+    }
+
+    /// How far the history is committed once this learner has logged it. A live learner has been sent these commits.
+    pub(super) fn committed_for(&self, link: LinkId) -> Zxid {
+        let follower = self.links.get(&link).filter(|learner| !learner.is_observer);
+        let early = follower.and_then(|follower| self.early_commits.get(&follower.server));
+        let committed = self.proposals.committed();
+        early.map_or(committed, |early| committed.max(*early))
+    }
+
+    fn send_commits(&mut self, link: LinkId, to: Zxid, ctx: &mut Ctx<'_>) {
+        let is_observer = self.links[&link].is_observer;
+        for txn in self.proposals.between(self.committed_for(link), to) {
+            self.syncs.respond_before(Some(link), txn.zxid, ctx);
+            let packet = if is_observer {
+                with_txn(PacketKind::INFORM, txn)
+            } else {
+                simple(PacketKind::COMMIT, txn.zxid)
+            };
+            ctx.send(link, packet);
+        }
     }
 
     pub(super) fn committed(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
@@ -182,6 +197,7 @@ impl Leader {
             oldest.is_some_and(|txn| txn.zxid.follows(from)),
             "the proposal after {from} was dropped before its commit"
         );
+        self.syncs.respond_before(None, to, ctx);
         self.proposals.commit(to);
         ctx.disk.commit(to, ctx.out);
         self.respond_to_syncs(ctx);

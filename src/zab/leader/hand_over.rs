@@ -197,7 +197,7 @@ impl Leader {
         Ok(())
     }
 
-    fn is_reconfiguring(&self) -> bool {
+    pub(super) fn is_reconfiguring(&self) -> bool {
         self.reconfig.is_some() || self.overlap.is_some() || self.successor.is_some()
     }
 

@@ -5,7 +5,7 @@ use base::injected_bug::InjectedBug;
 use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
-use crate::learner_link::Phase as LinkPhase;
+use crate::learner_link::{Phase as LinkPhase, links_where};
 use crate::proposals::Proposals;
 use crate::quorum::Quorum;
 use crate::role::Ctx;
@@ -45,6 +45,13 @@ impl Leader {
                 self.activate(ctx)
             }
             InjectedBug::DiffSkipsOne => skip_first_of_diff(ctx),
+            InjectedBug::EarlyCommitBeforeDurable => self.commit_early(self.proposals.last(), ctx),
+            InjectedBug::EarlyCommitWithoutQuorum => {
+                for link in links_where(&self.links, |one| one.is_live() && !one.is_observer) {
+                    self.commit_early_at(link, ctx.disk.durable(), ctx);
+                }
+            }
+            InjectedBug::EarlyCommitsForgotten => self.early_commits.clear(),
             InjectedBug::OverlapByNewQuorum => {
                 self.overlap = None;
                 self.advance_commit(ctx);

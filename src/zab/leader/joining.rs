@@ -197,7 +197,7 @@ impl Leader {
         zxid: Zxid,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
-        let end = self.proposals.committed();
+        let end = self.committed_for(link);
         let Some(learner) = self.links.get(&link) else {
             return Ok(());
         };
@@ -225,7 +225,7 @@ impl Leader {
 
     /// Sends all transactions after `after`, then NEWLEADER.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, by_snapshot: bool, ctx: &mut Ctx<'_>) {
-        let (readable, end) = (self.readable(ctx), self.proposals.committed());
+        let (readable, end) = (self.readable(ctx), self.committed_for(link));
         let mut receiving = 0;
         if after < readable {
             receiving = 1;
@@ -236,7 +236,7 @@ impl Leader {
                 form: HistoryForm::Committed,
             });
         }
-        // These are committed, but not yet durable on the leader's disk. A learner that has them must not drop them.
+        // These are early commits, or not yet durable on the leader's disk. A learner that has them must not drop them.
         for txn in self.proposals.between(after.max(readable), end) {
             ctx.send_committed(link, txn, HistoryForm::Committed);
         }
@@ -303,6 +303,8 @@ impl Leader {
         self.history_at.insert(learner.server);
         if self.phase == Phase::Serving {
             self.go_live(link, ctx);
+            // The ACK covers the early commits of the follower's previous link.
+            self.advance_commit(ctx);
         }
         Ok(())
     }

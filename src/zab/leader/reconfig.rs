@@ -86,9 +86,9 @@ impl Leader {
             // This learner got the old configuration in NEWLEADER.
             self.disconnect(link, "the configuration changed while it joined", ctx);
         }
-        self.answer_overtaken_syncs(ctx);
         for (link, learner) in &self.links {
             if learner.is_live() {
+                self.syncs.respond_before(Some(*link), at, ctx);
                 let (kind, bytes) = if learner.is_observer {
                     (PacketKind::INFORMANDACTIVATE, &bytes[..])
                 } else {

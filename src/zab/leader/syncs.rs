@@ -2,10 +2,11 @@
 //!
 //! So the leader has to be sure that it was still the leader when the sync arrived. The leader may have been paused or
 //! partitioned while the others elected a new one. Leadership is confirmed when a quorum answers a ping sent after the
-//! sync arrived, or acknowledges a proposal made after it. Java's leader responds immediately (ZOOKEEPER-2136). One
-//! ping at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
+//! sync arrived, or acknowledges a proposal made after it. A partner's sync needs neither: the partner takes the
+//! response only while it still follows this leader, and the two are a quorum. Java's leader responds immediately
+//! (ZOOKEEPER-2136). One ping at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
@@ -21,24 +22,20 @@ use crate::role::{Ctx, simple};
 struct SyncRequest {
     /// The zxid that has to be committed first.
     after: Zxid,
-    /// The sequence number of the first ping sent after the sync arrived.
+    /// The sequence number of the first ping sent after the sync arrived. 0 if no ping is needed.
     ping: u64,
-    /// The learner that sent it. `None`: a client of this server.
-    requester: Option<LinkId>,
 }
 
-/// Pending syncs: one queue for local clients and one for learners. There may be very many. `after` and `ping` never
-/// decrease within a queue, so the syncs that are due are at the front.
+/// The learner that sent a sync. `None`: a client of this server.
+type Requester = Option<LinkId>;
+
+/// Pending syncs, in the order in which each requester expects the responses. There may be very many.
 #[derive(Debug, Default)]
-pub(super) struct Syncs([VecDeque<SyncRequest>; 2]);
+pub(super) struct Syncs(BTreeMap<Requester, VecDeque<SyncRequest>>);
 
 impl Syncs {
-    fn push(&mut self, sync: SyncRequest) {
-        self.0[usize::from(sync.requester.is_some())].push_back(sync);
-    }
-
     pub(super) fn len(&self) -> usize {
-        self.0.iter().map(VecDeque::len).sum()
+        self.0.values().map(VecDeque::len).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -46,21 +43,34 @@ impl Syncs {
     }
 
     pub(super) fn forget(&mut self, link: LinkId) {
-        let [_, of_learners] = &mut self.0;
-        of_learners.retain(|sync| sync.requester != Some(link));
+        self.0.remove(&Some(link));
     }
 
-    /// The first zxid above `committed` that a sync waits for.
-    pub(super) fn next_awaited(&self, committed: Zxid) -> Option<Zxid> {
-        let next = |queue: &VecDeque<SyncRequest>| {
-            let at = queue.partition_point(|sync| sync.after <= committed);
-            queue.get(at).map(|sync| sync.after)
+    /// Call before the requester gets the commit of `zxid`, which must not overtake an earlier sync. These syncs need no
+    /// ping, because the quorum of that commit was in this epoch after they arrived.
+    pub(super) fn respond_before(&mut self, requester: Requester, zxid: Zxid, ctx: &mut Ctx<'_>) {
+        self.respond_while(requester, |sync| sync.after < zxid, ctx);
+    }
+
+    fn respond_while(
+        &mut self,
+        requester: Requester,
+        is_due: impl Fn(&SyncRequest) -> bool,
+        ctx: &mut Ctx<'_>,
+    ) {
+        let Some(queue) = self.0.get_mut(&requester) else {
+            return;
         };
-        self.0.iter().filter_map(next).min()
+        while let Some(sync) = pop_if(queue, &is_due) {
+            match requester {
+                Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
+                None => ctx.disk.upward_at(sync.after, Output::SyncedHere, ctx.out),
+            }
+        }
     }
 
     fn need_ping_after(&self, pinged: u64) -> bool {
-        let mut newest = self.0.iter().filter_map(VecDeque::back);
+        let mut newest = self.0.values().filter_map(VecDeque::back);
         newest.any(|sync| sync.ping > pinged)
     }
 }
@@ -79,24 +89,24 @@ impl Leader {
         }
     }
 
-    fn ask_for_sync(&mut self, requester: Option<LinkId>, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    fn ask_for_sync(&mut self, requester: Requester, prepared: Zxid, ctx: &mut Ctx<'_>) {
         // Counter 0 marks the start of an epoch, not a transaction.
         let after = match prepared.counter() {
             0 => self.proposals.last(),
             _ => self.proposals.last().max(prepared),
         };
-        self.syncs.push(SyncRequest {
-            after,
-            ping: self.pinged + 1,
-            requester,
-        });
+        let is_partner = requester.is_some_and(|link| self.links[&link].is_partner(ctx));
+        let queue = self.syncs.0.entry(requester).or_default();
+        let ping = if is_partner { 0 } else { self.pinged + 1 };
+        queue.push_back(SyncRequest { after, ping });
         self.respond_to_syncs(ctx);
     }
 
     /// A follower went live. The ACK may have been sent before the pending syncs arrived, so the follower only counts
     /// for them once it answers a new ping.
     pub(super) fn require_new_ping(&mut self) {
-        for sync in self.syncs.0.iter_mut().flatten() {
+        let syncs = self.syncs.0.values_mut().flatten();
+        for sync in syncs.filter(|sync| sync.ping > 0) {
             sync.ping = self.pinged + 1;
         }
     }
@@ -106,9 +116,7 @@ impl Leader {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.answered = self.pinged.min(learner.answered + 1);
         }
-        if !self.syncs.is_empty() {
-            self.respond_to_syncs(ctx);
-        }
+        self.respond_to_syncs(ctx);
     }
 
     /// Responds to the syncs that are due. Sends the next ping if one is needed.
@@ -116,28 +124,15 @@ impl Leader {
         if self.syncs.is_empty() {
             return;
         }
-        let (committed, answered) = (self.proposals.committed(), self.answered_by_quorum(ctx));
-        self.answer_where(ctx, |sync| sync.after <= committed && sync.ping <= answered);
+        let answered = self.answered_by_quorum(ctx);
+        for requester in std::iter::once(None).chain(self.links.keys().copied().map(Some)) {
+            let committed =
+                requester.map_or(self.proposals.committed(), |link| self.committed_for(link));
+            let is_due = |sync: &SyncRequest| sync.after <= committed && sync.ping <= answered;
+            self.syncs.respond_while(requester, is_due, ctx);
+        }
         if answered >= self.pinged && self.syncs.need_ping_after(self.pinged) {
             self.ping(|learner| learner.is_live() && !learner.is_observer, ctx);
-        }
-    }
-
-    /// Responds to syncs before the commit point moves past them, because a learner expects responses in request order.
-    /// They need no ping: a quorum has acknowledged a proposal made after they arrived.
-    pub(super) fn answer_overtaken_syncs(&mut self, ctx: &mut Ctx<'_>) {
-        let committed = self.proposals.committed();
-        self.answer_where(ctx, |sync| sync.after <= committed);
-    }
-
-    fn answer_where(&mut self, ctx: &mut Ctx<'_>, is_due: impl Fn(&SyncRequest) -> bool) {
-        for queue in &mut self.syncs.0 {
-            while let Some(sync) = pop_if(queue, &is_due) {
-                match sync.requester {
-                    Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
-                    None => ctx.disk.upward(Output::SyncedHere, ctx.out),
-                }
-            }
         }
     }
 

@@ -32,7 +32,10 @@ impl Learner {
         };
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
         let greeting = QuorumPacket::with_data(kind, accepted.0, info.encode());
-        ctx.send(link, greeting.with_trailer(&ctx.disk.trailer()));
+        let mut trailer = ctx.disk.trailer();
+        // Observers get each commit at once, so that they do not depend on this server's disk.
+        trailer.takes_early_commits = !self.is_observer && !ctx.config.serves_observers;
+        ctx.send(link, greeting.with_trailer(&trailer));
     }
 
     pub(super) fn leader_info(

@@ -2,7 +2,7 @@
 //!
 //! The digest in a transaction cannot decide that. If the leader's tree is the wrong one, every follower sees a
 //! mismatch. And a mismatch may be false: Java logs wrong digests in some cases, and so does every leader after a
-//! parent's counter has ended. So the leader periodically puts a request between two commits, and every member reports
+//! parent's counter has ended. So the leader periodically names a zxid that no member has passed, and each reports
 //! the digest of the tree at that zxid. Only a quorum that agrees on a digest proves another tree wrong, and that
 //! quorum can serve without the wrong member. Java members are not asked, and so agree with nobody.
 //!
@@ -128,10 +128,12 @@ impl Peer {
     ) -> Result<(), End> {
         self.trees.may_repair = may_repair;
         self.count_digests(now, out)?;
-        if let Some(zxid) = self.commit_point()
+        if let Some(committed) = self.commit_point()
             && self.status == Status::Leading
             && self.trees.poll.is_none()
         {
+            // No early commit goes further.
+            let zxid = committed.max(self.disk.durable());
             self.trees.poll = Some(Poll {
                 zxid,
                 deadline: now.after(self.sync_ms()),
@@ -171,9 +173,11 @@ impl Peer {
     ) -> Result<(), End> {
         let zxid = Zxid(packet.zxid);
         let is_from_upstream = self.upstream() == Some(link);
+        let is_to_come = |committed: Zxid| committed <= zxid && committed.epoch() == zxid.epoch();
         match TreeCheck::from_packet(packet) {
-            // An observer master may forward a request ahead of commits that are only in the log.
-            Some(TreeCheck::Request) if is_from_upstream && self.commit_point() == Some(zxid) => {
+            Some(TreeCheck::Request)
+                if is_from_upstream && self.commit_point().is_some_and(is_to_come) =>
+            {
                 self.measure_trees(zxid, out);
             }
             Some(TreeCheck::Tally(tally)) if is_from_upstream => {
@@ -194,10 +198,13 @@ impl Peer {
         Ok(())
     }
 
-    /// Has this server and its learners take the digest once everything committed so far is applied.
+    /// Has this server and its learners take the digest once everything up to `zxid` is applied.
     fn measure_trees(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
         self.send_to_learners(TreeCheck::Request, zxid, out);
-        self.disk.upward(Output::MeasureTree(zxid), out);
+        match zxid.counter() {
+            0 => self.disk.upward(Output::MeasureTree(zxid), out),
+            _ => self.disk.upward_at(zxid, Output::MeasureTree(zxid), out),
+        }
     }
 
     /// Leader: ends the comparison once a quorum agrees, or no more responses are expected.

@@ -476,10 +476,10 @@ fn later_commit_releases_pending_sync_first() {
     script.persist();
     let out = script.from(2, PacketKind::ACK, z(2, 1));
     let expected = [
-        "synced here",
         "1 <- SYNC 0.0",
         "1 <- COMMIT 2.1",
         "2 <- COMMIT 2.1",
+        "synced here",
         "deliver 2.1",
     ];
     assert_eq!(out, expected);

@@ -4,6 +4,7 @@
 
 mod chaos;
 mod cluster;
+mod early_commits;
 mod ensembles;
 mod hand_over;
 mod heartbeats;

@@ -1,5 +1,6 @@
 //! One peer. The test plays the disk, the network and all other servers. Outputs are compared as text.
 
+use proto::additions::identity::Trailer;
 use proto::additions::tree_check::TreeCheck;
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
@@ -13,6 +14,8 @@ pub(super) struct Script {
     pub(super) now: Timestamp,
     /// Writes in flight.
     pub(super) writes: Vec<Mark>,
+    /// The learners that ask for early commits when they next connect.
+    pub(super) takes_early_commits: Vec<i64>,
 }
 
 /// The other servers of a script send no trailers, like Java's. Among them an identity stays tentative.
@@ -70,8 +73,12 @@ impl Script {
     pub(super) fn new(config: PeerConfig, durable: Durable) -> Script {
         let now = Timestamp(1_000_000);
         let peer = Peer::new(now, config, durable);
-        let writes = Vec::new();
-        Script { peer, now, writes }
+        Script {
+            peer,
+            now,
+            writes: Vec::new(),
+            takes_early_commits: Vec::new(),
+        }
     }
 
     /// Server 1 of three, which has learned that server 2 is the leader.
@@ -185,7 +192,10 @@ impl Script {
         } else {
             PacketKind::FOLLOWERINFO
         };
-        let info = QuorumPacket::with_data(kind, z(accepted, 0).0, info.encode());
+        let mut info = QuorumPacket::with_data(kind, z(accepted, 0).0, info.encode());
+        if self.takes_early_commits.contains(&id) {
+            info = info.with_trailer(&Trailer::decode("identity=7\nearly-commits=true").unwrap());
+        }
         self.step(Input::Packet(LinkId(id as u64), info))
     }
 
