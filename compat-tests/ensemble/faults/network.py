@@ -4,8 +4,9 @@ The faults are data (`blocked`, `loss`, `delay`), and `apply` translates them in
 """
 
 import subprocess
-import sys
 from pathlib import Path
+
+from harness.project import cached
 
 BRIDGE = "10.77.0.254"  # the address of the clients
 CLIENTS = 0  # stands for the clients where a server id is expected
@@ -15,9 +16,15 @@ def run(*command, input=None):
     subprocess.run(command, input=input, text=True, check=True)
 
 
+def delay_program():
+    source = Path(__file__).with_name("delays.c")
+    return cached("delays", source.read_text(), lambda to: run("cc", "-O2", "-o", to / "delays", source)) / "delays"
+
+
 class Network:
-    def __init__(self, sids):
-        self.sids = list(sids)
+    def __init__(self, sids, link_delay=None):
+        """`link_delay` is the (delay, jitter) in ms that the packets between servers have without a fault."""
+        self.sids, self.link_delay = list(sids), link_delay
         # A private /run, where `ip` registers the namespaces and iptables takes its lock.
         run("mount", "-t", "tmpfs", "none", "/run")
         run("ip", "link", "set", "lo", "up")
@@ -60,7 +67,9 @@ class Network:
                 rules.append(f"-A INPUT -i eth0 -m statistic --mode random --probability {self.loss[sid]} -j DROP")
             if sid in self.delay:
                 rules.append("-A OUTPUT -o eth0 -j NFQUEUE --queue-num 0 --queue-bypass")
-            self._update_delayer(sid, self.delay.get(sid))
+            elif self.link_delay:
+                rules.append(f"-A OUTPUT -o eth0 ! -d {BRIDGE} -j NFQUEUE --queue-num 0")
+            self._update_delayer(sid, self.delay.get(sid, self.link_delay))
             run(*self.enter(sid), "iptables-restore", input="\n".join([*rules, "COMMIT", ""]))
 
     def _update_delayer(self, sid, wanted):
@@ -72,7 +81,7 @@ class Network:
             process.wait()
             del self.delayers[sid]
         if wanted:
-            command = [*self.enter(sid), sys.executable, Path(__file__).with_name("delays.py"), *map(str, wanted)]
+            command = [*self.enter(sid), delay_program(), *map(str, wanted)]
             process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
             assert process.stdout.readline() == "ready\n", "cannot delay packets: the kernel has no NFQUEUE"
             self.delayers[sid] = wanted, process
