@@ -38,12 +38,12 @@ class Nemesis:
         with open(self.ensemble.directory / "nemesis.log", "a") as file:
             print(f"{now:.3f} {now - self.created_at:7.2f} s  {text}", file=file)
 
-    def run(self, seconds):
+    def run(self, seconds, weights):
         """Returns with all faults undone and all servers started."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             count = self.random.choice([1, 1, 1, 2])
-            chosen = dict.fromkeys(self.random.choices(list(WEIGHTS), WEIGHTS.values(), k=count))
+            chosen = dict.fromkeys(self.random.choices(list(weights), weights.values(), k=count))
             self.counts.update(function.__name__ for function in chosen)
             pending = [(time.monotonic(), function(self)) for function in chosen]
             while pending:
@@ -152,6 +152,15 @@ def stop_one(nemesis):
     nemesis.log(f"SIGTERM to {server}")
     server.stop()
     yield nemesis.random.choice([0.0, 1.0])
+    nemesis.start(server)
+
+
+@fault(1)
+def hand_over(nemesis):
+    server = nemesis.leader()
+    nemesis.log(f"SIGTERM to the leader, {server}")
+    server.stop()
+    yield 0.0
     nemesis.start(server)
 
 

@@ -197,6 +197,17 @@ class Register(Client):
         )
 
 
+class MovingRegister(Register):
+    """Often takes its session to another server, which may not have applied yet what the session has seen."""
+
+    def step(self):
+        super().step()
+        if self.random.random() < 0.3:
+            self.session.lose()
+            self.session.turn += self.random.randrange(2)
+            self.session.connect()
+
+
 class Sequencer(Client):
     """Creates sequential znodes, each with unique data."""
 
@@ -464,6 +475,7 @@ class Pair(Client):
 class Workload:
     CLIENTS = {
         Register: 4,
+        MovingRegister: 2,
         Sequencer: 2,
         Locker: 3,
         SessionChurn: 2,

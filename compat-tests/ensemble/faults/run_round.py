@@ -1,4 +1,7 @@
-"""One round of test_faults.py, inside new network, mount and process namespaces: run_round DIR SEED SECONDS KIND..."""
+"""One round of test_faults.py, inside new network, mount and process namespaces.
+
+Usage: run_round DIR PROFILE SEED SECONDS KIND...
+"""
 
 import re
 import sys
@@ -6,9 +9,9 @@ import time
 from pathlib import Path
 
 from ensemble.faults.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
-from ensemble.faults.history import History
+from ensemble.faults.history import Epochs, History, select
 from ensemble.faults.members import IsolatedEnsemble
-from ensemble.faults.nemesis import Nemesis
+from ensemble.faults.nemesis import WEIGHTS, Nemesis, hand_over, kill_one, kill_successive_leaders
 from ensemble.faults.network import Network
 from ensemble.faults.recorders import Workload
 from harness import trees
@@ -22,11 +25,18 @@ SYNC_LIMIT_S = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
 RECOVERY_S = 90
 # Abandoned sessions, with a timeout of 4 s, must expire within this time.
 EXPIRY_S = 15
+# The (delay, jitter) in ms of the links between members, and the weights of the faults. Clients are much faster than the
+# links of "zones", so they can see the order in which the members commit.
+PROFILES = {
+    "all": (None, WEIGHTS),
+    "zones": ((15, 5), {hand_over: 3, kill_one: 3, kill_successive_leaders: 1}),
+}
 
 
 class Round:
-    def __init__(self, directory, seed, kinds):
-        self.ensemble = IsolatedEnsemble(directory, kinds, Network(range(1, len(kinds) + 1)), SETTINGS)
+    def __init__(self, directory, profile, seed, kinds):
+        link_delay, self.weights = PROFILES[profile]
+        self.ensemble = IsolatedEnsemble(directory, kinds, Network(range(1, len(kinds) + 1), link_delay), SETTINGS)
         self.history = History(directory / "history.jsonl")
         self.nemesis = Nemesis(self.ensemble, seed, SYNC_LIMIT_S)
         addresses = [server.address for server in self.ensemble]
@@ -38,7 +48,7 @@ class Round:
         try:
             self.ensemble.start()
             self.workload.start()
-            self.nemesis.run(seconds)
+            self.nemesis.run(seconds, self.weights)
             self.wait_recovered()
             self.check_processes()
             self.record_final_state()
@@ -46,6 +56,7 @@ class Round:
             print(f"{trees.compare(self.ensemble)} znodes, {self.ensemble.repaired_epochs} Java epoch files repaired")
             for checker in CHECKERS:
                 print(f"{checker.__name__.rpartition('.')[2]}: {checker.check(self.history.records)}")
+            self.check_excluded_reads()
         except BaseException:
             self.ensemble.kill()
             for server in self.ensemble:
@@ -75,6 +86,13 @@ class Round:
         for log in self.ensemble.directory.glob("*/run*.log"):
             panic = re.search(r".*panicked at.*(\n.*){0,5}", log.read_text(errors="replace"))
             assert not panic, f"{log}: {panic.group()}"
+
+    def check_excluded_reads(self):
+        """The checkers excuse a stale read after a sync with a deposed leader. Only Java needs that excuse."""
+        if all(server.kind == "ferrokeeper" for server in self.ensemble):
+            epochs = Epochs(self.history.records)
+            stale = [record for record in select(self.history.records, "read") if not epochs.is_current(record)]
+            assert not stale, f"reads after a sync are from an earlier epoch: {stale}"
 
     def record_final_state(self):
         """Writes with every surviving session, and records what a new session reads."""
@@ -124,5 +142,5 @@ class Round:
 
 if __name__ == "__main__":
     # This is process 1 of its namespace, so the kernel kills the servers when it exits.
-    directory, seed, seconds, *kinds = sys.argv[1:]
-    Round(Path(directory), int(seed), kinds).run(float(seconds))
+    directory, profile, seed, seconds, *kinds = sys.argv[1:]
+    Round(Path(directory), profile, int(seed), kinds).run(float(seconds))
