@@ -1,5 +1,5 @@
-// The load generator for etcd: zkload's get and set through etcd's own client. bench/lib/load.py runs this program,
-// and describes its arguments and output.
+// The load generator for etcd: zkload's get, set and sync through etcd's own client. bench/lib/load.py runs this
+// program, and describes its arguments and output.
 package main
 
 import (
@@ -19,15 +19,14 @@ import (
 	etcd "go.etcd.io/etcd/client/v3"
 )
 
-// As in zkload.
-const keyCount, valueBytes = 1000, 100
-
 func main() {
 	log.SetFlags(0)
-	if len(os.Args) < 2 || (os.Args[1] != "get" && os.Args[1] != "set") {
-		log.Fatal("usage: etcdload get|set [OPTIONS]")
+	if len(os.Args) < 2 || !slices.Contains([]string{"get", "set", "sync"}, os.Args[1]) {
+		log.Fatal("usage: etcdload get|set|sync [OPTIONS]")
 	}
-	isGet := os.Args[1] == "get"
+	workload := os.Args[1]
+	keyCount := flag.Int("nodes", 1000, "number of keys")
+	valueBytes := flag.Int("size", 100, "bytes of a value")
 	servers := flag.String("server", "127.0.0.1:2379", "the members, with commas between them")
 	connections := flag.Int("connections", 50, "connections, spread over the members")
 	depth := flag.Int("depth", 1, "outstanding requests of a connection")
@@ -44,10 +43,10 @@ func main() {
 	}
 
 	ctx := context.Background()
-	random := make([]byte, valueBytes)
+	random := make([]byte, *valueBytes)
 	rand.Read(random)
 	value := string(random)
-	keys := make([]string, keyCount)
+	keys := make([]string, *keyCount)
 	var group sync.WaitGroup
 	for i := range keys {
 		keys[i] = fmt.Sprintf("/zkload/n%08d", i)
@@ -63,14 +62,18 @@ func main() {
 		check(err)
 	}
 
+	// A ZooKeeper member reads without asking the leader. etcd's default, a linearizable read, corresponds to sync.
+	var readOptions []etcd.OpOption
+	if workload == "get" {
+		readOptions = append(readOptions, etcd.WithSerializable())
+	}
 	request := func(client *etcd.Client, key string) {
-		if !isGet {
+		if workload == "set" {
 			_, err := client.Put(ctx, key, value)
 			check(err)
 			return
 		}
-		// Serializable, because a ZooKeeper member also reads without asking the leader.
-		response, err := client.Get(ctx, key, etcd.WithSerializable())
+		response, err := client.Get(ctx, key, readOptions...)
 		check(err)
 		if len(response.Kvs) != 1 {
 			log.Fatalf("%s is missing", key)
@@ -83,7 +86,7 @@ func main() {
 	for worker := range latencies {
 		group.Go(func() {
 			for sent := time.Now(); sent.Before(end); {
-				request(clients[worker%len(clients)], keys[mathrand.IntN(keyCount)])
+				request(clients[worker%len(clients)], keys[mathrand.IntN(len(keys))])
 				now := time.Now()
 				if now.After(start) && now.Before(end) {
 					latencies[worker] = append(latencies[worker], now.Sub(sent))

@@ -28,7 +28,7 @@ use engine::Limits;
 pub use engine::SCRATCH_BYTES;
 use report::{Meter, Report};
 pub use requests::random_data;
-use requests::{Children, Fill, Multi, Numbered, ReadWrite, SetFilled};
+use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled};
 use tracepoint::Tracepoint;
 use wire::op;
 
@@ -40,6 +40,8 @@ enum Kind {
     Exists,
     /// getChildren of one node with --nodes children (default 100)
     Children,
+    /// sync with the leader
+    Sync,
     /// setData of random nodes
     Set,
     /// create of new nodes
@@ -224,7 +226,7 @@ fn measure(args: &Args) -> Result<Report> {
     let mut unit = "ops";
     let own_root = !matches!(
         args.kind,
-        Kind::Churn | Kind::Idle | Kind::Fill | Kind::SetFilled
+        Kind::Sync | Kind::Churn | Kind::Idle | Kind::Fill | Kind::SetFilled
     );
     let mut client = Client::open(&limits.servers, args.session_timeout)?;
     if own_root {
@@ -252,9 +254,13 @@ fn measure(args: &Args) -> Result<Report> {
             )?;
         }
         Kind::Children => {
-            let mut work = Children::prepare(&mut client, root, args.nodes.unwrap_or(100))?;
+            let mut work = Repeated::children(&mut client, root, args.nodes.unwrap_or(100))?;
             client.close()?;
             engine::run(&limits, &mut work, &mut meter)?;
+        }
+        Kind::Sync => {
+            client.close()?;
+            engine::run(&limits, &mut Repeated::sync(), &mut meter)?;
         }
         Kind::Create => {
             Numbered::prepare(&mut client, root, limits.connections)?;

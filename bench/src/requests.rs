@@ -32,9 +32,12 @@ impl Random {
 
     /// Fills with random bytes, which cannot be compressed.
     pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
-        for chunk in bytes.chunks_mut(8) {
-            chunk.copy_from_slice(&self.next().to_le_bytes()[..chunk.len()]);
+        let mut words = bytes.chunks_exact_mut(8);
+        for word in &mut words {
+            word.copy_from_slice(&self.next().to_le_bytes());
         }
+        let rest = words.into_remainder();
+        rest.copy_from_slice(&self.next().to_le_bytes()[..rest.len()]);
     }
 }
 
@@ -49,6 +52,7 @@ pub fn random_data(size: usize) -> Vec<u8> {
 pub(crate) struct ReadWrite {
     read: Template,
     write: Template,
+    value_bytes: usize,
     reads_percent: u64,
     nodes: u64,
     random: Random,
@@ -66,6 +70,7 @@ impl ReadWrite {
         ReadWrite {
             read: Template::new(&prefix, |o, path| wire::read(o, 0, read_op, path, false)),
             write: Template::new(&prefix, |o, path| wire::set(o, 0, path, data)),
+            value_bytes: data.len(),
             reads_percent,
             nodes,
             random: Random::new(2),
@@ -87,17 +92,29 @@ impl Workload for ReadWrite {
         let reads = self.reads_percent >= 100 || self.random.below(100) < self.reads_percent;
         let template = if reads { &self.read } else { &self.write };
         template.put(out, xid, key);
+        if !reads {
+            // A log of equal values could be compressed. Only the version follows the value.
+            let end = out.len() - size_of::<i32>();
+            self.random.fill(&mut out[end - self.value_bytes..end]);
+        }
         Some(0)
     }
 }
 
-/// getChildren of one node.
-pub(crate) struct Children {
+/// The same request again and again.
+pub(crate) struct Repeated {
     request: Vec<u8>,
 }
 
-impl Children {
-    pub(crate) fn prepare(client: &mut Client, root: &str, children: u64) -> Result<Children> {
+impl Repeated {
+    pub(crate) fn sync() -> Repeated {
+        let mut request = Vec::new();
+        wire::sync(&mut request, 0, "/");
+        Repeated { request }
+    }
+
+    /// Creates a node with children, for getChildren.
+    pub(crate) fn children(client: &mut Client, root: &str, children: u64) -> Result<Repeated> {
         let parent = format!("{root}/parent");
         client.create_all(&[root.to_string(), parent.clone()], b"")?;
         let paths: Vec<String> = (0..children)
@@ -106,11 +123,11 @@ impl Children {
         client.create_all(&paths, b"")?;
         let mut request = Vec::new();
         wire::read(&mut request, 0, op::GET_CHILDREN, &parent, false);
-        Ok(Children { request })
+        Ok(Repeated { request })
     }
 }
 
-impl Workload for Children {
+impl Workload for Repeated {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let start = out.len();
         out.extend_from_slice(&self.request);

@@ -13,6 +13,7 @@ pub mod op {
     pub const GET_DATA: i32 = 4;
     pub const SET_DATA: i32 = 5;
     pub const GET_CHILDREN: i32 = 8;
+    pub const SYNC: i32 = 9;
     pub const PING: i32 = 11;
     pub const MULTI: i32 = 14;
     pub const ADD_WATCH: i32 = 106;
@@ -162,6 +163,10 @@ pub fn set(out: &mut Vec<u8>, xid: i32, path: &str, data: &[u8]) {
 
 pub fn read(out: &mut Vec<u8>, xid: i32, op: i32, path: &str, watch: bool) {
     frame(out, xid, op, |o| body::read(o, path, watch));
+}
+
+pub fn sync(out: &mut Vec<u8>, xid: i32, path: &str) {
+    frame(out, xid, op::SYNC, |o| put_bytes(o, path.as_bytes()));
 }
 
 /// Encodes a multi. `parts` writes the operations, each starting with [`multi_part`].
