@@ -9,21 +9,34 @@ import signal
 import struct
 import subprocess
 import time
+from dataclasses import replace
 
+import links
 import load
 from programs import memory_gib
-from rows import CLIENTS_TRIED, DESCRIPTORS, ETCD, FERRO, FLOOR, JAVA, OFFERED_RATES, WARMUP_LOADS, open_loop
+from rows import (
+    CLIENTS_TRIED,
+    DESCRIPTORS,
+    ETCD,
+    FERRO,
+    FLOOR,
+    JAVA,
+    JIT_CORES,
+    OFFERED_RATES,
+    SUSTAINED_SHARE,
+    WARMUP_LOADS,
+    open_loop,
+)
 from servers import Cluster, Failed
 
 # For the rows of load, in which Java's tree has less than a million znodes. By the number of members.
 HEAP_GIB = {1: 4, 3: 3}
 HEAP_BYTES_PER_ZNODE = 800
-# Java is warm when its compilers take at most this share of its CPU time.
-JIT_PERCENT_MAX = 5
+# Java is warm when its compilers take at most this share of its CPU time. A server that mostly waits for delayed links
+# uses so little that one tick of the clock can exceed the share, so there is also an absolute limit.
+JIT_PERCENT_MAX, JIT_CORES_MAX = 5, 0.02
 # The JVM of the Java client is new in each measurement, and warms up this many times as long as zkload.
-CLIENT_WARMUP_FACTOR = 8
-# An open loop that completes less than this share of its rate is falling behind.
-SUSTAINED_SHARE = 0.9
+CLIENT_WARMUP_FACTOR = 14
 
 
 class Omitted(Exception):
@@ -31,9 +44,9 @@ class Omitted(Exception):
 
 
 class Comparison(contextlib.AbstractContextManager):
-    def __init__(self, options, programs):
-        self.options, self.programs = options, programs
-        self.running, self.cleanup = {}, contextlib.ExitStack()
+    def __init__(self, options, programs, has_own_network):
+        self.options, self.programs, self.has_own_network = options, programs, has_own_network
+        self.running = {}
         self.trees = options.dir / "trees"
         shutil.rmtree(self.trees, ignore_errors=True)
         self.disk_delay = options.dir / "disk-delay"
@@ -48,7 +61,7 @@ class Comparison(contextlib.AbstractContextManager):
         measured = {}
         kinds = [kind for kind in row.kinds if kind in self.programs.kinds]
         self.prepare(row)
-        for _ in range(self.options.rounds if row.has_rounds else 1):
+        for _ in range(self.options.rounds):
             for kind in list(kinds):
                 try:
                     for result in getattr(self, row.method)(row, kind):
@@ -60,9 +73,8 @@ class Comparison(contextlib.AbstractContextManager):
                     measured.setdefault(key, {})[kind] = str(why)
                     measured.pop(kind, None)
                     kinds.remove(kind)
-                    # A failure of etcd or the floor must not cost Java its warm-up.
-                    if kind in self.running:
-                        self.end_running()
+                    if key == "failed" and kind in self.running:
+                        self.running.pop(kind).end()
         return measured
 
     def prepare(self, row):
@@ -81,18 +93,19 @@ class Comparison(contextlib.AbstractContextManager):
 
     def long_running(self, kind, size):
         if kind not in self.running:
-            cluster = self.running[kind] = self.cleanup.enter_context(self.cluster(kind, size, HEAP_GIB[size]))
+            cluster = self.running[kind] = self.cluster(kind, size, HEAP_GIB[size])
             cluster.start()
             if kind == JAVA:
                 print("  warming Java up", flush=True)
                 # Three JVMs each compile the same code, on the same cores.
-                seconds = self.options.java_warmup * (2 if size > 1 else 1) / len(WARMUP_LOADS)
-                for args in WARMUP_LOADS:
-                    load.zkload(self.programs, cluster, args, 0, seconds)
+                seconds = self.options.java_warmup * (2 if size > 1 else 1)
+                for args, share in WARMUP_LOADS.items():
+                    load.zkload(self.programs, cluster, args, 0, share * seconds)
         return self.running[kind]
 
     def end_running(self):
-        self.cleanup.close()
+        for cluster in self.running.values():
+            cluster.end()
         self.running.clear()
 
     def under_load(self, row, kind, run):
@@ -106,23 +119,33 @@ class Comparison(contextlib.AbstractContextManager):
         for _ in range(self.options.attempts):
             result = run(cluster)
             cluster.settle()
-            if result["jit_percent"] <= JIT_PERCENT_MAX:
+            if result["jit_percent"] <= JIT_PERCENT_MAX or JIT_CORES.read(result) <= JIT_CORES_MAX:
                 break
             print(f"  {kind}, still compiling: {brief(result)}", flush=True)
         cluster.pause()
         return result | heap(kind, HEAP_GIB[row.members])
 
-    def run_zkload(self, cluster, args):
-        return load.zkload(self.programs, cluster, args, self.options.warmup, self.options.seconds)
-
     def zkload(self, row, kind):
-        def run(cluster):
-            if kind != ETCD:
-                return self.run_zkload(cluster, row.args)
-            command = [*self.programs.etcd_load, *row.args]
-            return load.client_load(command, cluster, self.options.warmup, self.options.seconds)
+        if row.delay_ms and not (self.has_own_network and shutil.which("iptables-restore")):
+            raise Omitted("delayed links need root and iptables")
+        times = self.options.warmup, row.length * self.options.seconds
 
-        result = self.under_load(row, kind, run)
+        def run(cluster):
+            if kind == ETCD:
+                return load.client_load([*self.programs.etcd_load, *row.args], cluster, *times)
+            return load.zkload(self.programs, cluster, row.args, *times)
+
+        def run_delayed(cluster):
+            leader = cluster.leader()
+            if row.is_at_leader:
+                cluster.client_members = [leader]
+            result = links.with_delay(cluster, row.delay_ms, lambda: run(cluster))
+            cluster.client_members = cluster.members
+            if cluster.leader() is not leader:
+                raise Failed("the leader changed during the measurement")
+            return result
+
+        result = self.under_load(row, kind, run_delayed if row.delay_ms else run)
         if row.is_disk_slow and result["p50_us"] < 1000:
             raise Failed("the delay of fsync had no effect")
         yield result
@@ -135,10 +158,10 @@ class Comparison(contextlib.AbstractContextManager):
 
     def sweep(self, row, kind):
         for rate in OFFERED_RATES:
-            result = self.under_load(row, kind, lambda cluster: self.run_zkload(cluster, open_loop(rate)))
+            (result,) = self.zkload(replace(row, args=open_loop(rate)), kind)
+            yield {"rate": rate} | result
             if result["per_second"] < SUSTAINED_SHARE * rate:
                 return
-            yield {"rate": rate} | result
 
     # Rows with servers of their own.
 
@@ -237,6 +260,7 @@ def live_heap_bytes(server):
 
 def brief(result):
     keys = (
-        "rate per_second p50_us p99_us quiet_p99_us cpu_us_per_op clients start_s rss_bytes jit_percent steal_percent"
+        "rate per_second p50_us p99_us quiet_p99_us cpu_us_per_op clients start_s rss_bytes "
+        "probed_ms jit_percent steal_percent"
     )
     return ", ".join(f"{key} {result[key]:,}" for key in keys.split() if result.get(key))

@@ -8,18 +8,20 @@ from operator import itemgetter
 from plot import latency_plot
 from rows import (
     CPU,
+    DELAYS,
     ETCD,
     FERRO,
     FLOOR,
     JAVA,
+    JIT_CORES,
     MEMORY_PER_ZNODE,
     P50,
     P99,
-    P99_GROWTH,
     ROWS,
     SERVES,
+    SUSTAINED_SHARE,
+    SYNC_AT_LEADER,
     THROUGHPUT,
-    ZNODES,
     Metric,
 )
 
@@ -30,16 +32,18 @@ GENERATOR_CORES = Metric("generator", " cores", itemgetter("generator_cores"))
 OTHER_CORES = Metric("other", " cores", itemgetter("others_cores"))
 LIVE_HEAP = Metric("live heap", " B", lambda result: result["live_heap_bytes"] / result["znodes"])
 JIT = Metric("JIT", " %", itemgetter("jit_percent"))
-# With more steal than this, the slowest 1 % of the requests may all have waited for the host.
-P99_STEAL_PERCENT_MAX = 1
+PROBED = Metric("measured delay", " ms", itemgetter("probed_ms"))
+DELAYER_CORES = Metric("cost of delaying", " cores", itemgetter("delayer_cores"))
 
 README_LINES = [
+    ("ensemble/zones-write-follower", DELAYS, "a write at a follower, in one-way delays of 25 ms between members"),
+    ("ensemble/zones-lock", THROUGHPUT, "a lock changing hands, 1 ms between members"),
+    ("ensemble/set-synchronous", THROUGHPUT, "writes of 50 synchronous clients"),
+    ("ensemble/set-900kB", THROUGHPUT, "writes of 900 kB"),
     ("ensemble/get", THROUGHPUT, "reads, 1,000 outstanding"),
     ("ensemble/set", THROUGHPUT, "writes, 1,000 outstanding"),
     ("ensemble/java-client", THROUGHPUT, "90 % reads through the Java client, 1,000 outstanding"),
     ("ensemble/one-write", P50, "one write at a time: median latency"),
-    ("ensemble/one-write-slow", P50, "the same if an fsync takes 1 ms longer"),
-    ("ensemble/lock", THROUGHPUT, "a lock changing hands"),
     ("ensemble/steady", CPU, "CPU time per request at 5,000 requests/s, half writes"),
     ("standalone/start", MEMORY_PER_ZNODE, "one server with {znodes} znodes: memory per znode"),
     ("standalone/start", SERVES, "one server with {znodes} znodes: start"),
@@ -103,10 +107,10 @@ class Results:
         return [self.cell(metric, self.rounds(name, kind)) for kind in kinds]
 
     def cell(self, metric, rounds):
-        text = quantity(metric, metric.of(rounds))
+        text = with_range(metric, rounds)
         # The resident memory of a JVM depends on the heap that it is given.
-        if metric == MEMORY_PER_ZNODE and (live := LIVE_HEAP.of(rounds)):
-            text += f" (live heap: {quantity(LIVE_HEAP, live)})"
+        if metric == MEMORY_PER_ZNODE and (live := with_range(LIVE_HEAP, rounds)):
+            text += f", live heap {live}"
         return text
 
     def title(self, name, template):
@@ -117,21 +121,25 @@ class Results:
         """How the rows with these names were measured, in the few sentences that accompany every table."""
         setup = self.setup
         commit = f" at commit {setup['commit']}" if "commit" in setup else ""
-        counts = sorted({len(self.rounds(row.name, FERRO)) for row in self.rows if row.has_rounds} - {0}) or [1]
-        rounds = "one round" if counts == [1] else f"the median of {' or '.join(map(str, counts))} rounds"
+        rounds = f"the median of {setup['rounds']} alternating rounds, with their range in brackets"
         sentences = [
             f"Measured on {self.date}{commit} by `bench/compare`. All members and the load generator share one machine "
-            f"({setup['cpu']}, {setup['memory']}) and one disk, with fsync on and values of 100 bytes. The kinds of "
-            f"server run in turn, Java after a warm-up. A figure of load is {rounds} of {setup['seconds']:g} s, "
-            "from `ferrokeeper bench` unless a client is named."
+            f"({setup['cpu']}, {setup['memory']}) and one disk, with fsync on. Values have 100 bytes unless a size is "
+            f"named. A figure is {rounds if setup['rounds'] > 1 else 'one round'}. A round of load takes at least "
+            f"{setup['seconds']:g} s, from `ferrokeeper bench` unless a client is named."
         ]
+        if SYNC_AT_LEADER.name in names:
+            sentences.append(
+                "Links between members are delayed only where named, and a delay is the time one way. Java's sync asks "
+                "no quorum and can be stale. Ferrokeeper's is linearizable, as is the read that stands for it in etcd."
+            )
         if ETCD in self.kinds(self.measured):
             sentences.append(
-                "etcd's reads are serializable, like ZooKeeper's. Its load comes from its own client, which takes much "
-                "more of the shared cores and so lowers its throughput."
+                "etcd's plain reads are serializable, like ZooKeeper's. Its load comes from its own client, which "
+                "takes much more of the shared cores and so lowers its throughput."
             )
-        if jit := highest(JIT, [result for name in names for result in self.rounds(name, JAVA)]):
-            sentences.append(f"Java's JIT compilers still took up to {jit} of its CPU time.")
+        if jit := highest(JIT_CORES, [result for name in names for result in self.rounds(name, JAVA)]):
+            sentences.append(f"After the warm-up, Java's JIT compilers still took up to {jit}.")
         if start := self.rounds("standalone/start", JAVA):
             sentences.append(
                 f"For the start, the file cache is warm and Java has a heap of {start[0]['heap_gib']} GiB, which "
@@ -146,7 +154,7 @@ class Results:
         body = [[self.title(name, label), *self.cells(name, metric, kinds)] for name, metric, label in lines]
         return paragraphs(
             table(["an ensemble of three", *map(self.names.get, kinds)], body),
-            f"{wrap(self.method(names))}\n[All results](bench/results/README.md) include the targets that were missed.",
+            f"{wrap(self.method(names))}\nSee [all results](bench/results/README.md).",
             self.plot_block("bench/results/latency.svg"),
         )
 
@@ -164,14 +172,14 @@ class Results:
             "<!-- Generated by `bench/compare --render` from results.json. -->\n# Results",
             wrap(f"{self.method(self.measured)} Linux {setup['kernel']}, {setup['java']}.{polling}"),
             "[The method](../README.md#compare-ferrokeeper-java-zookeeper-and-etcd) explains the rows and columns.",
-            "## Targets",
-            self.targets(),
         ]
         for heading, rows in self.groups():
             sections += [f"## {heading}", self.figures(rows, with_steal=True), self.notes(rows)]
         if self.curves():
             sections += ["## Latency against offered load", self.plot_block("latency.svg"), self.curve_table()]
-        return paragraphs(*sections, "## Conditions", self.conditions()) + "\n"
+        return (
+            paragraphs(*sections, "## Targets", self.targets(), "## Conditions", self.conditions(), self.links()) + "\n"
+        )
 
     def groups(self):
         for members, heading in GROUPS.items():
@@ -202,26 +210,34 @@ class Results:
         body = []
         for row in self.rows:
             measured = self.measured[row.name]
-            # The targets do not apply to a smaller tree.
-            if any(result.get("znodes", ZNODES) < ZNODES for result in self.rounds(row.name, FERRO)):
-                continue
-            for metric in row.metrics:
-                bounds = [bound for bound in row.bounds if bound.metric == metric and bound.value(measured)]
-                if not bounds:
-                    continue
-                limits = (
-                    f"{'at least' if b.at_least else 'at most'} {relative(b, b.at_least or b.at_most)}" for b in bounds
-                )
-                body.append(
-                    [
-                        f"{row.name.partition('/')[0]}: {self.title(row.name, row.title)}",
-                        metric.label,
-                        ", or ".join(limits),
-                        ", ".join(relative(bound, bound.value(measured)) for bound in bounds),
-                        verdict(bounds, measured),
-                    ]
-                )
+            for bound in row.bounds:
+                if value := bound.value(measured):
+                    limit = relative(bound, bound.at_least or bound.at_most)
+                    target = f"{'at least' if bound.at_least else 'at most'} {limit}"
+                    verdict = "yes" if bound.is_met(measured) else "**no**"
+                    body.append([row.title, bound.metric.label, target, relative(bound, value), verdict])
+        compared = [
+            row
+            for row in self.rows
+            if row.members > 1 and row.metrics and row != SYNC_AT_LEADER and {JAVA, FERRO} <= {*self.kinds([row.name])}
+        ]
+        behind = [line for row in compared if (line := self.behind_java(row))]
+        count = f"{len(compared) - len(behind)} of {len(compared)}"
+        title = "every row of the ensemble, except a sync at the leader"
+        if compared:
+            body += [[title, "the first", "not behind Java", count, "see below" if behind else "yes"], *behind]
         return table(["workload", "metric", "target", "measured", "met"], body, labels=3)
+
+    def behind_java(self, row):
+        """A line for the table of targets, if Java has the better median in the row's main metric."""
+        metric = row.metrics[0]
+        own, java = self.rounds(row.name, FERRO), self.rounds(row.name, JAVA)
+        lower, higher = (java, own) if metric == THROUGHPUT else (own, java)
+        if metric.of(lower) <= metric.of(higher):
+            return None
+        verdict = "the ranges overlap" if metric.values(lower)[0] <= metric.values(higher)[-1] else "**no**"
+        ratio = f"{metric.of(own) / metric.of(java):.3f}x Java"
+        return [self.title(row.name, row.title), metric.label, "not behind Java", ratio, verdict]
 
     def conditions(self):
         body = []
@@ -232,36 +248,47 @@ class Results:
             body.append([row.name, heap, highest(JIT, java), *cores])
         return table(["row", "Java's heap", "Java's JIT", "Ferrokeeper's load generator", "other work"], body)
 
+    def links(self):
+        names = [row.name for row in self.rows if row.delay_ms]
+        kinds = self.kinds(names)
+        body = [
+            [name, each.label, *self.cells(name, each, kinds)] for name in names for each in (PROBED, DELAYER_CORES)
+        ]
+        return kinds and table(["row", "links", *map(self.names.get, kinds)], body, labels=2)
+
     def curves(self):
-        return {kind: self.rounds("ensemble/latency", kind) for kind in self.kinds(["ensemble/latency"])}
+        """For each kind of server, the rounds of each rate that all rounds reached and the median round sustained."""
+        curves = {}
+        for kind in KINDS:
+            results = self.rounds("ensemble/latency", kind)
+            for rate in sorted({result["rate"] for result in results}):
+                rounds = [result for result in results if result["rate"] == rate]
+                if len(rounds) == self.setup["rounds"] and THROUGHPUT.of(rounds) >= SUSTAINED_SHARE * rate:
+                    curves.setdefault(kind, {})[rate] = rounds
+        return curves
 
     def plot(self):
-        return latency_plot(self.curves(), self.names) if self.curves() else None
+        medians = {
+            kind: [{"rate": rate, "p50_us": P50.of(rounds), "p99_us": P99.of(rounds)} for rate, rounds in curve.items()]
+            for kind, curve in self.curves().items()
+        }
+        return latency_plot(medians, self.names) if medians else None
 
     def plot_block(self, path):
         caption = wrap(
-            "An ensemble of three, with 50 connections in an open loop. Each line ends at the last rate of which the "
-            "ensemble completed at least 90 %. The load generator shares the cores, and can be the limit."
+            "An ensemble of three, with 50 connections in an open loop. Each line ends at the last rate tried of which "
+            "the ensemble completed at least 90 %. The load generator shares the cores, and can be the limit."
         )
         return self.curves() and paragraphs(f"![Latency against offered load]({path})", caption)
 
     def curve_table(self):
         metrics = (P50, P99, CPU, STEAL)
         body = [
-            [self.names[kind], f"{point['rate']:,}/s", *(highest(metric, [point]) for metric in metrics)]
+            [self.names[kind], f"{rate:,}/s", *(with_range(metric, rounds) for metric in metrics)]
             for kind, curve in self.curves().items()
-            for point in curve
+            for rate, rounds in curve.items()
         ]
         return table(["server", "offered", *(metric.label for metric in metrics)], body)
-
-
-def verdict(bounds, measured):
-    if not any(bound.is_met(measured) for bound in bounds):
-        return "**no**"
-    # Stalls of the host raise both values of the p99, which moves their ratio towards 1.
-    if bounds[0].metric == P99_GROWTH and STEAL.of(measured[FERRO]) > P99_STEAL_PERCENT_MAX:
-        return "**not shown**: too much steal"
-    return "yes"
 
 
 def elections_block(saved):
@@ -292,6 +319,14 @@ def quantity(metric, value):
     return number(value) + metric.unit if metric.unit else f"{value:,.0f}"
 
 
+def with_range(metric, rounds):
+    text, values = quantity(metric, metric.of(rounds)), metric.values(rounds)
+    if len(values) < 2:
+        return text
+    low, high = (quantity(metric, value).removesuffix(metric.unit) for value in (values[0], values[-1]))
+    return f"{text} ({low} to {high})"
+
+
 def highest(metric, rounds):
     values = [value for result in rounds if (value := metric.of([result])) is not None]
     return quantity(metric, max(values, default=None))
@@ -300,7 +335,7 @@ def highest(metric, rounds):
 def relative(bound, value):
     if not bound.base:
         return quantity(bound.metric, value)
-    return f"{number(value)}x {'Java' if bound.base == JAVA else 'the floor'}"
+    return f"{number(value)}x Java"
 
 
 def table(header, body, labels=1):

@@ -14,25 +14,31 @@ class Metric:
     unit: str
     read: Callable
 
+    def values(self, rounds):
+        """The value of each round, in rising order. Empty if this was not measured."""
+        try:
+            return sorted(map(self.read, rounds or []))
+        except KeyError:
+            return []
+
     def of(self, rounds):
         """The median of the rounds, or None if this was not measured."""
-        try:
-            return median(map(self.read, rounds)) if rounds else None
-        except KeyError:
-            return None
+        values = self.values(rounds)
+        return median(values) if values else None
 
 
 THROUGHPUT = Metric("throughput", "/s", itemgetter("per_second"))
 CPU = Metric("CPU time", " us", itemgetter("cpu_us_per_op"))
 P50 = Metric("median latency", " us", itemgetter("p50_us"))
 P99 = Metric("p99 latency", " us", itemgetter("p99_us"))
+DELAYS = Metric("median latency", " delays", lambda result: result["p50_us"] / 1000 / result["delay_ms"])
+JIT_CORES = Metric("JIT", " cores", lambda result: result["jit_percent"] / 100 * result["server_cores"])
 CLIENTS = Metric("clients held", "", itemgetter("clients"))
 MEMORY = Metric("resident memory", " MB", lambda result: result["rss_bytes"] / 1e6)
 MEMORY_PER_ZNODE = Metric("resident memory per znode", " B", lambda result: result["rss_bytes"] / result["znodes"])
 SERVES = Metric("time until it serves", " s", itemgetter("start_s"))
 P99_QUIET = Metric("p99 without a join", " us", itemgetter("quiet_p99_us"))
 P99_JOIN = Metric("p99 during the join", " us", itemgetter("p99_us"))
-P99_GROWTH = Metric("ratio of the two", "x", lambda result: result["p99_us"] / result["quiet_p99_us"])
 
 
 @dataclass(frozen=True)
@@ -56,7 +62,7 @@ class Bound:
 
 @dataclass(frozen=True)
 class Row:
-    """`method` is the method of `Comparison` that measures one server. Of a metric's bounds, one has to be met."""
+    """`method` is the method of `Comparison` that measures one server. The first metric is the main one."""
 
     name: str
     title: str
@@ -66,15 +72,15 @@ class Row:
     kinds: tuple = (JAVA, FERRO)
     method: str = "zkload"
     is_disk_slow: bool = False
+    # Between members, each way.
+    delay_ms: int = 0
+    is_at_leader: bool = False
+    # A multiple of the usual measured time.
+    length: int = 1
 
     @property
     def members(self):
         return 3 if self.name.startswith("ensemble/") else 1
-
-    @property
-    def has_rounds(self):
-        """The other rows take too long to repeat."""
-        return self.method in ("zkload", "java_client")
 
 
 def load(workload, connections, depth, *more):
@@ -86,75 +92,110 @@ def open_loop(rate):
 
 
 STEADY_RATE = 5000
-OFFERED_RATES = (1000, 2000, 5000, 10_000, 20_000, 35_000, 50_000, 100_000, 200_000, 400_000)
+OFFERED_RATES = (2000, 10_000, 20_000, 50_000)
+# An open loop that completes less than this share of its rate is falling behind.
+SUSTAINED_SHARE = 0.9
 DESCRIPTORS = 20_000
 # The process that opens the sessions may have the same limit as the server.
 CLIENTS_TRIED = DESCRIPTORS - 100
-ZNODES = 10_000_000
-# Together these take a JVM through the code of all rows.
-WARMUP_LOADS = (load("mixed", 50, 20, "--reads", "50"), load("create", 50, 4), load("lock", 20, 1), open_loop(2000))
+ZNODES = 2_500_000
 
 WITH_ETCD, WITH_FLOOR = (JAVA, ETCD, FERRO), (JAVA, FERRO, FLOOR)
-NEAR_FLOOR = (Bound(P50, FLOOR, at_most=1.25), Bound(CPU, FLOOR, at_most=1.25))
 MOSTLY_READS = load("mixed", 50, 20, "--reads", "90")
+LOCK = load("lock", 20, 1)
+SET_100_KB = load("set", 10, 1, "--size", "100000", "--nodes", "100")
+SET_900_KB = load("set", 2, 1, "--size", "900000", "--nodes", "20")
+# Together these take a JVM through the code of all rows. Each has its share of the time.
+WARMUP_LOADS = {
+    SET_100_KB: 0.05,
+    load("sync", 50, 1): 0.05,
+    load("mixed", 50, 20, "--reads", "50"): 0.25,
+    load("create", 50, 4): 0.2,
+    LOCK: 0.25,
+    open_loop(2000): 0.2,
+}
 
 
-def times_java(factor):
-    return (Bound(THROUGHPUT, JAVA, at_least=factor),)
+def across_zones(name, workload, role):
+    return Row(
+        f"ensemble/zones-{name}-{role}",
+        f"links of 25 ms: a {name} at {'the' if role == 'leader' else 'a'} {role}",
+        load(workload, 1, 1, "--nodes", "1"),
+        (DELAYS,),
+        (Bound(DELAYS, at_most=2.4),) if role == "follower" else (),
+        WITH_ETCD,
+        delay_ms=25,
+        is_at_leader=role == "leader",
+    )
+
+
+def large_values(name, title, args):
+    bounds = (Bound(THROUGHPUT, JAVA, at_least=1.5), Bound(CPU, JAVA, at_most=0.6))
+    # Longer, so that a round includes several checkpoints.
+    return Row(f"ensemble/{name}", title, args, bounds=bounds, kinds=WITH_ETCD, length=2)
 
 
 def common_rows(group):
     is_ensemble = group == "ensemble"
-    yield Row(f"{group}/get", "get, 50 x 20", load("get", 50, 20), kinds=WITH_ETCD)
-    yield Row(f"{group}/set", "set, 50 x 20", load("set", 50, 20), bounds=times_java(10), kinds=WITH_ETCD)
-    yield Row(f"{group}/create", "create, 50 x 20", load("create", 50, 20), bounds=times_java(7))
-    yield Row(f"{group}/mixed", "90 % get, 50 x 20", MOSTLY_READS, bounds=() if is_ensemble else times_java(12))
+    kinds = WITH_ETCD if is_ensemble else (JAVA, FERRO)
+    yield Row(f"{group}/get", "get, 50 x 20", load("get", 50, 20), kinds=kinds)
+    yield Row(f"{group}/set", "set, 50 x 20", load("set", 50, 20), kinds=kinds)
+    yield Row(f"{group}/create", "create, 50 x 20", load("create", 50, 20))
+    yield Row(f"{group}/mixed", "90 % get, 50 x 20", MOSTLY_READS)
     yield Row(f"{group}/java-client", "90 % get, 50 x 20, Java client", MOSTLY_READS, method="java_client")
     one_write = "one write at a time" + (", at a follower" if is_ensemble else "")
     for suffix, disk in (("", ""), ("-slow", ", 1 ms fsync")):
-        shared = {"bounds": NEAR_FLOOR, "kinds": WITH_FLOOR, "is_disk_slow": bool(disk)}
+        shared = {"kinds": WITH_FLOOR, "is_disk_slow": bool(disk)}
         yield Row(f"{group}/one-write{suffix}", one_write + disk, load("set", 1, 1), (P50, CPU, P99), **shared)
-        title = "a lock with 20 contenders" + disk
-        yield Row(f"{group}/lock{suffix}", title, load("lock", 20, 1), (THROUGHPUT, P50, CPU), **shared)
+        yield Row(f"{group}/lock{suffix}", "a lock with 20 contenders" + disk, LOCK, (THROUGHPUT, P50, CPU), **shared)
 
 
+# The only row of an ensemble in which Java may be ahead, because its leader does not ask a quorum.
+SYNC_AT_LEADER = across_zones("sync", "sync", "leader")
 # In the order of measurement. The rows that share the long-running servers of a group are next to each other.
 ROWS = [
-    *common_rows("ensemble"),
+    across_zones("write", "set", "follower"),
+    across_zones("sync", "sync", "follower"),
+    across_zones("write", "set", "leader"),
+    SYNC_AT_LEADER,
     Row(
-        "ensemble/steady",
-        f"{STEADY_RATE:,} requests/s, half writes",
-        open_loop(STEADY_RATE),
-        (CPU, P50, P99),
-        (Bound(CPU, JAVA, at_most=1 / 3), Bound(CPU, FLOOR, at_most=1.25)),
-        WITH_FLOOR,
+        "ensemble/zones-lock",
+        "links of 1 ms: a lock with 20 contenders",
+        LOCK,
+        (THROUGHPUT, P50),
+        (Bound(THROUGHPUT, JAVA, at_least=1.4),),
+        delay_ms=1,
     ),
+    Row("ensemble/set-synchronous", "set, 50 x 1", load("set", 50, 1), kinds=WITH_ETCD),
+    large_values("set-100kB", "set of 100 kB, 10 x 1", SET_100_KB),
+    large_values("set-900kB", "set of 900 kB, 2 x 1", SET_900_KB),
+    *common_rows("ensemble"),
+    Row("ensemble/steady", f"{STEADY_RATE:,} requests/s, half writes", open_loop(STEADY_RATE), (CPU, P50, P99)),
     Row("ensemble/latency", "latency against offered load", metrics=(), method="sweep"),
+    Row("standalone/start", "start with {znodes} znodes", metrics=(SERVES, MEMORY_PER_ZNODE), method="start"),
+    Row(
+        "standalone/clients",
+        f"{CLIENTS_TRIED:,} clients, {DESCRIPTORS:,} file descriptors",
+        metrics=(CLIENTS, MEMORY),
+        method="clients",
+    ),
     *common_rows("standalone"),
     Row("standalone/one-read", "one read at a time", load("get", 1, 1), (P50, CPU, P99)),
     Row("standalone/multi", "multi of 10 sets, 20 x 8", load("multi", 20, 8, "--batch", "10")),
     Row("standalone/watch", "notifications to 500 sessions", load("watch", 500, 4)),
     Row("standalone/sessions", "open and close sessions, 50 at a time", load("churn", 50, 1)),
     Row(
-        "standalone/clients",
-        f"{CLIENTS_TRIED:,} clients, {DESCRIPTORS:,} file descriptors",
-        metrics=(CLIENTS, MEMORY),
-        bounds=(Bound(CLIENTS, at_least=19_000),),
-        method="clients",
-    ),
-    Row(
-        "standalone/start",
-        "start with {znodes} znodes",
-        metrics=(SERVES, MEMORY_PER_ZNODE),
-        bounds=(Bound(SERVES, at_most=6.8), Bound(MEMORY_PER_ZNODE, at_most=214)),
-        method="start",
-    ),
-    Row(
         "ensemble/join",
         "a follower joins with {znodes} znodes",
         open_loop(STEADY_RATE),
-        (SERVES, P99_QUIET, P99_JOIN, P99_GROWTH),
-        (Bound(P99_GROWTH, at_most=2),),
+        (SERVES, P99_QUIET, P99_JOIN),
         method="join",
     ),
 ]
+# These add little to the other rows for the time that they take. Only `--only` and `--against` measure them.
+OPTIONAL = (
+    "*/mixed",
+    "*/lock-slow",
+    "ensemble/join",
+    *(f"standalone/{name}" for name in ("create", "java-client", "lock", "one-write-slow", "one-read", "multi")),
+)

@@ -59,11 +59,19 @@ class Member:
     def wait_serving(self):
         deadline = time.monotonic() + START_SECONDS_MAX
         while not self.mode():
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                log = (self.directory / "server.log").read_text(errors="replace").splitlines()
-                print(*log[-20:], sep="\n")
-                raise Failed(f"member {self.number} does not serve")
+            self.must_run()
+            if time.monotonic() > deadline:
+                self.fail("does not serve")
             time.sleep(0.02)
+
+    def must_run(self):
+        if self.process.poll() is not None:
+            self.fail(f"exited with status {self.process.returncode}")
+
+    def fail(self, what):
+        log = (self.directory / "server.log").read_text(errors="replace").splitlines()
+        print(*log[-20:], sep="\n")
+        raise Failed(f"member {self.number} {what}")
 
     def stop(self):
         self.process.terminate()
@@ -138,7 +146,9 @@ class Etcd(Member):
 
     def mode(self):
         body = self.ask("GET /health HTTP/1.0\r\n\r\n").partition("\r\n\r\n")[2]
-        return "member" if body.startswith("{") and json.loads(body)["health"] == "true" else None
+        if not body.startswith("{") or json.loads(body)["health"] != "true":
+            return None
+        return "leader" if "\netcd_server_is_leader 1" in self.ask("GET /metrics HTTP/1.0\r\n\r\n") else "follower"
 
 
 class Cluster:
@@ -156,6 +166,9 @@ class Cluster:
         return self
 
     def __exit__(self, *_):
+        self.end()
+
+    def end(self):
         for member in self.launched():
             member.process.kill()
             member.process.wait()
@@ -163,6 +176,12 @@ class Cluster:
 
     def launched(self):
         return [member for member in self.members if member.process]
+
+    def leader(self):
+        for member in self.launched():
+            if member.mode() == "leader":
+                return member
+        raise Failed("no member leads")
 
     def start(self, members=None):
         """Returns the seconds until the members serve."""
@@ -176,6 +195,7 @@ class Cluster:
     def send(self, number):
         for member in self.launched():
             member.process.send_signal(number)
+            member.must_run()
 
     def pause(self):
         self.send(signal.SIGSTOP)

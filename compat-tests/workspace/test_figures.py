@@ -29,11 +29,11 @@ def test_pages_agree_with_the_results(render):
 def test_pages_follow_a_changed_result(render, tmp_path):
     shutil.copy(RESULTS / "elections.json", tmp_path)
     results = json.loads((RESULTS / "results.json").read_text())
-    results["rows"]["ensemble/set"]["ferrokeeper"] = [{"per_second": 987_654_321.0}]
+    results["rows"]["ensemble/set"]["ferrokeeper"] = [{"per_second": rate} for rate in (2e9, 5.0, 987_654_321.0)]
     (tmp_path / "results.json").write_text(json.dumps(results))
     files = render.files(tmp_path, ROOT)
     for page in PAGES:
-        assert "988,000,000/s" in files[ROOT / page]
+        assert "988,000,000/s (5 to 2,000,000,000)" in files[ROOT / page]
 
 
 def test_readme_has_no_figure_outside_the_generated_blocks():
