@@ -23,15 +23,17 @@ class Relay:
     """
 
     def __init__(self, sandbox, ensemble, member):
-        ports = {each: (each.quorum_port, each.election_port) for each in ensemble}
-        relayed = {port: free_port() for pair in ports.values() for port in pair}
+        # By source, the relay's port for each port of a target.
+        self.member, self.ports, routes = member, {}, []
         for source in ensemble:
             targets = [each for each in ensemble if (source is member) != (each is member)]
-            redirects = "".join(f" {port}:{relayed[port]}" for target in targets for port in ports[target])
+            relayed = {port: free_port() for each in targets for port in (each.quorum_port, each.election_port)}
+            redirects = "".join(f" {target}:{listening}" for target, listening in relayed.items())
             source.env |= {"LD_PRELOAD": str(redirect_library()), "REDIRECTS": redirects}
-        routes = [f"{listening}:{target}" for target, listening in relayed.items()]
+            routes += [f"{listening}:{target}" for target, listening in relayed.items()]
+            self.ports[source] = relayed
         command = [sys.executable, Path(__file__).with_name("relay_process.py"), *routes]
-        self.process = sandbox.spawn(command, log="relay", stdout=subprocess.PIPE, text=True)
+        self.process = sandbox.spawn(command, log="relay", stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout.readline() == "ready\n"
 
     def cut(self):
@@ -41,3 +43,19 @@ class Relay:
     def heal(self):
         """What was sent meanwhile arrives late, as TCP retransmits it."""
         self.process.send_signal(signal.SIGCONT)
+
+    def hold(self, *followers):
+        """Keeps back what these followers of the member send on their current links. They still hear the member."""
+        self._command("hold", followers)
+
+    def release(self, *followers):
+        self._command("release", followers)
+
+    def close(self, *followers):
+        """Ends the current links of these followers. What was kept back is lost."""
+        self._command("close", followers)
+
+    def _command(self, method, followers):
+        ports = [self.ports[follower][self.member.quorum_port] for follower in followers]
+        print(method, *ports, file=self.process.stdin, flush=True)
+        assert self.process.stdout.readline().startswith(method)

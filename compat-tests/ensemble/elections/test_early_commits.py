@@ -1,0 +1,78 @@
+"""Followers that have committed a write, while the leader still waits for their acknowledgements."""
+
+import select
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pytest
+
+from ensemble.elections.relay import Relay
+from harness.session import SYNC
+from harness.waiting import eventually
+from harness.wire import CREATE, create_body, text
+
+HOUR_MS = 3_600_000
+# No timeout and no lease ends while the acknowledgements are held.
+SETTINGS = {"syncLimit": 10_000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
+# Time for a wrong response. No length of this wait fails a correct server.
+WRONG_RESPONSE_S = 1
+
+
+class FollowersAhead:
+    """`writer` has asked the leader to create /key, and `client` has seen /key at the first follower."""
+
+    def __init__(self, sandbox, ensemble):
+        self.leader, self.followers = ensemble[3], [ensemble[1], ensemble[2]]
+        self.relay = Relay(sandbox, ensemble, self.leader)
+        ensemble.start()
+        self.writer, self.leader_reader = self.leader.connect(HOUR_MS), self.leader.connect(HOUR_MS)
+        self.client = self.followers[0].connect(HOUR_MS)
+        ensemble.wait_equal_zxid()
+
+        self.relay.hold(*self.followers)
+        self.write_xid = self.writer.send(CREATE, create_body("/key", b"value", 0))
+        eventually("the follower to commit", lambda: self.client.exists("/key"))
+        assert not self.leader_reader.exists("/key")
+
+    def release(self):
+        self.relay.release(*self.followers)
+        assert self.writer.receive(self.write_xid)[0] == 0
+
+
+@pytest.fixture
+def ahead(sandbox, start_ensemble):
+    return FollowersAhead(sandbox, start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, start=False))
+
+
+def test_sync_at_the_leader_covers_what_a_follower_has_shown(ahead):
+    reader = ahead.leader_reader
+    sync = reader.send(SYNC, text("/"))
+    assert select.select([reader.socket, ahead.writer.socket], [], [], WRONG_RESPONSE_S)[0] == []
+    ahead.release()
+    assert reader.receive(sync)[0] == 0
+    assert reader.exists("/key")
+
+
+def test_client_that_moves_to_the_leader_waits(ahead):
+    def move_and_read():
+        ahead.client.drop()
+        return ahead.leader.connect(session=ahead.client.session, last_zxid=ahead.client.last_zxid).read("/key")
+
+    with ThreadPoolExecutor() as pool:
+        read = pool.submit(move_and_read)
+        assert not wait([read], WRONG_RESPONSE_S).done, f"the leader did not wait: {read.result()}"
+        ahead.release()
+        assert read.result()[0] == b"value"
+
+
+def test_follower_rejoins_without_a_snapshot_and_keeps_its_client(ahead):
+    def syncs():
+        metrics = ahead.leader.mntr()
+        return int(metrics["diff_count"]), int(metrics["snap_count"])
+
+    diffs, snapshots = syncs()
+    # The other follower stays held, so the leader is still behind when this follower returns.
+    ahead.relay.close(ahead.followers[0])
+    assert ahead.writer.receive(ahead.write_xid)[0] == 0
+    assert ahead.client.read("/key")[0] == b"value"
+    ahead.client.create("/after")
+    assert syncs() == (diffs + 1, snapshots)
