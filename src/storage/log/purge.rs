@@ -106,9 +106,9 @@ impl LogHandle {
         let mut read = ReadOptions::default();
         read.fill_cache(false);
         let mut iter = store.db.raw_iterator_opt(read);
-        let (mut before, mut behind) = (0, i64::MAX);
+        // Each probe reads a whole group. The first probe is at the start, because often nothing is old enough.
+        let (mut before, mut middle, mut behind) = (0, 1, self.last_zxid() + 1);
         while behind - before > 1 {
-            let middle = before + (behind - before) / 2;
             iter.seek(key(middle));
             let found = iter.item().and_then(|(found, group)| {
                 let zxid = i64::from_be_bytes(found.try_into().ok()?);
@@ -119,6 +119,7 @@ impl LogHandle {
                 Some((zxid, time)) if time < time_ms => before = zxid,
                 _ => behind = middle,
             }
+            middle = before + (behind - before) / 2;
         }
         checked(&iter, &store.dir)?;
         Ok(before)
@@ -142,22 +143,21 @@ impl Store {
         self.db.get_approximate_sizes(&range).iter().sum()
     }
 
-    /// The key of the newest group that may be purged.
-    fn purge_end(&self, durable: i64, retain: u64) -> Result<Option<[u8; 8]>, StorageError> {
+    /// The key of the newest group that may be purged. The retained transactions may be large, so they are counted by
+    /// their zxids, which are consecutive within an epoch, and not read.
+    fn purge_end(&self, durable: i64, mut retain: u64) -> Result<Option<[u8; 8]>, StorageError> {
         let mut read = ReadOptions::default();
         read.fill_cache(false);
         let mut iter = self.db.raw_iterator_opt(read);
         iter.seek_for_prev(key(durable));
-        let mut kept = 0;
-        while let Some((found, group)) = iter.item() {
-            if kept >= retain {
-                return Ok(<[u8; 8]>::try_from(found).ok());
+        while let Some(Ok(found)) = iter.key().map(<[u8; 8]>::try_from) {
+            if retain == 0 {
+                return Ok(Some(found));
             }
-            let mut txns = Txns::new(group);
-            while let Some((zxid, _)) = txns.next().map_err(|_| self.malformed(durable))? {
-                kept += u64::from(zxid <= durable);
-            }
-            iter.prev();
+            let zxid = i64::from_be_bytes(found);
+            let skipped = u64::from(Zxid(zxid).counter()).clamp(1, retain);
+            retain -= skipped;
+            iter.seek_for_prev(key(zxid - skipped as i64));
         }
         checked(&iter, &self.dir)?;
         Ok(None)

@@ -235,6 +235,37 @@ fn a_purge_frees_files_and_keeps_what_was_asked_for() {
     assert!(error.contains("the log begins after 0xd48"), "{error}");
 }
 
+#[test]
+fn planning_a_purge_reads_few_groups() {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+    const EPOCH: i64 = 1 << 32;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open_at(dir.path()).unwrap();
+    for zxid in (EPOCH + 1..=EPOCH + 100).chain(3 * EPOCH + 1..=3 * EPOCH + 50) {
+        append(&mut storage.log, zxid..=zxid, 20_000);
+    }
+    let handle = storage.log.handle();
+    handle.flush();
+    handle.settle();
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut reads = PerfContext::default();
+    reads.reset();
+
+    assert_eq!(handle.last_before(i64::MIN).unwrap(), 0);
+    for (retained, up_to) in [(49, 3 * EPOCH + 1), (50, EPOCH + 100), (110, EPOCH + 40)] {
+        let mut asked = None;
+        let refuse = |purge: Purge| {
+            asked = Some(purge.up_to);
+            false
+        };
+        handle.purge(handle.last_zxid(), retained, refuse).unwrap();
+        assert_eq!(asked, Some(Zxid(up_to)));
+    }
+    let groups = reads.metric(PerfMetric::BlockReadByte) / 20_000;
+    assert!((1..50).contains(&groups), "{groups}");
+}
+
 /// The newest table survives a purge, so the next purge finds transactions below the mark.
 #[test]
 fn a_purge_that_keeps_more_than_the_last_one_does_not_lower_the_mark() {
