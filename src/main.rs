@@ -35,6 +35,9 @@ static LEAN_HEAP: extern "C" fn() = {
         unsafe {
             libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
             libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
+            // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other threads.
+            #[cfg(target_env = "gnu")]
+            libc::mallopt(libc::M_ARENA_MAX, 1);
         }
     }
     lean_heap

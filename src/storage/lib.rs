@@ -180,7 +180,7 @@ fn open_stores(
     into: &mut dyn Restore,
 ) -> Result<Storage, StorageError> {
     let begin = Instant::now();
-    memory::tune_malloc();
+    memory::tune_malloc(config.log_file_bytes);
     background::init_thread_pools();
     let room = DiskBudget::of(&layout.log);
     let config = &StorageConfig {

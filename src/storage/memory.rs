@@ -1,26 +1,26 @@
 //! Allocator tuning that keeps the process's memory footprint small.
 //!
-//! Rust code allocates through mimalloc, and only RocksDB uses glibc's malloc. By default glibc keeps one arena per
-//! thread and, once a large block has been freed, serves large blocks from arenas too, which are not returned to the
-//! OS. mimalloc only releases free memory during later allocations, so an idle server would hold on to it.
+//! Rust code allocates through mimalloc, and RocksDB through glibc's malloc. Both keep free memory for reuse, because
+//! faulting in a fresh page costs several times as much as filling the page. Neither allocator has a timer, so an idle
+//! server calls [`release_memory`].
 
 // Always link mimalloc, even when the global allocator is the system's, as in tests.
 use base::hooks;
 use mimalloc as _;
 
-/// Tunes glibc's malloc. Call before opening the first store. Idempotent.
-pub(super) fn tune_malloc() {
+/// Lets a new memtable of the log reuse the pages of a flushed one. The memory budget provides for three memtables, so
+/// malloc may keep the space of two. Call before opening the first store.
+pub(super) fn tune_malloc(memtable_bytes: usize) {
     if hooks::shares_process() {
         return;
     }
     #[cfg(target_env = "gnu")]
     // SAFETY: `mallopt` only sets parameters of the allocator.
     unsafe {
-        libc::mallopt(libc::M_ARENA_MAX, 2);
-        // Memtables grow in 1 MiB blocks, which should be mapped and then unmapped after the flush. Write batches are
-        // smaller, and mapping them would be slow.
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+        let threshold = |bytes: usize| bytes.clamp(1 << 20, 32 << 20) as libc::c_int;
+        // The buffers of an unusually large group are mapped, so that they do not fragment the heap.
+        libc::mallopt(libc::M_MMAP_THRESHOLD, threshold(memtable_bytes / 4));
+        libc::mallopt(libc::M_TRIM_THRESHOLD, threshold(2 * memtable_bytes));
     }
 }
 
