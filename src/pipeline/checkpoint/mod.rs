@@ -38,6 +38,11 @@ use crate::stats::Stats;
 /// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
 /// large tree is slow to load anyway.
 const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
+/// Fewer transactions than this replay as fast as they are read. For them the threshold is `FEW_TXNS_TREES` times the
+/// size of the tree, up to `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of writing large values.
+const FEW_TXNS: i64 = 10_000;
+const FEW_TXNS_TREES: u64 = 16;
+const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_secs(60);
@@ -288,10 +293,12 @@ impl Checkpointer<'_> {
         let (last, changes) = (tree.applied_zxid(), tree.change_count());
         let (data_bytes, held_bytes) = (tree.data_bytes(), tree.checkpoint_bytes());
         drop(tree);
-        let is_new = last.0 > self.state.durable_zxid() || changes > 0;
+        // A new epoch counts as many transactions.
+        let txns = last.0 - self.state.durable_zxid();
+        let is_new = txns > 0 || changes > 0;
         // On a small disk, checkpoint and purge before the log uses up the remaining space.
         let space = (self.disk_space.left_above_reserve().max(0) as u64).max(LOG_BYTES_NEARLY_FULL);
-        let log_bytes = data_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1).min(space);
+        let log_bytes = log_bytes_max(data_bytes, txns).min(space);
         let asked = self.checkpoints.asked.swap(false, Ordering::AcqRel);
         if asked {
             return true;
@@ -409,6 +416,16 @@ impl Checkpointer<'_> {
                 return;
             }
         }
+    }
+}
+
+/// The growth of the log at which a checkpoint is due, if that growth consists of `txns` transactions.
+fn log_bytes_max(tree_bytes: u64, txns: i64) -> u64 {
+    let bytes = tree_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1);
+    if txns < FEW_TXNS {
+        bytes.max(FEW_TXNS_LOG_BYTES.min(FEW_TXNS_TREES * tree_bytes))
+    } else {
+        bytes
     }
 }
 
@@ -612,6 +629,13 @@ mod tests {
         tree.all()
             .map(|(id, node)| (tree.path_of(id), format!("{:?}", StoredNode::of(node))))
             .collect()
+    }
+
+    #[test]
+    fn few_large_transactions_postpone_a_checkpoint() {
+        let mib = |txns| [1, 10, 100, 500].map(|tree| log_bytes_max(tree << 20, txns) >> 20);
+        assert_eq!(mib(100), [64, 160, 256, 500]);
+        assert_eq!(mib(100_000), [64, 64, 100, 500]);
     }
 
     /// Creates, sets or deletes a random znode.
