@@ -3,7 +3,7 @@
 //! Clones share the connection. Only one of them reads. Any thread may write, but only one at a time. Corresponds to
 //! the sockets from Java's `UnifiedServerSocket` and `X509Util.createSSLSocket`.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -138,6 +138,17 @@ impl PeerStream {
         match self.tls() {
             None => self.0.tcp.try_write(bytes),
             Some(tls) => tls.try_write(&mut Raw(&self.0.tcp), bytes),
+        }
+    }
+
+    /// As [`PeerStream::try_write`], for the concatenation of `parts`.
+    pub(crate) fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let tcp = &self.0.tcp;
+        match self.tls() {
+            None => tcp.try_io(Interest::WRITABLE, || {
+                SockRef::from(tcp).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)
+            }),
+            Some(tls) => tls.try_write_vectored(&mut Raw(tcp), parts),
         }
     }
 

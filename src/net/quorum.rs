@@ -192,10 +192,9 @@ impl Link {
             return packets;
         }
         while let Some(Item::Packets(batch)) = queue.front() {
-            match self.stream.try_write(&batch.bytes) {
+            match batch.try_send(&self.stream) {
                 Ok(sent) => {
-                    batch.bytes.advance(sent);
-                    if batch.bytes.is_empty() {
+                    if batch.len() == 0 {
                         self.record_wait(batch);
                         queue.pop();
                     }
@@ -392,10 +391,11 @@ impl Links {
                     link.more.notified().await;
                     continue;
                 }
-                Some(Item::Packets(batch)) => {
-                    let written = output.write_all(&batch.bytes).await;
+                Some(Item::Packets(mut batch)) => {
+                    let bytes = batch.len();
+                    let written = batch.send(&output).await;
                     link.record_wait(&batch);
-                    (written, batch.bytes.len())
+                    (written, bytes)
                 }
                 Some(Item::Stubs(mut batch, _)) => {
                     let bytes = batch.bytes.len();
@@ -527,7 +527,10 @@ async fn read(
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        buffer.reserve(READ_BYTES);
+        // The decoder has reserved space for the rest of a large packet. Reserving more would copy what has arrived.
+        if in_snapshot || buffer.len() < READ_BYTES {
+            buffer.reserve(READ_BYTES);
+        }
         let more = input.read_buf(&mut buffer);
         let more = match limit {
             Some(limit) => within(limit, more).await,

@@ -6,6 +6,7 @@ use base::locks::Mutex;
 use base::metrics::DetailedSummary;
 use bytes::Bytes;
 use proto::Txn;
+use proto::quorum::SHARED_TXN_BYTES_MIN;
 use proto::txn::TxnHeader;
 
 /// The size at which a group from the leader is closed, and the limit on what is proposed while the log is stalled.
@@ -95,11 +96,17 @@ impl Group {
 
     /// The transactions in the form in which they are proposed.
     pub(crate) fn proposals(&self) -> Vec<Txn> {
-        let bytes = Bytes::copy_from_slice(&self.bytes);
+        // A link that holds one large transaction must not keep the whole group in memory.
+        let is_small = |txn: &Queued| txn.end - txn.start < SHARED_TXN_BYTES_MIN;
+        let are_small = self.txns.iter().all(is_small);
+        let whole = are_small.then(|| Bytes::copy_from_slice(&self.bytes));
         let txns = self.txns.iter();
         txns.map(|txn| Txn {
             zxid: self.zxid_of(txn),
-            bytes: bytes.slice(txn.start..txn.end),
+            bytes: match &whole {
+                Some(whole) => whole.slice(txn.start..txn.end),
+                None => Bytes::copy_from_slice(&self.bytes[txn.start..txn.end]),
+            },
         })
         .collect()
     }

@@ -155,7 +155,9 @@ impl QuorumPacket {
         let shape = match Scan::new(src, length_max).packet(progress) {
             Ok(shape) => shape,
             Err(Stop::Missing(bytes)) => {
-                src.reserve(bytes);
+                if src.capacity() - src.len() < bytes {
+                    src.reserve(bytes + USUAL_IDS_LEN.min(bytes));
+                }
                 return Ok(None);
             }
             Err(Stop::Wrong(error)) => return Err(error),
@@ -188,6 +190,13 @@ impl QuorumPacket {
         }
     }
 
+    /// As [`QuorumPacket::put`], without copying the data: appends only the head, and returns the parts that follow.
+    pub fn put_shared(out: &mut BytesMut, kind: PacketKind, zxid: i64, data: &Bytes) -> [Bytes; 2] {
+        const NO_IDS: &[u8] = &NULL.to_be_bytes();
+        put_head(out, kind, zxid, length_of(data));
+        [data.clone(), Bytes::from_static(NO_IDS)]
+    }
+
     /// As [`QuorumPacket::encode`], without authinfo and with borrowed data.
     pub fn put(out: &mut BytesMut, kind: PacketKind, zxid: i64, data: &[u8]) {
         out.reserve(HEAD_LEN + data.len() + NULL_LEN);
@@ -197,10 +206,16 @@ impl QuorumPacket {
     }
 }
 
+/// Links refer to a transaction of at least this size instead of copying it, and are charged for its length. Such a
+/// transaction must not be a slice of a much larger buffer.
+pub const SHARED_TXN_BYTES_MIN: usize = 64 << 10;
+
 const NULL: i32 = -1;
 const NULL_LEN: usize = 4;
 /// Type, zxid and the length of the data.
 const HEAD_LEN: usize = 16;
+/// Space for the authinfo that follows the data. Growing a buffer for these few bytes would copy all the data.
+const USUAL_IDS_LEN: usize = 256;
 
 fn length_of(bytes: &[u8]) -> i32 {
     i32::try_from(bytes.len()).expect("callers keep data below the jute limit")
@@ -478,7 +493,7 @@ impl ForwardedRequest {
         record: &[u8],
         ids: &[Id<'_>],
     ) {
-        out.reserve(HEAD_LEN + ForwardedRequest::HEAD_LEN + record.len() + NULL_LEN);
+        out.reserve(HEAD_LEN + ForwardedRequest::HEAD_LEN + record.len() + USUAL_IDS_LEN);
         let length = length_of(record) + ForwardedRequest::HEAD_LEN as i32;
         put_head(out, PacketKind::REQUEST, joined_at, length);
         out.extend_from_slice(&session_id.to_be_bytes());
@@ -631,6 +646,24 @@ mod tests {
     use super::*;
 
     const LENGTH_MAX: usize = 64;
+
+    #[test]
+    fn buffers_do_not_grow_for_the_ids_behind_large_data() {
+        let (record, mut wire) = (vec![7; 900_000], BytesMut::new());
+        let ids = [Id {
+            scheme: "ip".into(),
+            id: "127.0.0.1".into(),
+        }];
+        ForwardedRequest::put(&mut wire, NO_ZXID, 1, 2, OpCode::SET_DATA, &record, &ids);
+        assert!(wire.capacity() < 901_000, "{}", wire.capacity());
+
+        let mut src = BytesMut::from(&wire[..100]);
+        assert_eq!(QuorumPacket::decode(&mut src, wire.len()), Ok(None));
+        let reserved = src.capacity();
+        src.extend_from_slice(&wire[100..wire.len() - 1]);
+        assert_eq!(QuorumPacket::decode(&mut src, wire.len()), Ok(None));
+        assert_eq!(src.capacity(), reserved);
+    }
 
     fn encoded(packet: &QuorumPacket) -> BytesMut {
         let mut out = BytesMut::new();

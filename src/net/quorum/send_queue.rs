@@ -8,14 +8,16 @@
 //! the largest queue closed.
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::time::Instant;
 
 use base::hooks;
 use base::ids::Zxid;
 use base::memory::{Account, Reservation, STEP_BYTES};
-use bytes::BytesMut;
-use proto::quorum::{PacketKind, QuorumPacket};
+use bytes::{Buf, Bytes, BytesMut};
+use proto::quorum::{PacketKind, QuorumPacket, SHARED_TXN_BYTES_MIN};
+
+use crate::peer_stream::PeerStream;
 
 /// Packets are queued in batches of about this size, so that more urgent ones can go in between, and memory is returned
 /// as the socket drains.
@@ -39,6 +41,8 @@ pub(super) enum Item {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) bytes: BytesMut,
+    /// The rest of the last packet, if its transaction is shared with the other links. No packet can be added then.
+    shared: Option<[Bytes; 2]>,
     pub(super) count: usize,
     /// When the batch began to wait. `None` if there was no wait.
     pub(super) since: Option<Instant>,
@@ -93,7 +97,7 @@ impl SendQueue {
         if self.is_closed {
             return;
         }
-        let has_space = |batch: &Batch| batch.bytes.len() < BATCH_BYTES;
+        let has_space = |batch: &Batch| batch.bytes.len() < BATCH_BYTES && batch.shared.is_none();
         let is_txn = has_logged_txn(packet.kind);
         // Urgent packets are sent while stubs are filled, and a learner ignores heartbeats before UPTODATE.
         let may_be_overtaken = packet.kind != PacketKind::UPTODATE;
@@ -112,6 +116,7 @@ impl SendQueue {
             Some(Item::Stubs(batch, _)) if is_txn => {
                 batch.add(|out| QuorumPacket::new(packet.kind, packet.zxid).encode(out))
             }
+            Some(Item::Packets(batch)) if is_txn => batch.add_txn(packet),
             Some(Item::Stubs(batch, _) | Item::Packets(batch)) => {
                 batch.add(|out| packet.encode(out))
             }
@@ -274,6 +279,48 @@ impl Batch {
         self.count += 1;
         self.bytes.len() - before
     }
+
+    /// Adds a packet with a transaction, which is not copied if it is large. Returns the packet's length.
+    fn add_txn(&mut self, packet: &QuorumPacket) -> usize {
+        match (&packet.data, &packet.authinfo) {
+            (Some(txn), None) if txn.len() >= SHARED_TXN_BYTES_MIN => {
+                let before = self.len();
+                let rest = QuorumPacket::put_shared(&mut self.bytes, packet.kind, packet.zxid, txn);
+                self.shared = Some(rest);
+                self.count += 1;
+                self.len() - before
+            }
+            _ => self.add(|out| packet.encode(out)),
+        }
+    }
+
+    /// The number of unsent bytes.
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len() + self.shared.iter().flatten().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Sends and removes as many bytes as the socket accepts now.
+    pub(super) fn try_send(&mut self, stream: &PeerStream) -> io::Result<usize> {
+        let head = &mut self.bytes;
+        let Some([txn, end]) = &mut self.shared else {
+            return stream.try_write(head).inspect(|sent| head.advance(*sent));
+        };
+        let sent = stream.try_write_vectored(&[&head[..], txn, end].map(IoSlice::new))?;
+        head.chain(txn).chain(end).advance(sent);
+        Ok(sent)
+    }
+
+    pub(super) async fn send(&mut self, stream: &PeerStream) -> io::Result<()> {
+        while self.len() > 0 {
+            match self.try_send(stream) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(_) => {}
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => stream.tcp().writable().await?,
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -291,13 +338,26 @@ mod tests {
     fn drain(queue: &mut SendQueue) -> Vec<QuorumPacket> {
         let mut packets = Vec::new();
         while let Some(Item::Packets(mut batch) | Item::Stubs(mut batch, _)) = queue.pop() {
-            queue.sent(batch.bytes.len());
+            queue.sent(batch.len());
+            batch.bytes.extend(batch.shared.into_iter().flatten());
             while let Some(packet) = QuorumPacket::decode(&mut batch.bytes, LIMIT).unwrap() {
                 packets.push(packet);
             }
         }
         assert!(queue.is_drained());
         packets
+    }
+
+    #[test]
+    fn large_transaction_is_charged_but_not_copied() {
+        let account = Account::with_limit(LIMIT);
+        let mut queue = SendQueue::new(&account);
+        let packets = [proposal(1, 100), proposal(2, 1 << 20), proposal(3, 100)];
+        packets.iter().for_each(|packet| queue.push(packet));
+        let is_shared = |packet: &QuorumPacket| !packet.data.as_ref().unwrap().is_unique();
+        assert_eq!(packets.each_ref().map(is_shared), [false, true, false]);
+        assert_eq!(account.used(), 1 << 20);
+        assert_eq!(drain(&mut queue), packets);
     }
 
     #[test]

@@ -12,6 +12,10 @@ use proto::ErrorCode;
 use crate::completion::Completion;
 use crate::group::{Group, Queued, Totals};
 
+/// How much longer than its request a transaction usually is, at most. Growing the group for the fields that follow a
+/// large value would copy the value.
+const TXN_OVERHEAD_BYTES: usize = 256;
+
 /// Turns requests into transactions, for one term as leader or as standalone server.
 #[derive(Default)]
 pub(crate) struct Prep {
@@ -106,6 +110,7 @@ impl Prep {
             return Written::Txn;
         }
         let group = &mut self.group;
+        group.bytes.reserve(request.body.len() + TXN_OVERHEAD_BYTES);
         let length_at = group.bytes.len();
         group.bytes.extend_from_slice(&[0; 4]);
         let start = group.bytes.len();
