@@ -5,7 +5,7 @@ use base::injected_bug::InjectedBug;
 use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
-use crate::learner_link::{Phase as LinkPhase, links_where};
+use crate::learner_link::{Phase as LinkPhase, links_where, of_server};
 use crate::proposals::Proposals;
 use crate::quorum::Quorum;
 use crate::role::Ctx;
@@ -51,7 +51,10 @@ impl Leader {
                     self.commit_early_at(link, ctx.disk.durable(), ctx);
                 }
             }
-            InjectedBug::EarlyCommitsForgotten => self.early_commits.clear(),
+            InjectedBug::EarlyCommitsForgotten => {
+                self.early_commits
+                    .retain(|id, _| of_server(&self.links, *id).is_some());
+            }
             InjectedBug::OverlapByNewQuorum => {
                 self.overlap = None;
                 self.advance_commit(ctx);
