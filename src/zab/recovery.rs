@@ -12,21 +12,22 @@ use crate::role::End;
 /// The record of the member whose history the new ensemble starts with. `predecessor` is used if the member's own data
 /// has no identity, as after a restore.
 ///
-/// Repeating a recovery keeps its identity, which other members may have joined already. That ends once the member
-/// has a position: the member has then sent its history to others, which may have served without the member.
+/// Repeating a recovery keeps the predecessor. The id is kept too, because other members may have joined it, unless the
+/// member has sent its history to others: those may have served without the member.
 pub fn recovered(
     old: &MemberRecord,
     fresh: EnsembleId,
     predecessor: Option<EnsembleId>,
 ) -> MemberRecord {
-    let repeated = old
-        .identity
-        .filter(|_| old.is_recovering && old.reached.is_empty());
-    let identity = repeated.unwrap_or(Identity {
-        id: fresh,
-        is_confirmed: true,
-        predecessor: old.identity.map(|old| old.id).or(predecessor),
-    });
+    let identity = match old.identity {
+        Some(own) if old.is_recovering && old.reached.is_empty() => own,
+        Some(own) if old.is_recovering => Identity { id: fresh, ..own },
+        own => Identity {
+            id: fresh,
+            is_confirmed: true,
+            predecessor: own.map(|own| own.id).or(predecessor),
+        },
+    };
     MemberRecord {
         identity: Some(identity),
         is_recovering: true,
@@ -34,7 +35,7 @@ pub fn recovered(
     }
 }
 
-/// Call before a leader sends its history, which ends at `last`. The operator's decision has committed a recovered one.
+/// Records that a recovered leader sends its history up to `last`, so that another recovery draws a new id.
 pub(super) fn note_position(record: &mut MemberRecord, id: ServerId, last: Zxid) {
     if record.is_recovering {
         record.reached.insert(id, last);
@@ -76,6 +77,12 @@ mod tests {
         let restored = recovered(&MemberRecord::default(), second, Some(first));
         assert_eq!(ids(&restored), Some((second, Some(first))));
         assert_eq!(recovered(&restored, third, None), restored);
+        let mut sent = restored.clone();
+        note_position(&mut sent, ServerId(1), Zxid(5));
+        assert_eq!(
+            ids(&recovered(&sent, third, None)),
+            Some((third, Some(first)))
+        );
         let served = MemberRecord {
             is_recovering: false,
             ..restored

@@ -147,6 +147,9 @@ impl QuorumPeer {
     /// Called periodically, so that the log does not wait for these writes. Stores how far each voter is known to be.
     pub fn store_positions(&self) {
         let known = self.core.lock().peer.record().clone();
-        self.records.store_positions(known);
+        // An outdated copy must not erase the position that marks a recovered history as sent.
+        if !known.is_recovering {
+            self.records.store_positions(known);
+        }
     }
 }
