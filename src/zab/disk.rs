@@ -22,10 +22,10 @@ pub(super) struct Disk {
     log: LogShape,
     /// The log is durable up to here.
     durable: Zxid,
-    /// The log is known to be committed up to here. After an early commit, only the part that is durable is.
+    /// The log is known to be committed up to here. An early commit counts only once it is durable here.
     committed: Zxid,
     delivered: Zxid,
-    /// Sync responses for the driver. Each is emitted after its zxid is delivered, and before any later zxid is.
+    /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and before any later zxid.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
     /// The server started without a history or with an imported one, and no current epoch has become durable since.

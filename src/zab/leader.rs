@@ -158,9 +158,15 @@ impl Leader {
     }
 
     pub(super) fn learners(&self) -> Vec<LearnerStatus> {
-        let (links, committed) = (self.links.iter(), self.proposals.committed());
-        let all = links.map(|(link, learner)| learner.status(*link, committed));
+        let links = self.links.iter();
+        let all = links.map(|(link, learner)| learner.status(*link, self.committed_for(*link)));
         all.collect()
+    }
+
+    /// No member has applied more than this.
+    pub(super) fn last_commit_sent(&self) -> Zxid {
+        let early = self.early_commits.values().copied();
+        early.fold(self.proposals.committed(), Zxid::max)
     }
 
     pub(super) fn needs_log(&self) -> bool {

@@ -22,16 +22,16 @@ use crate::role::{Ctx, simple};
 struct SyncRequest {
     /// The zxid that has to be committed first.
     after: Zxid,
-    /// The sequence number of the first ping sent after the sync arrived. 0 if no ping is needed.
-    ping: u64,
+    /// The sequence number of the first ping sent after the sync arrived. `None` if no ping is needed.
+    ping: Option<u64>,
 }
 
 /// The learner that sent a sync. `None`: a client of this server.
-type Requester = Option<LinkId>;
+type SyncSource = Option<LinkId>;
 
-/// Pending syncs, in the order in which each requester expects the responses. There may be very many.
+/// Pending syncs, in the order in which each source expects the responses. There may be very many.
 #[derive(Debug, Default)]
-pub(super) struct Syncs(BTreeMap<Requester, VecDeque<SyncRequest>>);
+pub(super) struct Syncs(BTreeMap<SyncSource, VecDeque<SyncRequest>>);
 
 impl Syncs {
     pub(super) fn len(&self) -> usize {
@@ -46,23 +46,23 @@ impl Syncs {
         self.0.remove(&Some(link));
     }
 
-    /// Call before the requester gets the commit of `zxid`, which must not overtake an earlier sync. These syncs need no
+    /// Call before the source gets the commit of `zxid`, which must not overtake an earlier sync. These syncs need no
     /// ping, because the quorum of that commit was in this epoch after they arrived.
-    pub(super) fn respond_before(&mut self, requester: Requester, zxid: Zxid, ctx: &mut Ctx<'_>) {
-        self.respond_while(requester, |sync| sync.after < zxid, ctx);
+    pub(super) fn respond_before(&mut self, source: SyncSource, zxid: Zxid, ctx: &mut Ctx<'_>) {
+        self.respond_while(source, |sync| sync.after < zxid, ctx);
     }
 
     fn respond_while(
         &mut self,
-        requester: Requester,
+        source: SyncSource,
         is_due: impl Fn(&SyncRequest) -> bool,
         ctx: &mut Ctx<'_>,
     ) {
-        let Some(queue) = self.0.get_mut(&requester) else {
+        let Some(queue) = self.0.get_mut(&source) else {
             return;
         };
         while let Some(sync) = pop_if(queue, &is_due) {
-            match requester {
+            match source {
                 Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
                 None => ctx.disk.upward_at(sync.after, Output::SyncedHere, ctx.out),
             }
@@ -71,7 +71,7 @@ impl Syncs {
 
     fn need_ping_after(&self, pinged: u64) -> bool {
         let mut newest = self.0.values().filter_map(VecDeque::back);
-        newest.any(|sync| sync.ping > pinged)
+        newest.any(|sync| sync.ping > Some(pinged))
     }
 }
 
@@ -89,15 +89,15 @@ impl Leader {
         }
     }
 
-    fn ask_for_sync(&mut self, requester: Requester, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    fn ask_for_sync(&mut self, source: SyncSource, prepared: Zxid, ctx: &mut Ctx<'_>) {
         // Counter 0 marks the start of an epoch, not a transaction.
         let after = match prepared.counter() {
             0 => self.proposals.last(),
             _ => self.proposals.last().max(prepared),
         };
-        let is_partner = requester.is_some_and(|link| self.links[&link].is_partner(ctx));
-        let queue = self.syncs.0.entry(requester).or_default();
-        let ping = if is_partner { 0 } else { self.pinged + 1 };
+        let is_partner = source.is_some_and(|link| self.links[&link].is_partner(ctx));
+        let queue = self.syncs.0.entry(source).or_default();
+        let ping = (!is_partner).then_some(self.pinged + 1);
         queue.push_back(SyncRequest { after, ping });
         self.respond_to_syncs(ctx);
     }
@@ -106,8 +106,8 @@ impl Leader {
     /// for them once it answers a new ping.
     pub(super) fn require_new_ping(&mut self) {
         let syncs = self.syncs.0.values_mut().flatten();
-        for sync in syncs.filter(|sync| sync.ping > 0) {
-            sync.ping = self.pinged + 1;
+        for ping in syncs.filter_map(|sync| sync.ping.as_mut()) {
+            *ping = self.pinged + 1;
         }
     }
 
@@ -125,11 +125,12 @@ impl Leader {
             return;
         }
         let answered = self.answered_by_quorum(ctx);
-        for requester in std::iter::once(None).chain(self.links.keys().copied().map(Some)) {
+        for source in std::iter::once(None).chain(self.links.keys().copied().map(Some)) {
             let committed =
-                requester.map_or(self.proposals.committed(), |link| self.committed_for(link));
-            let is_due = |sync: &SyncRequest| sync.after <= committed && sync.ping <= answered;
-            self.syncs.respond_while(requester, is_due, ctx);
+                source.map_or(self.proposals.committed(), |link| self.committed_for(link));
+            let is_due =
+                |sync: &SyncRequest| sync.after <= committed && sync.ping <= Some(answered);
+            self.syncs.respond_while(source, is_due, ctx);
         }
         if answered >= self.pinged && self.syncs.need_ping_after(self.pinged) {
             self.ping(|learner| learner.is_live() && !learner.is_observer, ctx);

@@ -129,11 +129,10 @@ impl Peer {
         self.trees.may_repair = may_repair;
         self.count_digests(now, out)?;
         if let Some(committed) = self.commit_point()
-            && self.status == Status::Leading
+            && let Role::Leading(leader) = &self.role
             && self.trees.poll.is_none()
         {
-            // No early commit goes further.
-            let zxid = committed.max(self.disk.durable());
+            let zxid = committed.max(leader.last_commit_sent());
             self.trees.poll = Some(Poll {
                 zxid,
                 deadline: now.after(self.sync_ms()),
@@ -173,10 +172,11 @@ impl Peer {
     ) -> Result<(), End> {
         let zxid = Zxid(packet.zxid);
         let is_from_upstream = self.upstream() == Some(link);
-        let is_to_come = |committed: Zxid| committed <= zxid && committed.epoch() == zxid.epoch();
+        let is_not_passed =
+            |committed: Zxid| committed <= zxid && committed.epoch() == zxid.epoch();
         match TreeCheck::from_packet(packet) {
             Some(TreeCheck::Request)
-                if is_from_upstream && self.commit_point().is_some_and(is_to_come) =>
+                if is_from_upstream && self.commit_point().is_some_and(is_not_passed) =>
             {
                 self.measure_trees(zxid, out);
             }
@@ -202,6 +202,7 @@ impl Peer {
     fn measure_trees(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
         self.send_to_learners(TreeCheck::Request, zxid, out);
         match zxid.counter() {
+            // The start of an epoch is no entry of the log: see `commit_point`.
             0 => self.disk.upward(Output::MeasureTree(zxid), out),
             _ => self.disk.upward_at(zxid, Output::MeasureTree(zxid), out),
         }
