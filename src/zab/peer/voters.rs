@@ -46,10 +46,12 @@ impl Peer {
             && !is_enabled(InjectedBug::LostDataForgotten);
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
+        let is_recovered = self.has_history_reached_quorum(from, trailer);
         let configs = &self.configs;
         self.disk.update_record(
             |record| {
                 record.has_lost_data |= has_lost_data;
+                record.is_recovering &= !is_recovered;
                 record.had_data.extend(known.iter().copied().chain(sender));
                 record.had_data.retain(|id| configs.lists(*id));
             },
@@ -68,6 +70,16 @@ impl Peer {
         };
         // Also ends an election, and the read-only mode.
         self.end_role(End::Look(reason), out);
+    }
+
+    /// If so, the others may serve without this member, which must no longer count on empty voters after a recovery.
+    fn has_history_reached_quorum(&self, from: ServerId, said: &Trailer) -> bool {
+        let has_history = !said.is_empty && !said.record.has_lost_data;
+        let is_reached =
+            |id| [self.config.id, from].contains(&id) || said.record.reached.contains_key(&id);
+        has_history
+            && said.record.identity == self.disk.record().identity
+            && self.configs.met(is_reached)
     }
 
     fn is_stale(&self, witness: ServerId, said: &Trailer) -> bool {

@@ -1,5 +1,7 @@
 //! Members that come back without their data.
 
+use proto::additions::identity::Trailer;
+
 use super::cluster::{Cluster, Store};
 use super::*;
 
@@ -268,6 +270,34 @@ fn recovered_member_needs_only_a_quorum_and_only_once() {
     cluster.crash(1);
     cluster.crash(2);
     cluster.start(1);
+    cluster.start(3);
+    assert_no_leader(&mut cluster);
+}
+
+/// The member has crashed before it could record that the ensemble serves.
+#[test]
+fn recovery_ends_when_another_member_has_the_history() {
+    let mut cluster = running(3, 0);
+    let trailer = Trailer {
+        record: cluster.peer(2).record().clone(),
+        ..Trailer::default()
+    };
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.wipe(3);
+    cluster
+        .nodes
+        .get_mut(&1)
+        .unwrap()
+        .store
+        .record
+        .is_recovering = true;
+    cluster.start(1);
+    let vote = Notification {
+        trailer: Some(Box::new(trailer)),
+        ..super::script::said(proto::election::PeerState::Following, 3, Zxid::ZERO, 1)
+    };
+    cluster.input(1, Input::Notification(ServerId(2), vote));
     cluster.start(3);
     assert_no_leader(&mut cluster);
 }
