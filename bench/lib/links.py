@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from statistics import median
 
 from servers import Failed, cpu_seconds
@@ -18,6 +19,7 @@ from ensemble.faults.network import delay_program
 from harness.ports import free_port
 
 PROBE_INTERVAL_SECONDS = 0.05
+AUTOCORKING = Path("/proc/sys/net/ipv4/tcp_autocorking")
 
 
 def with_delay(cluster, delay_ms, run):
@@ -49,6 +51,10 @@ def delayed(ports, delay_ms):
         # Otherwise a server that keeps the cores busy would get longer delays. The probe shows whether it does.
         with contextlib.suppress(PermissionError):
             os.sched_setscheduler(delayer.pid, os.SCHED_FIFO, os.sched_param(1))
+        # TCP takes a queued packet for one that has not left the machine, and would hold back the next small write for
+        # a whole delay. On a real link the packet is gone within microseconds.
+        undo.callback(AUTOCORKING.write_text, AUTOCORKING.read_text())
+        AUTOCORKING.write_text("0")
         # The kernel drops the packets that are still queued when the process ends.
         undo.callback(time.sleep, 2 * delay_ms / 1000)
         set_rules(f"-A OUTPUT -p tcp --{end} {port} -j NFQUEUE" for port in ports for end in ("sport", "dport"))
