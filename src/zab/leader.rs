@@ -78,6 +78,8 @@ pub(super) struct Leader {
     syncs: Syncs,
     /// The sequence number of the last ping to live learners.
     pinged: u64,
+    /// The same for the last ping that was sent for syncs.
+    pinged_for_syncs: u64,
     /// When to check the learners next. Checks run twice per tick.
     next_pass: Timestamp,
     passes: u64,
@@ -145,6 +147,7 @@ impl Leader {
             successor: None,
             syncs: Syncs::default(),
             pinged: 0,
+            pinged_for_syncs: 0,
             next_pass: ctx.now.after(ctx.config.tick_ms / 2),
             passes: 0,
             next_heartbeat: None,

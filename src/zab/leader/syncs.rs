@@ -132,8 +132,9 @@ impl Leader {
                 |sync: &SyncRequest| sync.after <= committed && sync.ping <= Some(answered);
             self.syncs.respond_while(source, is_due, ctx);
         }
-        if answered >= self.pinged && self.syncs.need_ping_after(self.pinged) {
+        if answered >= self.pinged_for_syncs && self.syncs.need_ping_after(self.pinged) {
             self.ping(|learner| learner.is_live() && !learner.is_observer, ctx);
+            self.pinged_for_syncs = self.pinged;
         }
     }
 

@@ -425,14 +425,12 @@ fn a_sync_is_answered_when_a_quorum_still_follows() {
     let pings = ["1 <- PING 2.0", "2 <- PING 2.0"];
     // These pings are sent before the syncs, so answers to them do not count.
     assert_eq!(script.pass(500), pings);
-    assert_eq!(script.step(Input::SyncHere(z(2, 0))), NONE);
+    assert_eq!(script.step(Input::SyncHere(z(2, 0))), pings);
     assert_eq!(script.step(Input::Sync(LinkId(1), z(2, 0))), NONE);
-    let out = script.from(2, PacketKind::PING, z(2, 0));
-    assert_eq!(out, [&["2 upward PING"], &pings[..]].concat());
-    assert_eq!(script.from(1, PacketKind::PING, z(2, 0)), ["1 upward PING"]);
-    let out = script.from(1, PacketKind::PING, z(2, 0));
-    assert_eq!(out, ["1 upward PING", "synced here", "1 <- SYNC 0.0"]);
-    assert_eq!(script.from(2, PacketKind::PING, z(2, 0)), ["2 upward PING"]);
+    let mut respond = || script.from(1, PacketKind::PING, z(2, 0)).split_off(1);
+    assert_eq!(respond(), NONE);
+    assert_eq!(respond(), [&["synced here"], &pings[..]].concat());
+    assert_eq!(respond(), ["1 <- SYNC 0.0"]);
     assert_eq!(
         script.step(Input::SyncHere(z(1, 3))),
         NONE,
