@@ -12,7 +12,7 @@ macro_rules! pages {
 
 pub(crate) const PAGES: &[Page] = pages!(
     troubleshooting alarms operations recovery backups sizing failover monitoring tools security containers migration
-    compatibility settings performance versions changelog
+    development compatibility settings performance versions changelog
 );
 
 const TABLE_WIDTH_MAX: usize = 118;

@@ -6,6 +6,7 @@
 mod arguments;
 pub mod backup;
 mod chown;
+mod dev;
 mod digest;
 pub mod ensemble;
 mod error;
@@ -38,6 +39,8 @@ use net::descriptors;
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum Tool {
+    /// Run a throwaway ensemble on this machine, and inject faults into it
+    Dev(Box<dev::DevArgs>),
     #[command(flatten)]
     Migrate(migrate::command::MigrateTool),
     /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
@@ -83,6 +86,7 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
 
 fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
     match tool {
+        Tool::Dev(arguments) => dev::run(arguments, environment),
         Tool::Migrate(tool) => migrate::command::run(tool, environment),
         Tool::Status(arguments) => status::run(arguments, environment),
         Tool::Backup(arguments) => backup::command::run(arguments, environment),

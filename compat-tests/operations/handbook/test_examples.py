@@ -24,4 +24,5 @@ def examples():
 @pytest.mark.parametrize(("state", "script"), list(examples()))
 def test_example(sandbox, operator_env, state, script):
     (sandbox.path / "example").write_text(script)
-    sandbox.run([*UNSHARE, Path(__file__).with_name("example.sh"), state], env=operator_env)
+    env = operator_env | {"TMPDIR": sandbox.path}
+    sandbox.run([*UNSHARE, Path(__file__).with_name("example.sh"), state], env=env)

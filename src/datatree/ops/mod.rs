@@ -49,7 +49,7 @@ pub use forwarding::Forwarding;
 pub use global::needs_global_session;
 use hashbrown::HashMap;
 pub use kinds::{Read, Route, Write, route};
-pub use multi::{only_deletes, parts};
+pub use multi::{any_path, only_deletes, parts};
 use proto::ErrorCode;
 pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
 pub use read_context::{ReadContext, WatchTable};

@@ -115,6 +115,12 @@ pub(super) fn is_extended(requests: &[Request<'_>]) -> bool {
     requests.iter().any(is_extended)
 }
 
+/// Whether the path of any operation of a multi request matches.
+pub fn any_path(body: &[u8], matches: impl Fn(&str) -> bool) -> bool {
+    let has_match = |request: &Request<'_>| request.path().as_str().is_some_and(&matches);
+    decode(body, true).is_ok_and(|requests| requests.iter().any(has_match))
+}
+
 /// Whether a multi can only free space: all its operations are deletes or checks.
 pub fn only_deletes(mut body: &[u8]) -> bool {
     while let Ok(MultiHeader { op, done, .. }) = jute::read(&mut body) {

@@ -1,0 +1,36 @@
+"""Extracts the pytest fixture and the JUnit extension from the handbook, and runs the page's tests with them."""
+
+import re
+import sys
+
+import pytest
+
+from harness import java
+from operations.handbook.pages import HANDBOOK, blocks
+
+
+def code(language):
+    return [block.code for block in blocks(HANDBOOK / "development.md") if block.info == [language]]
+
+
+def test_pytest_fixture(sandbox, operator_env):
+    (sandbox.path / "test_page.py").write_text("\n".join(code("python")))
+    assert "1 passed" in sandbox.run([sys.executable, "-m", "pytest", "test_page.py"], env=operator_env).stdout
+
+
+@pytest.mark.java
+def test_junit_extension(sandbox, operator_env):
+    libraries = java.maven_classpath(
+        "development",
+        f"org.apache.zookeeper:zookeeper:{java.VERSIONS['java-3.9']}",
+        "org.apache.curator:curator-recipes:5.9.0",
+        "org.junit.jupiter:junit-jupiter:5.14.4",
+        "org.junit.platform:junit-platform-console:1.14.4",
+    )
+    for source in code("java"):
+        name = re.search(r"^class (\w+)", source, re.M)[1]
+        (sandbox.path / f"{name}.java").write_text(source)
+    sandbox.run(["javac", "-cp", libraries, *sandbox.path.glob("*.java")])
+    launcher = ["org.junit.platform.console.ConsoleLauncher", "execute", "--select-class", "LostResponseTest"]
+    done = sandbox.run(["java", *java.TEST_JVM, "-cp", f".:{libraries}", *launcher], env=operator_env)
+    assert " 2 tests successful" in done.stdout
