@@ -8,7 +8,6 @@ from operator import itemgetter
 from plot import latency_plot
 from rows import (
     CPU,
-    DELAYS,
     ETCD,
     FERRO,
     FLOOR,
@@ -18,7 +17,6 @@ from rows import (
     P50,
     P99,
     ROWS,
-    SERVES,
     SUSTAINED_SHARE,
     SYNC_AT_LEADER,
     THROUGHPUT,
@@ -31,22 +29,19 @@ STEAL = Metric("steal", " %", itemgetter("steal_percent"))
 GENERATOR_CORES = Metric("generator", " cores", itemgetter("generator_cores"))
 OTHER_CORES = Metric("other", " cores", itemgetter("others_cores"))
 LIVE_HEAP = Metric("live heap", " B", lambda result: result["live_heap_bytes"] / result["znodes"])
+P50_MS = Metric("median latency", " ms", lambda result: result["p50_us"] / 1000)
 JIT = Metric("JIT", " %", itemgetter("jit_percent"))
 PROBED = Metric("measured delay", " ms", itemgetter("probed_ms"))
 DELAYER_CORES = Metric("cost of delaying", " cores", itemgetter("delayer_cores"))
 
 README_LINES = [
-    ("ensemble/zones-write-follower", DELAYS, "a write at a follower, in one-way delays of 25 ms between members"),
-    ("ensemble/zones-lock", THROUGHPUT, "a lock changing hands, 1 ms between members"),
-    ("ensemble/set-synchronous", THROUGHPUT, "writes of 50 synchronous clients"),
+    ("ensemble/get", THROUGHPUT, "pipelined reads"),
+    ("ensemble/set", THROUGHPUT, "pipelined writes"),
+    ("ensemble/set-synchronous", THROUGHPUT, "writes, 50 synchronous clients"),
     ("ensemble/set-900kB", THROUGHPUT, "writes of 900 kB"),
-    ("ensemble/get", THROUGHPUT, "reads, 1,000 outstanding"),
-    ("ensemble/set", THROUGHPUT, "writes, 1,000 outstanding"),
-    ("ensemble/java-client", THROUGHPUT, "90 % reads through the Java client, 1,000 outstanding"),
-    ("ensemble/one-write", P50, "one write at a time: median latency"),
-    ("ensemble/steady", CPU, "CPU time per request at 5,000 requests/s, half writes"),
-    ("standalone/start", MEMORY_PER_ZNODE, "one server with {znodes} znodes: memory per znode"),
-    ("standalone/start", SERVES, "one server with {znodes} znodes: start"),
+    ("ensemble/one-write", P50, "one write at a time"),
+    ("ensemble/zones-write-follower", P50_MS, "a follower's write, zones 25 ms apart"),
+    ("standalone/start", MEMORY_PER_ZNODE, "memory per znode, standalone"),
 ]
 FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
@@ -59,8 +54,11 @@ def files(directory, root=None):
     if root:
         elections = json.loads((directory / "elections.json").read_text())
         pages = {
-            root / "README.md": {"summary": results.summary(), "elections": elections_block(elections)},
-            root / "src/handbook/performance.md": {"results": results.handbook()},
+            root / "README.md": {"summary": results.summary(elections)},
+            root / "src/handbook/performance.md": {
+                "results": results.handbook(),
+                "elections": elections_block(elections),
+            },
         }
         wanted |= {path: fill_blocks(path, blocks) for path, blocks in pages.items()}
     return wanted
@@ -147,15 +145,25 @@ class Results:
             )
         return " ".join(sentences)
 
-    def summary(self):
+    def summary(self, elections):
         lines = [line for line in README_LINES if self.rounds(line[0], FERRO)]
         names = [name for name, _, _ in lines]
         kinds = [kind for kind in self.kinds(names) if kind != FLOOR]
-        body = [[self.title(name, label), *self.cells(name, metric, kinds)] for name, metric, label in lines]
+        body = [[label, *self.cells(name, metric, kinds)] for name, metric, label in lines]
+        killed = elections["faults"]["killed"]
+        pauses = [f"{number(killed[kind]['longest_pause_ms'])} ms" if kind in killed else "" for kind in kinds]
+        body.append(["leader killed: worst pause at the survivors", *pauses])
+        count = self.setup["rounds"]
+        rounds = f"Medians of {count} rounds, with ranges" if count > 1 else "One round"
+        method = (
+            f"{rounds}. Servers and clients share one machine ({self.setup['cpu']}), with fsync on. Values have 100 "
+            "bytes unless stated."
+        )
+        if ETCD in kinds:
+            method += " etcd's heavier client lowers its throughput."
         return paragraphs(
-            table(["an ensemble of three", *map(self.names.get, kinds)], body),
-            f"{wrap(self.method(names))}\nSee [all results](bench/results/README.md).",
-            self.plot_block("bench/results/latency.svg"),
+            table(["three members", *map(self.names.get, kinds)], body),
+            f"{wrap(method)}\nSee [all results](bench/results/README.md).",
         )
 
     def handbook(self):

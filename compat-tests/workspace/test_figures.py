@@ -39,3 +39,7 @@ def test_pages_follow_a_changed_result(render, tmp_path):
 def test_readme_has_no_figure_outside_the_generated_blocks():
     text = re.sub(r"<!-- bench:\w+: .*?<!-- bench:end -->", "", (ROOT / "README.md").read_text(), flags=re.DOTALL)
     assert not re.findall(r"[\d,.]*\d(?:/s| us| ms| MB|x faster| times faster)\b", text)
+
+
+def test_readme_fits_on_one_page():
+    assert len((ROOT / "README.md").read_text().split()) <= 800, "move something to the handbook"

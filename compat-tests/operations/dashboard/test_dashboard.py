@@ -1,11 +1,10 @@
 """The dashboard in headless Chromium. This module sets up the servers; the checks are in dashboard.mjs.
 
 SCREENSHOTS names a directory that keeps the screenshots. BUSY_S is how many seconds the ensemble is under load before
-the browser opens. To renew the README's pictures, from the top of the repository:
+the browser opens. To renew the README's picture, from the top of the repository:
 
     SCREENSHOTS=/tmp/shots BUSY_S=600 compat-tests/run operations/dashboard -k test_ensemble
     pngquant - < /tmp/shots/busy-overview.png > compat-tests/operations/dashboard/desktop.png
-    pngquant - < /tmp/shots/busy-phone.png > compat-tests/operations/dashboard/phone.png
 """
 
 import contextlib
