@@ -9,7 +9,7 @@ use base::hooks;
 use mimalloc as _;
 
 /// Lets a new memtable of the log reuse the pages of a flushed one. The memory budget provides for three memtables, so
-/// malloc may keep the space of two. Call before opening the first store.
+/// the top of the heap is trimmed beyond two. `main.rs` limits glibc to one arena. Call before opening the first store.
 pub(super) fn tune_malloc(memtable_bytes: usize) {
     if hooks::shares_process() {
         return;

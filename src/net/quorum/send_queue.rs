@@ -41,7 +41,7 @@ pub(super) enum Item {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) bytes: BytesMut,
-    /// The rest of the last packet, if its transaction is shared with the other links. No packet can be added then.
+    /// The last packet's transaction and authinfo, if other links share the transaction. No packet can be added then.
     shared: Option<[Bytes; 2]>,
     pub(super) count: usize,
     /// When the batch began to wait. `None` if there was no wait.

@@ -38,10 +38,10 @@ use crate::stats::Stats;
 /// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
 /// large tree is slow to load anyway.
 const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
-/// Fewer transactions than this replay as fast as they are read. For them the threshold is `FEW_TXNS_TREES` times the
-/// size of the tree, up to `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of writing large values.
+/// With fewer transactions than this, the threshold is `FEW_TXNS_FACTOR` times the size of the tree, up to
+/// `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of large values. Large multis then replay longer.
 const FEW_TXNS: i64 = 10_000;
-const FEW_TXNS_TREES: u64 = 16;
+const FEW_TXNS_FACTOR: u64 = 16;
 const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
@@ -423,7 +423,7 @@ impl Checkpointer<'_> {
 fn log_bytes_max(tree_bytes: u64, txns: i64) -> u64 {
     let bytes = tree_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1);
     if txns < FEW_TXNS {
-        bytes.max(FEW_TXNS_LOG_BYTES.min(FEW_TXNS_TREES * tree_bytes))
+        bytes.max(FEW_TXNS_LOG_BYTES.min(FEW_TXNS_FACTOR * tree_bytes))
     } else {
         bytes
     }
