@@ -1,12 +1,10 @@
 //! What a user may see of the tree, and how users are named, at every port.
 
+pub(crate) use datatree::access::users;
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
-
-/// Limit on the total size of one client's user names.
-const USERS_BYTES_MAX: usize = 1 << 10;
 
 pub(crate) fn is_super(ids: &[Id]) -> bool {
     ids.iter().any(|id| &*id.scheme == scheme::SUPER)
@@ -51,28 +49,6 @@ pub(crate) fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id
         };
         providers.check(acl, perm::READ, ids)
     })
-}
-
-/// A client's user names, without password digests. IP identities are skipped, because the address is shown elsewhere.
-pub(crate) fn users(ids: &[Id]) -> Vec<String> {
-    let users = ids.iter().filter(|id| &*id.scheme != scheme::IP);
-    let name = |id: &Id| match (&*id.scheme, id.id.split_once(':')) {
-        ("digest", Some((user, _))) => user.to_owned(),
-        (scheme::SUPER, _) => "super".to_owned(),
-        _ => id.id.to_string(),
-    };
-    let (mut shown, mut left) = (Vec::new(), USERS_BYTES_MAX);
-    for mut name in users.map(name) {
-        // Each name costs one extra byte, so that the number of empty names is bounded too.
-        if name.len() >= left {
-            name.truncate(name.floor_char_boundary(left));
-            shown.push(name + "…");
-            break;
-        }
-        left -= name.len() + 1;
-        shown.push(name);
-    }
-    shown
 }
 
 /// The sender of a request, for the log: `alice from 10.0.0.1:5000`.
@@ -165,22 +141,5 @@ mod tests {
             [&nobody, &address, &bob, &root].map(|ids| may(&["sasl"], ids)),
             [false, false, false, true]
         );
-    }
-
-    #[test]
-    fn users_are_shown_without_password_digests() {
-        let ids = [
-            Id::new(scheme::IP, "10.0.0.1"),
-            Id::new("digest", "bob:hash"),
-            Id::new("sasl", "kafka@REALM"),
-        ];
-        assert_eq!(users(&ids), ["bob", "kafka@REALM"]);
-    }
-
-    #[test]
-    fn long_user_names_are_truncated() {
-        let name = "é".repeat(300);
-        let ids = vec![Id::new("sasl", name.as_str()); 20];
-        assert_eq!(users(&ids), [name, "é".repeat(211) + "…"]);
     }
 }

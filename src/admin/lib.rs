@@ -14,11 +14,13 @@ mod four_letter;
 mod gauges;
 mod json;
 mod listings;
+pub mod lock;
 mod metrics_port;
 mod pools;
 pub mod report;
 pub mod requests;
 mod runtime_metrics;
+pub mod slow;
 mod status;
 #[cfg(test)]
 mod testing;

@@ -90,6 +90,7 @@ pub struct Config {
     /// The maximum number of transactions in one group commit.
     pub batch_txns_max: u32,
     pub fsync_warning_threshold_ms: u64,
+    pub slow_request_threshold_ms: u32,
     /// `autopurge.purgeInterval`: how long the log is kept, as long as there is disk space; `None`: forever.
     pub log_retention_ms: Option<u64>,
     /// The number of transactions that a log purge retains, for learners that lag only slightly.

@@ -6,11 +6,13 @@
 
 use std::ops::Deref;
 
-use crate::auth::{Acl, AclEntry, Id, Providers, perm};
+use crate::auth::{Acl, AclEntry, Id, Providers, perm, scheme};
 use crate::tree::{Tree, path};
 
 /// Bounds the work of a check. A tree with more distinct ACLs needs the super user.
 const CHECKED_ACLS_MAX: usize = 1000;
+/// Limit on the total size of one client's user names.
+const USERS_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
@@ -103,6 +105,28 @@ impl User<'_> {
     }
 }
 
+/// A client's user names, without password digests. IP identities are skipped, because the address is shown elsewhere.
+pub fn users(ids: &[Id]) -> Vec<String> {
+    let users = ids.iter().filter(|id| &*id.scheme != scheme::IP);
+    let name = |id: &Id| match (&*id.scheme, id.id.split_once(':')) {
+        ("digest", Some((user, _))) => user.to_owned(),
+        (scheme::SUPER, _) => "super".to_owned(),
+        _ => id.id.to_string(),
+    };
+    let (mut shown, mut left) = (Vec::new(), USERS_BYTES_MAX);
+    for mut name in users.map(name) {
+        // Each name costs one extra byte, so that the number of empty names is bounded too.
+        if name.len() >= left {
+            name.truncate(name.floor_char_boundary(left));
+            shown.push(name + "…");
+            break;
+        }
+        left -= name.len() + 1;
+        shown.push(name);
+    }
+    shown
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -127,5 +151,22 @@ mod tests {
             let sees = |ids| User { providers, ids }.sees(&list);
             assert_eq!([sees(&stranger[..]), sees(&as_alice[..])], seen, "{list:?}");
         }
+    }
+
+    #[test]
+    fn users_are_shown_without_password_digests() {
+        let ids = [
+            Id::new(scheme::IP, "10.0.0.1"),
+            Id::new("digest", "bob:hash"),
+            Id::new("sasl", "kafka@REALM"),
+        ];
+        assert_eq!(users(&ids), ["bob", "kafka@REALM"]);
+    }
+
+    #[test]
+    fn long_user_names_are_truncated() {
+        let name = "é".repeat(300);
+        let ids = vec![Id::new("sasl", name.as_str()); 20];
+        assert_eq!(users(&ids), [name, "é".repeat(211) + "…"]);
     }
 }

@@ -27,6 +27,7 @@ use crate::hand_over::Leadership;
 use crate::role::{CurrentRole, Role};
 use crate::sasl::SaslPool;
 use crate::settings::Settings;
+use crate::slow::SlowLog;
 use crate::stats::Stats;
 
 pub struct Context {
@@ -43,6 +44,7 @@ pub struct Context {
     pub(crate) leadership: OnceLock<Box<dyn Leadership>>,
     pub(crate) administration: OnceLock<Box<dyn Administration>>,
     pub(crate) sasl_pool: OnceLock<Box<dyn SaslPool>>,
+    pub slow_log: SlowLog,
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
@@ -61,6 +63,7 @@ impl Context {
         Context {
             gate: Arc::new(Gate::new(clock)),
             drain: Drain::default(),
+            slow_log: SlowLog::default(),
             limits: limits(&settings),
             tree: Rank::Tree.rw_lock(tree),
             sessions,

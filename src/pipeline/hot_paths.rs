@@ -21,7 +21,7 @@ const INTERVALS_MAX: usize = 60;
 /// The paths that are kept of each interval.
 const PATHS_MAX: usize = 32;
 /// Longer paths are not counted.
-const PATH_BYTES_MAX: usize = 512;
+pub(crate) const PATH_BYTES_MAX: usize = 512;
 /// Samples per interval. They are taken during about the first 1/`PART_OF_TIME` of the interval.
 const SAMPLES_MAX: u64 = 256;
 const PART_OF_TIME: u64 = 16;
@@ -201,7 +201,7 @@ fn add(paths: &mut Vec<Requests>, path: &str, reads: f64, writes: f64) {
 }
 
 /// The path that a request starts with, and whether the request is a write. A multi counts for its first path.
-fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
+pub(crate) fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
     let mut body = frame;
     let header: RequestHeader = jute::read(&mut body).ok()?;
     let is_write = match header.op {

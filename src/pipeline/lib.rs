@@ -41,6 +41,7 @@ pub mod role;
 pub mod sasl;
 mod session_tracker;
 pub mod settings;
+pub mod slow;
 mod stages;
 mod stats;
 mod sync;

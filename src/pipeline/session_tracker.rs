@@ -93,9 +93,10 @@ impl SessionTracker<'_> {
     /// stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
         let (now, now_ms) = (Instant::now(), self.0.context.now_ms());
-        let input = &self.0.context.limits.input;
+        let (context, input) = (self.0.context, &self.0.context.limits.input);
         self.0.connections.output.check();
         for client in self.0.connections.all() {
+            context.probe(&client, &mut client.state(), now).output();
             client.outbox().watermark.ask(now_ms);
             if client.is_idle_too_long(now, idle_timeout) {
                 client.kill();

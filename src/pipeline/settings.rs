@@ -59,6 +59,8 @@ pub struct Settings {
     pub seamless_elections: bool,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
+    /// `slowRequest.thresholdMs`.
+    pub slow_threshold: Duration,
     /// Shared by all parts of this server.
     pub memory: MemoryBudget,
 }
@@ -139,6 +141,7 @@ pub fn settings(config: &Config) -> Settings {
         leader_serves: config.ensemble.leader_serves,
         seamless_elections: config.is_distributed() && config.ensemble.seamless_elections,
         eager_acl_check: config.eager_acl_check,
+        slow_threshold: Duration::from_millis(config.slow_request_threshold_ms.into()),
         memory: memory_budget(config),
     }
 }

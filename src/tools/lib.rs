@@ -3,6 +3,7 @@
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
+mod answers;
 mod arguments;
 pub mod backup;
 mod chown;
@@ -12,6 +13,7 @@ pub mod ensemble;
 mod error;
 mod history;
 mod leader;
+mod lock;
 mod log_level;
 pub mod migrate;
 mod output;
@@ -19,6 +21,7 @@ mod progress;
 pub mod recover;
 mod remote;
 mod salvage;
+mod slow;
 mod staging;
 mod status;
 mod text;
@@ -59,6 +62,10 @@ pub enum Tool {
     Top(Box<top::TopArgs>),
     /// Show the log level of the members, or raise it for a limited time
     LogLevel(Box<log_level::LogLevelArgs>),
+    /// Show who holds a lock, who waits for the lock, and who watches the path
+    Lock(Box<lock::LockArgs>),
+    /// Show which requests were slow, and what they waited for
+    Slow(Box<slow::SlowArgs>),
     /// Measure, search, dump and load subtrees, of a server or of a backup
     #[command(subcommand)]
     Tree(Box<tree::TreeTool>),
@@ -96,6 +103,8 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Log(arguments) => history::run(arguments, environment),
         Tool::Top(arguments) => top::run(arguments, environment),
         Tool::LogLevel(arguments) => log_level::run(arguments, environment),
+        Tool::Lock(arguments) => lock::run(arguments, environment),
+        Tool::Slow(arguments) => slow::run(arguments, environment),
         Tool::Tree(tool) => tree::run(tool, environment),
         Tool::Ensemble(arguments) => ensemble::run(arguments, environment),
     }

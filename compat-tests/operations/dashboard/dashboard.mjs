@@ -30,7 +30,7 @@ const shows = (selector, pattern) => page.locator(selector).filter({ hasText: pa
 
 async function everyTabFitsAPhone() {
   await page.setViewportSize(phone);
-  for (const name of ["Overview", "Events", "Sessions", "Tree", "Hot paths", "Transactions"]) {
+  for (const name of ["Overview", "Events", "Sessions", "Tree", "Hot paths", "Slow", "Transactions"]) {
     await tab(name);
     await page.waitForTimeout(300);
     assert.ok((await overflow()) <= 0, `${name} is ${await overflow()} pixels too wide`);
@@ -201,6 +201,18 @@ const scenarios = {
       await shows("#hot tbody tr", /^\/app\/config\d/);
       assert.deepEqual(await page.locator("#hot th:visible").allInnerTexts(), ["path", "requests/s", "reads/s", "writes/s"]);
       await shot("hot");
+    },
+    async "the holder and the watchers of a znode are listed"() {
+      await page.evaluate(() => (location.hash = "#/app/lock"));
+      await shows("#lock tbody tr", /^holds.*127\.0\.0\.1:\d+root0x/);
+      await shows("#lock tbody tr", /^watches \(data\).*\/app\/lock$/);
+      await shot("lock");
+    },
+    async "slow requests are listed with their cause"() {
+      await tab("Slow");
+      await shows("#slow tbody tr", /diskCREATE2\/stalled/);
+      await shows("#slow-note", /^Likely cause/);
+      await shot("slow");
     },
     async "recent transactions are listed"() {
       await tab("Transactions");

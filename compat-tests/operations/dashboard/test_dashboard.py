@@ -109,9 +109,15 @@ def create_tree(session):
 
 
 def test_standalone(start_server, browse):
-    server = start_server({"maxSessionTimeout": HOUR_MS, "admin.dashboard.edit": "true"}, "ferrokeeper", admin=True)
+    settings = {"maxSessionTimeout": HOUR_MS, "admin.dashboard.edit": "true"}
+    server = start_server(settings, "ferrokeeper", admin=True, start=False)
+    server.set_disk_faults()
+    server.start()
     session = open_session(server, auth="root:secret")
     create_tree(session)
+    server.set_disk_faults(slow_ms=1000)
+    session.ensure("/stalled")
+    server.set_disk_faults()
     with under_load(server):
         browse("standalone", server, children=CHILDREN)
     session.close()

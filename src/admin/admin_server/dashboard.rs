@@ -47,6 +47,7 @@ const PAGE: &str = concat!(
     include_str!("dashboard/page/events.js"),
     include_str!("dashboard/page/charts.js"),
     include_str!("dashboard/page/overview.js"),
+    include_str!("dashboard/page/waits.js"),
     include_str!("dashboard/page/tree.js"),
     include_str!("dashboard/page/tabs.js"),
     "</script>\n",
@@ -62,6 +63,8 @@ const TXNS_MAX: i64 = 100;
 /// Longer paths are truncated. A path can be as long as a request.
 const PATH_BYTES_MAX: usize = 4 << 10;
 const HOT_PATHS_MAX: usize = 50;
+const SLOW_WINDOW_MS: i64 = 3_600_000;
+const NOT_AN_OPERATOR: &str = "this view needs all permissions on the root znode";
 
 pub(super) struct Dashboard {
     status: Arc<Status>,
@@ -120,6 +123,8 @@ impl Dashboard {
             "node" => |_, asked, _| node(asked),
             "transactions" => |_, asked, _| transactions(asked),
             "hot" => |_, asked, _| hot(asked),
+            "slow" => |_, asked, _| slow(asked),
+            "lock" => |_, asked, _| lock(asked),
             "children" => {
                 return Some(match self.children(request).await {
                     Ok(list) => json(200, &list),
@@ -262,6 +267,24 @@ fn hot(asked: &ViewRequest) -> Value {
         "paths": shown.collect::<Vec<_>>(),
         "long": long.collect::<Vec<_>>(),
     })
+}
+
+fn slow(asked: &ViewRequest) -> Value {
+    if !asked.may_operate() {
+        return error(NOT_AN_OPERATOR);
+    }
+    let since_unix_ms = wall_ms() - SLOW_WINDOW_MS;
+    let report = crate::slow::report(&asked.status.pipeline, since_unix_ms, &asked.ids);
+    json!({ "requests": report.requests, "summary": crate::slow::summary([&report]) })
+}
+
+fn lock(asked: &ViewRequest) -> Value {
+    if !asked.may_operate() {
+        return error(NOT_AN_OPERATOR);
+    }
+    let path = asked.argument("path");
+    let report = crate::lock::report(&asked.status.pipeline, path, Vec::new(), &asked.ids);
+    report.map_or_else(|why| error(&why), |report| json!(report))
 }
 
 fn events(asked: &ViewRequest) -> Value {
@@ -411,8 +434,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("there is room");
         let dashboard = Dashboard::new(standalone(dir.path()));
         let pools = &dashboard.status.pools;
-        let cheap = ["overview", "history", "events", "sessions", "hot", "node"]
-            .map(|view| (view, &pools.cheap));
+        let cheap = [
+            "overview", "history", "events", "sessions", "hot", "node", "slow", "lock",
+        ]
+        .map(|view| (view, &pools.cheap));
         let expensive = ["transactions", "children"].map(|view| (view, &pools.expensive));
         for (view, pool) in cheap.into_iter().chain(expensive) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");

@@ -97,6 +97,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
     ("Storage", &[
         prop("forceSync").default_is("yes"),
         prop("fsync.warningthresholdms").named(&["zookeeper.fsync.warningthresholdms", "fsync.warningthresholdms"]),
+        prop("slowRequest.thresholdMs"),
         prop("flushDelay"),
         prop("maxWriteQueuePollTime").default_is("flushDelay / 3"),
         prop("maxBatchSize"),

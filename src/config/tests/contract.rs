@@ -240,6 +240,7 @@ fn contract_covers_the_key_table() {
         others,
         [
             "memory.limit",
+            "slowRequest.thresholdMs",
             "clickhouse.extensions",
             "dynamicConfigFile",
             "election.failureTimeoutMs",

@@ -32,6 +32,17 @@ impl Modes {
         self.0 & other.0 != 0
     }
 
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        let all = [
+            (Modes::DATA, "data"),
+            (Modes::CHILD, "children"),
+            (Modes::PERSISTENT, "persistent"),
+            (Modes::RECURSIVE, "recursive"),
+        ];
+        all.into_iter()
+            .filter_map(move |(mode, name)| self.intersects(mode).then_some(name))
+    }
+
     fn insert(&mut self, other: Modes) {
         self.0 |= other.0;
     }
@@ -218,6 +229,15 @@ impl Watches {
     pub fn has(&self, conn: ConnId, path: &str, modes: Modes) -> bool {
         let found = self.find(path).and_then(|at| self.find_of(conn, at));
         found.is_some_and(|id| self.watches.get(id).modes.intersects(modes))
+    }
+
+    /// The connections that watch exactly this path in one of the `wanted` modes.
+    pub fn watchers_of(&self, path: &str, wanted: Modes) -> Vec<(ConnId, Modes)> {
+        let slot = self.find(path).into_iter();
+        slot.flat_map(|at| self.watches_at(at))
+            .filter(|watch| watch.modes.intersects(wanted))
+            .map(|watch| (watch.conn, watch.modes))
+            .collect()
     }
 
     /// Removes one batch of a closed connection's watches. Returns true if more remain; the caller should then yield to

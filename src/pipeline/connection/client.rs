@@ -34,6 +34,7 @@ use crate::flow::gate::Gate;
 use crate::flow::input_budget::Transfer;
 use crate::flow::liveness::{self, PollWatermark};
 use crate::sasl::Exchange;
+use crate::slow::observe::Waits;
 
 /// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +79,7 @@ pub(crate) struct State {
     pub output: SendBuffer,
     /// Set while the task is waiting for something other than its socket.
     pub blocked: Option<Blocked>,
+    pub waits: Waits,
     /// Set while memory is reserved for a large request.
     transfer: Option<Transfer>,
     waker: Option<Waker>,
@@ -146,6 +148,7 @@ impl Client {
             output: SendBuffer::new(output_charge),
             lifecycle: Lifecycle::Open,
             blocked: None,
+            waits: Waits::default(),
             transfer: None,
             waker: None,
         };

@@ -12,7 +12,7 @@ use base::locks::{Mutex, MutexGuard, Rank};
 use base::memory::{Account, MemoryBudget};
 use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
-use datatree::tree::watch::Watches;
+use datatree::tree::watch::{Modes, Watches};
 use hashbrown::HashMap;
 
 use super::client::{Client, Sink};
@@ -139,6 +139,11 @@ impl Connections {
     /// Number of paths that a client watches.
     pub fn watch_count_of(&self, client: ConnId) -> usize {
         self.watchers.lock().watches.count_of(client)
+    }
+
+    /// The connections that watch exactly this path in one of the `wanted` modes.
+    pub fn watchers_of(&self, path: &str, wanted: Modes) -> Vec<(ConnId, Modes)> {
+        self.watchers.lock().watches.watchers_of(path, wanted)
     }
 
     /// Calls `each` for every path with the connections that watch its data. Yields the lock between batches, so that

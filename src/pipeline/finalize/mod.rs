@@ -199,7 +199,7 @@ impl FinalProcessor {
         if let Some(client) = client {
             let done = (&header, txn, &applied);
             if let Some(sent) = self.complete(client, done, chunk.tree, &mut chunk.dispatcher) {
-                chunk.metrics.add(client, sent, zxid);
+                chunk.metrics.add(client, sent, zxid, txn);
             }
         }
     }

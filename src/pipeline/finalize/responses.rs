@@ -173,6 +173,9 @@ impl FinalProcessor {
                 ..
             } => {
                 drop(held);
+                let request = (OpCode::SYNC, ops::leading_path(&body), body.len());
+                let probe = context.probe(client, state, Instant::now());
+                probe.queued(since, request, Duration::ZERO);
                 let (op, ids) = (Read::Sync, state.ids.clone());
                 read::execute(context, client, state, tree, watches, xid, op, &body, &ids);
                 return Some(since);
@@ -273,6 +276,7 @@ pub(super) struct ResponseMetrics<'a> {
 struct Unrecorded {
     client: Arc<Client>,
     arrived: Option<Instant>,
+    took: Duration,
     txns: u64,
     responses: u64,
     last: Zxid,
@@ -288,17 +292,33 @@ impl ResponseMetrics<'_> {
         }
     }
 
-    pub(crate) fn add(&mut self, client: &Arc<Client>, responses: Responses, zxid: Zxid) {
+    pub(crate) fn add(
+        &mut self,
+        client: &Arc<Client>,
+        responses: Responses,
+        zxid: Zxid,
+        txn: &[u8],
+    ) {
         let differs = |u: &Unrecorded| u.arrived != responses.oldest || u.client.id != client.id;
         if self.unrecorded.as_ref().is_some_and(differs) {
             self.flush();
         }
-        let same = self.unrecorded.get_or_insert_with(|| Unrecorded {
-            client: client.clone(),
-            arrived: responses.oldest,
-            txns: 0,
-            responses: 0,
-            last: zxid,
+        let same = self.unrecorded.get_or_insert_with(|| {
+            let since = responses.oldest.unwrap_or(self.now);
+            let took = self.now.saturating_duration_since(since);
+            if took >= self.context.settings.slow_threshold {
+                self.context
+                    .probe(client, &mut client.state(), self.now)
+                    .write(since, txn);
+            }
+            Unrecorded {
+                client: client.clone(),
+                arrived: responses.oldest,
+                took,
+                txns: 0,
+                responses: 0,
+                last: zxid,
+            }
         });
         same.txns += 1;
         same.responses += responses.count;
@@ -309,9 +329,7 @@ impl ResponseMetrics<'_> {
         let Some(batch) = self.unrecorded.take() else {
             return;
         };
-        let latency = |arrived| self.now.saturating_duration_since(arrived);
-        let took = batch.arrived.map_or(Duration::ZERO, latency);
-        let (took_us, took_ms) = (took.as_micros() as i64, took.as_millis() as i64);
+        let (took_us, took_ms) = (batch.took.as_micros() as i64, batch.took.as_millis() as i64);
         let stats = &self.context.stats;
         stats.stages.write.record_many(took_us, batch.txns);
         stats.answered(batch.responses, took_ms);

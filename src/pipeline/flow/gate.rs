@@ -44,6 +44,8 @@ pub struct Gate {
     leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
+    /// When the member last got a leader.
+    opened_at_ms: AtomicI64,
     /// For how long connections are held because the other members are silent. Otherwise 0.
     silence_hold_ms: AtomicI64,
     /// How old the contact usually is when it is renewed.
@@ -59,6 +61,7 @@ impl Gate {
             contact_ms: AtomicI64::new(NEVER),
             leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
+            opened_at_ms: AtomicI64::new(0),
             silence_hold_ms: AtomicI64::new(0),
             contact_age_ms: AtomicI64::new(0),
             waiters: Mutex::default(),
@@ -116,8 +119,15 @@ impl Gate {
 
     /// Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub(crate) fn open(&self) {
+        self.opened_at_ms.store(self.now_ms(), Ordering::Release);
         self.shut_at_ms.store(NEVER, Ordering::Release);
         self.silence_hold_ms.store(0, Ordering::Release);
+    }
+
+    /// Whether the member was without a leader, or was handing over, at any time after `since_ms`.
+    pub(crate) fn was_shut_since(&self, since_ms: i64) -> bool {
+        self.shut_at_ms.load(Ordering::Acquire) != NEVER
+            || self.opened_at_ms.load(Ordering::Acquire) > since_ms
     }
 
     /// Has all held connections check the gate again.

@@ -59,6 +59,7 @@ pub(crate) fn receive(
     stages.connections.enforce_response_budget();
     let mut batch = Batch::new(stages);
     let mut state = client.state();
+    let (began, is_established) = (batch.now, state.phase == Phase::Established);
     let mut reader = FrameReader {
         hot_paths: hot_paths.is_counting().then_some(hot_paths),
         context: stages.context,
@@ -83,8 +84,17 @@ pub(crate) fn receive(
     let (consumed, wanted) = reader.finish();
     let resumed = reader.resumed;
     state.blocked = blocked;
+    if (blocked.is_some() || state.waits.input.is_some()) && is_established {
+        let mut probe = stages.context.probe(client, &mut state, began);
+        probe.input(input, consumed, blocked);
+    }
     drop(state);
     let took = batch.finish(client);
+    if took >= stages.context.settings.slow_threshold && is_established {
+        let mut state = client.state();
+        let probe = stages.context.probe(client, &mut state, began + took);
+        probe.batch(began, &input[..consumed]);
+    }
     if let Some(resumed) = resumed {
         handshake::take_over(stages, client, resumed);
     }

@@ -23,6 +23,7 @@ use crate::commit::CommitProcessor;
 use crate::context::Context;
 use crate::group::Group;
 use crate::prep::{LogJob, PrepProcessor, Proposed, Queue, Sealed, Wake};
+use crate::slow::STALL_FRACTION;
 use disk::DiskTimer;
 use stall_monitor::{STALL_THRESHOLD, StallMonitor};
 
@@ -372,6 +373,9 @@ impl SyncProcessor {
         let done = work();
         self.disk.end_write();
         let took = began.elapsed();
+        if took >= self.context.settings.slow_threshold / STALL_FRACTION {
+            self.context.slow_log.add_disk_stall(began..began + took);
+        }
         if took >= PAUSE_MIN && self.disk.is_inline() {
             let (now_ms, took_ms) = (self.context.now_ms(), took.as_millis() as i64);
             self.context.liveness.record_disk_stall(now_ms, took_ms);

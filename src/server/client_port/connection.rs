@@ -102,6 +102,7 @@ impl Connection {
     /// releases the permits and buffers, shuts down the socket's write side, and returns the removal as a future.
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
         let (pipeline, client) = (self.pipeline, self.client);
+        pipeline.observe_close(&client, &self.receive_buffer);
         pipeline.leave(&client);
         if !pipeline.connections.has_many_watches(&client) {
             while pipeline.connections.forget_some(&client) {}
@@ -215,6 +216,8 @@ impl Connection {
     fn wait_for_memory(&mut self) {
         let blocked = Blocked::InputMemory { bytes: self.wanted };
         self.client.set_blocked(blocked);
+        self.pipeline
+            .observe_wait(&self.client, Some(blocked), &self.receive_buffer);
         let limits = &self.pipeline.context.limits;
         self.pacer
             .wait_for(Some(blocked), limits, self.receive_buffer.len());
@@ -222,6 +225,8 @@ impl Connection {
 
     fn begin_transfer(&mut self) {
         self.client.begin_transfer();
+        self.pipeline
+            .observe_wait(&self.client, None, &self.receive_buffer);
         self.receive_buffer
             .reserve_exact(self.wanted - self.receive_buffer.len());
         self.charge_unread();

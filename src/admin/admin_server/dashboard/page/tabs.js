@@ -15,6 +15,7 @@ function share(text, value, most) {
 // Refreshes the open tab.
 const pages = {
   events: drawEvents,
+  slow: drawSlow,
   async sessions() {
     const s = await ask("sessions", { offset: from, order });
     const all = s.sessions, perSecond = session => session.requests_lately / s.lately_s, most = Math.max(...all.map(perSecond));
@@ -50,7 +51,7 @@ const pages = {
 $("sessions-back").onclick = () => { from = Math.max(0, from - 100); tick(); };
 $("sessions-next").onclick = () => { from += 100; tick(); };
 
-const tabs = { overview: "Overview", events: "Events", sessions: "Sessions", tree: "Tree", hot: "Hot paths", transactions: "Transactions" };
+const tabs = { overview: "Overview", events: "Events", sessions: "Sessions", tree: "Tree", hot: "Hot paths", slow: "Slow", transactions: "Transactions" };
 let view = "overview";
 for (const id in tabs) {
   const open = () => location.hash = id === "tree" ? addressOf(path) : id;

@@ -24,7 +24,7 @@ async function go(to) {
     const nothing = n.error ? `There is no ${to}.` : n.denied ? "No permission to read this znode." : "";
     $("node").replaceChildren(...nothing ? [el("p", { className: "dim", textContent: nothing })] : node(n));
     subtree = n.subtree;
-    await list(null);
+    await Promise.all([list(null), drawLock(to)]);
     $("error").textContent = "";
   } catch (e) {
     $("error").textContent = e.message;

@@ -1,0 +1,174 @@
+"""`ferrokeeper lock` agrees with the clients about who holds a lock."""
+
+import contextlib
+import json
+import threading
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException
+
+from ensemble.java_client import JavaClient, curator_classpath
+from harness import jaas
+from harness.authority import Authority
+from harness.server import SUPER_DIGEST, SUPER_PASSWORD
+from harness.session import EPHEMERAL, RECURSIVE, SEQUENTIAL
+from harness.waiting import PATIENCE, eventually
+from security import calls
+
+
+def column(answer, field):
+    return [row[field] for row in answer["participants"] if row["state"] != "watches"]
+
+
+def holding(answer):
+    return [state == "holds" for state in column(answer, "state")]
+
+
+def watching(answer):
+    return [row for row in answer["participants"] if row["state"] == "watches"]
+
+
+def acquire(lock):
+    with contextlib.suppress(KazooException):  # The test has ended.
+        lock.acquire()
+
+
+def test_kazoo_locks_across_members(sandbox, start_ensemble, ask, tool):
+    ensemble = start_ensemble(["ferrokeeper"] * 3)
+    clients = []
+    for member in ensemble:
+        client = KazooClient(member.connect_string, timeout=60, auth_data=[("digest", f"user{member.sid}:secret")])
+        client.start(PATIENCE)
+        sandbox.on_close(client.stop)
+        clients.append(client)
+
+    for path, recipes, holds in [
+        ("/readers", ["ReadLock", "ReadLock", "WriteLock"], [True, True, False]),
+        ("/mixed", ["ReadLock", "WriteLock", "ReadLock"], [True, False, False]),
+        ("/mutex", ["Lock"] * 3, [True, False, False]),
+    ]:
+        locks = []
+        for client, recipe in zip(clients, recipes):
+            locks.append(getattr(client, recipe)(path, f"worker{len(locks)}"))
+            threading.Thread(target=acquire, args=locks[-1:], daemon=True).start()
+            eventually("the contender's znode", lambda: locks[-1].node)
+        eventually("the holders", lambda: [lock.is_acquired for lock in locks] == holds)
+        is_settled = lambda answer: not answer["warnings"] and len(watching(answer)) == holds.count(False)
+        answer = ask(ensemble[1], "lock", path, until=is_settled)
+        assert holding(answer) == holds and "Kazoo" in answer["summary"]
+        assert column(answer, "session") == [hex(client.client_id[0]) for client in clients]
+        assert column(answer, "data") == ["worker0", "worker1", "worker2"]
+        found = [(client["server"], client["users"]) for client in column(answer, "client")]
+        assert found == [(1, ["user1"]), (2, ["user2"]), (3, ["user3"])]
+
+    watchers = [(watcher["client"]["server"], watcher["znode"]) for watcher in watching(answer)]
+    assert watchers == [(2, f"/mutex/{locks[0].node}"), (3, f"/mutex/{locks[1].node}")]
+    ensemble[1].kill()
+    done = tool(lambda done: "user2" in done.stdout, ensemble[3], "lock", "/mutex")
+    holder = done.stdout.splitlines()[1]
+    assert holder.startswith("holds") and "worker0" in holder and "user1" not in holder
+    assert "warning: server 1: " in done.stderr and "secret" not in done.stdout
+
+
+@pytest.mark.java
+def test_curator_recipes(sandbox, start_server, ask):
+    server = start_server(kind="ferrokeeper")
+    curator = JavaClient(sandbox, Path(__file__).with_name("Contenders.java"), curator_classpath(), server)
+    for path, name, recipes, holds in [
+        ("/mutex", "Curator or ZooKeeper lock", ["mutex"] * 3, [True, False, False]),
+        ("/latch", "leader latch", ["latch"] * 2, [True, False]),
+        ("/readers", "read-write lock", ["read", "read", "write", "read"], [True, True, False, False]),
+        ("/writer", "read-write lock", ["both", "read"], [True, True, False]),
+    ]:
+        sessions = []
+        for recipe in recipes:
+            sessions += [curator.call(f"{recipe} {path}")] * (2 if recipe == "both" else 1)
+            answer = ask(server, "lock", path, until=lambda answer: len(holding(answer)) == len(sessions))
+        assert (column(answer, "session"), holding(answer)) == (sessions, holds)
+        assert name in answer["summary"]
+        holders = set(sessions[: holds.count(True)])
+        assert {curator.next_state() for _ in holders} == holders
+
+
+def test_names_of_zookeepers_recipes(start_server, ask, tool):
+    server = start_server(kind="ferrokeeper")
+    client = calls.Caller(server.port)
+    for path, name, prefixes, holds in [
+        ("/lock", "ZooKeeper lock", ["x-9-", "x-1-"], [True, False]),
+        ("/election", "ZooKeeper election", ["n_", "n_"], [True, False]),
+        ("/shared", "shared lock", ["read-", "read-", "write-"], [True, True, False]),
+        ("/other", "unknown recipe", ["é", ""], [True, False]),
+    ]:
+        client.create(path)
+        client.create(f"{path}/ééééééa")
+        created = [client.create(f"{path}/{prefix}", flags=EPHEMERAL | SEQUENTIAL) for prefix in prefixes]
+        answer = ask(server, "lock", path)
+        assert [f"{path}/{name}" for name in column(answer, "znode")] == created
+        assert holding(answer) == holds and name in answer["summary"]
+    assert tool(lambda done: "its parent" in done.stderr, server, "lock", "/election/n_0000000002").returncode == 1
+
+    client.create("/long")
+    client.create("/long/lock-", flags=SEQUENTIAL)
+    client.do("multi", calls.multi(*[("create", calls.create("/long/lock-", flags=EPHEMERAL | SEQUENTIAL))] * 300))
+    lines = tool(lambda done: done.returncode == 0, server, "lock", "/long").stdout.splitlines()
+    assert "1 holding, 300 waiting" in lines[-1] and len(lines) == 203
+    assert lines[1].startswith("holds") and "0x" not in lines[1]
+
+
+def test_plain_ephemeral_and_its_watchers(start_server, ask):
+    server = start_server(kind="ferrokeeper")
+    owner, rival, cache = (calls.Caller(server.port) for _ in range(3))
+    owner.create("/controller", flags=EPHEMERAL)
+    owner.do("getChildren", calls.watched("/", watch=True))
+    cache.do("addWatch", calls.numbered("/", RECURSIVE))
+    for path, sessions in [("/controller", [hex(owner.session.id)]), ("/not/there", [])]:
+        rival.request("exists", calls.watched(path, watch=True))
+        answer = ask(server, "lock", path)
+        assert column(answer, "session") == sessions and all(holding(answer))
+        assert [(watcher["session"], watcher["znode"], watcher["mode"]) for watcher in watching(answer)] == [
+            (hex(rival.session.id), path, "data"),
+            (hex(cache.session.id), "/", "recursive"),
+        ]
+
+
+def test_rights(start_server, ask, tool):
+    server = start_server({"DigestAuthenticationProvider.superDigest": SUPER_DIGEST}, "ferrokeeper", admin=True)
+    dashboard = lambda path: server.http("GET", f"/dashboard/api/lock?path={path}").json()
+    root = calls.superuser(server.port)
+    session = hex(root.session.id)
+    for path, parent_acl, child_acl in [("/closed", calls.NOBODY, calls.OPEN), ("/open", calls.OPEN, calls.NOBODY)]:
+        root.do("create", calls.create(path, parent_acl))
+        child = root.do("create", calls.create(f"{path}/lock-", child_acl, EPHEMERAL | SEQUENTIAL, b"secret")).text()
+        root.do("exists", calls.watched(child, watch=True))
+        assert column(ask(server, "lock", path, "--auth", f"digest:{SUPER_PASSWORD}"), "session") == [session]
+    answer, page = ask(server, "lock", "/open"), dashboard("/open")
+    assert holding(answer) == [True] and len(page["contenders"]) == 1
+    assert not any(word in json.dumps([answer, page]) for word in (session, "secret", "super"))
+
+    def assert_refused(path, why):
+        done = tool(lambda done: why in done.stderr, server, "lock", path)
+        assert (done.returncode, done.stdout) == (1, "")
+        assert why in dashboard(path)["error"]
+
+    assert_refused("/closed", "no permission to read")
+    assert_refused("/closed/not/there", "no permission to read")
+    root.do("setACL", calls.set_acl("/", calls.acl((calls.READ, "world", "anyone"))))
+    assert_refused("/open", "all permissions on the root")
+
+
+@pytest.mark.openssl
+def test_both_commands_work_over_tls_and_sasl(sandbox, start_server, ask, tool):
+    authority = Authority(sandbox)
+    store = authority.issue("server", "IP:127.0.0.1")
+    settings = authority.server_settings(store)
+    settings["authProvider.1"] = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+    login = jaas.flag(sandbox.path, Server=jaas.digest(user_bob="b"), Client=jaas.digest(username="bob", password="b"))
+    owner = calls.Caller(start_server(settings, "ferrokeeper", flags=[login]).port)
+    owner.create("/owned", flags=EPHEMERAL)
+    owner.do("setACL", calls.set_acl("/", calls.acl((calls.ALL, "sasl", "bob"))))
+    address, tls = f"127.0.0.1:{settings['secureClientPort']}", ("--cacert", authority.certificate, "--cert", store)
+    assert column(ask(address, "lock", "/owned", *tls, login), "session") == [hex(owner.session.id)]
+    assert ask(address, "slow", *tls, login)["summary"]
+    tool(lambda done: "all permissions on the root" in done.stderr, address, "slow", *tls)

@@ -1,0 +1,58 @@
+//! What was slow, and why: a server's slow log as one user may see it, for `ferrokeeper slow` and the dashboard.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use datatree::auth::Id;
+use pipeline::Pipeline;
+use pipeline::slow::{Cause, SlowRequest};
+use serde::{Deserialize, Serialize};
+
+use crate::access::may_find;
+
+/// Keeps a response below a client's `jute.maxbuffer`.
+const REQUESTS_MAX: usize = 100;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SlowReport {
+    /// The slowest requests.
+    pub requests: Vec<SlowRequest>,
+    /// Includes the requests that are not listed.
+    pub counts: BTreeMap<Cause, u64>,
+}
+
+/// The waits that ended after that time. The caller has checked that the user may operate the server.
+pub(crate) fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
+    let (mut requests, mut counts) = (pipeline.context.slow_log.requests(), BTreeMap::new());
+    requests.retain(|request| request.unix_ms >= since_unix_ms);
+    for request in &requests {
+        *counts.entry(request.cause).or_default() += request.count;
+    }
+    requests.sort_by_key(|request| Reverse(request.waited_ms));
+    requests.truncate(REQUESTS_MAX);
+    for SlowRequest { path, .. } in &mut requests {
+        path.take_if(|path| !may_find(&pipeline.tree(), &pipeline.rules().providers, path, ids));
+    }
+    SlowReport { requests, counts }
+}
+
+/// A sentence about the cause that delayed the most requests.
+pub fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
+    let mut counts = BTreeMap::<Cause, u64>::new();
+    for (cause, count) in reports.into_iter().flat_map(|report| &report.counts) {
+        *counts.entry(*cause).or_default() += count;
+    }
+    let all: u64 = counts.values().sum();
+    let Some((cause, count)) = counts.into_iter().max_by_key(|(_, count)| *count) else {
+        return "No wait above slowRequest.thresholdMs is on record for this period.".to_owned();
+    };
+    let explanation = match cause {
+        Cause::Admission => "Too many requests were in flight: `ferrokeeper top` shows whose",
+        Cause::Election => "The server had no leader: the log says why",
+        Cause::Quorum => "The other members were slow: check their disks, and the network",
+        Cause::Disk => "The server's disk stalled: see `ferrokeeper help alarms slow_disk`",
+        Cause::Client => "The client did not read its responses: check the client and its network",
+        Cause::Cpu => "The server was busy or paused: look for large requests and CPU limits",
+    };
+    format!("Likely cause: {cause} ({count} of {all} slow requests). {explanation}.")
+}

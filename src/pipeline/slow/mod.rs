@@ -1,0 +1,164 @@
+//! The slow log: the requests that waited longer than `slowRequest.thresholdMs`, and what they waited for. Java has no
+//! equivalent.
+//!
+//! A request carries no trace. The stages compare durations that they measure anyway with the threshold, and `observe`
+//! infers the cause afterwards, from the disk's stalls and the gate's history.
+//!
+//! Each cause has its own records, so a client that does not read cannot displace the records of an election. With the
+//! longest paths and identities the records take about 3 MiB.
+
+pub(crate) mod observe;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use base::locks::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// Both limits apply to each cause, so the records cover at least 100 seconds of overload.
+const RECORDS_MAX: usize = 300;
+const RECORDS_PER_SECOND: usize = 3;
+const LOG_INTERVAL_MS: i64 = 10_000;
+const DISK_STALLS_MAX: usize = 256;
+/// A request may wait for several log writes, so a write counts as a stall from this fraction of the threshold.
+pub(crate) const STALL_FRACTION: u32 = 8;
+
+/// What a request waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cause {
+    /// Capacity on the write path, memory for a buffer, or the request throttle.
+    Admission,
+    /// A leader. Includes the time that it took to notice the loss of the previous leader.
+    Election,
+    /// A commit, or the renewal of the lease.
+    Quorum,
+    /// This server's log.
+    Disk,
+    /// The client, which did not read its responses.
+    Client,
+    /// The execution of this request or of others.
+    Cpu,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlowRequest {
+    /// The end of the wait.
+    pub unix_ms: i64,
+    pub waited_ms: u64,
+    pub cause: Cause,
+    pub session: String,
+    pub address: SocketAddr,
+    pub users: Vec<String>,
+    pub operation: String,
+    /// `None` if unknown, or hidden from the user.
+    pub path: Option<String>,
+    pub bytes: usize,
+    /// This request, and the faster ones of the same second for which there was no space.
+    pub count: u64,
+}
+
+/// The queues have their newest entry first.
+#[derive(Default)]
+pub struct SlowLog {
+    by_cause: Mutex<BTreeMap<Cause, VecDeque<SlowRequest>>>,
+    disk_stalls: Mutex<VecDeque<Range<Instant>>>,
+}
+
+impl SlowLog {
+    pub fn requests(&self) -> Vec<SlowRequest> {
+        self.by_cause.lock().values().flatten().cloned().collect()
+    }
+
+    #[cold]
+    pub(crate) fn add_disk_stall(&self, stall: Range<Instant>) {
+        let mut stalls = self.disk_stalls.lock();
+        stalls.truncate(DISK_STALLS_MAX - 1);
+        stalls.push_front(stall);
+    }
+
+    fn stalled_since(&self, since: Instant) -> Duration {
+        let stalls = self.disk_stalls.lock();
+        let recent = stalls.iter().take_while(|stall| stall.end > since);
+        recent.map(|stall| stall.end - stall.start.max(since)).sum()
+    }
+
+    /// Keeps the first requests of each second and the slowest of the others. Returns whether a log line is due.
+    fn add(&self, request: &SlowRequest) -> bool {
+        let mut by_cause = self.by_cause.lock();
+        let kept = by_cause.entry(request.cause).or_default();
+        let shares_interval = |index: usize, ms: i64| {
+            kept.get(index).map(|earlier| earlier.unix_ms / ms) == Some(request.unix_ms / ms)
+        };
+        let is_log_line_due = !shares_interval(0, LOG_INTERVAL_MS);
+        if shares_interval(RECORDS_PER_SECOND - 1, 1000) {
+            let count = kept[0].count + request.count;
+            if request.waited_ms > kept[0].waited_ms {
+                kept[0] = request.clone();
+            }
+            kept[0].count = count;
+        } else {
+            kept.truncate(RECORDS_MAX - 1);
+            kept.push_front(request.clone());
+        }
+        is_log_line_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(cause: Cause, unix_ms: i64, waited_ms: u64) -> SlowRequest {
+        SlowRequest {
+            unix_ms,
+            waited_ms,
+            cause,
+            session: String::new(),
+            address: ([127, 0, 0, 1], 1).into(),
+            users: Vec::new(),
+            operation: String::new(),
+            path: None,
+            bytes: 0,
+            count: 1,
+        }
+    }
+
+    #[test]
+    fn burst_keeps_the_slowest_and_counts_all() {
+        let log = SlowLog::default();
+        for waited_ms in [300, 400, 500, 900, 350, 700] {
+            log.add(&request(Cause::Disk, 5000, waited_ms));
+        }
+        let kept = Vec::from_iter(log.requests().iter().map(|one| (one.waited_ms, one.count)));
+        assert_eq!(kept, [(900, 4), (400, 1), (300, 1)]);
+    }
+
+    #[test]
+    fn flood_is_bounded_and_displaces_no_other_cause() {
+        let log = SlowLog::default();
+        log.add(&request(Cause::Election, 0, 300));
+        let log_lines = (0..10_000).filter(|n| log.add(&request(Cause::Client, n * 100, 300)));
+        assert_eq!(log_lines.count(), 100);
+        assert_eq!(log.requests().len(), 1 + RECORDS_MAX);
+        assert_eq!(log.requests()[0].cause, Cause::Election);
+    }
+
+    #[test]
+    fn only_the_overlap_of_a_stall_counts() {
+        let (log, start) = (SlowLog::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        (0..1000).for_each(|n| log.add_disk_stall(at(n * 1000)..at(n * 1000 + 100)));
+        assert_eq!(log.disk_stalls.lock().len(), DISK_STALLS_MAX);
+        assert_eq!(log.stalled_since(at(998_080)).as_millis(), 20 + 100);
+    }
+}
