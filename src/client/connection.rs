@@ -8,11 +8,12 @@ use bytes::{Bytes, BytesMut};
 use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use net::peer_stream::PeerStream;
+use net::within;
 use proto::OpCode;
 use proto::client::{ConnectRequest, ConnectResponse, RequestHeader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::codec::{Decoder, Encoder};
 
 use crate::four_letter;
@@ -219,13 +220,6 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
         }
     }
     Err(failed)
-}
-
-async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(limit, work).await.unwrap_or_else(|_| {
-        let why = format!("no response within {limit:?}");
-        Err(io::Error::new(io::ErrorKind::TimedOut, why))
-    })
 }
 
 #[cfg(test)]

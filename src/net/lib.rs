@@ -48,7 +48,9 @@ pub trait FourLetterHandler: Send + Sync {
 
 /// Fails with `TimedOut` unless `work` completes in time.
 pub async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(time, work).await?
+    let why = || format!("no response within {time:?}");
+    let done = tokio::time::timeout(time, work).await;
+    done.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, why()))?
 }
 
 fn denied(why: impl Into<String>) -> io::Error {
