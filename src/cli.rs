@@ -66,7 +66,7 @@ pub(crate) struct Arguments {
     server: Vec<String>,
 }
 
-#[derive(Subcommand, Debug, PartialEq, Eq)]
+#[derive(Subcommand, Debug, PartialEq)]
 pub(crate) enum Command {
     /// Run the server. This is the default command
     Server {
@@ -76,11 +76,6 @@ pub(crate) enum Command {
     },
     /// A client with the commands of zkCli.sh: see `cli --help`
     Cli {
-        #[arg(skip)]
-        words: Vec<OsString>,
-    },
-    /// Measure how fast a server is: see `bench --help`
-    Bench {
         #[arg(skip)]
         words: Vec<OsString>,
     },
@@ -112,9 +107,8 @@ pub(crate) enum ConfigCommand {
 pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
     let rest = words.get(2..).unwrap_or_default().to_vec();
     match (words.get(1).and_then(|word| word.to_str()), &rest[..]) {
-        // These two parse their own arguments.
+        // The shell parses its own arguments.
         (Some("cli"), _) => return Ok((Command::Cli { words: rest }, Vec::new())),
-        (Some("bench"), _) => return Ok((Command::Bench { words: rest }, Vec::new())),
         (Some("help"), [page, section @ ..]) => {
             if let Some(stop) = handbook_command(&page.to_string_lossy(), section) {
                 return Err(stop);
@@ -339,21 +333,10 @@ mod tests {
             panic!("no client")
         };
         let arguments = shell_arguments(&words).unwrap();
-        assert_eq!(arguments.server, "a:1");
+        assert_eq!(arguments.connection, ["--server=a:1"]);
         assert_eq!(arguments.command, ["create", "/x", "-Dy"]);
         assert_eq!(parse("cli --help").unwrap_err().exit_code, 0);
         assert_eq!(parse("cli -nonsense").unwrap_err().exit_code, 2);
-    }
-
-    #[test]
-    fn the_load_generator_keeps_its_own_options() {
-        let words = ["get", "--server", "a:1", "-d", "4"];
-        let expected = Command::Bench {
-            words: words.map(OsString::from).to_vec(),
-        };
-        assert_eq!(parse(&format!("bench {}", words.join(" "))), Ok(expected));
-        assert_eq!(parse("bench"), Ok(Command::Bench { words: Vec::new() }));
-        assert!(parse("--help").unwrap_err().text.contains("bench"));
     }
 
     #[test]
@@ -370,6 +353,7 @@ mod tests {
     fn tools_know_their_arguments() {
         for line in [
             "status",
+            "bench get --server a:1 -d 4 --tls",
             "status a:1 --output json",
             "backup z.cfg to --full",
             "ensemble recover z.cfg --keep 3,4 --yes",

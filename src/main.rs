@@ -92,8 +92,7 @@ fn execute() -> Result<ExitCode, Stop> {
             let client = client_properties(&definitions, None).map_err(Stop::invalid)?;
             tools::run(&tool, &properties, &client)
         }
-        Command::Cli { words } => run_shell(cli::shell_arguments(&words)?),
-        Command::Bench { words } => ferrokeeper_bench::run("ferrokeeper bench", words),
+        Command::Cli { words } => run_shell(cli::shell_arguments(&words)?, false),
         Command::Completions { shell } => {
             let shell: clap_complete::Shell = shell.parse().map_err(Stop::invalid)?;
             let mut script = Vec::new();
@@ -120,12 +119,14 @@ fn print_stop(Stop { text, exit_code }: Stop) -> ExitCode {
     ExitCode::from(exit_code)
 }
 
-fn run_shell(arguments: shell::arguments::Arguments) -> ExitCode {
+fn run_shell(arguments: shell::arguments::Arguments, as_java: bool) -> ExitCode {
     let file = arguments.client_configuration.as_deref();
-    match client_properties(&arguments.definitions, file) {
-        Ok(properties) => shell::run(arguments, &properties),
-        Err(why) => print_stop(Stop::invalid(why)),
-    }
+    let server = &SystemProperties::new(variable, arguments.definitions.iter().map(String::as_str));
+    let done = client_properties(&arguments.definitions, file).and_then(|ref client| {
+        let environment = tools::Environment { server, client };
+        tools::shell::run(arguments, &environment, as_java).map_err(|e| e.to_string())
+    });
+    done.unwrap_or_else(|why| print_stop(Stop::invalid(why)))
 }
 
 /// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All acknowledged transactions

@@ -1,12 +1,12 @@
 //! Opens and closes sessions, N at a time: connect, handshake, closeSession, and the server closes the connection. The
 //! latency is measured from the connect to the reply to closeSession.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::errno::Errno;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES};
@@ -47,6 +47,9 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                     frames,
                 } = slot;
                 still_open = conn.receive(&mut scratch, |conn, frame| {
+                    if *frames == 1 && wire::reply(frame)?.xid == wire::XID_AUTH {
+                        return Ok(());
+                    }
                     *frames += 1;
                     match *frames {
                         1 => {
@@ -54,6 +57,9 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                                 wire::granted_timeout_ms(frame)? > 0,
                                 "the server refused a new session"
                             );
+                            for (scheme, secret) in &limits.servers[token % limits.servers.len()].auth {
+                                wire::auth(&mut conn.out, scheme, secret);
+                            }
                             wire::close(&mut conn.out, 1);
                         }
                         2 => {
@@ -104,22 +110,18 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
 
 fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
     let begun = now_ns();
-    let server = limits.servers[token % limits.servers.len()];
-    let socket = Socket::new(
-        Domain::for_address(server),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
-    socket.set_nonblocking(true)?;
-    socket.set_linger(Some(Duration::ZERO))?;
-    match socket.connect(&server.into()) {
-        Err(e) if e.raw_os_error() != Some(Errno::EINPROGRESS as i32) => {
-            return Err(e).context("cannot connect");
-        }
-        _ => {}
-    }
-    let mut conn = Conn::new(TcpStream::from(socket));
-    wire::connect(&mut conn.out, limits.session_timeout_ms);
+    let server = &limits.servers[token % limits.servers.len()];
+    let mut conn = if server.uses_tls() {
+        // The TLS handshake blocks, so only one is under way.
+        let stream = server.connect(limits.session_timeout_ms)?;
+        stream.tcp.set_nonblocking(true)?;
+        Conn::of(stream)
+    } else {
+        let mut conn = Conn::new(begin_connect(server.address)?);
+        wire::connect(&mut conn.out, limits.session_timeout_ms);
+        conn
+    };
+    SockRef::from(&conn.fd()).set_linger(Some(Duration::ZERO))?;
     epoll.add(conn.fd(), token, false)?;
     // On loopback the connection is already established. Otherwise epoll reports it later.
     conn.flush(epoll, token)?;
@@ -128,4 +130,17 @@ fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
         begun,
         frames: 0,
     })
+}
+
+fn begin_connect(server: SocketAddr) -> Result<TcpStream> {
+    let socket = Socket::new(
+        Domain::for_address(server),
+        Type::STREAM,
+        Some(Protocol::TCP),
+    )?;
+    socket.set_nonblocking(true)?;
+    match socket.connect(&server.into()) {
+        Err(e) if e.raw_os_error() != Some(Errno::EINPROGRESS as i32) => Err(e).context("cannot connect"),
+        _ => Ok(socket.into()),
+    }
 }

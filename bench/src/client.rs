@@ -1,13 +1,12 @@
 //! A blocking client for setup and teardown: creates the znodes that a workload needs and removes them afterwards. Must
 //! be fast enough for millions of znodes.
 
-use std::io::{BufReader, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::io::BufReader;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::conn::read_frame;
+use crate::server::{Server, Stream};
 use crate::wire::{self, body, err, op};
 
 /// Number of requests pipelined before their replies are read. Requests and replies both fit into the socket buffers.
@@ -15,31 +14,18 @@ const IN_FLIGHT_MAX: usize = 64;
 const DELETES_PER_MULTI: usize = 100;
 
 pub(crate) struct Client {
-    reader: BufReader<TcpStream>,
-    writer: TcpStream,
+    stream: BufReader<Stream>,
     xid: i32,
 }
 
 impl Client {
     /// Opens a session at the first of the servers.
-    pub(crate) fn open(servers: &[SocketAddr], timeout_ms: i32) -> Result<Client> {
+    pub(crate) fn open(servers: &[Server], timeout_ms: i32) -> Result<Client> {
         let server = servers.first().context("no server is named")?;
-        let mut writer = TcpStream::connect_timeout(server, Duration::from_secs(10))
-            .with_context(|| format!("cannot connect to {server}"))?;
-        writer.set_nodelay(true)?;
-        writer.set_read_timeout(Some(Duration::from_secs(60)))?;
-        let mut reader = BufReader::with_capacity(1 << 18, writer.try_clone()?);
-        let mut hello = Vec::new();
-        wire::connect(&mut hello, timeout_ms);
-        writer.write_all(&hello)?;
-        let frame = read_frame(&mut reader).context("no answer to a session's handshake")?;
-        ensure!(
-            wire::granted_timeout_ms(&frame)? > 0,
-            "the server refused a new session"
-        );
+        let mut stream = server.connect(timeout_ms)?;
+        server.establish(&mut stream)?;
         Ok(Client {
-            reader,
-            writer,
+            stream: BufReader::with_capacity(1 << 18, stream),
             xid: 0,
         })
     }
@@ -58,11 +44,11 @@ impl Client {
                 self.xid += 1;
                 encode(&mut out, self.xid, item);
             }
-            self.writer.write_all(&out)?;
+            self.stream.get_mut().send(&out)?;
             out.clear();
             for (item, xid) in batch.iter().zip(first..) {
                 let frame =
-                    read_frame(&mut self.reader).context("no reply while preparing or cleaning")?;
+                    read_frame(&mut self.stream).context("no reply while preparing or cleaning")?;
                 let reply = wire::reply(&frame)?;
                 ensure!(reply.xid == xid, "reply {} where {xid} was due", reply.xid);
                 answer(item, reply.err, reply.body)?;
@@ -141,8 +127,8 @@ impl Client {
     pub(crate) fn close(mut self) -> Result<()> {
         let mut bye = Vec::new();
         wire::close(&mut bye, i32::MAX);
-        self.writer.write_all(&bye)?;
-        read_frame(&mut self.reader).context("no answer to the close of a session")?;
+        self.stream.get_mut().send(&bye)?;
+        read_frame(&mut self.stream).context("no answer to the close of a session")?;
         Ok(())
     }
 }

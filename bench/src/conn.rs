@@ -2,21 +2,20 @@
 //! The workload decides which requests to send and what a reply means.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::epoll::Epoll;
+use crate::server::{Server, Stream};
 use crate::wire;
 
 /// How many sessions are opened or closed at the same time.
 const HANDSHAKES_IN_FLIGHT_MAX: usize = 100;
-const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Conn {
-    stream: TcpStream,
+    stream: Stream,
     /// The beginning of a frame that is not complete yet.
     rest: Vec<u8>,
     pub out: Vec<u8>,
@@ -26,7 +25,11 @@ pub struct Conn {
 }
 
 impl Conn {
-    pub fn new(stream: TcpStream) -> Conn {
+    pub fn new(tcp: TcpStream) -> Conn {
+        Conn::of(Stream { tcp, tls: None })
+    }
+
+    pub(crate) fn of(stream: Stream) -> Conn {
         Conn {
             stream,
             rest: Vec::new(),
@@ -38,29 +41,17 @@ impl Conn {
     }
 
     /// Opens `n` sessions, spread evenly over the servers. Their connections are non-blocking afterwards.
-    pub fn open(servers: &[SocketAddr], n: usize, timeout_ms: i32) -> Result<Vec<Conn>> {
+    pub fn open(servers: &[Server], n: usize, timeout_ms: i32) -> Result<Vec<Conn>> {
         let mut conns = Vec::with_capacity(n);
-        let mut hello = Vec::new();
-        wire::connect(&mut hello, timeout_ms);
         while conns.len() < n {
             let first = conns.len();
             for at in first..n.min(first + HANDSHAKES_IN_FLIGHT_MAX) {
                 let server = &servers[at % servers.len()];
-                let mut stream = TcpStream::connect_timeout(server, SETUP_TIMEOUT)
-                    .with_context(|| format!("cannot connect to {server}"))?;
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(SETUP_TIMEOUT))?;
-                stream.write_all(&hello)?;
-                conns.push(Conn::new(stream));
+                conns.push(Conn::of(server.connect(timeout_ms)?));
             }
-            for conn in &mut conns[first..] {
-                let frame =
-                    read_frame(&mut conn.stream).context("no answer to a session's handshake")?;
-                ensure!(
-                    wire::granted_timeout_ms(&frame)? > 0,
-                    "the server refused a new session"
-                );
-                conn.stream.set_nonblocking(true)?;
+            for (at, conn) in conns.iter_mut().enumerate().skip(first) {
+                servers[at % servers.len()].establish(&mut conn.stream)?;
+                conn.stream.tcp.set_nonblocking(true)?;
             }
         }
         Ok(conns)
@@ -71,11 +62,10 @@ impl Conn {
         let mut conns = conns;
         for chunk in conns.chunks_mut(HANDSHAKES_IN_FLIGHT_MAX) {
             for conn in chunk.iter_mut() {
-                conn.stream.set_nonblocking(false)?;
-                conn.stream.set_read_timeout(Some(SETUP_TIMEOUT))?;
+                conn.stream.tcp.set_nonblocking(false)?;
                 let mut bye = conn.out.split_off(conn.sent);
                 wire::close(&mut bye, i32::MAX);
-                conn.stream.write_all(&bye)?;
+                conn.stream.send(&bye)?;
             }
             for conn in chunk.iter_mut() {
                 // Waits for the end of the stream, and ignores everything before it.
@@ -87,7 +77,7 @@ impl Conn {
     }
 
     pub fn fd(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
+        self.stream.tcp.as_fd()
     }
 
     pub fn next_xid(&mut self) -> i32 {
@@ -123,8 +113,8 @@ impl Conn {
                 joined.drain(..joined.len() - left);
                 self.rest = joined;
             }
-            // A short read means that the socket is drained.
-            if n < scratch.len() {
+            // A short read means that the socket is drained, except that TLS reads a record at a time.
+            if n < scratch.len() && self.stream.tls.is_none() {
                 return Ok(true);
             }
         }
@@ -140,7 +130,11 @@ impl Conn {
                 Err(e) => return Err(e).context("writing to the server"),
             }
         }
-        let blocked = self.sent < self.out.len();
+        let blocked = self.sent < self.out.len() || match self.stream.flush() {
+            Ok(()) => false,
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => true,
+            Err(e) => return Err(e).context("writing to the server"),
+        };
         if !blocked {
             self.out.clear();
             self.sent = 0;

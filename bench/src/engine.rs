@@ -3,10 +3,10 @@
 //! latency is measured from the scheduled send time. A `Workload` generates the requests and checks the replies.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 use anyhow::{Result, bail, ensure};
 
+use crate::Server;
 use crate::conn::Conn;
 use crate::epoll::{Epoll, Interrupt, Timer, now_ns};
 use crate::report::Meter;
@@ -22,7 +22,7 @@ pub const SCRATCH_BYTES: usize = 1 << 18;
 
 pub(crate) struct Limits {
     /// Connections are spread evenly over the servers.
-    pub servers: Vec<SocketAddr>,
+    pub servers: Vec<Server>,
     pub connections: usize,
     pub depth: usize,
     /// Requests per second in an open loop.

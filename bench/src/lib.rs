@@ -12,27 +12,26 @@ mod lock;
 mod process;
 mod report;
 mod requests;
+mod server;
 mod tracepoint;
 mod tree_shape;
 pub mod wire;
 
-use std::ffi::OsString;
 use std::fs;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 use client::Client;
 use engine::Limits;
 pub use engine::SCRATCH_BYTES;
 use report::{Meter, Report};
 pub use requests::random_data;
 use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled};
+pub use server::Server;
 use tracepoint::Tracepoint;
 use wire::op;
 
-#[derive(Clone, Copy, PartialEq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Kind {
     /// getData of random nodes
     Get,
@@ -68,13 +67,10 @@ enum Kind {
     Clean,
 }
 
-#[derive(Parser)]
-#[command(about, version)]
-struct Args {
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Load {
     kind: Kind,
-    /// The members of an ensemble, with commas between them: connections go to each in turn
-    #[arg(long, default_value = "127.0.0.1:2181", value_delimiter = ',')]
-    server: Vec<String>,
+    /// The connections go to each server in turn
     #[arg(long, short, default_value_t = 50)]
     connections: usize,
     /// Requests under way on a connection (closed loop)
@@ -123,33 +119,8 @@ struct Args {
     json: Option<String>,
 }
 
-/// Runs the load generator. `name` is the program name in help and error messages.
-pub fn run(name: &'static str, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let line = std::iter::once(OsString::from(name)).chain(arguments);
-    let matches = Args::command()
-        .name(name)
-        .bin_name(name)
-        .try_get_matches_from(line);
-    match matches.and_then(|found| Args::from_arg_matches(&found)) {
-        Ok(args) => match drive(&args) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(e) => {
-                eprintln!("{name}: {e:#}");
-                ExitCode::FAILURE
-            }
-        },
-        Err(wrong) => {
-            let _ = wrong.print();
-            if wrong.use_stderr() {
-                ExitCode::from(2)
-            } else {
-                ExitCode::SUCCESS
-            }
-        }
-    }
-}
-
-fn drive(args: &Args) -> Result<()> {
+/// Runs the workload and prints the result. `is_json` stands for `--json -`.
+pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
     ensure!(
         args.connections > 0 && args.depth > 0,
         "--connections and --depth must be at least 1"
@@ -158,11 +129,11 @@ fn drive(args: &Args) -> Result<()> {
     ensure!(args.rate.is_none_or(|r| r > 0.0), "--rate must be above 0");
     epoll::raise_descriptor_limit(args.connections as u64 + 50)?;
     if args.kind == Kind::Clean {
-        return clean(args, &[&args.root, tree_shape::FILL_ROOT]);
+        return clean(args, servers, &[&args.root, tree_shape::FILL_ROOT]);
     }
-    let report = measure(args)?;
+    let report = measure(args, servers)?;
     let failure = report.failure();
-    match args.json.as_deref() {
+    match args.json.as_deref().or(is_json.then_some("-")) {
         Some("-") => {
             eprintln!("{}", report.line());
             println!("{}", report.json());
@@ -180,28 +151,15 @@ fn drive(args: &Args) -> Result<()> {
     }
 }
 
-pub fn address(server: &str) -> Result<SocketAddr> {
-    let mut found = server
-        .to_socket_addrs()
-        .with_context(|| format!("cannot resolve {server}"))?;
-    found
-        .next()
-        .with_context(|| format!("{server} has no address"))
-}
-
-fn addresses(args: &Args) -> Result<Vec<SocketAddr>> {
-    args.server.iter().map(|server| address(server)).collect()
-}
-
-fn clean(args: &Args, roots: &[&str]) -> Result<()> {
-    let mut client = Client::open(&addresses(args)?, args.session_timeout)?;
+fn clean(args: &Load, servers: &[Server], roots: &[&str]) -> Result<()> {
+    let mut client = Client::open(servers, args.session_timeout)?;
     for root in roots {
         client.purge(root)?;
     }
     client.close()
 }
 
-fn measure(args: &Args) -> Result<Report> {
+fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
     let mut meter = Meter::new(&args.pid, &args.count)?;
     let name = args
         .kind
@@ -211,7 +169,7 @@ fn measure(args: &Args) -> Result<Report> {
         .to_string();
     let ns = |seconds: f64| (seconds * 1e9) as u64;
     let mut limits = Limits {
-        servers: addresses(args)?,
+        servers: servers.to_vec(),
         connections: args.connections,
         depth: args.depth,
         rate: args.rate,
@@ -343,9 +301,9 @@ fn measure(args: &Args) -> Result<Report> {
         Kind::Clean => bail!("handled before"),
     }
     if own_root && !args.keep {
-        clean(args, &[root])?;
+        clean(args, servers, &[root])?;
     } else if args.kind == Kind::Fill && !args.keep {
-        clean(args, &[tree_shape::FILL_ROOT])?;
+        clean(args, servers, &[tree_shape::FILL_ROOT])?;
     }
     let mut report = meter.report(&name, unit);
     (report.connections, report.depth) = (args.connections, args.depth);

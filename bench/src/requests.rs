@@ -1,9 +1,8 @@
 //! Workloads that consist of independent requests: reads, writes, a mix of both, multi, delete and fill.
 
-use std::net::SocketAddr;
-
 use anyhow::Result;
 
+use crate::Server;
 use crate::client::Client;
 use crate::engine::Workload;
 use crate::tree_shape::FillTree;
@@ -289,7 +288,7 @@ pub(crate) struct Fill {
 
 impl Fill {
     pub(crate) fn prepare(
-        servers: &[SocketAddr],
+        servers: &[Server],
         timeout_ms: i32,
         leaves: u64,
         batch: u64,

@@ -13,7 +13,7 @@ use crate::process;
 const EVENTS: &str = "/sys/kernel/tracing/events";
 
 /// The argument `NAME=GROUP:EVENT`.
-#[derive(Clone)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Tracepoint {
     name: String,
     id: u64,

@@ -16,6 +16,7 @@ pub mod op {
     pub const SYNC: i32 = 9;
     pub const PING: i32 = 11;
     pub const MULTI: i32 = 14;
+    pub const AUTH: i32 = 100;
     pub const ADD_WATCH: i32 = 106;
     pub const CREATE_SESSION: i32 = -10;
     pub const CLOSE: i32 = -11;
@@ -33,6 +34,7 @@ pub mod event {
 
 pub const XID_NOTIFICATION: i32 = -1;
 pub const XID_PING: i32 = -2;
+pub const XID_AUTH: i32 = -4;
 
 pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
@@ -115,6 +117,14 @@ fn frame(out: &mut Vec<u8>, xid: i32, op: i32, body: impl FnOnce(&mut Vec<u8>)) 
     body(out);
     let length = (out.len() - start - 4) as i32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
+}
+
+pub fn auth(out: &mut Vec<u8>, scheme: &str, secret: &str) {
+    frame(out, XID_AUTH, op::AUTH, |out| {
+        put_i32(out, 0);
+        put_bytes(out, scheme.as_bytes());
+        put_bytes(out, secret.as_bytes());
+    });
 }
 
 /// Request bodies without the header, shared with the operations of a multi.

@@ -15,3 +15,5 @@ for file in "$conf/zookeeper-env.sh" "$conf/java.env"; do
   [ ! -f "$file" ] || . "$file"
 done
 export JVMFLAGS SERVER_JVMFLAGS CLIENT_JVMFLAGS
+# Probes call these scripts, and mean this machine's server, wherever the variables point the tools.
+unset FERROKEEPER_SERVER FERROKEEPER_AUTH FERROKEEPER_CACERT FERROKEEPER_CERT FERROKEEPER_KEY

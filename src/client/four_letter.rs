@@ -21,16 +21,14 @@ pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving 
 
 const NO_QUORUM: &str = "the server is running but has no quorum: start more members. If they are already running, the \
                          server's log lists the unreachable ones";
-const WANTS_TLS: &str = "the server requires TLS on this port: add -Dzookeeper.client.secure=true and \
-                         -Dzookeeper.ssl.trustStore.location=FILE";
-const KNOWS_NO_TLS: &str =
-    "the server does not use TLS on this port: leave out -Dzookeeper.client.secure=true";
-const WANTS_CERTIFICATE: &str =
-    "the server requires a client certificate: add -Dzookeeper.ssl.keyStore.location=FILE";
+const WANTS_TLS: &str = "the server requires TLS on this port: add --tls or --cacert FILE";
+const KNOWS_NO_TLS: &str = "the server does not use TLS on this port: leave out --tls, --cacert, --cert, their \
+                            variables, and -Dzookeeper.client.secure=true";
+const WANTS_CERTIFICATE: &str = "the server requires a client certificate: add --cert FILE";
 const TRUSTS_NO_CLIENT: &str = "the server does not trust the client's certificate: the server's ssl.trustStore must \
-                                contain the CA of zookeeper.ssl.keyStore";
-const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate: zookeeper.ssl.trustStore must \
-                              contain its CA";
+                                contain the CA of --cert or zookeeper.ssl.keyStore";
+const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate: --cacert or \
+                              zookeeper.ssl.trustStore must contain its CA";
 
 /// Sends a four-letter command and returns the response.
 pub fn ask(address: (&str, u16), word: &str) -> io::Result<String> {

@@ -99,7 +99,7 @@ impl ClientTls {
     }
 
     /// The blocking version of `connect`.
-    pub(crate) fn blocking(
+    pub fn blocking(
         &self,
         tcp: std::net::TcpStream,
         host: &str,

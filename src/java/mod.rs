@@ -46,7 +46,7 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
         Some("ZooKeeperMain") => {
             let mut arguments = Arguments::parse(line.arguments.clone())?;
             arguments.definitions.splice(..0, line.definitions());
-            return Ok(crate::run_shell(arguments));
+            return Ok(crate::run_shell(arguments, true));
         }
         Some("client.FourLetterWordMain") => four_letter_command(line)?,
         Some("version.VersionInfoMain") => {

@@ -8,7 +8,7 @@ use config::{Config, SystemProperties};
 use crate::error::Result;
 
 /// The Java system properties, from `-D` and from the variables of ZooKeeper's scripts.
-pub(crate) struct Environment<'a> {
+pub struct Environment<'a> {
     pub server: &'a SystemProperties,
     pub client: &'a Properties,
 }
@@ -28,8 +28,10 @@ pub(crate) fn zxid(text: &str) -> Result<i64, String> {
     hex(text).ok_or_else(|| "a zxid is hexadecimal, as 0x100000007".to_owned())
 }
 
+/// Java's AdminServer format has decimal ids, which are negative or too long to be taken for hexadecimal.
 pub(crate) fn session(text: &str) -> Result<i64, String> {
-    hex(text).ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
+    let id = hex(text).or_else(|| text.parse().ok());
+    id.ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
 }
 
 /// Validates a path filter. An invalid path matches no znode, so the output would suggest that nothing had changed.

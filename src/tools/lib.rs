@@ -6,6 +6,7 @@
 mod answers;
 mod arguments;
 pub mod backup;
+mod bench;
 mod chown;
 mod dev;
 mod digest;
@@ -21,6 +22,7 @@ mod progress;
 pub mod recover;
 mod remote;
 mod salvage;
+pub mod shell;
 mod slow;
 mod staging;
 mod status;
@@ -32,7 +34,7 @@ mod tree;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use arguments::Environment;
+pub use arguments::Environment;
 use backup::restore;
 use clap::Subcommand;
 use client::tls::Properties;
@@ -40,7 +42,7 @@ use config::SystemProperties;
 use error::Result;
 use net::descriptors;
 
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum Tool {
     /// Run a throwaway ensemble on this machine, and inject faults into it
     Dev(Box<dev::DevArgs>),
@@ -48,6 +50,8 @@ pub enum Tool {
     Migrate(migrate::command::MigrateTool),
     /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
     Status(status::StatusArgs),
+    /// Measure how fast a server is. Do not point this at production
+    Bench(Box<bench::BenchArgs>),
     /// Back up a server, over the network or from its files. The next backup into the same directory adds what is new
     Backup(backup::command::BackupArgs),
     /// Create the data of a new server from a backup
@@ -96,6 +100,7 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Dev(arguments) => dev::run(arguments, environment),
         Tool::Migrate(tool) => migrate::command::run(tool, environment),
         Tool::Status(arguments) => status::run(arguments, environment),
+        Tool::Bench(arguments) => bench::run(arguments, environment),
         Tool::Backup(arguments) => backup::command::run(arguments, environment),
         Tool::Restore(arguments) => restore::run(arguments, environment),
         Tool::Salvage(arguments) => salvage::run(arguments, environment),

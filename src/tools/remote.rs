@@ -70,31 +70,45 @@ pub(crate) struct RemoteArgs {
 impl RemoteArgs {
     /// Reads the files that the options name. Contacts no server.
     pub(crate) fn open(&self, environment: &Environment) -> Result<Remote> {
-        let client = environment.client;
-        let sasl = client::sasl::settings(client).map_err(Error::wrong)?;
+        let (remote, server) = (self.without_servers(environment)?, self.server());
+        if Path::new(server).is_file() {
+            return remote.at_file(&environment.load(Path::new(server))?);
+        }
+        let servers = connect_string(server)?;
+        Ok(Remote { servers, ..remote })
+    }
+
+    pub(crate) fn without_servers(&self, environment: &Environment) -> Result<Remote> {
+        let sasl = client::sasl::settings(environment.client).map_err(Error::wrong)?;
         if let Some(remark) = &sasl.remark {
             let _ = writeln!(io::stderr(), "{remark}");
         }
-        let tls = ClientTls::new(&self.with_tls_options(client)?).map_err(Error::wrong)?;
-        let server = self.server.as_deref().filter(|server| !server.is_empty());
-        let server = server.unwrap_or(DEFAULT_SERVER);
-        let remote = if Path::new(server).is_file() {
-            Remote::of_file(&environment.load(Path::new(server))?, tls)?
-        } else {
-            Remote::of_servers(connect_string(server)?, tls)
-        };
+        let auth = self.auth.iter().cloned().map(|it| (it.scheme, it.secret));
         Ok(Remote {
             login: sasl.login,
-            auth: self.auth.clone(),
+            auth: auth.filter(|pair| *pair != Default::default()).collect(),
             output: self.output,
-            ..remote
+            ..Remote::of_servers(ConnectString::default(), self.tls(environment)?)
         })
+    }
+
+    pub(crate) fn server(&self) -> &str {
+        let server = self.server.as_deref().filter(|server| !server.is_empty());
+        server.unwrap_or(DEFAULT_SERVER)
+    }
+
+    pub(crate) fn tls(&self, environment: &Environment) -> Result<Option<Arc<ClientTls>>> {
+        ClientTls::new(&self.with_tls_options(environment.client)?).map_err(Error::wrong)
+    }
+
+    pub(crate) fn has_tls_options(&self) -> bool {
+        self.tls || self.cacert.is_some() || self.cert.is_some()
     }
 
     /// The Java client's properties, overridden by the TLS options.
     fn with_tls_options(&self, client: &Properties) -> Result<Properties> {
         let mut properties = client.clone();
-        if !self.tls && self.cacert.is_none() && self.cert.is_none() {
+        if !self.has_tls_options() {
             return Ok(properties);
         }
         let mut authorities = self.cacert.as_deref();
@@ -193,13 +207,14 @@ impl fmt::Display for Address {
 #[derive(Default)]
 pub(crate) struct Remote {
     pub output: Output,
-    login: Option<Mechanism>,
-    auth: Vec<Credentials>,
-    servers: ConnectString,
+    pub login: Option<Mechanism>,
+    /// Schemes and their credentials.
+    pub auth: Vec<(String, String)>,
+    pub servers: ConnectString,
     /// The members in the configuration file, if a member's file was given.
     membership: Option<Membership>,
     /// For `servers`.
-    given_tls: Option<Arc<ClientTls>>,
+    pub given_tls: Option<Arc<ClientTls>>,
     /// For all other addresses.
     members_tls: Option<Arc<ClientTls>>,
 }
@@ -214,25 +229,25 @@ impl Remote {
         }
     }
 
-    /// The server of this configuration and its ensemble, without credentials.
+    /// Points at the server of this configuration, and its ensemble.
     /// If the server has only a TLS port and the options say nothing of TLS, the server's own stores are used.
-    pub(crate) fn of_file(config: &Config, tls: Option<Arc<ClientTls>>) -> Result<Remote> {
+    pub(crate) fn at_file(mut self, config: &Config) -> Result<Remote> {
         let listeners = config.client_listeners();
-        let fitting = listeners.iter().find(|at| at.is_secure == tls.is_some());
+        let fitting = listeners.iter().find(|at| at.is_secure == self.uses_tls());
         let listener = fitting.or(listeners.first());
         let listener = listener.ok_or_else(|| Error::wrong("the file has no client port"))?;
         let address = &listener.address;
         let host = address.host.clone().filter(|_| !address.is_wildcard());
         let server = (host.unwrap_or_else(|| "localhost".to_owned()), address.port);
-        let mut remote = Remote::of_servers(ConnectString::of(vec![server]), tls);
-        remote.membership = config.is_distributed().then(|| config.membership.clone());
-        let needs_stores = listener.is_secure && !remote.uses_tls();
+        self.servers = ConnectString::of(vec![server]);
+        self.membership = config.is_distributed().then(|| config.membership.clone());
+        let needs_stores = listener.is_secure && !self.uses_tls();
         if let Some(settings) = config.client_tls.as_ref().filter(|_| needs_stores) {
             let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;
             let others = ClientTls::of_members(&settings.tls).map_err(Error::failed)?;
-            (remote.given_tls, remote.members_tls) = (Some(own.into()), Some(others.into()));
+            (self.given_tls, self.members_tls) = (Some(own.into()), Some(others.into()));
         }
-        Ok(remote)
+        Ok(self)
     }
 
     pub(crate) fn uses_tls(&self) -> bool {
@@ -241,8 +256,8 @@ impl Remote {
 
     /// The `user:password` of each `--auth digest:`.
     pub(crate) fn digest_credentials(&self) -> impl Iterator<Item = &str> {
-        let digests = self.auth.iter().filter(|given| given.scheme == "digest");
-        digests.map(|given| given.secret.as_str())
+        let digests = self.auth.iter().filter(|(scheme, _)| scheme == "digest");
+        digests.map(|(_, secret)| secret.as_str())
     }
 
     /// The addresses that the operator gave.
@@ -280,10 +295,8 @@ impl Remote {
             login: self.login.clone(),
         };
         let client = Client::begin_as_tool(options, Arc::new(drop))?;
-        for Credentials { scheme, secret } in &self.auth {
-            if !scheme.is_empty() || !secret.is_empty() {
-                client.add_auth(scheme, secret.as_bytes());
-            }
+        for (scheme, secret) in &self.auth {
+            client.add_auth(scheme, secret.as_bytes());
         }
         // A read is the first request, because not every request can be repeated after a lost connection.
         let began = Instant::now();
@@ -316,7 +329,7 @@ impl Remote {
         } else {
             ""
         };
-        let (names, why) = (escaped(&names.join(",")), escaped(&naming_tls_options(why)));
+        let (names, why) = (escaped(&names.join(",")), escaped(&why));
         bail!("cannot connect to {names}: {why}{hint}")
     }
 
@@ -374,16 +387,7 @@ fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {
         is_reached.then(|| four_letter::diagnose(address, by_tls))?
     };
     let advice = remedy.or_else(diagnosis);
-    naming_tls_options(advice.unwrap_or_else(|| error.to_string()))
-}
-
-/// The client library's advice names Java's properties, which are all that the shell has.
-fn naming_tls_options(advice: String) -> String {
-    if advice.contains("zookeeper.ssl.") || advice.contains("zookeeper.client.secure") {
-        format!("{advice} (the options --cacert, --cert and --key stand for these properties)")
-    } else {
-        advice
-    }
+    advice.unwrap_or_else(|| error.to_string())
 }
 
 /// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the order.

@@ -12,26 +12,22 @@ use serde_json::json;
 
 use crate::arguments::Environment;
 use crate::error::{Error, Result, bail};
-use crate::output::Output;
-use crate::remote::{self, Address, Remote};
+use crate::remote::{self, Address, Remote, RemoteArgs};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct StatusArgs {
-    /// host:port, or several separated by commas, or the server's configuration file
-    #[arg(default_value = "localhost:2181")]
-    server: String,
-    /// The same as SERVER
-    #[arg(long = "server", value_name = "SERVER", conflicts_with = "server")]
-    server_option: Option<String>,
+    /// Takes the place of --server and its variable
+    #[arg(value_name = "SERVER")]
+    target: Option<String>,
     #[command(flatten)]
-    output: Output,
+    remote: RemoteArgs,
 }
 
 pub(super) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<()> {
-    let server = arguments.server_option.as_ref();
-    let remote = open(server.unwrap_or(&arguments.server), environment)?;
-    let (addresses, json) = (remote.addresses(), arguments.output.is_json());
-    let tls = remote.tls_for(&addresses);
+    let (target, options) = (arguments.target.as_deref(), &arguments.remote);
+    let remote = open(target.unwrap_or(options.server()), options, environment)?;
+    let (addresses, json) = (remote.addresses(), options.output.is_json());
+    let tls = remote.given_tls;
     let mut down = Vec::new();
     for Address { host, port } in &addresses {
         match show(host, *port, tls.as_deref(), json).map_err(Error::failed)? {
@@ -47,8 +43,9 @@ pub(super) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<(
     Err(Error::failed(text))
 }
 
-fn open(server: &str, environment: &Environment) -> Result<Remote> {
-    let tls = || ClientTls::new(environment.client).map_err(Error::wrong);
+/// Opens no session, and so reads no JAAS file: a health check must not fail over that file.
+fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result<Remote> {
+    let tls = || options.tls(environment);
     if !Path::new(server).is_file() {
         return Ok(Remote::of_servers(remote::connect_string(server)?, tls()?));
     }
@@ -56,13 +53,14 @@ fn open(server: &str, environment: &Environment) -> Result<Remote> {
     let Some(is_secure) = config.client_listeners().first().map(|at| at.is_secure) else {
         bail!("Unable to find either secure or unsecure client port in any configs. Terminating.");
     };
-    // Like zkServer.sh, prefer the plain port whatever the client's settings say.
-    let Some(settings) = config.client_tls.as_ref().filter(|_| is_secure) else {
-        return Remote::of_file(&config, None);
-    };
-    let own = || ClientTls::of_server(&settings.tls).map(Into::into);
-    let tls = tls()?.map_or_else(own, Ok).map_err(Error::failed)?;
-    Remote::of_file(&config, Some(tls))
+    // Like zkServer.sh, prefer the plain port whatever Java's properties say.
+    let uses_tls = is_secure || options.has_tls_options();
+    let mut tls = if uses_tls { tls()? } else { None };
+    if let (true, None, Some(settings)) = (is_secure, &tls, &config.client_tls) {
+        let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;
+        tls = Some(own.into());
+    }
+    Remote::of_servers(Default::default(), tls).at_file(&config)
 }
 
 /// Prints the server's status. If the server is not serving, returns the reason and prints no JSON.

@@ -8,12 +8,13 @@ use clap::error::{ContextKind, ContextValue};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
-    pub server: String,
-    pub is_server_given: bool,
+    /// The options that all tools share, each as one word. The caller interprets them.
+    pub connection: Vec<String>,
     pub timeout_ms: u64,
     pub read_only: bool,
     pub wait_for_connection: bool,
     pub client_configuration: Option<PathBuf>,
+    /// Set by the caller, from `connection`.
     pub is_json: bool,
     pub is_quiet: bool,
     /// `key=value` of each `-D` before the command.
@@ -27,7 +28,8 @@ Usage: ferrokeeper cli [options] [command [arguments]]
 
 A client with the commands of zkCli.sh; without a command it reads them from the terminal, or from its input.
 
-  -server host:port[,host:port][/chroot]   where to connect (localhost:2181)
+  -server host:port[,host:port][/chroot]   where to connect (FERROKEEPER_SERVER, or localhost:2181)
+  --auth, --tls, --cacert, --cert, --key   as in all commands, with their variables: see `ferrokeeper help tools`
   -timeout ms                              session timeout (30000)
   -r                                       a server that lost its quorum will do
   -waitforconnection                       fail unless a server answers within the timeout
@@ -44,7 +46,6 @@ impl Arguments {
     /// Parses everything after the word `cli`. `Err` is a message to exit with.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String> {
         let mut parsed = Arguments {
-            server: "localhost:2181".to_owned(),
             timeout_ms: 30_000,
             ..Arguments::default()
         };
@@ -55,8 +56,9 @@ impl Arguments {
                 arguments.next().ok_or_else(missing)
             };
             match argument.as_str() {
-                "-server" | "--server" => {
-                    (parsed.server, parsed.is_server_given) = (value("-server")?, true)
+                "-server" | "--server" | "--auth" | "--cacert" | "--cert" | "--key" | "-output" | "--output" => {
+                    let (name, value) = (argument.trim_start_matches('-'), value(&argument)?);
+                    parsed.connection.push(format!("--{name}={value}"));
                 }
                 "-timeout" | "--timeout" => {
                     let text = value("-timeout")?;
@@ -73,15 +75,11 @@ impl Arguments {
                 "-client-configuration" => {
                     parsed.client_configuration = Some(value("-client-configuration")?.into());
                 }
-                "--output" | "-output" => match value("--output")?.as_str() {
-                    "json" => parsed.is_json = true,
-                    "text" => parsed.is_json = false,
-                    other => return Err(format!("--output: {other:?} is neither text nor json")),
-                },
                 "--quiet" | "-q" => parsed.is_quiet = true,
                 definition if definition.starts_with("-D") => {
                     parsed.definitions.push(definition[2..].to_owned());
                 }
+                option if option.starts_with("--") => parsed.connection.push(argument),
                 option if option.starts_with('-') => {
                     return Err(format!("unknown option {option}\n\n{USAGE}"));
                 }
@@ -157,15 +155,14 @@ mod tests {
             "/n", "-Dx", "-r",
         ])
         .unwrap();
-        assert_eq!(parsed.server, "a:1/x");
+        assert_eq!(parsed.connection, ["--server=a:1/x", "--output=json"]);
         assert_eq!(parsed.timeout_ms, 5000);
         assert_eq!(parsed.definitions, ["k=v"]);
-        assert!(parsed.is_json && !parsed.read_only);
+        assert!(!parsed.read_only);
         assert_eq!(parsed.command, ["create", "-s", "/n", "-Dx", "-r"]);
         assert!(parse(&["-server"]).is_err());
         assert!(parse(&["-timeout", "x"]).is_err());
         assert!(parse(&["-nonsense"]).is_err());
-        assert!(parse(&["--output", "xml"]).is_err());
     }
 
     #[test]

@@ -23,7 +23,7 @@ use proto::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::connect_string::ConnectString;
-use crate::tls::{ClientTls, Properties};
+use crate::tls::ClientTls;
 use crate::{CallError, Client, Options, State, sasl};
 
 const WRONG_OPTIONS: u8 = 2;
@@ -138,11 +138,19 @@ fn exception_text(code: ErrorCode, path: Option<&str>) -> String {
     }
 }
 
+/// What the shell presents to every server that it connects to.
+#[derive(Default)]
+pub struct Security {
+    pub tls: Option<Arc<ClientTls>>,
+    pub login: Option<sasl::Mechanism>,
+    /// Schemes and their credentials.
+    pub auth: Vec<(String, String)>,
+}
+
 #[derive(Default)]
 struct Shell {
     arguments: Arguments,
-    tls: Option<Arc<ClientTls>>,
-    login: Option<sasl::Mechanism>,
+    security: Security,
     client: Option<Arc<Client>>,
     host: String,
     printer: Arc<Printer>,
@@ -156,32 +164,12 @@ struct Shell {
 }
 
 /// Runs the shell and returns its exit code.
-pub fn run(mut arguments: Arguments, properties: &Properties) -> ExitCode {
-    let security =
-        ClientTls::new(properties).and_then(|tls| Ok((tls, sasl::settings(properties)?)));
-    let (tls, settings) = match security {
-        Ok(security) => security,
-        Err(why) => {
-            complain(&why);
-            return ExitCode::from(WRONG_OPTIONS);
-        }
-    };
-    if let Some(remark) = &settings.remark {
-        complain(remark);
-    }
-    let server_of_tools = std::env::var_os("FERROKEEPER_SERVER");
-    if !arguments.is_server_given && server_of_tools.is_some_and(|other| other != *arguments.server)
-    {
-        complain(
-            "note: like zkCli, the shell ignores FERROKEEPER_SERVER, and connects to localhost without -server",
-        );
-    }
+pub fn run(mut arguments: Arguments, server: &str, security: Security) -> ExitCode {
     let command = std::mem::take(&mut arguments.command);
     let mut shell = Shell {
         printer: Arc::new(Printer::new(arguments.is_json, arguments.is_quiet)),
         arguments,
-        tls,
-        login: settings.login,
+        security,
         is_interactive: command.is_empty() && editor::is_wanted(),
         is_stdin_free: !command.is_empty(),
         ..Shell::default()
@@ -192,9 +180,8 @@ pub fn run(mut arguments: Arguments, properties: &Properties) -> ExitCode {
     }
     let printer = shell.printer.clone();
     std::thread::spawn(move || printer.run_event_loop());
-    let server = shell.arguments.server.clone();
     shell.printer.remark(&format!("Connecting to {server}"));
-    if let Err(failed) = shell.connect(&server) {
+    if let Err(failed) = shell.connect(server) {
         shell.printer.print_events();
         shell.report(&failed);
         return ExitCode::from(match shell.client {
@@ -226,12 +213,15 @@ impl Shell {
             servers,
             session_timeout: timeout,
             read_only: self.arguments.read_only,
-            tls: self.tls.clone(),
-            login: self.login.clone(),
+            tls: self.security.tls.clone(),
+            login: self.security.login.clone(),
         };
         let printer = self.printer.clone();
         let listener = Arc::new(move |event| printer.event(&event));
         let client = Client::begin(options, listener).map_err(|e| Failed::new(e.to_string()))?;
+        for (scheme, secret) in &self.security.auth {
+            client.add_auth(scheme, secret.as_bytes());
+        }
         let client = self.client.insert(Arc::new(client));
         if self.arguments.wait_for_connection && !wait_while_connecting(client, timeout) {
             return Err(Failed::new(match client.last_failure() {

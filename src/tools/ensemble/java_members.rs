@@ -8,7 +8,8 @@ use crate::remote::Remote;
 /// Returns warnings, if Java members respond. Java tells its version but neither of the two settings, so this member's
 /// configuration stands for theirs.
 pub fn check(config: &Config) -> Vec<String> {
-    let survey = Remote::of_file(config, None).map(|remote| Survey::take(&remote));
+    let remote = Remote::default().at_file(config);
+    let survey = remote.map(|remote| Survey::take(&remote));
     let mut members = survey.unwrap_or_default().members;
     members.retain(|member| member.is_java());
     let mut warnings = Vec::new();

@@ -1,0 +1,33 @@
+//! `ferrokeeper bench`: gives the load generator the connection options that all tools share.
+
+use clap::Args;
+use ferrokeeper_bench::{Load, Server};
+
+use crate::arguments::Environment;
+use crate::error::{Error, Result};
+use crate::remote::RemoteArgs;
+
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct BenchArgs {
+    #[command(flatten)]
+    load: Load,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(crate) fn run(arguments: &BenchArgs, environment: &Environment) -> Result<()> {
+    let remote = arguments.remote.open(environment)?;
+    if remote.servers.chroot.is_some() {
+        return Err(Error::wrong("bench takes no chroot: use --root"));
+    }
+    let mut servers = Vec::new();
+    for address in remote.addresses() {
+        let mut server = Server::new(&address.to_string(), &remote.auth).map_err(Error::failed)?;
+        if let Some(tls) = remote.given_tls.clone() {
+            server.secure_with(move |tcp| tls.blocking(tcp, &address.host));
+        }
+        servers.push(server);
+    }
+    let done = ferrokeeper_bench::run(&arguments.load, &servers, remote.output.is_json());
+    done.map_err(|error| Error::failed(format!("{error:#}")))
+}
