@@ -2,22 +2,24 @@
 //! for all requests: a busy server briefly considers one request in sixteen, and records the paths of a few hundred.
 //! Outside of sampling, the cost is one flag check per batch.
 //!
-//! Memory is bounded by the samples of an interval, and by the paths and intervals that are kept: about 1 MiB with the
+//! Memory is bounded by the samples of an interval, and by the paths and intervals that are kept: about 2 MiB with the
 //! longest paths. Java has no equivalent except a log line.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
+use base::metrics::Counter;
 use datatree::ops::{self, Route};
 use proto::OpCode;
 use proto::client::{MultiHeader, RequestHeader};
 
 /// Older requests are forgotten.
-pub const WINDOW_MAX: Duration = Duration::from_secs(INTERVALS_MAX as u64);
-const INTERVALS_MAX: usize = 60;
+pub const WINDOW_MAX: Duration = Duration::from_secs(60);
+/// One for each second, and one for each reading by `top`.
+const INTERVALS_MAX: usize = 120;
 /// The paths that are kept of each interval.
 const PATHS_MAX: usize = 32;
 /// Longer paths are not counted.
@@ -33,6 +35,8 @@ pub struct HotPaths {
     /// One in this many requests is sampled. A power of two.
     every: AtomicU32,
     samples: Mutex<Samples>,
+    /// The start of the current interval, and the requests received until then.
+    began: Mutex<Option<(Instant, u64)>>,
     /// Newest first.
     intervals: Mutex<VecDeque<Interval>>,
 }
@@ -111,9 +115,19 @@ impl HotPaths {
         }
     }
 
-    /// Ends an interval of this length, in which the server received this many requests, and starts the next. Call
-    /// about once a second.
-    pub fn beat(&self, requests: u64, length: Duration) {
+    /// Ends the current interval, and starts the next. Call about once a second, and before a reading that must be up
+    /// to date.
+    pub fn end_interval(&self, received: &Counter) {
+        let mut began = self.began.lock();
+        let (now, received) = (Instant::now(), received.get());
+        let (since, before) = began.replace((now, received)).unwrap_or((now, 0));
+        drop(began);
+        // `srst` resets the counter.
+        let requests = received.checked_sub(before).unwrap_or(received);
+        self.beat(requests, now - since);
+    }
+
+    fn beat(&self, requests: u64, length: Duration) {
         let every = (requests / (SAMPLES_MAX * PART_OF_TIME)).max(1);
         let every = every.next_power_of_two().min(EVERY_MAX);
         let samples = {
@@ -134,21 +148,21 @@ impl HotPaths {
         intervals.push_front(Interval { length, paths });
     }
 
-    /// The average rates in the latest intervals that cover `window`. The busiest path comes first.
+    /// The average rates in the latest intervals that lie mostly within `window`. The busiest path comes first.
     pub fn top(&self, window: Duration) -> Vec<HotPath> {
         let intervals = self.intervals.lock();
         let mut sums = BTreeMap::<&str, (f64, f64)>::new();
         let mut covered = Duration::ZERO;
         for interval in intervals.iter() {
+            if covered + interval.length / 2 > window {
+                break;
+            }
             for requests in &interval.paths {
                 let (reads, writes) = sums.entry(&requests.path).or_default();
                 *reads += requests.reads;
                 *writes += requests.writes;
             }
             covered += interval.length;
-            if covered >= window {
-                break;
-            }
         }
         let rate = |(path, (reads, writes)): (&str, (f64, f64))| HotPath {
             path: path.into(),
@@ -262,12 +276,14 @@ mod tests {
         hot.beat(7, SECOND);
         assert_eq!(rates(&hot, SECOND), ["/a 3 1", "/b 0 1"]);
         assert_eq!(rates(&hot, WINDOW_MAX), ["/a 1.5 0.5", "/b 0 0.5"]);
-        for _ in 1..INTERVALS_MAX {
+        for _ in 1..WINDOW_MAX.as_secs() {
             hot.beat(0, SECOND);
         }
         assert!(hot.top(SECOND).is_empty());
         assert_eq!(hot.top(WINDOW_MAX).len(), 2);
         hot.beat(0, SECOND);
+        assert!(hot.top(WINDOW_MAX).is_empty());
+        (0..INTERVALS_MAX).for_each(|_| hot.beat(0, SECOND));
         assert!(hot.top(Duration::MAX).is_empty());
     }
 

@@ -61,8 +61,6 @@ pub(crate) struct Housekeeper {
     /// Whether the startup code has been dropped from memory.
     settled: bool,
     last_had_space: Instant,
-    /// The start of the hot paths' interval, and the requests received until then.
-    sampled: (Instant, u64),
 }
 
 impl Housekeeper {
@@ -76,7 +74,6 @@ impl Housekeeper {
             next_sweep: now + SWEEP,
             settled: false,
             last_had_space: now,
-            sampled: (now, 0),
         }
     }
 
@@ -125,7 +122,7 @@ impl Housekeeper {
         }
         pipeline.sync.poll_free_space_if_idle();
         pipeline.scan_large_nodes();
-        self.sample_hot_paths(pipeline, now);
+        pipeline.hot_paths.end_interval(&pipeline.stats.received);
         logging::level::revert_if_due(now);
         pipeline.check_memory();
         self.alarms
@@ -141,13 +138,5 @@ impl Housekeeper {
             // Another leader may have space. If all members are full, they still serve reads.
             member.is_out_of_space();
         }
-    }
-
-    fn sample_hot_paths(&mut self, pipeline: &Pipeline, now: Instant) {
-        let received = pipeline.stats.received.get();
-        let (since, before) = std::mem::replace(&mut self.sampled, (now, received));
-        // `srst` resets the counter.
-        let requests = received.checked_sub(before).unwrap_or(received);
-        pipeline.hot_paths.beat(requests, now - since);
     }
 }

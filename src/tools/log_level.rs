@@ -124,7 +124,7 @@ fn json(member: &Member, result: &Result<LogLevelResponse, String>) -> Value {
             "id": id,
             "level": state.level,
             "configured_level": state.configured,
-            "seconds_left": state.left_ms as f64 / 1000.0,
+            "seconds_left": (state.left_ms.max(0) as u64).div_ceil(1000),
         }),
         Err(why) => json!({ "id": id, "error": why }),
     }

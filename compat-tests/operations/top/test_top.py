@@ -108,6 +108,22 @@ def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, too
         assert "warning: server 1: " in done.stderr
 
 
+def test_paths_include_the_latest_request(start_server):
+    server = start_server(kind="ferrokeeper")
+    session, connection = server.session(), server.connect()
+    request = struct.pack(">iqq", TOP, 0, 3_600_000)
+    connection.call(ADMIN, request)
+    paths = [f"/path-{number}" for number in range(10)]
+
+    def is_listed_at_once(path):
+        session.exists(path)
+        session.exists(path)  # A sample is skipped while an interval ends.
+        return path.encode() in connection.call(ADMIN, request)[1].data
+
+    # The periodic end of an interval may be under way during a reading.
+    assert sum(map(is_listed_at_once, paths)) > len(paths) / 2
+
+
 def test_rights(start_server, top, tool):
     server = start_server(WITH_SUPERUSER, "ferrokeeper")
     root = calls.superuser(server.port)
@@ -187,7 +203,9 @@ def test_log_level_is_raised_for_a_limited_time(start_ensemble, tool):
             done = tool(ensemble[1], "log-level", "--output", "json", *arguments)
             return done.returncode == 0 and json.loads(done.stdout)["members"]
 
-        return {member["id"]: member["level"] for member in eventually("all members to respond", attempt)}
+        members = eventually("all members to respond", attempt)
+        assert all(isinstance(member["seconds_left"], int) for member in members)
+        return {member["id"]: member["level"] for member in members}
 
     def logs_debug_lines(member):
         before = member.log().count(DEBUG_LINE)

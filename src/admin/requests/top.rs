@@ -64,6 +64,8 @@ fn describe(pipeline: &Pipeline, client: &Client) -> Option<TopConnection> {
 
 /// The busiest of the paths that these identities could discover by listing children.
 fn paths(pipeline: &Pipeline, window: Duration, ids: &[Id]) -> Vec<TopPath> {
+    // So the paths cover the time between two listings, like the rates of the connections.
+    pipeline.hot_paths.end_interval(&pipeline.stats.received);
     let providers = &pipeline.rules().providers;
     let is_visible = |hot: &HotPath| may_find(&pipeline.tree(), providers, &hot.path, ids);
     let busiest = pipeline.hot_paths.top(window).into_iter().take(PATHS_MAX);

@@ -65,10 +65,10 @@ pub(crate) fn run(arguments: &TopArgs, environment: &Environment) -> Result<()> 
     let mut progress = Some(Progress::new("measuring", 0));
     let mut survey = Survey::take(&remote);
     let mut samplers = BTreeMap::new();
-    let mut before = Round::take(&remote, &survey, &mut samplers, arguments.interval).required()?;
+    let mut before = Round::take(&remote, &survey, &mut samplers).required()?;
     loop {
         thread::sleep(arguments.interval);
-        let mut now = Round::take(&remote, &survey, &mut samplers, arguments.interval);
+        let mut now = Round::take(&remote, &survey, &mut samplers);
         if arguments.once {
             now = now.required()?;
         }
@@ -101,7 +101,6 @@ impl Round {
         remote: &Remote,
         survey: &Survey,
         samplers: &mut BTreeMap<Address, Sampler>,
-        window: Duration,
     ) -> Round {
         let (mut round, mut serving) = (Round::default(), Vec::new());
         for member in &survey.members {
@@ -114,7 +113,7 @@ impl Round {
             let sample = if member.is_java() {
                 sample::of_java(remote, member.id, address)
             } else {
-                sampler.sample(remote, member.id, address, window)
+                sampler.sample(remote, member.id, address)
             };
             (member, address, sampler, sample)
         });

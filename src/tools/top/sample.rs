@@ -31,9 +31,9 @@ impl Sample {
     }
 }
 
-/// Keeps the session at one member between samples.
+/// Keeps the session at one member between samples, and the time of the last request.
 #[derive(Default)]
-pub(super) struct Sampler(Option<Client>);
+pub(super) struct Sampler(Option<(Client, Instant)>);
 
 impl Sampler {
     pub(crate) fn sample(
@@ -41,17 +41,17 @@ impl Sampler {
         remote: &Remote,
         server: Option<ServerId>,
         address: &Address,
-        window: Duration,
     ) -> Result<Sample, String> {
-        let client = match self.0.take() {
-            Some(client) => client,
+        let (client, since) = match self.0.take() {
+            Some(last) => last,
             None => {
                 let session = remote.session_at(std::slice::from_ref(address));
-                session.map_err(|error| error.to_string())?
+                (session.map_err(|error| error.to_string())?, Instant::now())
             }
         };
-        let sample = ask(&client, server, window).map_err(|e| e.to_string())?;
-        self.0 = Some(client);
+        let now = Instant::now();
+        let sample = ask(&client, server, now - since).map_err(|e| e.to_string())?;
+        self.0 = Some((client, now));
         Ok(sample)
     }
 }

@@ -73,7 +73,7 @@ impl Load {
     }
 
     fn json(&self, mut object: Value) -> Value {
-        object["requests_per_second"] = json!(rounded(self.requests_per_s));
+        object["requests_per_second"] = rounded(self.requests_per_s);
         object["watches"] = json!(self.watches);
         object["ephemerals"] = json!(self.ephemerals);
         object
@@ -96,6 +96,7 @@ impl View {
     /// Adds what happened at one member between two samples.
     pub(crate) fn add(&mut self, before: &Sample, now: &Sample) {
         let seconds = (now.at - before.at).as_secs_f64();
+        let mut total_by_paths = self.total.requests_per_s;
         let earlier = before.connections.iter();
         let earlier: HashMap<_, _> = earlier
             .map(|known| ((&known.address, known.session), known.received))
@@ -124,6 +125,7 @@ impl View {
         for path in &now.paths {
             let reads_per_s = path.reads_per_minute as f64 / 60.0;
             let writes_per_s = path.writes_per_minute as f64 / 60.0;
+            total_by_paths += reads_per_s + writes_per_s;
             if let Some(known) = self.paths.iter_mut().find(|row| row.path == path.path) {
                 known.reads_per_s += reads_per_s;
                 known.writes_per_s += writes_per_s;
@@ -135,6 +137,8 @@ impl View {
                 });
             }
         }
+        // Only the paths have the requests of connections that have closed meanwhile.
+        self.total.requests_per_s = self.total.requests_per_s.max(total_by_paths);
         self.measured_members += 1;
     }
 
@@ -273,8 +277,12 @@ fn host_of(address: &str) -> String {
     host.parse().map_or_else(|_| host.to_owned(), canonical)
 }
 
-fn rounded(per_s: f64) -> f64 {
-    (per_s * 100.0).round() / 100.0
+/// Two decimals, and none for a whole number.
+fn rounded(per_s: f64) -> Value {
+    match (per_s * 100.0).round() as u64 {
+        hundredths if hundredths % 100 == 0 => json!(hundredths / 100),
+        hundredths => json!(hundredths as f64 / 100.0),
+    }
 }
 
 fn rate(per_s: f64) -> String {
@@ -363,9 +371,20 @@ READS/S  WRITES/S  PATH
     }
 
     #[test]
+    fn header_includes_the_paths_of_closed_connections() {
+        let [before, now] = samples(1, [&[("a:1", 900)], &[]]);
+        let mut view = View::default();
+        view.add(&before, &now);
+        let json = view.json();
+        assert_eq!(json["requests_per_second"].to_string(), "10.25");
+        assert_eq!(json["paths"][0]["reads_per_second"].to_string(), "10");
+    }
+
+    #[test]
     fn reset_counter_and_incomplete_list_give_no_false_rate() {
-        let [mut before, now] = samples(1, [&[("a:1", 900)], &[("a:1", 4), ("b:1", 7000)]]);
+        let [mut before, mut now] = samples(1, [&[("a:1", 900)], &[("a:1", 4), ("b:1", 7000)]]);
         before.is_complete = false;
+        now.paths.clear();
         let mut view = View::default();
         view.add(&before, &now);
         assert_eq!(view.total.requests_per_s, 2.0);
