@@ -217,7 +217,7 @@ impl Client {
     }
 
     /// The scheme and the user of each identity.
-    pub(crate) fn who_am_i(&self) -> Result<Vec<(String, String)>, ErrorCode> {
+    pub fn who_am_i(&self) -> Result<Vec<(String, String)>, ErrorCode> {
         let response = self.call(OpCode::WHO_AM_I, (), |body| {
             let response: WhoAmIResponse<'_> = jute::from_slice(body)?;
             let pair = |info: proto::ClientInfo<'_>| (owned(info.auth_scheme), owned(info.user));

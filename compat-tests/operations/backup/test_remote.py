@@ -40,8 +40,8 @@ def back_up(source, directory, *options):
     return json.loads(ferrokeeper("backup", "--server", source.connect_string, directory, "--output", "json", *options))
 
 
-def refusal(sandbox, server):
-    return fails(sandbox, "backup", "--server", server.connect_string, "backup")
+def refusal(sandbox, server, *options):
+    return fails(sandbox, "backup", "--server", server.connect_string, "backup", *options)
 
 
 def request(connection, part, start, end=0):
@@ -134,6 +134,8 @@ def test_protected_znodes_need_the_super_user(sandbox, server):
     back_up(server, directory)
     assert connection.call(calls.OP["multi"], calls.multi(("create", calls.create("/secret", calls.NOBODY))))[0] == 0
     assert "ACLs protect znodes here" in refusal(sandbox, server)
+    wrong = refusal(sandbox, server, "--auth", "digest:super:wrong")
+    assert "the given credentials are not the super user's" in wrong and "--auth" not in wrong
     assert connection.call(DELETE, calls.versioned("/secret"))[0] == 0
     # Also for a part of the log that does not show the ACL.
     zxid = connection.last_zxid

@@ -65,7 +65,7 @@ def test_leadership_and_clients_move_away(sandbox):
     assert "1 of the clients found no other server" in tool.succeeds("drain", drained.sid).stderr
 
     # The quorum needs the others now, and the drained member still votes.
-    tool.refuses(f"down, lagging or drained ({drained.sid})", "drain", others[0].sid)
+    tool.refuses(f"down, lagging or drained: {drained.sid}.", "drain", others[0].sid)
     next(server for server in ensemble.followers() if server is not drained).kill()
     tool.refuses(f"the quorum needs server {drained.sid}", "drain", drained.sid)
     ensemble.leader().session().ensure("/committed")
@@ -91,7 +91,7 @@ def test_lagging_voter_does_not_count(sandbox):
     ensemble.start()
     ensemble[1].set_disk_faults(slow_ms=3_600_000)
     tool = Tool(sandbox, ensemble[3])
-    tool.refuses("lagging or drained (1)", "drain", 2)
+    tool.refuses("these ids are down, lagging or drained: 1.", "drain", 2)
     tool.refuses("lagging or drained: 1.", "remove", 2)
 
 

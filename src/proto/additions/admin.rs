@@ -48,8 +48,8 @@ impl fmt::Display for AdminError {
         match self {
             AdminError::Refused(why) => base::logging::one_line(f, why),
             AdminError::Code(ErrorCode::NO_AUTH) => f.write_str(
-                "this command needs all permissions on the root znode: add --auth digest:super:PASSWORD, and see \
-                 `ferrokeeper help security`",
+                "this command needs all permissions on the root znode. If you gave a password, it is wrong, or the user \
+                 lacks them. Otherwise add --auth digest:super:PASSWORD. See `ferrokeeper help security`",
             ),
             AdminError::Code(ErrorCode::AUTH_FAILED) => {
                 f.write_str("the server rejected the credentials")

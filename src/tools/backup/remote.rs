@@ -9,6 +9,7 @@ use admin::requests::backup::{LogChunk, Part, Position, Request, SnapshotChunk};
 use base::ids::Zxid;
 use base::timestamp::wall_ms;
 use client::{AdminError, Client};
+use datatree::access::NEEDS_SUPER_USER;
 use proto::ErrorCode;
 use proto::additions::admin::AdminCommand;
 use proto::additions::identity::EnsembleId;
@@ -26,6 +27,8 @@ use crate::remote::{Address, Remote};
 /// For a checkpoint and a snapshot of a large tree, after another backup's download.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const NOT_SUPER_USER: &str = "ACLs protect znodes here, and the given credentials are not the super user's. Check the \
+    password, and that this member has the superDigest: see `ferrokeeper help security administrator-access`";
 
 pub(super) struct RemoteServer {
     address: Address,
@@ -65,11 +68,17 @@ impl RemoteServer {
                  ensemble, or save the znodes with `ferrokeeper tree dump /`, or copy the server's version-2 \
                  directories",
             ),
+            AdminError::Refused(why) if why == NEEDS_SUPER_USER && self.has_password() => self.failed(NOT_SUPER_USER),
             AdminError::Code(ErrorCode::CONNECTION_LOSS) => {
                 self.failed(format!("{error}: back up again"))
             }
             error => self.failed(error),
         }
+    }
+
+    fn has_password(&self) -> bool {
+        let ids = self.client.who_am_i().unwrap_or_default();
+        ids.iter().any(|(scheme, _)| scheme == "digest")
     }
 
     fn decode<'a, T: Deserialize<'a>>(&self, response: &'a [u8]) -> Result<T> {

@@ -127,8 +127,8 @@ fn check_spare(
         )
     } else {
         format!(
-            "the quorum needs server {id}, because other voters are down, lagging or drained ({missing}): bring them \
-             back first"
+            "the quorum needs server {id}, because the voters with these ids are down, lagging or drained: \
+             {missing}. Bring them back first"
         )
     })
 }
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(refusal(&voters(3), 1, &[]), "");
         assert_eq!(refusal(&voters(3), 1, &[1]), "");
         assert_eq!(refusal(&voters(5), 1, &[2]), "");
-        assert!(refusal(&voters(3), 1, &[2]).contains("down, lagging or drained (2)"));
+        assert!(refusal(&voters(3), 1, &[2]).contains("ids are down, lagging or drained: 2."));
         assert!(refusal(&voters(2), 1, &[]).contains("no spare voter"));
 
         let weighted = "server.1=a:1:2 server.2=b:1:2 server.3=c:1:2 server.4=d:1:2:observer group.1=1:2:3 weight.1=3";
