@@ -74,6 +74,7 @@ kinds! {
     WritesRefused: "writes_refused", Critical;
     /// Another member holds the data of another ensemble.
     ForeignMember: "foreign_member", Warning;
+    NotAMember: "not_a_member", Warning;
     Synchronising: "synchronising", Warning;
     NoSpareVoter: "no_spare_voter", Warning;
     /// This member has repaired itself recently.

@@ -98,6 +98,8 @@ pub struct Link {
     /// The connection slot, if a learner dialled this server.
     slot: Option<ConnectionSlot>,
     is_served: AtomicBool,
+    /// The peer has announced a planned stop, so the end of the link is no reason for a warning.
+    pub is_stopping: AtomicBool,
 }
 
 impl Link {
@@ -346,6 +348,7 @@ impl Links {
             server: OnceLock::new(),
             slot,
             is_served: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
         });
         events.up(&link);
         let read = async {
@@ -360,10 +363,11 @@ impl Links {
         let write = self.write(&link, limits.snapshot_silence);
         let ended = tokio::select! {
             ended = read => ended,
-            () = write => Ok(()),
+            ended = write => ended.map_err(|e| End::Left(e.to_string())),
         };
         match ended {
             Ok(()) => {}
+            Err(End::Left(_)) if link.is_stopping.load(Ordering::Relaxed) => {}
             Err(End::Left(why)) => tracing::warn!("{link} left: {why}"),
             Err(End::Refused(why)) => tracing::warn!("closing the connection to {link}: {why}"),
         }
@@ -375,13 +379,13 @@ impl Links {
     }
 
     /// A link's write loop.
-    async fn write(&self, link: &Link, silence: Duration) {
+    async fn write(&self, link: &Link, silence: Duration) -> io::Result<()> {
         let mut output = link.stream.clone();
         loop {
             let item = {
                 let mut queue = link.queue.lock();
                 if queue.is_closed() {
-                    return;
+                    return Ok(());
                 }
                 queue.is_busy = !queue.is_drained();
                 queue.pop()
@@ -412,11 +416,8 @@ impl Links {
                     (writing.await, 0)
                 }
             };
-            if let Err(e) = written {
-                tracing::warn!("{link} left: {e}");
-                link.close();
-            }
             link.queue.lock().sent(sent);
+            written?;
         }
     }
 

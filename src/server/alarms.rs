@@ -85,6 +85,7 @@ impl AlarmMonitor {
         let lack = member.lack_of_spare_voter();
         let lack = self.no_spare_voter.filter(lack, now);
         alarms.set(AlarmKind::NoSpareVoter, lack);
+        alarms.set(AlarmKind::NotAMember, member.lack_of_membership());
     }
 
     fn slow_log(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {

@@ -75,3 +75,17 @@ def test_card_says_since_when_and_why_a_member_is_down(start_ensemble):
     victim.kill()
     # The first outage must not date the second.
     eventually("the time of the crash", lambda: wait_down(viewer, victim, "not running") > before - ROUNDING_S)
+
+
+def test_planned_stop_is_told_from_a_crash(start_ensemble):
+    ensemble = start_ensemble(THREE, admin=True)
+    leader, (first, second) = ensemble.leader(), ensemble.followers()
+    first.session().sync()
+    before = leader.log()
+    first.stop()
+    wait_event(leader, "departure", f"A planned stop of server {first.sid}")
+    wait_event(leader, "departure", f"Server {first.sid} left")
+    logged = leader.log().removeprefix(before)
+    assert f"server {first.sid} is stopping, as planned" in logged and f"server {first.sid} left" not in logged
+    leader.stop()
+    second.wait_log(f"server {leader.sid} is stopping, as planned")

@@ -105,6 +105,22 @@ def test_second_voter_is_added_although_the_quorum_needs_it(sandbox):
     assert second.session().exists("/kept")
 
 
+def test_removed_member_says_so_and_keeps_serving(sandbox):
+    ensemble = sandbox.ensemble(settings=RECONFIG, admin=True)
+    tool, removed = Tool(sandbox, ensemble.leader()), ensemble.followers()[0]
+    session = removed.session()
+    session.ensure("/before")
+    tool.succeeds("remove", removed.sid)
+    removed.wait_log("alarm not_a_member: this server was removed")
+    session.ensure("/after")
+    status = sandbox.run([FERROKEEPER, "status", removed.connect_string]).stdout
+    assert "Mode: follower\n" in status and "Alarm: not_a_member" in status
+    response = removed.http("GET", "/ready")
+    assert (response.status, response.body) == (503, b"not a member\n")
+    tool.succeeds(*add_arguments(removed))
+    eventually("readiness", lambda: removed.http("GET", "/ready").status == 200)
+
+
 def test_mistakes_change_nothing(sandbox):
     ensemble = sandbox.ensemble(settings=RECONFIG)
     leader = ensemble.leader()

@@ -158,6 +158,7 @@ impl AdminServer {
             }
             Some(Role::ReadOnly) => (false, "read-only"),
             Some(_) if pipeline.context.drain.is_on() => (false, "drained"),
+            Some(_) if pipeline.alarms.is_raised(AlarmKind::NotAMember) => (false, "not a member"),
             Some(_) => (true, "ready"),
         }
     }

@@ -39,6 +39,9 @@ pub(crate) fn welcome(
     id: SessionId,
     terms: SessionTerms,
 ) {
+    for user in state.ids.iter().filter(|user| &*user.scheme == "x509") {
+        tracing::debug!("Authenticated Id '{}' for session {id}", user.id);
+    }
     put_response(context, state, Some(id), terms);
     client.mark_heard(context.now_ms());
     context.client_log.note(id, client.remote, &state.ids);

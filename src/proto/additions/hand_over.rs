@@ -46,6 +46,8 @@ pub enum HandOverMessage {
     Accept(i64),
     /// To all learners: this epoch is over, and that server leads the next.
     Designate(ServerId),
+    /// On all links: the sender was told to stop. Only for the log.
+    Stopping,
 }
 
 impl HandOverMessage {
@@ -58,6 +60,7 @@ impl HandOverMessage {
             HandOverMessage::Offer(attempt) => [2, attempt, 0],
             HandOverMessage::Accept(attempt) => [3, attempt, 0],
             HandOverMessage::Designate(successor) => [4, successor.0, 0],
+            HandOverMessage::Stopping => [5, 0, 0],
         };
         let data = numbers.map(i64::to_be_bytes).concat();
         QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data)
@@ -79,6 +82,7 @@ impl HandOverMessage {
             2 => HandOverMessage::Offer(number),
             3 => HandOverMessage::Accept(number),
             4 => HandOverMessage::Designate(ServerId(number)),
+            5 => HandOverMessage::Stopping,
             _ => return None,
         })
     }

@@ -72,6 +72,7 @@ fn hand_over() {
         (HandOverMessage::Offer(5), "2/8 5/8 0/8"),
         (HandOverMessage::Accept(6), "3/8 6/8 0/8"),
         (HandOverMessage::Designate(ServerId(7)), "4/8 7/8 0/8"),
+        (HandOverMessage::Stopping, "5/8 0/8 0/8"),
     ] {
         let packet = message.to_packet();
         assert_packet(&packet, ("HANDOVER", 1001), golden);

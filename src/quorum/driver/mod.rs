@@ -185,6 +185,7 @@ impl QuorumPeer {
             }
             Input::Notification(server, _) => core.monitor.recorder.heard_from(*server),
             Input::Packet(link, packet) => match packet.kind {
+                PacketKind::HANDOVER => self.note_planned_stop(*link, packet),
                 PacketKind::ACK => {
                     if let Role::Leading { acks, .. } = &mut core.role {
                         acks.acked(*link, Zxid(packet.zxid), wall_ms);

@@ -3,9 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::ids::{ServerId, Zxid};
+use base::events::EventKind;
+use base::ids::{LinkId, ServerId, Zxid};
 use net::quorum::Link;
-use proto::quorum::PacketKind;
+use proto::additions::hand_over::HandOverMessage;
+use proto::quorum::{PacketKind, QuorumPacket};
 use zab::Input;
 
 use super::Core;
@@ -72,6 +74,18 @@ impl QuorumPeer {
             .filter(|learner| learner.is_behind && self.links.get(learner.link).is_some())
             .filter_map(|learner| learner.server)
             .collect()
+    }
+
+    /// Tells the planned stop of another member from a crash, in the log and in the events.
+    pub(super) fn note_planned_stop(&self, link: LinkId, packet: &QuorumPacket) {
+        if HandOverMessage::from_packet(packet) == Some(HandOverMessage::Stopping)
+            && let Some(link) = self.links.get(link)
+            && !link.is_stopping.swap(true, Ordering::Relaxed)
+        {
+            tracing::info!("{link} is stopping, as planned");
+            let events = &self.pipeline.alarms.events;
+            events.record(EventKind::Departure, format!("A planned stop of {link}"));
+        }
     }
 
     /// Call at shutdown, while clients are still served. On a leader, blocks until the hand-over has ended.

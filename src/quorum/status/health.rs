@@ -29,6 +29,8 @@ const NO_QUORUM: &str = "the server is running but has no quorum: start more mem
 const NO_VOTE: &str = "the server has no quorum, and no vote after the loss of its data: bring back the members that \
                        still have data, or see `ferrokeeper help recovery`";
 const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble";
+const NOT_A_MEMBER: &str = "this server was removed from the ensemble, or has yet to be added. It has no vote, but \
+                            still serves clients: stop it, or run `ferrokeeper ensemble add`";
 
 impl QuorumPeer {
     /// `None` while the member serves as part of a quorum.
@@ -91,6 +93,13 @@ impl QuorumPeer {
              voters back before any other maintenance",
             names(&missing)
         ))
+    }
+
+    /// A warning if the configuration does not list this server.
+    pub fn lack_of_membership(&self) -> Option<String> {
+        let position = self.position();
+        let is_listed = position.membership.servers.contains_key(&self.settings.id);
+        (position.is_reconfig_enabled && !is_listed).then(|| NOT_A_MEMBER.to_owned())
     }
 
     pub fn history_report(&self) -> HistoryReport {

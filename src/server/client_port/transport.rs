@@ -154,10 +154,6 @@ impl ClientSecurity {
             return Ok((socket, Vec::new()));
         };
         let subject = names::subject_of(&chain[0]).map_err(Refused::Untrusted)?;
-        let ids = pipeline.rules().providers.x509_ids(&subject);
-        for id in &ids {
-            tracing::info!("Authenticated Id '{}' for scheme '{}'", id.id, id.scheme);
-        }
-        Ok((socket, ids))
+        Ok((socket, pipeline.rules().providers.x509_ids(&subject)))
     }
 }

@@ -39,6 +39,11 @@ impl Peer {
     /// A successor that needs this server for its quorum would gain nothing.
     pub(super) fn hand_over_before_stop(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         self.is_stopping = true;
+        let is_ours = matches!(&self.role, Role::Learning(own) if own.is_upstream_ferrokeeper());
+        let upstream = self.upstream().filter(|_| is_ours);
+        for link in self.synced_ferrokeepers().into_keys().chain(upstream) {
+            out.push(Output::Send(link, HandOverMessage::Stopping.to_packet()));
+        }
         if let (Role::Leading(leader), mut ctx) = self.role(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
