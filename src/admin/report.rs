@@ -71,6 +71,9 @@ pub struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
     pub client_addresses: Vec<Announced>,
+    /// Whether the plaintext port is closed. `None` without a TLS port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_tls_only: Option<bool>,
 
     // The rest is not in `rprt`.
     #[serde(skip)]

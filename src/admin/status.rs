@@ -151,7 +151,9 @@ impl Status {
         let connections = pipeline.connections.all();
         let clients = connections.iter().filter_map(|client| client.session());
         let memory = &pipeline.sample_memory().tree;
+        let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
         let report = Report {
+            is_tls_only: has_secure.then_some(!has_plain),
             state: self.state(role, position.as_ref()),
             outage: self.outage(),
             // Without Java's second root.

@@ -37,13 +37,16 @@ done
 
 ssh() {
   if [ "$1" = -t ]; then shift; fi
-  env -u FERROKEEPER_SERVER -u FERROKEEPER_AUTH MACHINE="$1" nsenter --net="/run/netns/$1" unshare --mount bash -ec "
+  env --unset=FERROKEEPER_{SERVER,AUTH,CACERT,CERT} MACHINE="$1" nsenter --net="/run/netns/$1" unshare --mount bash -ec "
     mount --bind '$SITE/$1/etc' /etc/ferrokeeper
     mount --bind '$SITE/$1/data' /var/lib/ferrokeeper
     ${*:2}"
 }
 
 sudo() { "$@"; }
+
+# listens HOST PORT
+listens() { (: < "/dev/tcp/$1/$2") 2> /dev/null; }
 
 # The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the ports.
 systemctl() {
@@ -57,7 +60,7 @@ systemctl() {
         ferrokeeper server /etc/ferrokeeper/zoo.cfg < /dev/null >> "$SITE/$MACHINE.log" 2>&1 &
       echo $! >&9
       exec 9>&-
-      until (: < "/dev/tcp/$MACHINE/2181" 3< "/dev/tcp/$MACHINE/3888") 2> /dev/null; do
+      until listens "$MACHINE" 3888 && { listens "$MACHINE" 2181 || listens "$MACHINE" 2182; }; do
         kill -0 $!
         sleep 0.05
       done
@@ -75,7 +78,7 @@ systemctl() {
 }
 
 apt-get() { systemctl restart; }
-export -f sudo systemctl apt-get
+export -f sudo listens systemctl apt-get
 
 # On a starved machine a member may miss the timeout of these commands, which are safe to repeat.
 ferrokeeper() {

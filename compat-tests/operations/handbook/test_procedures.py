@@ -33,6 +33,8 @@ def test_every_procedure_is_in_a_scenario():
 
 @pytest.mark.slow
 @pytest.mark.namespaces
+@pytest.mark.openssl
+@pytest.mark.curl
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.stem)
 def test_scenario(sandbox, operator_env, scenario):
     directory = sandbox.directory("procedures")

@@ -15,7 +15,7 @@ use super::report;
 use super::survey::Member;
 use crate::arguments::Environment;
 use crate::error::{Error, Result, bail};
-use crate::progress::Progress;
+use crate::progress::{Progress, note};
 use crate::remote::RemoteArgs;
 use crate::text::escaped;
 use crate::time;
@@ -32,9 +32,12 @@ pub(crate) struct AddArgs {
     id: ServerId,
     /// HOST, or HOST:QUORUM_PORT:ELECTION_PORT. By default the ports are those of the other members
     address: String,
-    /// The new member's port for clients. By default that of the other members
+    /// The new member's plaintext port for clients. By default that of the other members
     #[arg(long, value_name = "PORT")]
     client_port: Option<u16>,
+    /// The new member's TLS port for clients. By default that of the other members
+    #[arg(long, value_name = "PORT")]
+    secure_client_port: Option<u16>,
     /// Give the member no vote
     #[arg(long)]
     observer: bool,
@@ -48,13 +51,19 @@ pub(crate) struct AddArgs {
 pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> {
     let remote = &arguments.remote.open(environment)?;
     let id = arguments.id;
-    let wanted =
-        Wanted::parse(id, &arguments.address, arguments.client_port).map_err(Error::wrong)?;
+    let ports = [arguments.client_port, arguments.secure_client_port];
+    let wanted = Wanted::parse(id, &arguments.address, ports).map_err(Error::wrong)?;
     let progress = Progress::new(format!("adding server {id} as an observer"), 0);
     let mut ensemble = Ensemble::find(remote)?;
     let template = ensemble.retry(|ensemble| Template::fetch(ensemble, id))?;
     let mut membership = ensemble.retry(|ensemble| add_observer(ensemble, &wanted, &template))?;
     drop(progress);
+    if wanted.line.client.is_some() && template.model.client.is_none() {
+        note(format!(
+            "warning: server {id} has a plaintext port, unlike the member that it copies. For TLS only, remove server \
+             {id}, and add it with --secure-client-port"
+        ));
+    }
     if membership.is_voter(id) && arguments.observer {
         bail!("server {id} is a voter already: remove it first");
     }
@@ -96,7 +105,8 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn parse(id: ServerId, address: &str, client_port: Option<u16>) -> Result<Wanted, String> {
+    /// `ports`: for clients, without and with TLS.
+    fn parse(id: ServerId, address: &str, ports: [Option<u16>; 2]) -> Result<Wanted, String> {
         let host = address.trim_start_matches('[').trim_end_matches(']');
         let has_ports = address.contains(':') && proto::membership::with_zone(host).is_none();
         let text = if has_ports {
@@ -114,9 +124,8 @@ impl Wanted {
             )
         })?;
         line.role = Role::Observer;
-        if let Some(port) = client_port {
-            line.client = Some(ListenAddress::new(None, port));
-        }
+        let [plain, secure] = ports.map(|port| Some(ListenAddress::new(None, port?)));
+        (line.client, line.secure_client) = (plain.or(line.client), secure.or(line.secure_client));
         Ok(Wanted { line, has_ports })
     }
 
@@ -131,17 +140,15 @@ impl Wanted {
         }
         // A member that listens on one address only is a model for that too.
         let host = line.addresses.first().map(|address| address.host.clone());
-        let like = |of_model: &ListenAddress, port| {
-            ListenAddress::new(host.as_deref().filter(|_| !of_model.is_wildcard()), port)
-        };
-        if let Some(of_model) = &model.client
-            && line.client.as_ref().is_none_or(ListenAddress::is_wildcard)
-        {
-            let port = line.client.as_ref().unwrap_or(of_model).port;
-            line.client = Some(like(of_model, port));
-        }
-        if let (None, Some(of_model)) = (&line.secure_client, &model.secure_client) {
-            line.secure_client = Some(like(of_model, of_model.port));
+        let (plain, secure) = (model.client.as_ref(), model.secure_client.as_ref());
+        for (own, of_model) in [(&mut line.client, plain), (&mut line.secure_client, secure)] {
+            if let Some(port) = own.as_ref().or(of_model).map(|at| at.port)
+                && own.as_ref().is_none_or(ListenAddress::is_wildcard)
+                && let Some(like) = of_model.or(plain).or(secure)
+            {
+                let host = host.as_deref().filter(|_| !like.is_wildcard());
+                *own = Some(ListenAddress::new(host, port));
+            }
         }
         line
     }
@@ -149,8 +156,9 @@ impl Wanted {
     /// Whether this is the member that an earlier run has added.
     fn matches(&self, listed: &ServerLine) -> bool {
         let line = self.complete(listed);
-        let port = |line: &ServerLine| line.client.as_ref().map(|client| client.port);
-        line.addresses == listed.addresses && port(&line) == port(listed)
+        let port = |at: &Option<ListenAddress>| at.as_ref().map(|at| at.port);
+        let ports = |line: &ServerLine| [&line.client, &line.secure_client].map(port);
+        line.addresses == listed.addresses && ports(&line) == ports(listed)
     }
 }
 
@@ -201,7 +209,8 @@ fn check_addresses_free(current: &Membership, line: &ServerLine) -> Result<(), S
     for other in current.servers.values() {
         if let Some((host, port)) = endpoints(other).iter().find(|taken| wanted.contains(taken)) {
             bail!(
-                "server {} uses {}:{port}: name other ports, as in HOST:QUORUM_PORT:ELECTION_PORT --client-port PORT",
+                "server {} uses {}:{port}: name other ports, as in HOST:QUORUM_PORT:ELECTION_PORT with --client-port or \
+                 --secure-client-port",
                 other.id,
                 HostText(host)
             );
@@ -311,7 +320,7 @@ mod tests {
     }
 
     fn wanted(address: &str, client_port: Option<u16>) -> Wanted {
-        Wanted::parse(ServerId(4), address, client_port).unwrap()
+        Wanted::parse(ServerId(4), address, [client_port, None]).unwrap()
     }
 
     #[test]
@@ -347,7 +356,7 @@ mod tests {
         }
         for address in ["zk4:2181", "", "a,b", "server.4=zk4:1:2", "zk4:1:1"] {
             assert!(
-                Wanted::parse(ServerId(4), address, None).is_err(),
+                Wanted::parse(ServerId(4), address, [None; 2]).is_err(),
                 "{address}"
             );
         }

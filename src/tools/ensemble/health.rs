@@ -252,6 +252,10 @@ fn notes(survey: &Survey) -> Vec<Note> {
             let text = "reconfigEnabled is off, unlike on other members, so `add` and `remove` are refused";
             add("note", member.name(), text.to_owned());
         }
+        if member.reported().and_then(|report| report.is_tls_only) == Some(false) {
+            let text = "a plaintext port is open beside TLS (`ferrokeeper help security close-the-plaintext-port`)";
+            add("warning", member.name(), text.to_owned());
+        }
         if member.is_guessed {
             let text = "the client port is a guess, because the server.N line has none and the member has not told";
             add("note", member.name(), text.to_owned());

@@ -113,7 +113,9 @@ impl Template {
         }
         let new_line = membership.servers.get(&id);
         let new_host = new_line.and_then(|line| Some(&line.addresses.first()?.host));
-        for (key, value) in &self.settings {
+        let has_secure_port = new_line.is_some_and(|line| line.secure_client.is_some());
+        let is_in_line = |key: &str| has_secure_port && key.starts_with("secureClientPort");
+        for (key, value) in self.settings.iter().filter(|(key, _)| !is_in_line(key)) {
             let known = if value == HIDDEN {
                 super_digest
                     .as_ref()
