@@ -5,7 +5,8 @@ import re
 
 import pytest
 
-from harness.project import FERROKEEPER
+from harness.project import FERROKEEPER, ROOT
+from harness.session import EPHEMERAL
 from harness.waiting import eventually
 
 pytestmark = pytest.mark.xdist_group("cli-tools")
@@ -89,10 +90,31 @@ def test_server_with_a_missing_config(run):
     assert re.fullmatch(r".*Invalid config, exiting abnormally: nope.cfg file is missing\n", stderr)
 
 
-def test_shell_says_that_it_ignores_the_variable_of_the_other_tools(sandbox):
-    def complaints(*options):
-        command = [FERROKEEPER, "cli", *options, "help"]
-        return sandbox.run(command, check=False, env={"FERROKEEPER_SERVER": "127.0.0.1:1"}).stderr
+def test_shell_takes_a_configuration_file_and_a_chroot_without_a_port(run, server):
+    assert run("cli", "--quiet", f"--server={server.config}", "ls", "/").stdout == "[zookeeper]\n"
+    assert run("cli", "-server", "127.0.0.1/app", "help").returncode == 0
+    assert run("cli", "--output", "xml", "help").returncode == 2
 
-    assert "ignores FERROKEEPER_SERVER" in complaints()
-    assert "FERROKEEPER_SERVER" not in complaints("-server", "127.0.0.1:1")
+
+def test_probes_ignore_the_variables_of_the_tools(sandbox, server):
+    env = {"FERROKEEPER_SERVER": "127.0.0.1:1"}
+    sandbox.run([FERROKEEPER, "status", server.config], env=env)
+    env |= {"FERROKEEPER_AUTH": "wrong", "FERROKEEPER_CACERT": "missing", "FERROKEEPER": FERROKEEPER}
+    sandbox.run([ROOT / "docker/bin/zkServer.sh", "status", server.config], env=env)
+    for shell in ([ROOT / "docker/bin/zkCli.sh"], [sandbox.stand_in(), "org.apache.zookeeper.ZooKeeperMain"]):
+        sandbox.run([*shell, "-server", server.connect_string, "ls", "/"], env=env)
+
+
+def test_session_ids_are_hexadecimal(run, start_server):
+    server = start_server(kind="ferrokeeper")
+    session = server.session()
+    session.create("/owned", flags=EPHEMERAL)
+    for output in ("text", "json"):
+        options = ["--server", server.connect_string, "--output", output]
+        for command in (
+            ["cli", *options, "stat", "/owned"],
+            ["tree", "find", "/", "--long", "--owner", session.id, *options],
+            ["log", server.config, "--session", session.id, "--output", output],
+        ):
+            printed = run(*command).stdout
+            assert hex(session.id) in printed and str(session.id) not in printed, command
