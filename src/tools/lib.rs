@@ -84,7 +84,10 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     }
     // Before the first thread. A tool that needs Kerberos reports a failure when it logs in.
     let _ = client::sasl::select_krb5_conf(client);
-    progress::enable();
+    // The load generator reads SIGINT from a descriptor, which a second thread would prevent.
+    if !matches!(tool, Tool::Bench(_)) {
+        progress::enable();
+    }
     let Err(error) = dispatch(tool, &Environment { server, client }) else {
         return ExitCode::SUCCESS;
     };

@@ -2,12 +2,13 @@
 
 import json
 import re
+import signal
 
 import pytest
 
 from harness.project import FERROKEEPER, ROOT
 from harness.session import EPHEMERAL
-from harness.waiting import eventually
+from harness.waiting import PATIENCE, eventually
 
 pytestmark = pytest.mark.xdist_group("cli-tools")
 
@@ -63,6 +64,14 @@ def test_bench(run, server, cli):
     assert (results["connections"], results["depth"]) == (2, 3)
     assert results["per_second"] > 0 and results["p50_us"] > 0
     assert cli("--quiet", "ls", "/") == ("[zookeeper]\n", 0), "bench deletes its znodes"
+
+
+def test_interrupted_bench_ends_in_order(sandbox, server):
+    options, before = "--connections 1 --nodes 1 --warmup 0 --seconds 3600".split(), server.zxid()
+    process = sandbox.spawn([FERROKEEPER, "bench", "set", "--server", server.connect_string, *options])
+    eventually("the load", lambda: server.zxid() > before + 50)
+    process.send_signal(signal.SIGINT)
+    assert process.wait(PATIENCE) == 0
 
 
 def test_bench_errors_and_help(run):
