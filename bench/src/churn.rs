@@ -57,7 +57,9 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                                 wire::granted_timeout_ms(frame)? > 0,
                                 "the server refused a new session"
                             );
-                            for (scheme, secret) in &limits.servers[token % limits.servers.len()].auth {
+                            for (scheme, secret) in
+                                &limits.servers[token % limits.servers.len()].auth
+                            {
                                 wire::auth(&mut conn.out, scheme, secret);
                             }
                             wire::close(&mut conn.out, 1);
@@ -140,7 +142,9 @@ fn begin_connect(server: SocketAddr) -> Result<TcpStream> {
     )?;
     socket.set_nonblocking(true)?;
     match socket.connect(&server.into()) {
-        Err(e) if e.raw_os_error() != Some(Errno::EINPROGRESS as i32) => Err(e).context("cannot connect"),
+        Err(e) if e.raw_os_error() != Some(Errno::EINPROGRESS as i32) => {
+            Err(e).context("cannot connect")
+        }
         _ => Ok(socket.into()),
     }
 }

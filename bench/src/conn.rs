@@ -130,11 +130,12 @@ impl Conn {
                 Err(e) => return Err(e).context("writing to the server"),
             }
         }
-        let blocked = self.sent < self.out.len() || match self.stream.flush() {
-            Ok(()) => false,
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => true,
-            Err(e) => return Err(e).context("writing to the server"),
-        };
+        let blocked = self.sent < self.out.len()
+            || match self.stream.flush() {
+                Ok(()) => false,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => true,
+                Err(e) => return Err(e).context("writing to the server"),
+            };
         if !blocked {
             self.out.clear();
             self.sent = 0;

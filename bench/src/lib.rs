@@ -27,7 +27,7 @@ pub use engine::SCRATCH_BYTES;
 use report::{Meter, Report};
 pub use requests::random_data;
 use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled};
-pub use server::Server;
+pub use server::{Server, address};
 use tracepoint::Tracepoint;
 use wire::op;
 

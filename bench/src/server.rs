@@ -23,16 +23,18 @@ pub struct Server {
     tls_handshake: Option<Rc<dyn Fn(TcpStream) -> Secured>>,
 }
 
+/// Prefers IPv4, because `localhost` may have both kinds of address while the server listens on 127.0.0.1.
+pub fn address(name: &str) -> Result<SocketAddr> {
+    name.to_socket_addrs()
+        .map_err(|e| anyhow!("cannot resolve {name}: {e}"))?
+        .min_by_key(SocketAddr::is_ipv6)
+        .with_context(|| format!("{name} has no address"))
+}
+
 impl Server {
-    /// Prefers IPv4, because `localhost` may have both kinds of address while the server listens on 127.0.0.1.
     pub fn new(name: &str, auth: &[(String, String)]) -> Result<Server> {
-        let address = name
-            .to_socket_addrs()
-            .map_err(|e| anyhow!("cannot resolve {name}: {e}"))?
-            .min_by_key(SocketAddr::is_ipv6)
-            .with_context(|| format!("{name} has no address"))?;
         Ok(Server {
-            address,
+            address: address(name)?,
             auth: auth.to_vec(),
             tls_handshake: None,
         })

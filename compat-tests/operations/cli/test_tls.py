@@ -70,7 +70,12 @@ SHORT_RUN = "--connections 2 --warmup 0 --seconds 600 --ops 50"
 
 @pytest.mark.parametrize(
     "line",
-    ["status", "cli ls /", f"bench churn {SHORT_RUN}", f"bench mixed --size 500000 --nodes 2 --reads 50 -d 20 {SHORT_RUN}"],
+    [
+        "status",
+        "cli ls /",
+        f"bench churn {SHORT_RUN}",
+        f"bench mixed --size 500000 --nodes 2 --reads 50 -d 20 {SHORT_RUN}",
+    ],
     ids=["status", "cli", "churn", "large"],
 )
 def test_common_options_and_variables(sandbox, strict, line):

@@ -56,7 +56,8 @@ impl Arguments {
                 arguments.next().ok_or_else(missing)
             };
             match argument.as_str() {
-                "-server" | "--server" | "--auth" | "--cacert" | "--cert" | "--key" | "-output" | "--output" => {
+                "-server" | "--server" | "--auth" | "--cacert" | "--cert" | "--key" | "-output"
+                | "--output" => {
                     let (name, value) = (argument.trim_start_matches('-'), value(&argument)?);
                     parsed.connection.push(format!("--{name}={value}"));
                 }

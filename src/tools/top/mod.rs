@@ -97,11 +97,7 @@ struct Round {
 }
 
 impl Round {
-    fn take(
-        remote: &Remote,
-        survey: &Survey,
-        samplers: &mut BTreeMap<Address, Sampler>,
-    ) -> Round {
+    fn take(remote: &Remote, survey: &Survey, samplers: &mut BTreeMap<Address, Sampler>) -> Round {
         let (mut round, mut serving) = (Round::default(), Vec::new());
         for member in &survey.members {
             match member.serving_address() {
