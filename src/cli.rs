@@ -401,7 +401,6 @@ mod tests {
                 .contains("'leader'")
         );
         assert!(parse("status --server a:1").is_ok());
-        assert!(parse("status --server a:1 b:1").is_err());
     }
 
     #[test]

@@ -97,6 +97,11 @@ impl RemoteArgs {
         server.unwrap_or(DEFAULT_SERVER)
     }
 
+    /// Whether `--server` was given. The variable may be set for other commands, and an argument overrides it.
+    pub(crate) fn has_server_option(&self) -> bool {
+        self.server != std::env::var("FERROKEEPER_SERVER").ok()
+    }
+
     pub(crate) fn tls(&self, environment: &Environment) -> Result<Option<Arc<ClientTls>>> {
         ClientTls::new(&self.with_tls_options(environment.client)?).map_err(Error::wrong)
     }

@@ -25,6 +25,9 @@ pub struct StatusArgs {
 
 pub(super) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<()> {
     let (target, options) = (arguments.target.as_deref(), &arguments.remote);
+    if target.is_some() && options.has_server_option() {
+        return Err(Error::wrong("name either SERVER or --server, not both"));
+    }
     let remote = open(target.unwrap_or(options.server()), options, environment)?;
     let (addresses, json) = (remote.addresses(), options.output.is_json());
     let tls = remote.given_tls;

@@ -83,6 +83,7 @@ def test_bench_errors_and_help(run):
 MISTAKES = {
     "staus": "staus is neither a command nor a configuration file: did you mean `ferrokeeper status`?\n",
     "status nope.cfg": "nope.cfg: there is no such file\n",
+    "status --server a:1 b:1": "name either SERVER or --server, not both\n",
     "backup nope.cfg to": "nope.cfg file is missing\n",
     "import nope.cfg": "nope.cfg file is missing\n",
 }

@@ -58,9 +58,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             "{dir} is a file: name the backup's directory last"
         )));
     }
-    // The variable may be set for other commands, and a configuration file overrides it.
-    let by_variable = std::env::var("FERROKEEPER_SERVER").ok();
-    if file.is_some() && arguments.remote.server != by_variable {
+    if file.is_some() && arguments.remote.has_server_option() {
         return Err(Error::wrong(
             "name either a configuration file or --server, not both",
         ));
