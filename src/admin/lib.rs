@@ -20,6 +20,7 @@ mod pools;
 pub mod report;
 pub mod requests;
 mod runtime_metrics;
+pub mod sessions;
 pub mod slow;
 mod status;
 #[cfg(test)]

@@ -13,6 +13,7 @@ use proto::additions::drain::{DrainResponse, TOOL_PASSWORD};
 use proto::client::ConnectRequest;
 
 use crate::Pipeline;
+use crate::client_log::ConnectionState;
 use crate::connection::client::Phase;
 
 /// At this limit the refusals are forgotten, which costs a returning client one more attempt.
@@ -103,6 +104,7 @@ impl Pipeline {
                     let is_local = state.session.as_ref().is_some_and(|one| one.is_local());
                     counts.closed += 1;
                     counts.closed_local += i32::from(is_local);
+                    state.set_end_reason(ConnectionState::Shed);
                     state.close_in_order();
                     drop(state);
                     client.wake();

@@ -15,6 +15,7 @@ use datatree::session::Session;
 use datatree::tree::Tree;
 
 use crate::Pipeline;
+use crate::client_log::{ConnectionState, Outage};
 use crate::connection::client::{Client, Phase};
 use crate::forward::resend;
 use crate::role::Role;
@@ -128,6 +129,7 @@ impl Pipeline {
             return;
         };
         let (metrics, ms) = (&self.stats.metrics, self.now_ms() - cost.since_ms);
+        self.context.client_log.outage(Outage::Election, ms);
         metrics.election_hold_time.record(ms);
         metrics.election_held_connections.add(cost.held);
         tracing::info!(
@@ -187,6 +189,7 @@ impl Pipeline {
                 cost.closed += 1;
             }
         }
+        client.set_end_reason(ConnectionState::NoQuorum);
         client.kill();
     }
 }

@@ -15,7 +15,7 @@
 
 pub mod admin;
 pub mod checkpoint;
-mod client_log;
+pub mod client_log;
 mod clock;
 pub mod commit;
 mod completion;
@@ -519,6 +519,9 @@ impl Pipeline {
 
     /// Closes the connection and detaches the session. [`Connections::forget_some`] does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
+        let shared = || self.connections.get(client.id);
+        let client_log = &self.context.client_log;
+        client_log.disconnected(client, shared, self.now_ms());
         client.give_up();
         if let Some(session) = client.session() {
             session.detach(client.id);

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::timestamp::wall_ms;
 use datatree::ops::Write;
 use datatree::session::{Owner, Session, lease};
 
+use crate::client_log::{ConnectionState, Outage, SessionRecord, SessionState};
 use crate::connection::client::Client;
 use crate::flow::liveness::{Expiry, Liveness};
 use crate::role::Role;
@@ -95,6 +97,7 @@ impl SessionTracker<'_> {
         let (now, now_ms) = (Instant::now(), self.0.context.now_ms());
         let (context, input) = (self.0.context, &self.0.context.limits.input);
         self.0.connections.output.check();
+        self.0.context.client_log.check_probes(now_ms);
         for client in self.0.connections.all() {
             context.probe(&client, &mut client.state(), now).output();
             client.outbox().watermark.ask(now_ms);
@@ -126,7 +129,9 @@ impl SessionTracker<'_> {
 
     pub fn expire_sessions(self) {
         let now_ms = self.0.context.now_ms();
-        self.0.context.liveness.detect_process_pause(now_ms);
+        if let Some(length_ms) = self.0.context.liveness.detect_process_pause(now_ms) {
+            self.0.context.client_log.outage(Outage::Pause, length_ms);
+        }
         self.check_sessions(now_ms);
     }
 
@@ -152,15 +157,19 @@ impl SessionTracker<'_> {
             match context.liveness.expire(&session, role_before) {
                 Expiry::EndLocal => {
                     self.log_expiry(&session);
-                    self.forget(&session);
+                    let record = SessionRecord::new(&session, SessionState::Expired);
+                    context
+                        .client_log
+                        .session_ended(&session, record, wall_ms());
+                    self.forget(&session, ConnectionState::Silent);
                 }
-                Expiry::Forget => self.forget(&session),
+                Expiry::Forget => self.forget(&session, ConnectionState::NoQuorum),
                 Expiry::Keep => context.sessions.keep(session, now_ms),
                 Expiry::Close => {
                     self.log_expiry(&session);
                     if !self.0.submit_own(session.id, Write::CloseSession, &[]) {
                         // The role has just ended. A closing session must not be kept for the next one.
-                        self.forget(&session);
+                        self.forget(&session, ConnectionState::NoQuorum);
                     }
                 }
                 Expiry::AlreadyClosing => {}
@@ -204,16 +213,17 @@ impl SessionTracker<'_> {
     }
 
     /// Removes the session from this server, and closes its connection without a response.
-    fn forget(self, session: &Session) {
+    fn forget(self, session: &Session, reason: ConnectionState) {
         self.0.context.sessions.remove(session.id);
         if let Some(client) = session.conn().and_then(|conn| self.0.connections.get(conn)) {
+            client.set_end_reason(reason);
             client.kill();
         }
     }
 
     fn log_expiry(self, session: &Session) {
         tracing::info!(
-            "Expiring session {}, timeout of {}ms exceeded",
+            "Expiring session {0}, timeout of {1}ms exceeded: `ferrokeeper session {0}` shows why",
             session.id,
             session.timeout_ms()
         );

@@ -1,6 +1,7 @@
 //! The two threads for periodic work. Only one writes files, so sessions expire and alarms fire while a disk hangs.
 //! Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use quorum::QuorumPeer;
 use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;
 use crate::data_dir::{DataDirMonitor, WritingSince};
-use crate::{client_log, footprint};
+use crate::footprint;
 
 /// Interval of housekeeping, such as closing connections that have not completed a handshake.
 const SWEEP: Duration = Duration::from_secs(1);
@@ -30,10 +31,11 @@ pub(crate) fn write_files(
     pipeline: &Pipeline,
     member: Option<&Arc<QuorumPeer>>,
     stop: &AtomicBool,
-    mut client_log: client_log::Writer,
+    data_dir: &Path,
     writing_since: &WritingSince,
 ) {
     let (mut is_last, mut positions_due) = (false, Instant::now());
+    let mut has_warned = false;
     while !is_last {
         std::thread::park_timeout(SWEEP);
         is_last = stop.load(Ordering::Relaxed);
@@ -45,7 +47,14 @@ pub(crate) fn write_files(
                 positions_due = Instant::now() + POSITIONS_INTERVAL;
             }
         }
-        client_log.append(&pipeline.context.client_log.take());
+        if let Err(e) = pipeline.context.client_log.write(data_dir)
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            tracing::warn!(
+                "cannot write the client log in {}: {e}; `ferrokeeper log` and `ferrokeeper session` will not know some clients",
+                data_dir.display()
+            );
+        }
         *writing_since.lock() = None;
     }
 }

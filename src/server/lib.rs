@@ -2,7 +2,6 @@
 //! Java's `ZooKeeperServerMain`.
 
 mod alarms;
-pub mod client_log;
 mod client_port;
 mod containers;
 mod data;

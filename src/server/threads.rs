@@ -14,7 +14,6 @@ use quorum::QuorumPeer;
 use storage::fatal;
 
 use crate::alarms::AlarmMonitor;
-use crate::client_log;
 use crate::client_port::loops::Loops;
 use crate::data::Writers;
 use crate::housekeeping::{Housekeeper, write_files};
@@ -53,8 +52,8 @@ impl Threads {
         };
         let files = {
             let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
-            let client_log = client_log::Writer::new(&config.data_dir);
-            let run = move || write_files(&pipeline, member.as_ref(), &stop, client_log, &since);
+            let data_dir = config.data_dir.clone();
+            let run = move || write_files(&pipeline, member.as_ref(), &stop, &data_dir, &since);
             thread("files", run)?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;

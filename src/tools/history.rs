@@ -1,6 +1,7 @@
 //! Lists who changed what, and when, from a transaction log. Reads the log of a running or stopped server, a backup or
 //! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
+use std::collections::HashMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -9,10 +10,10 @@ use base::timestamp;
 use clap::Args;
 use config::Config;
 use jute::{Text, from_slice};
+use pipeline::client_log::{self, Event, SessionState};
 use proto::txn::*;
 use proto::{Acl, OpCode};
 use serde_json::json;
-use server::client_log::{self, ClientLogEntry};
 use storage::java::{self, JavaError};
 use storage::{LogHandle, StorageConfig, salvage};
 
@@ -61,7 +62,7 @@ pub(crate) fn run(arguments: &LogArgs, environment: &Environment) -> Result<()> 
     let config = (!source.is_dir()).then(|| environment.load(source));
     let config = config.transpose()?;
     // Clients are unknown when reading another server's files.
-    let clients = config.as_ref().map(|own| client_log::read(&own.data_dir));
+    let clients = config.as_ref().map(|own| read_clients(&own.data_dir));
     let clients = clients.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
     let mut out = io::BufWriter::new(io::stdout().lock());
@@ -90,19 +91,51 @@ pub(crate) fn run(arguments: &LogArgs, environment: &Environment) -> Result<()> 
     Ok(())
 }
 
+#[derive(Default)]
+struct KnownClient {
+    address: String,
+    /// For example `digest:bob, sasl:eve`. Empty if the client did not authenticate.
+    users: String,
+    has_closed: bool,
+}
+
+/// The clients by session id. For a client that reconnected, the latest connection.
+fn read_clients(data_dir: &Path) -> HashMap<i64, KnownClient> {
+    let mut clients = HashMap::<i64, KnownClient>::new();
+    for entry in client_log::read(data_dir) {
+        if let Some(address) = entry.address.filter(|_| entry.event != Event::Refused) {
+            let client = clients.entry(entry.session).or_default();
+            (client.address, client.users) = (address.to_string(), entry.users.join(", "));
+        } else if let Event::Session(record) = entry.event
+            && let Some(client) = clients.get_mut(&entry.session)
+        {
+            client.has_closed |= record.state != SessionState::Expired;
+        }
+    }
+    clients
+}
+
 /// The client of a session.
 #[derive(Clone, Copy)]
 enum SessionOrigin<'a> {
-    Known(&'a ClientLogEntry),
+    Known(&'a KnownClient),
     AtServer(u8),
     Unknown,
 }
 
 fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool) -> String {
     let time = timestamp::iso_date(header.time);
+    // The leader's own requests have no xid. But a few client libraries close their sessions with xid 0 too.
+    let has_closed = matches!(who, SessionOrigin::Known(client) if client.has_closed);
+    let is_expiry = header.op == OpCode::CLOSE_SESSION && header.cxid == 0 && !has_closed;
+    let op = if is_expiry && change.path.is_none() {
+        "expireSession"
+    } else {
+        change.op
+    };
     if json {
         let (address, users, server) = match who {
-            SessionOrigin::Known(ClientLogEntry { address, users }) => {
+            SessionOrigin::Known(KnownClient { address, users, .. }) => {
                 (Some(address), Some(users), None)
             }
             SessionOrigin::AtServer(number) => (None, None, Some(i64::from(number))),
@@ -113,7 +146,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
             "zxid": format!("0x{:x}", header.zxid),
             "session": format!("0x{:x}", header.client_id),
             "cxid": header.cxid,
-            "op": change.op,
+            "op": op,
             "path": change.path,
             "detail": change.detail,
             "address": address,
@@ -124,7 +157,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
     }
     let mut text = format!(
         "{time} session 0x{:x} cxid 0x{:x} zxid 0x{:x} {}",
-        header.client_id, header.cxid, header.zxid, change.op
+        header.client_id, header.cxid, header.zxid, op
     );
     if let Some(path) = &change.path {
         text += &format!(" {path}");
@@ -132,10 +165,11 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
     if !change.detail.is_empty() {
         text += &format!(" ({})", change.detail);
     }
+    let by = if is_expiry { "of" } else { "by" };
     text += &match who {
-        SessionOrigin::Known(who) if who.users.is_empty() => format!(" by {}", who.address),
-        SessionOrigin::Known(who) => format!(" by {} ({})", who.address, who.users),
-        SessionOrigin::AtServer(number) => format!(" by a client of server {number}"),
+        SessionOrigin::Known(who) if who.users.is_empty() => format!(" {by} {}", who.address),
+        SessionOrigin::Known(who) => format!(" {by} {} ({})", who.address, who.users),
+        SessionOrigin::AtServer(number) => format!(" {by} a client of server {number}"),
         SessionOrigin::Unknown => String::new(),
     };
     // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
@@ -417,7 +451,8 @@ mod tests {
         let told = line(&header, &change, SessionOrigin::Unknown, false);
         let end = " setAcl /a (digest:x\\n2026-12-22 delete /b\\u{1b}[2J:r)";
         assert!(told.ends_with(end), "{told}");
-        let visitor = ClientLogEntry {
+        let visitor = KnownClient {
+            has_closed: false,
             address: "10.0.0.7:4711".to_owned(),
             users: "digest:bob".to_owned(),
         };

@@ -22,6 +22,7 @@ mod progress;
 pub mod recover;
 mod remote;
 mod salvage;
+mod session;
 pub mod shell;
 mod slow;
 mod staging;
@@ -62,6 +63,8 @@ pub enum Tool {
     Log(history::LogArgs),
     /// Make the digest of a password, for superDigest or an ACL
     Digest(digest::DigestArgs),
+    /// Show why a session ended and whose it was, or list the sessions that expired
+    Session(Box<session::SessionArgs>),
     /// Show the busiest clients, hosts and paths of all members
     Top(Box<top::TopArgs>),
     /// Show the log level of the members, or raise it for a limited time
@@ -109,6 +112,7 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Salvage(arguments) => salvage::run(arguments, environment),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::Log(arguments) => history::run(arguments, environment),
+        Tool::Session(arguments) => session::run(arguments, environment),
         Tool::Top(arguments) => top::run(arguments, environment),
         Tool::LogLevel(arguments) => log_level::run(arguments, environment),
         Tool::Lock(arguments) => lock::run(arguments, environment),

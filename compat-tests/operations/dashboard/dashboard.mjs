@@ -102,6 +102,9 @@ const scenarios = {
       await page.getByRole("button", { name: "watches" }).click();
       await page.waitForFunction((address) => document.querySelector("#sessions tbody td").textContent === address, idle[0]);
       await shot("sessions");
+      await page.fill("#why-who", idle[0]);
+      await page.getByRole("button", { name: "Explain" }).click();
+      await page.locator("#why-list").getByText("The session is alive.").waitFor();
     },
     async "the tree can be browsed, and names and data are escaped"() {
       await tab("Tree");

@@ -45,6 +45,7 @@ const PAGE: &str = concat!(
     "<script>\n",
     include_str!("dashboard/page/page.js"),
     include_str!("dashboard/page/events.js"),
+    include_str!("dashboard/page/session.js"),
     include_str!("dashboard/page/charts.js"),
     include_str!("dashboard/page/overview.js"),
     include_str!("dashboard/page/waits.js"),
@@ -120,6 +121,7 @@ impl Dashboard {
             },
             "events" => |_, asked, _| events(asked),
             "sessions" => |own, asked, _| sessions::sessions(asked, &own.lately),
+            "session" => |_, asked, _| sessions::explain(asked),
             "node" => |_, asked, _| node(asked),
             "transactions" => |_, asked, _| transactions(asked),
             "hot" => |_, asked, _| hot(asked),
@@ -145,7 +147,7 @@ impl Dashboard {
         let own = self.clone();
         let show = move || json(200, &view(&own, &asked, &poll));
         let pools = &self.status.pools;
-        let pool = if rest == "transactions" {
+        let pool = if matches!(rest, "transactions" | "session") {
             &pools.expensive
         } else {
             &pools.cheap
@@ -438,7 +440,8 @@ mod tests {
             "overview", "history", "events", "sessions", "hot", "node", "slow", "lock",
         ]
         .map(|view| (view, &pools.cheap));
-        let expensive = ["transactions", "children"].map(|view| (view, &pools.expensive));
+        let expensive =
+            ["transactions", "session", "children"].map(|view| (view, &pools.expensive));
         for (view, pool) in cheap.into_iter().chain(expensive) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
             let parsed = head::parse(text.as_bytes()).expect("it is valid");

@@ -13,7 +13,7 @@ pub(super) async fn shed(pipeline: &Pipeline, body: &mut Body<'_>) -> Result<Val
     let percentage = percentage(&String::from_utf8_lossy(&body.ok_or(INVALID)?))?;
     let mut clients = pipeline.connections.all();
     clients.retain(|_| getrandom::u32().is_ok_and(|chance| i64::from(chance % 100) < percentage));
-    clients.iter().for_each(|client| client.kill());
+    clients.iter().for_each(|client| client.shed());
     tracing::info!("Shed {} connections ({percentage}%)", clients.len());
     Ok(json!({
         "connections_shed": clients.len(),

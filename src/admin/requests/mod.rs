@@ -50,7 +50,7 @@ async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRe
         return;
     };
     let pool = match request.command {
-        AdminCommand::BACKUP => status.pools.expensive.clone(),
+        AdminCommand::BACKUP | AdminCommand::SESSION => status.pools.expensive.clone(),
         _ => status.pools.cheap.clone(),
     };
     let remote = request.client.remote.ip();
@@ -82,6 +82,7 @@ fn execute(
         AdminCommand::BACKUP => backups.execute(status, request, applied),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
+        AdminCommand::SESSION => crate::sessions::execute(status, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         AdminCommand::LOCK => {

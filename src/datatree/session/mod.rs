@@ -54,6 +54,8 @@ pub struct Session {
     orphaned_writes: AtomicBool,
     /// A [`Scope`].
     scope: AtomicU8,
+    /// How the last connection to this server ended, for the log line about an expiry.
+    pub last_connection: Mutex<Option<Box<str>>>,
 }
 
 /// Which servers know a session. Within a role, changes at most once, and only from [`Scope::Local`]. The thread that
@@ -420,6 +422,7 @@ impl Sessions {
             touched: AtomicBool::new(false),
             orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),
+            last_connection: Mutex::default(),
         });
         table.by_id.insert(id, session.clone());
         table.schedule_check(expires, session.clone());

@@ -27,6 +27,7 @@ use super::outbox::Outbox;
 use super::request_queue::{RequestQueue, Waiting};
 use super::send_buffer::{SendBuffer, SendStatus};
 pub use super::sink::Sink;
+use crate::client_log::ConnectionState;
 use crate::drain::DrainClass;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
@@ -65,6 +66,8 @@ pub(crate) struct Oversized {
 pub(crate) struct State {
     pub phase: Phase,
     lifecycle: Lifecycle,
+    /// The first known reason for the connection's end.
+    end_reason: Option<ConnectionState>,
     pub session: Option<Arc<Session>>,
     /// The session's previous connection, until this connection has closed it.
     pub replaces: Option<ConnId>,
@@ -98,7 +101,7 @@ pub struct Client {
     pub stats: ClientStats,
     /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's format.
     pub is_extended: AtomicBool,
-    sink: Box<dyn Sink>,
+    pub(crate) sink: Box<dyn Sink>,
     outbox: Arc<Outbox>,
     gate: Arc<Gate>,
     state: Mutex<State>,
@@ -147,6 +150,7 @@ impl Client {
             replaces: None,
             output: SendBuffer::new(output_charge),
             lifecycle: Lifecycle::Open,
+            end_reason: None,
             blocked: None,
             waits: Waits::default(),
             transfer: None,
@@ -208,6 +212,17 @@ impl Client {
         self.state.lock().queue.len()
     }
 
+    /// Records why the connection is about to end, for the client log.
+    pub fn set_end_reason(&self, reason: ConnectionState) {
+        self.state.lock().set_end_reason(reason);
+    }
+
+    /// Like [`Client::kill`], at an operator's request.
+    pub fn shed(&self) {
+        self.set_end_reason(ConnectionState::Shed);
+        self.kill();
+    }
+
     /// Closes the connection without sending any more output.
     pub fn kill(&self) {
         let mut state = self.state.lock();
@@ -226,6 +241,7 @@ impl Client {
     pub(crate) fn evict(&self, why: &str) {
         let session = self.session().map_or(SessionId::NONE, |session| session.id);
         tracing::warn!(remote = %self.remote, %session, "closing a connection: {why}, memory budget exhausted");
+        self.set_end_reason(ConnectionState::Evicted);
         self.give_up();
     }
 
@@ -366,6 +382,7 @@ impl Client {
         let mut state = self.state.lock();
         if !state.output.begin_flush() && !state.is_closed() {
             let unsent_bytes = state.output.len();
+            state.set_end_reason(ConnectionState::NotReading);
             state.kill();
             wake(state);
             tracing::warn!(remote = %self.remote, unsent_bytes, "closing a connection: client is not reading its responses");
@@ -396,7 +413,10 @@ impl Client {
                 Ok(progress) if !state.is_closed() => {
                     state.output.finish_send(segments, progress, sends)
                 }
-                _ => state.kill(),
+                _ => {
+                    state.set_end_reason(ConnectionState::Reset);
+                    state.kill();
+                }
             }
             let is_drained = state.output.is_empty() && state.lifecycle != Lifecycle::Finishing;
             if state.output.status() != SendStatus::Idle || state.blocked.is_some() && is_drained {
@@ -471,6 +491,21 @@ impl State {
             Some(Blocked::OwnRequests { .. }) => !self.queue.is_empty(),
             // As in Java, the throttle does not stop a session's clock.
             Some(Blocked::Output | Blocked::Throttle) | None => false,
+        }
+    }
+
+    pub(crate) fn set_end_reason(&mut self, reason: ConnectionState) {
+        if self.is_open() {
+            self.end_reason.get_or_insert(reason);
+        }
+    }
+
+    /// Call when the connection's task ends.
+    pub(crate) fn end_reason(&self) -> ConnectionState {
+        match self.end_reason {
+            Some(reason) => reason,
+            None if self.is_open() => ConnectionState::Closed,
+            None => ConnectionState::Rejected,
         }
     }
 

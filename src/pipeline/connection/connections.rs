@@ -18,6 +18,7 @@ use hashbrown::HashMap;
 use super::client::{Client, Sink};
 use super::outbox::Outbox;
 use super::request_queue::Overrun;
+use crate::client_log::ConnectionState;
 use crate::flow::buffer_budget::BufferBudget;
 use crate::flow::gate::Gate;
 
@@ -112,6 +113,7 @@ impl Connections {
                 "closing a connection: {} KiB of watches, watch budget exhausted",
                 bytes >> 10
             );
+            client.set_end_reason(ConnectionState::Evicted);
             client.give_up();
         }
     }
@@ -209,6 +211,7 @@ impl Connections {
             if bytes < bytes_min {
                 return false;
             }
+            client.set_end_reason(ConnectionState::NotReading);
             client.evict(&format!(
                 "client is not reading its responses ({bytes} bytes)"
             ));

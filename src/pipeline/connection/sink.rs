@@ -20,6 +20,11 @@ pub trait Sink: Send + Sync {
         0
     }
 
+    /// The part of [`Sink::under_way`] that has not left this machine. `None` unless the transport is TCP.
+    fn unsent(&self) -> Option<usize> {
+        None
+    }
+
     /// Whether the transport is protected against eavesdropping.
     fn is_secure(&self) -> bool {
         false

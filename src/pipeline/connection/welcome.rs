@@ -11,6 +11,7 @@ use proto::{OpCode, Trailing};
 
 use super::client::{Client, Phase, State};
 use super::request_queue::SessionTerms;
+use crate::client_log::Event;
 use crate::context::Context;
 use crate::role::Role;
 
@@ -44,7 +45,7 @@ pub(crate) fn welcome(
     }
     put_response(context, state, Some(id), terms);
     client.mark_heard(context.now_ms());
-    context.client_log.note(id, client.remote, &state.ids);
+    context.client_log.note(id, Event::Connected, client, state);
     // The connect response counts as a packet like any other.
     context.stats.sent.increment();
     client.stats.sent.fetch_add(1, Ordering::Relaxed);

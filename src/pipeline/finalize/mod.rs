@@ -16,8 +16,9 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Applied};
 use datatree::tree::Tree;
 use proto::OpCode;
-use proto::txn::TxnHeader;
+use proto::txn::{CloseSessionTxn, TxnHeader};
 
+use crate::client_log::{ConnectionState, SessionRecord, SessionState};
 use crate::commit::Final;
 use crate::completion::Completion;
 use crate::connection::client::Client;
@@ -192,7 +193,7 @@ impl FinalProcessor {
         let watchers = &*chunk.dispatcher.watchers;
         let client = completion.client_or(|| self.forwarder.delivered(&header, watchers));
         if header.op == OpCode::CLOSE_SESSION {
-            self.session_closed(session, client, &chunk.dispatcher);
+            self.session_closed(&header, txn, client, &chunk.dispatcher);
         } else if client.is_none() && fence::is_fence(&header, txn, &applied) {
             self.session_moved(session, &chunk.dispatcher);
         }
@@ -222,15 +223,36 @@ impl FinalProcessor {
     /// Forgets the session, and closes its connection unless that connection is the `requester` of the close.
     fn session_closed(
         &self,
-        id: SessionId,
+        header: &TxnHeader,
+        txn: &[u8],
         requester: Option<&Arc<Client>>,
         dispatcher: &WatchDispatcher<'_>,
     ) {
+        let id = SessionId(header.client_id);
         self.forwarder.session_ended(id);
-        let session = self.context.sessions.remove(id);
-        let conn = session.and_then(|session| session.conn());
+        let Some(session) = self.context.sessions.remove(id) else {
+            return;
+        };
+        let (state, reason) = match requester {
+            // The leader's own requests have no xid, in Java too.
+            None if header.cxid == 0 => (SessionState::Expired, ConnectionState::Silent),
+            _ => (SessionState::Closed, ConnectionState::Moved),
+        };
+        let mut record = SessionRecord::new(&session, state);
+        if let Ok((_, body)) = jute::from_slice::<(TxnHeader, CloseSessionTxn<'_>)>(txn) {
+            let paths = body.paths2_delete.iter();
+            record.set_ephemerals(paths.len(), paths.map(|path| path.or_empty().to_owned()));
+        }
+        // A close without consequences is recorded only by the client's own members.
+        let is_own = requester.is_some() || id.0.to_be_bytes()[0] == self.context.sessions.server();
+        if is_own || state == SessionState::Expired || record.ephemerals > 0 {
+            let client_log = &self.context.client_log;
+            client_log.session_ended(&session, record, header.time);
+        }
+        let conn = session.conn();
         let other = conn.filter(|conn| requester.is_none_or(|client| client.id != *conn));
         if let Some(client) = other.and_then(|conn| dispatcher.watchers.clients.get(&conn)) {
+            client.set_end_reason(reason);
             client.state().kill();
             client.wake();
         }
@@ -249,6 +271,7 @@ impl FinalProcessor {
         {
             let mut state = client.state();
             if !fence::is_awaited(&state) {
+                state.set_end_reason(ConnectionState::Moved);
                 state.kill();
                 state.wake();
             }

@@ -19,6 +19,7 @@ use datatree::tree::watch::Table;
 use hashbrown::HashMap;
 use proto::EventType;
 
+use crate::client_log::ConnectionState;
 use crate::connection::client::{Client, State};
 use crate::connection::connections::Watchers;
 use crate::connection::events::{EventCollector, EventCursor};
@@ -215,6 +216,7 @@ impl<'a> WatchDispatcher<'a> {
                     remote = %client.remote,
                     "closing a connection: one transaction triggered too many watch events"
                 );
+                client.set_end_reason(ConnectionState::Evicted);
                 client.give_up();
             }
             // Without this, the next event would find the connection again.

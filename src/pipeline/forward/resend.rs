@@ -32,6 +32,7 @@ use proto::quorum::NO_ZXID;
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, Synced, Syncer};
+use crate::client_log::ConnectionState;
 use crate::completion::Completion;
 use crate::connection::client::{Client, State};
 use crate::connection::request_queue::Waiting;
@@ -212,6 +213,7 @@ fn enforce_resend_limits(stages: Stages<'_>) {
             );
             let metrics = &stages.context.stats.metrics;
             metrics.election_closed_connections.increment();
+            client.set_end_reason(ConnectionState::NoQuorum);
             client.kill();
         }
     }
@@ -233,6 +235,7 @@ fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut State) {
     };
     let mut requests = requests.into_iter();
     if !requests.all(|(request, body)| resender.resend(request, body).is_some()) {
+        state.set_end_reason(ConnectionState::NoQuorum);
         state.kill();
         state.wake();
     }

@@ -14,6 +14,7 @@ use proto::OpCode;
 use proto::client::ConnectRequest;
 
 use super::batch::Batch;
+use crate::client_log::{ConnectionState, Event};
 use crate::completion::Completion;
 use crate::connection::client::{Client, Phase, State};
 use crate::connection::request_queue::{SessionTerms, Waiting};
@@ -244,6 +245,8 @@ impl Handshake<'_> {
                 None
             }
             None => {
+                let client_log = &context.client_log;
+                client_log.note(id, Event::Refused, self.client, self.state);
                 refuse_session(context, self.state, self.terms);
                 None
             }
@@ -295,6 +298,10 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
     };
+    if !is_alive {
+        let state = client.state();
+        context.client_log.note(id, Event::Refused, &client, &state);
+    }
     if let Some(resumed) = finish_revalidation(context, &client, session.as_ref()) {
         take_over(stages, &client, resumed);
     }
@@ -331,6 +338,7 @@ fn finish_revalidation(
 pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resumed) {
     let mut before = resumed.before;
     while let Some(old) = before.and_then(|id| stages.connections.get(id)) {
+        old.set_end_reason(ConnectionState::Moved);
         old.give_up();
         // The old connection may not have closed its own predecessor yet, and that one's writes count too.
         before = old.state().replaces;

@@ -11,6 +11,7 @@ use proto::client::{AuthPacket, GetSaslRequest, ReplyHeader, RequestHeader, SetS
 use proto::{ErrorCode, OpCode};
 
 use crate::Pipeline;
+use crate::client_log::Event;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
 use crate::connection::request_queue::Waiting;
@@ -173,7 +174,7 @@ fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id])
     if let Some(session) = &state.session {
         context
             .client_log
-            .note(session.id, client.remote, &state.ids);
+            .note(session.id, Event::Authenticated, client, state);
     }
     true
 }

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::batch::Batch;
 use super::identity;
 use super::local::{self, NoUpgrade};
+use crate::client_log::ConnectionState;
 use crate::completion::Completion;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
@@ -222,6 +223,9 @@ impl<'a, 'b> Router<'a, 'b> {
     /// Sends a write to prep or to the leader, unless this server can respond without a transaction.
     fn submit(&mut self, op: Write, request: Incoming<'_>) {
         let (context, Incoming { xid, body, .. }) = (self.context, &request);
+        if op == Write::CloseSession {
+            self.state.set_end_reason(ConnectionState::SessionClosed);
+        }
         let Some(session) = &self.state.session else {
             return;
         };

@@ -19,6 +19,7 @@ use base::locks::{Condvar, Mutex, MutexGuard, Rank};
 use proto::Txn;
 use storage::{Log, StorageError};
 
+use crate::client_log::Outage;
 use crate::commit::CommitProcessor;
 use crate::context::Context;
 use crate::group::Group;
@@ -29,6 +30,8 @@ use stall_monitor::{STALL_THRESHOLD, StallMonitor};
 
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// A write that takes this long is an outage in the client log.
+const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// How long a member waits for disk space, and how often it polls.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SPACE_POLL: Duration = Duration::from_millis(20);
@@ -379,6 +382,10 @@ impl SyncProcessor {
         if took >= PAUSE_MIN && self.disk.is_inline() {
             let (now_ms, took_ms) = (self.context.now_ms(), took.as_millis() as i64);
             self.context.liveness.record_disk_stall(now_ms, took_ms);
+        }
+        if took >= OUTAGE_MIN {
+            let took_ms = took.as_millis() as i64;
+            self.context.client_log.outage(Outage::DiskStall, took_ms);
         }
         (done, took)
     }

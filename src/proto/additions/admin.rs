@@ -24,6 +24,8 @@ impl AdminCommand {
     pub const BACKUP: AdminCommand = AdminCommand(4);
     /// No body. The response is the text of zoo.cfg, without secrets.
     pub const SETTINGS: AdminCommand = AdminCommand(5);
+    /// `admin::sessions::Request`. The response is JSON.
+    pub const SESSION: AdminCommand = AdminCommand(6);
     /// A path, and a vector of sessions whose connections to describe too. The response is a `LockReport` in JSON.
     pub const LOCK: AdminCommand = AdminCommand(7);
     /// The earliest time of interest, in Unix milliseconds. The response is a `SlowReport` in JSON.

@@ -15,6 +15,7 @@ use base::memory::Reservation;
 use datatree::auth::Id;
 use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
+use pipeline::client_log::ConnectionState;
 use pipeline::connection::client::{Client, Next, Phase};
 use pipeline::connection::outbox::Outbox;
 use pipeline::flow::Blocked;
@@ -244,7 +245,11 @@ impl Connection {
                 .wanted
                 .max(self.pipeline.context.limits.input.read_ahead_bytes());
             let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.receive_buffer.len())];
-            let Ok(n @ 1..) = ready!(self.socket.poll_read(cx, scratch)) else {
+            let read = ready!(self.socket.poll_read(cx, scratch));
+            let Ok(n @ 1..) = read else {
+                if read.is_err() {
+                    self.client.set_end_reason(ConnectionState::Reset);
+                }
                 return Poll::Ready(Break(()));
             };
             net::io_thread::worked();

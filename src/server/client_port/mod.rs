@@ -168,7 +168,7 @@ impl ClientPort {
             let is_secure = matches!(self.security, Security::Tls(_));
             let mut clients = self.pipeline.connections.all();
             clients.retain(|client| client.is_secure() == is_secure);
-            return clients.iter().for_each(|client| client.kill());
+            return clients.iter().for_each(|client| client.shed());
         };
         state.accepting = Some(self.loops.spawn(self.clone().accept_when_free(address)));
     }

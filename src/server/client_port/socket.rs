@@ -279,6 +279,15 @@ fn send_flags(last: bool) -> libc::c_int {
     libc::MSG_NOSIGNAL | if last { libc::MSG_MORE } else { 0 }
 }
 
+impl Output {
+    fn queued_bytes(&self, request: libc::Ioctl) -> Option<usize> {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the ioctls for the size of a queue only write the given integer.
+        let result = unsafe { libc::ioctl(self.raw.as_raw_fd(), request, &raw mut bytes) };
+        (result == 0).then_some(bytes as usize)
+    }
+}
+
 impl Sink for Output {
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
         match &self.tls {
@@ -304,12 +313,11 @@ impl Sink for Output {
 
     /// Bytes in the kernel's send queue that the peer has not acknowledged yet.
     fn under_way(&self) -> usize {
-        let mut bytes: libc::c_int = 0;
-        // SAFETY: the ioctl only writes the given integer.
-        match unsafe { libc::ioctl(self.raw.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } {
-            0 => bytes as usize,
-            _ => 0,
-        }
+        self.queued_bytes(libc::TIOCOUTQ).unwrap_or(0)
+    }
+
+    fn unsent(&self) -> Option<usize> {
+        self.queued_bytes(libc::SIOCOUTQNSD as _)
     }
 
     fn is_secure(&self) -> bool {

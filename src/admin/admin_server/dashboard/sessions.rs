@@ -1,4 +1,4 @@
-//! Lists the connected clients, busiest first.
+//! Lists the connected clients, busiest first, and explains why sessions ended.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
@@ -9,8 +9,14 @@ use super::recent_requests::RecentRequests;
 use super::view_request::ViewRequest;
 use crate::access::users;
 use crate::admin_server::response::hex;
+use crate::sessions::explain_locally;
 
 const SESSIONS_MAX: usize = 100;
+
+pub(super) fn explain(asked: &ViewRequest) -> Value {
+    let reports = || explain_locally(&asked.status, asked.argument("who"), &asked.ids);
+    json!({ "sessions": asked.may_operate().then(reports) })
+}
 
 /// One page of clients, sorted by `order` and starting at `offset`.
 pub(super) fn sessions(asked: &ViewRequest, recent: &RecentRequests) -> Value {

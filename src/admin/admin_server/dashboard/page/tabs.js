@@ -65,6 +65,7 @@ function show() {
     $(id).hidden = id !== view;
     $("tab-" + id).setAttribute("aria-selected", id === view);
   }
+  if (view === "sessions") explainSessions();
   if (view === "tree") go(pathOf(hash)); else tick();
 }
 onhashchange = show;

@@ -1,0 +1,26 @@
+// Why sessions ended. A search reads files, so it runs on demand and not with every refresh.
+async function explainSessions() {
+  const who = $("why-who").value.trim();
+  try {
+    const { sessions } = await ask("session", { who });
+    if (who !== $("why-who").value.trim()) return;
+    $("why-list").replaceChildren(...!sessions ? [note("Shown to users with all permissions on /. Sign in on the Tree tab.")]
+      : sessions.length ? sessions.map(session => sessionReport(session, sessions.length === 1))
+      : [note(who ? "No such session is on record here." : "No expired session is on record.")]);
+  } catch (e) {
+    $("why-list").replaceChildren(note(e.message));
+  }
+}
+
+function sessionReport(s, open) {
+  const title = [s.ended_unix_ms && moment(s.ended_unix_ms), s.session, s.address, ...s.users, s.cause.replaceAll("_", " ")];
+  const line = ({ unix_ms, text }) => el("li", {}, el("time", {}, moment(unix_ms)), el("span", { className: "text" }, text));
+  const paths = s.paths.length < s.ephemerals ? [...s.paths, "…"] : s.paths;
+  return el("details", { open },
+    el("summary", {}, title.filter(Boolean).join(" · ")),
+    el("ol", { className: "events" }, ...s.history.map(line)),
+    paths.length ? el("p", {}, `${count(s.ephemerals, "ephemeral znode")}: ${paths.join(", ")}`) : "",
+    el("p", {}, el("b", {}, s.verdict)));
+}
+
+$("why").onsubmit = event => { event.preventDefault(); explainSessions(); };

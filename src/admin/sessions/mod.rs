@@ -1,0 +1,159 @@
+//! "Why did this session end, and whose was it?" This module searches one member's client log, and [`explain`] judges
+//! the entries of one member or of several. Java has no counterpart.
+//!
+//! A question takes two rounds, because only the members that had a session's connections know its address and users:
+//! the first yields session ids, and the second what each member knows about those sessions.
+
+mod report;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::ids::SessionId;
+use base::timestamp::wall_ms;
+use datatree::access::Right;
+use datatree::auth::Id;
+use pipeline::admin::AdminRequest;
+use pipeline::client_log::{ConnectionState, Entry, Event, SessionRecord, SessionState};
+use proto::additions::admin::AdminError;
+pub use report::{Evidence, SessionReport, explain};
+use serde::{Deserialize, Serialize};
+
+use crate::access::may_find;
+use crate::status::Status;
+
+pub const SESSIONS_MAX: usize = 50;
+/// The latest entries of each session, and of the server itself.
+const SESSION_ENTRIES_MAX: usize = 32;
+const SERVER_ENTRIES_MAX: usize = 4096;
+
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    /// An id, an address or a user; or nothing, for the sessions that expired.
+    pub who: String,
+    pub until_unix_ms: i64,
+    /// Empty in the first round, whose response is a list of [`Match`]. The second gets a list of [`Entry`].
+    pub sessions: Vec<i64>,
+}
+
+/// A greater match is more likely the session in question.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Match {
+    /// The session is connected, or has lost a connection.
+    is_notable: bool,
+    unix_ms: i64,
+    pub session: i64,
+}
+
+/// Keeps the best match of the best [`SESSIONS_MAX`] sessions, the best first.
+pub fn keep_best(matches: &mut Vec<Match>) {
+    let mut seen = BTreeSet::new();
+    matches.sort_unstable_by(|a, b| b.cmp(a));
+    matches.retain(|one| seen.len() < SESSIONS_MAX && seen.insert(one.session));
+}
+
+pub(crate) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+    let asked: Request = jute::from_slice(&request.body)?;
+    let response = if asked.sessions.is_empty() {
+        serde_json::to_vec(&find(status, &asked.who, asked.until_unix_ms))
+    } else {
+        serde_json::to_vec(&entries(status, &asked.sessions, &request.ids))
+    };
+    response.map_err(|e| AdminError::Refused(e.to_string()))
+}
+
+/// The answer from this member's entries alone. The user must have [`Right::Operate`].
+pub(crate) fn explain_locally(status: &Status, who: &str, ids: &[Id]) -> Vec<SessionReport> {
+    let sessions = Vec::from_iter(find(status, who, i64::MAX).iter().map(|one| one.session));
+    let server = status.member.as_ref().and(status.config.server_id);
+    let entries = entries(status, &sessions, ids).into_iter();
+    let evidence = Vec::from_iter(entries.map(|entry| Evidence { entry, server }));
+    let report = |session| explain(session, &evidence, server.is_some());
+    sessions.into_iter().map(report).collect()
+}
+
+fn find(status: &Status, who: &str, until_unix_ms: i64) -> Vec<Match> {
+    let hex = u64::from_str_radix(who.trim_start_matches("0x"), 16).ok();
+    // Kazoo and `getSessionId` show ids in decimal.
+    let ids = [hex.map(|id| id as i64), who.parse().ok()];
+    let ids = Vec::from_iter(ids.into_iter().flatten().filter(|id| *id != 0));
+    let mut matches = Vec::new();
+    for entry in scan(status, &ids).filter(|entry| entry.unix_ms <= until_unix_ms) {
+        if ids.contains(&entry.session) || is_match(&entry, who) {
+            matches.push(Match {
+                is_notable: matches!(entry.event, Event::Connection(_)),
+                unix_ms: entry.unix_ms,
+                session: entry.session,
+            });
+        }
+        if matches.len() > 2 * SESSIONS_MAX {
+            keep_best(&mut matches);
+        }
+    }
+    keep_best(&mut matches);
+    matches
+}
+
+fn is_match(entry: &Entry, who: &str) -> bool {
+    if who.is_empty() {
+        return matches!(&entry.event, Event::Session(record) if record.state == SessionState::Expired);
+    }
+    let is_address = entry.address.is_some_and(|address| {
+        who.parse() == Ok(address) || who.parse() == Ok(address.ip().to_canonical())
+    });
+    let is_user = |user: &String| user == who || user.split_once(':').unzip().1 == Some(who);
+    !entry.is_tool && (is_address || entry.users.iter().any(is_user))
+}
+
+/// The entries of these sessions and of the server, without the paths that these identities could not discover.
+fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
+    let (pipeline, sessions) = (
+        &status.pipeline,
+        &sessions[..sessions.len().min(SESSIONS_MAX)],
+    );
+    let mut by_session = BTreeMap::<i64, BTreeSet<Entry>>::new();
+    for entry in scan(status, sessions) {
+        let entries_max = match entry.session {
+            0 => SERVER_ENTRIES_MAX,
+            session if sessions.contains(&session) => SESSION_ENTRIES_MAX,
+            _ => continue,
+        };
+        let latest = by_session.entry(entry.session).or_default();
+        latest.insert(entry);
+        if latest.len() > entries_max {
+            latest.pop_first();
+        }
+    }
+    // The parent of a lock is often a container, which is deleted with its ACL soon after the session.
+    let user = pipeline.user(ids);
+    let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok();
+    let is_visible = |path: &str| sees_all || may_find(&pipeline.tree(), user.providers, path, ids);
+    let mut entries = Vec::from_iter(by_session.into_values().flatten());
+    for entry in &mut entries {
+        if let Event::Session(record) = &mut entry.event {
+            record.paths.retain(|path| is_visible(path));
+        }
+    }
+    entries
+}
+
+/// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
+fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<> {
+    let (pipeline, now_ms) = (&status.pipeline, status.pipeline.now_ms());
+    let mut present = vec![Entry::new(wall_ms() - now_ms, 0, Event::Started)];
+    for client in pipeline.connections.all() {
+        present.extend(client.entry(ConnectionState::Open, now_ms));
+    }
+    let living = |id: &i64| pipeline.sessions().get(SessionId(*id));
+    for session in sessions.iter().filter_map(living) {
+        let mut record = SessionRecord::new(&session, SessionState::Alive);
+        let tree = pipeline.tree();
+        let paths = tree.ephemerals_of(session.id).map(|id| tree.path_of(id));
+        record.set_ephemerals(tree.ephemerals_size(session.id).0, paths);
+        present.push(Entry::new(wall_ms(), session.id.0, Event::Session(record)));
+    }
+    let client_log = &pipeline.context.client_log;
+    client_log.entries(&status.config.data_dir).chain(present)
+}

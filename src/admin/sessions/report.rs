@@ -1,0 +1,164 @@
+//! Merges the members' entries into the history of one session, as the command and the dashboard show it.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use base::ids::SessionId;
+use pipeline::client_log::{ConnectionRecord, Entry, Event, Outage, SessionRecord, SessionState};
+use serde::Serialize;
+
+use super::verdict::{Facts, verdict};
+
+/// How many of the servers' own events a history shows.
+const SERVER_EVENTS_MAX: usize = 12;
+
+/// An entry, and the member that has recorded the entry.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct Evidence {
+    pub entry: Entry,
+    /// `None` for a standalone server.
+    pub server: Option<i64>,
+}
+
+#[derive(Serialize)]
+pub struct SessionReport {
+    pub session: String,
+    pub address: Option<SocketAddr>,
+    pub users: Vec<String>,
+    #[serde(flatten)]
+    pub record: SessionRecord,
+    pub heard_unix_ms: Option<i64>,
+    pub ended_unix_ms: Option<i64>,
+    pub history: Vec<HistoryLine>,
+    /// The handbook lists the causes.
+    pub cause: &'static str,
+    /// One sentence.
+    pub verdict: String,
+}
+
+#[derive(Serialize)]
+pub struct HistoryLine {
+    pub unix_ms: i64,
+    pub text: String,
+}
+
+/// `is_partial`: the entries of some members are missing.
+pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionReport {
+    let of = |session| all.iter().filter(move |one| one.entry.session == session);
+    let records = of(session).filter_map(|one| match &one.entry.event {
+        Event::Session(record) => Some((record, one)),
+        _ => None,
+    });
+    let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.entry.unix_ms)));
+    let record = best.map(|(record, _)| record.clone()).unwrap_or_default();
+    let end = best
+        .unzip()
+        .1
+        .filter(|_| record.state != SessionState::Alive);
+    let ended_unix_ms = end.map(|one| one.entry.unix_ms);
+
+    let connections = connections(of(session));
+    let last = connections.last().copied();
+    let heard_unix_ms = last.and_then(|one| Some(one.connection()?.heard_unix_ms));
+    let (cause, verdict) = verdict(&Facts {
+        state: record.state,
+        timeout_ms: record.timeout_ms.into(),
+        ended_unix_ms: ended_unix_ms.unwrap_or_default(),
+        last,
+        has_returned: of(session).any(|one| one.entry.event == Event::Refused),
+        of_servers: of(0).collect(),
+        is_partial,
+    });
+
+    let is_record = |event: &Event| matches!(event, Event::Connection(_) | Event::Session(_));
+    let mut shown = BTreeSet::from_iter(of(session).filter(|one| !is_record(&one.entry.event)));
+    shown.extend(connections.into_iter().chain(end));
+    let first_ms = shown.first().map(|one| one.entry.unix_ms);
+    let silent_ms = heard_unix_ms.map(|ms| ms - i64::from(record.timeout_ms));
+    let meanwhile = BTreeSet::from_iter(of(0).filter(|one| {
+        Some(one.entry.unix_ms) >= silent_ms.max(first_ms)
+            && ended_unix_ms.is_none_or(|ms| one.began_unix_ms() <= ms)
+    }));
+    shown.extend(meanwhile.into_iter().rev().take(SERVER_EVENTS_MAX));
+    // Entries of the earlier format have no time.
+    shown.retain(|one| one.entry.unix_ms != 0);
+
+    let admitted = of(session).filter(|one| one.entry.event != Event::Refused);
+    let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.entry.users));
+    SessionReport {
+        session: SessionId(session).to_string(),
+        address: last.and_then(|one| one.entry.address),
+        users: users.into_iter().cloned().collect(),
+        record,
+        heard_unix_ms,
+        ended_unix_ms,
+        history: shown.into_iter().filter_map(Evidence::line).collect(),
+        cause,
+        verdict,
+    }
+}
+
+/// The most precise entry of each connection, in the order in which the connections began.
+fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evidence> {
+    let mut connections = BTreeMap::new();
+    for one in entries {
+        let since_unix_ms = match one.entry.event {
+            Event::Connected => one.entry.unix_ms,
+            Event::Connection(record) => record.since_unix_ms,
+            _ => continue,
+        };
+        let key = (since_unix_ms, one.entry.address);
+        let best = connections.entry(key).or_insert(one);
+        if one.connection() > best.connection() {
+            *best = one;
+        }
+    }
+    connections.into_values().collect()
+}
+
+impl Evidence {
+    pub(super) fn connection(&self) -> Option<ConnectionRecord> {
+        match self.entry.event {
+            Event::Connection(record) => Some(record),
+            _ => None,
+        }
+    }
+
+    pub(super) fn began_unix_ms(&self) -> i64 {
+        match self.entry.event {
+            Event::Outage(_, length_ms) => self.entry.unix_ms - length_ms,
+            _ => self.entry.unix_ms,
+        }
+    }
+
+    pub(super) fn server_name(&self) -> String {
+        let name = self.server.map(|id| format!("server {id}"));
+        name.unwrap_or_else(|| "the server".to_owned())
+    }
+
+    pub(super) fn line(&self) -> Option<HistoryLine> {
+        let (entry, server) = (&self.entry, self.server_name());
+        let text = match &entry.event {
+            Event::Connected => format!("{} connected to {server}", entry.address?),
+            Event::Authenticated => format!("authenticated as {}", entry.users.join(", ")),
+            Event::Connection(_) => format!("at {server}, {}", entry.describe_connection()?),
+            Event::Session(record) if record.state == SessionState::Expired => {
+                "the session expired".to_owned()
+            }
+            Event::Session(_) => "the session was closed".to_owned(),
+            Event::Refused => format!("{} came back to {server}, too late", entry.address?),
+            Event::Outage(outage, length_ms) => {
+                let what = match outage {
+                    Outage::Pause => "was paused",
+                    Outage::DiskStall => "had a stalled disk",
+                    Outage::Election => "had no leader",
+                };
+                format!("{server} {what} for {:.2} s", *length_ms as f64 / 1000.0)
+            }
+            Event::Started => format!("{server} started"),
+        };
+        let unix_ms = entry.unix_ms;
+        Some(HistoryLine { unix_ms, text })
+    }
+}

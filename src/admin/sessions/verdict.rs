@@ -1,0 +1,160 @@
+//! Says whose fault the end of a session probably was. Where the facts fit several causes, the sentence names them all.
+
+use pipeline::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
+
+use super::report::Evidence;
+
+/// How long a server may take to notice an event: a closed socket after an outage, or a session's deadline.
+const SLACK_MS: i64 = 2000;
+const NOT_IN_TIME: &str = "and the client did not reconnect in time";
+
+pub(super) struct Facts<'a> {
+    pub state: SessionState,
+    pub timeout_ms: i64,
+    pub ended_unix_ms: i64,
+    /// The most precise entry of the last known connection.
+    pub last: Option<&'a Evidence>,
+    /// The client tried to resume the session after its end.
+    pub has_returned: bool,
+    /// The starts and outages of all members.
+    pub of_servers: Vec<&'a Evidence>,
+    pub is_partial: bool,
+}
+
+/// The name of a cause, and the sentence.
+type Verdict = (&'static str, String);
+
+pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
+    if facts.state == SessionState::Expired
+        && let Some(verdict) = of_expiry(facts)
+    {
+        return verdict;
+    }
+    let (cause, text) = match facts.state {
+        SessionState::Alive => ("alive", "The session is alive."),
+        SessionState::Closed => ("closed", "Nobody's fault: the client closed the session."),
+        _ if facts.is_partial => (
+            "unknown",
+            "The cause is unknown: the client's last member is probably missing from this answer, and if that \
+             member failed, the client reached no other in time.",
+        ),
+        _ => (
+            "unknown",
+            "The cause is unknown: no server has a record of the last connection's end.",
+        ),
+    };
+    (cause, text.to_owned())
+}
+
+fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
+    let last = facts.last?;
+    let outlived_ms = facts.ended_unix_ms - last.entry.unix_ms;
+    if facts.is_partial && outlived_ms > facts.timeout_ms * 3 / 2 + SLACK_MS {
+        // Some other connection has probably kept the session alive.
+        return None;
+    }
+    let Some(connection) = last.connection() else {
+        return of_restart(facts, last);
+    };
+    of_outage(facts, last, connection).or_else(|| of_connection(facts, last, connection))
+}
+
+/// A server that stops records no end for its connections.
+fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
+    let is_start =
+        |one: &&&Evidence| one.server == last.server && one.entry.event == Event::Started;
+    let start = facts.of_servers.iter().find(is_start)?;
+    let text = format!(
+        "Probably the ensemble's fault: {} stopped or crashed, and the client did not reconnect in time.",
+        last.server_name()
+    );
+    (start.entry.unix_ms > last.entry.unix_ms).then_some(("member_stopped", text))
+}
+
+/// An outage is to blame if the connection was lost in the outage, and late enough for a client to give up.
+fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -> Option<Verdict> {
+    use ConnectionState::{Closed, NoQuorum, Reset};
+    let lost_ms = last.entry.unix_ms.min(facts.ended_unix_ms);
+    let was_given_up = matches!(connection.state, Closed | Reset | NoQuorum);
+    let outages = facts.of_servers.iter().filter_map(|one| {
+        let Event::Outage(outage, length_ms) = one.entry.event else {
+            return None;
+        };
+        let (patience_ms, is_here) = (facts.timeout_ms / 3, one.server == last.server);
+        let period = one.began_unix_ms() + patience_ms..=one.entry.unix_ms + SLACK_MS;
+        let is_affected = if was_given_up {
+            is_here || connection.was_waiting
+        } else {
+            is_here && outage == Outage::Pause && lost_ms <= one.entry.unix_ms
+        };
+        let is_cause = is_affected && length_ms >= patience_ms && period.contains(&lost_ms);
+        is_cause.then_some((outage, one))
+    });
+    let (outage, evidence) = outages.min()?;
+    let cause = match outage {
+        Outage::Pause => "member_paused",
+        Outage::DiskStall => "disk_stall",
+        Outage::Election => "election",
+    };
+    let text = format!(
+        "Probably the ensemble's fault: {}, during which the client lost its connection, and the client did not \
+         reconnect in time.",
+        evidence.line()?.text
+    );
+    Some((cause, text))
+}
+
+fn of_connection(
+    facts: &Facts<'_>,
+    last: &Evidence,
+    connection: ConnectionRecord,
+) -> Option<Verdict> {
+    use ConnectionState::*;
+    // Clients send a ping after a third of the timeout.
+    let was_overdue = last.entry.unix_ms - connection.heard_unix_ms > facts.timeout_ms / 2;
+    let (cause, whose, conclusion) = match connection.state {
+        Open | Moved | SessionClosed => return None,
+        Silent => (
+            "silent",
+            "the client's or the network's",
+            "and the server cannot tell a frozen process from a cut link",
+        ),
+        Frozen => (
+            "client_frozen",
+            "the client's",
+            "so the process was frozen, as by a GC pause (behind a proxy, a cut link looks the same)",
+        ),
+        Unreachable => (
+            "network",
+            "the network's",
+            "so the link was cut or that machine was down, which the server cannot tell apart",
+        ),
+        NotReading => (
+            "client_not_reading",
+            "the client's",
+            "so the process was stuck or frozen",
+        ),
+        Closed | Reset | NoQuorum if was_overdue && !connection.was_waiting => (
+            "silent",
+            "the client's or the network's",
+            "but had fallen silent before, and the server cannot tell a frozen process from a cut link",
+        ),
+        Closed | Reset if facts.has_returned => (
+            "client_late",
+            "the client's or the network's",
+            "and the client came back too late, after a pause or for want of a reachable member",
+        ),
+        Closed | Reset => (
+            "client_gone",
+            "the client's",
+            "and the client never came back, so the process was killed or exited without closing the session \
+             (or a proxy dropped the connection)",
+        ),
+        NoQuorum => ("election", "the ensemble's", NOT_IN_TIME),
+        Evicted => ("evicted", "the client's", NOT_IN_TIME),
+        Shed | Rejected => ("disconnected", "the client's", NOT_IN_TIME),
+    };
+    let (server, state) = (last.server_name(), connection.state.describe());
+    let text = format!("Probably {whose} fault: the connection to {server} {state}, {conclusion}.");
+    Some((cause, text))
+}

@@ -1,0 +1,128 @@
+//! The entries of the client log. Their JSON is the format of the files, and of the responses to `ferrokeeper session`.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// Entries sort by time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Entry {
+    pub unix_ms: i64,
+    /// Zero for an event of the server itself.
+    pub session: i64,
+    pub event: Event,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<SocketAddr>,
+    /// For example `digest:bob`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<String>,
+    /// The client is one of the operator's commands.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_tool: bool,
+}
+
+impl Entry {
+    pub fn new(unix_ms: i64, session: i64, event: Event) -> Entry {
+        Entry {
+            unix_ms,
+            session,
+            event,
+            address: None,
+            users: Vec::new(),
+            is_tool: false,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Event {
+    Connected,
+    Authenticated,
+    Connection(ConnectionRecord),
+    Session(SessionRecord),
+    /// The client tried to resume a session that had ended.
+    Refused,
+    /// With its length in milliseconds. The entry has the time of the end.
+    Outage(Outage, i64),
+    Started,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ConnectionRecord {
+    pub state: ConnectionState,
+    pub since_unix_ms: i64,
+    pub heard_unix_ms: i64,
+    /// The server owed the client a response.
+    pub was_waiting: bool,
+}
+
+/// Why a connection has ended. Of two records of one connection, the one with the greater state is more precise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectionState {
+    Open,
+    /// Still open when the session expired. A probe refines this to one of the next three.
+    Silent,
+    Frozen,
+    Unreachable,
+    NotReading,
+    Closed,
+    Reset,
+    Evicted,
+    NoQuorum,
+    Shed,
+    Moved,
+    Rejected,
+    SessionClosed,
+}
+
+impl ConnectionState {
+    /// Completes "the connection ...".
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Open => "is open",
+            Self::Silent => "was open but silent",
+            Self::Frozen => "was open but silent, although the client's machine responded",
+            Self::Unreachable => "was open but silent, and the client's machine did not respond",
+            Self::NotReading => "was full of responses that the client did not read",
+            Self::Closed => "was closed from the client's side",
+            Self::Reset => "was reset from the client's side",
+            Self::Evicted => "was evicted for using too much memory",
+            Self::NoQuorum => "was closed by the server, which had no leader or no quorum",
+            Self::Shed => "was closed by an operator's drain, shed or change of ports",
+            Self::Moved => "was replaced by another connection",
+            Self::Rejected => "was closed by the server, as after a bad request or a failed login",
+            Self::SessionClosed => "ended with the session",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SessionRecord {
+    pub state: SessionState,
+    pub timeout_ms: i32,
+    pub ephemerals: usize,
+    /// Some of the ephemerals.
+    pub paths: Vec<String>,
+}
+
+/// Where members disagree, the greatest state is right: only the member with the connection sees the request to close.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionState {
+    #[default]
+    Unknown,
+    Alive,
+    Expired,
+    Closed,
+}
+
+/// A time in which a server could not respond. Each kind may cause those below.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outage {
+    Pause,
+    DiskStall,
+    Election,
+}

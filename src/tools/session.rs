@@ -1,0 +1,114 @@
+//! `ferrokeeper session`: asks all members about sessions, and prints what `admin::sessions` concludes.
+
+use admin::sessions::{Evidence, Match, Request, SESSIONS_MAX, SessionReport, explain, keep_best};
+use base::timestamp::{iso_date, local};
+use clap::Args;
+use proto::additions::admin::AdminCommand;
+use serde_json::json;
+
+use crate::answers::{Answers, cell};
+use crate::arguments::Environment;
+use crate::ensemble::survey::Survey;
+use crate::error::Result;
+use crate::remote::RemoteArgs;
+use crate::text::{Table, count, escaped};
+use crate::time;
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(
+    after_help = "Example: ferrokeeper session 10.0.0.7 --server zk1:2181\n\n\
+    Needs all permissions on the root znode, which everybody has by default. \
+    `ferrokeeper help troubleshooting why-did-a-session-end` explains the causes.\n\n\
+    Exit codes: 0 done, perhaps with warnings; 1 no member could be read; 2 wrong arguments."
+)]
+pub struct SessionArgs {
+    /// A session id, a client's IP address with or without the port, or a user [default: the sessions that expired]
+    #[arg(value_name = "ID|ADDRESS|USER")]
+    who: Option<String>,
+    /// Search only until this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    until: Option<i64>,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<()> {
+    let remote = arguments.remote.open(environment)?;
+    let survey = Survey::take(&remote);
+    let mut request = Request {
+        who: arguments.who.clone().unwrap_or_default(),
+        until_unix_ms: arguments.until.unwrap_or(i64::MAX),
+        sessions: Vec::new(),
+    };
+    let found = Answers::<Vec<Match>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
+    let mut matches = Vec::from_iter(found.reports.iter().flat_map(|(_, some)| some.clone()));
+    keep_best(&mut matches);
+    if matches.is_empty() {
+        let text = match &arguments.who {
+            Some(who) => format!("No session with the id, IP address or user {who} is on record."),
+            None => "No expired session is on record.".to_owned(),
+        };
+        return found.print(&remote, &text, json!({ "sessions": [] }));
+    }
+
+    request.sessions = matches.iter().map(|one| one.session).collect();
+    let answers = Answers::<Vec<_>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
+    let mut evidence = Vec::new();
+    for (server, entries) in answers.reports.iter().cloned() {
+        evidence.extend(entries.into_iter().map(|entry| Evidence { entry, server }));
+    }
+    let is_partial = answers.reports.len() < survey.members.len();
+    let report = |one: &Match| explain(one.session, &evidence, is_partial);
+    let reports = Vec::from_iter(matches.iter().map(report));
+    let text = match &reports[..] {
+        [report] => details(report),
+        _ => list(&reports),
+    };
+    answers.print(&remote, &text, json!({ "sessions": reports }))
+}
+
+fn list(reports: &[SessionReport]) -> String {
+    let mut table = Table::new(&["SESSION", "ENDED", "CLIENT", ">EPHEMERALS", "CAUSE"]);
+    for report in reports {
+        table.row(vec![
+            report.session.clone(),
+            cell(report.ended_unix_ms.map(|ms| local(ms, "%FT%T"))),
+            owner(report),
+            report.record.ephemerals.to_string(),
+            report.cause.to_owned(),
+        ]);
+    }
+    let mut text = format!("{table}\n`ferrokeeper session ID` explains one session.");
+    if reports.len() == SESSIONS_MAX {
+        text += " There may be more: give an address, a user or --until.";
+    }
+    text
+}
+
+fn details(report: &SessionReport) -> String {
+    let record = &report.record;
+    let mut text = format!("Session {} of {}", report.session, owner(report));
+    if record.timeout_ms > 0 {
+        let ephemerals = count(record.ephemerals as u64, "ephemeral znode");
+        text += &format!(", timeout {} ms, {ephemerals}", record.timeout_ms);
+    }
+    for path in &record.paths {
+        text += &format!("\n  {}", escaped(path));
+    }
+    if let hidden @ 1.. = record.ephemerals.saturating_sub(record.paths.len()) {
+        text += &format!("\n  ({hidden} not shown: too many, or hidden by ACLs)");
+    }
+    text += "\n\n";
+    for line in &report.history {
+        text += &format!("{}  {}\n", iso_date(line.unix_ms), escaped(&line.text));
+    }
+    format!("{text}\n{}", report.verdict)
+}
+
+fn owner(report: &SessionReport) -> String {
+    match report.address {
+        None => "an unknown client".to_owned(),
+        Some(address) if report.users.is_empty() => address.to_string(),
+        Some(address) => escaped(&format!("{address} ({})", report.users.join(", "))),
+    }
+}
