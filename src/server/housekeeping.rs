@@ -93,6 +93,8 @@ impl Housekeeper {
         member: Option<&Arc<QuorumPeer>>,
         stop: &AtomicBool,
     ) {
+        // Pauses of the process are detected from the first check on.
+        pipeline.session_tracker().expire_sessions();
         while !stop.load(Ordering::Relaxed) {
             let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
             std::thread::park_timeout(self.until_due(pipeline).min(until_overdue));

@@ -198,7 +198,7 @@ impl Liveness {
 
     /// Call before each check of the sessions, and at least every second. Returns the length of a pause.
     pub(crate) fn detect_process_pause(&self, now_ms: i64) -> Option<i64> {
-        let before_ms = self.checked_at_ms.swap(now_ms, Ordering::Relaxed);
+        let before_ms = self.checked_at_ms.swap(now_ms.max(1), Ordering::Relaxed);
         if before_ms != 0 && now_ms - before_ms >= PROCESS_PAUSE_MS {
             self.record(Pause {
                 until_ms: now_ms,
