@@ -33,7 +33,17 @@ ENDPOINTS = [
     *("/", "/dashboard", "/dashboard/"),
     *(
         f"/dashboard/api/{name}"
-        for name in ("overview", "events", "sessions", "transactions", "node?path=/", "children?path=/", "hot")
+        for name in (
+            "overview",
+            "events",
+            "sessions",
+            "transactions",
+            "node?path=/",
+            "children?path=/",
+            "hot",
+            "slow",
+            "lock?path=/",
+        )
     ),
 ]
 # What an edit changes, and the permission that it needs.
