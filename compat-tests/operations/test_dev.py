@@ -158,8 +158,8 @@ def test_expire_times_out_a_client_that_keeps_trying(sandbox):
             eventually("the expiry", victim.ping)
         assert expiry.result() == {"sessions": [hex(victim.id)]}
     assert not other.exists("/mine")
-    logs = "".join(log.read_text() for log in dev.directory.glob("*/server.log"))
-    assert f"Expiring session {victim.id:#x}" in logs
+    answer = dev.tool("session", hex(victim.id))
+    assert all(word in answer for word in ("expired", "silent", "/mine")), answer
 
 
 def test_delay_lasts_until_healed(sandbox):
@@ -181,6 +181,8 @@ def test_tools_work_with_the_connect_string(sandbox):
     assert b";" not in connection.read("/zookeeper/config")[0], "Curator would bypass the proxy"
     assert "HEALTHY" in dev.tool("ensemble", "--wait", "2m")
     assert hex(connection.session.id) in dev.tool("top", "--once", "--sort", "ephemerals")
+    assert hex(connection.session.id) in dev.tool("lock", "/held")
+    dev.tool("slow")
     dev.tool("ensemble", "leader", "--to", "1")
     assert dev.post("restart leader")["members"] == [1]
     with contextlib.closing(http.client.HTTPConnection(urlsplit(dev.printed["dashboard"]).netloc)) as browser:

@@ -120,7 +120,8 @@ impl Supervisor {
     }
 
     fn lose(&self, loss: Loss, path: &str) -> Result<Outcome> {
-        let top = arguments::path(path).map_err(Error::wrong)?;
+        let invalid = |why| Error::wrong(format!("{why}: name a znode, such as /locks"));
+        let top = arguments::path(path).map_err(invalid)?;
         self.proxy.update(|state| state.losses.push((loss, top)));
         let text = format!("The next write at or below {path} will lose its connection");
         Ok((text, json!({ "path": path })))
