@@ -53,11 +53,13 @@ fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result
         return Ok(Remote::of_servers(remote::connect_string(server)?, tls()?));
     }
     let config = environment.load(Path::new(server))?;
-    let Some(is_secure) = config.client_listeners().first().map(|at| at.is_secure) else {
+    let listeners = config.client_listeners();
+    let Some(is_secure) = listeners.first().map(|at| at.is_secure) else {
         bail!("Unable to find either secure or unsecure client port in any configs. Terminating.");
     };
     // Like zkServer.sh, prefer the plain port whatever Java's properties say.
-    let uses_tls = is_secure || options.has_tls_options();
+    let has_secure_port = listeners.iter().any(|at| at.is_secure);
+    let uses_tls = is_secure || (has_secure_port && options.has_tls_options());
     let mut tls = if uses_tls { tls()? } else { None };
     if let (true, None, Some(settings)) = (is_secure, &tls, &config.client_tls) {
         let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;

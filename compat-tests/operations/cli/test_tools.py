@@ -107,9 +107,9 @@ def test_shell_takes_a_configuration_file_and_a_chroot_without_a_port(run, serve
 
 
 def test_probes_ignore_the_variables_of_the_tools(sandbox, server):
-    env = {"FERROKEEPER_SERVER": "127.0.0.1:1"}
+    env = {"FERROKEEPER_SERVER": "127.0.0.1:1", "FERROKEEPER_CACERT": "missing"}
     sandbox.run([FERROKEEPER, "status", server.config], env=env)
-    env |= {"FERROKEEPER_AUTH": "wrong", "FERROKEEPER_CACERT": "missing", "FERROKEEPER": FERROKEEPER}
+    env |= {"FERROKEEPER_AUTH": "wrong", "FERROKEEPER": FERROKEEPER}
     sandbox.run([ROOT / "docker/bin/zkServer.sh", "status", server.config], env=env)
     for shell in ([ROOT / "docker/bin/zkCli.sh"], [sandbox.stand_in(), "org.apache.zookeeper.ZooKeeperMain"]):
         sandbox.run([*shell, "-server", server.connect_string, "ls", "/"], env=env)
