@@ -248,3 +248,11 @@ def test_rights_of_the_command_and_the_dashboard(sandbox):
     root.do("setACL", calls.set_acl("/", calls.acl((calls.ALL & ~calls.ADMIN, "world", "anyone"))))
     eventually("the refusal", lambda: "all permissions on the root" in tool.run("bob").stderr)
     assert dashboard() is None
+
+
+def test_unlisted_ephemerals_are_counted(sandbox):
+    server = sandbox.server({"closeSessionTxn.enabled": "false"}, "ferrokeeper")
+    client = Client(server, "/unlisted", timeout_ms=30_000)
+    client.close()
+    report = Tool(sandbox, server.connect_string).expect(client.id, "closed")
+    assert (report["ephemerals"], report["paths"]) == (1, [])

@@ -172,7 +172,7 @@ impl FinalProcessor {
         if self.forwarder.has_suspended() {
             self.complete_earlier_syncs(txn, chunk);
         }
-        let previous = chunk.tree.applied_zxid();
+        let (previous, nodes_before) = (chunk.tree.applied_zxid(), chunk.tree.node_count());
         let (header, applied) = match ops::apply(chunk.tree, txn, &mut chunk.dispatcher) {
             Ok(done) => done,
             Err(e) => panic!("cannot decode a server-generated transaction: {e}"),
@@ -193,7 +193,9 @@ impl FinalProcessor {
         let watchers = &*chunk.dispatcher.watchers;
         let client = completion.client_or(|| self.forwarder.delivered(&header, watchers));
         if header.op == OpCode::CLOSE_SESSION {
-            self.session_closed(&header, txn, client, &chunk.dispatcher);
+            // The transaction may list only some of the ephemerals, or none.
+            let ephemerals = nodes_before - chunk.tree.node_count();
+            self.session_closed(&header, txn, ephemerals, client, &chunk.dispatcher);
         } else if client.is_none() && fence::is_fence(&header, txn, &applied) {
             self.session_moved(session, &chunk.dispatcher);
         }
@@ -225,6 +227,7 @@ impl FinalProcessor {
         &self,
         header: &TxnHeader,
         txn: &[u8],
+        ephemerals: usize,
         requester: Option<&Arc<Client>>,
         dispatcher: &WatchDispatcher<'_>,
     ) {
@@ -239,10 +242,9 @@ impl FinalProcessor {
             _ => (SessionState::Closed, ConnectionState::Moved),
         };
         let mut record = SessionRecord::new(&session, state);
-        if let Ok((_, body)) = jute::from_slice::<(TxnHeader, CloseSessionTxn<'_>)>(txn) {
-            let paths = body.paths2_delete.iter();
-            record.set_ephemerals(paths.len(), paths.map(|path| path.or_empty().to_owned()));
-        }
+        let decoded = jute::from_slice::<(TxnHeader, CloseSessionTxn<'_>)>(txn);
+        let paths = decoded.iter().flat_map(|(_, body)| &body.paths2_delete);
+        record.set_ephemerals(ephemerals, paths.map(|path| path.or_empty().to_owned()));
         // A close without consequences is recorded only by the client's own members.
         let is_own = requester.is_some() || id.0.to_be_bytes()[0] == self.context.sessions.server();
         if is_own || state == SessionState::Expired || record.ephemerals > 0 {
