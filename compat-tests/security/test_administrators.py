@@ -56,6 +56,9 @@ def view(name, shows):
 OPERATE = {
     "top": admin_request(1, struct.pack(">qq", 0, 1000)),
     "log_level": admin_request(2, text("") + struct.pack(">q", 0)),
+    "session": admin_request(6, text("") + struct.pack(">qi", 0, 0)),
+    "lock": admin_request(7, text("/zookeeper") + struct.pack(">i", 0)),
+    "slow": admin_request(8, struct.pack(">q", 0)),
     "shed_connections": command("shed_connections", b'{"percentage": 0}'),
     "checkpoint": command("snapshot?streaming=false"),
     "hot paths": view("hot", lambda shown: shown["shows_paths"]),

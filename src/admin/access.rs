@@ -1,5 +1,6 @@
 //! What a user may see of the tree, and how users are named, at every port.
 
+use datatree::access::Right;
 pub(crate) use datatree::access::users;
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
 use datatree::tree::Tree;
@@ -24,6 +25,13 @@ fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &
 /// Whether a client without credentials could discover the path.
 pub(crate) fn is_public(pipeline: &Pipeline, path: &str) -> bool {
     is_served(pipeline, &[]) && may_find(&pipeline.tree(), &pipeline.rules().providers, path, &[])
+}
+
+/// Which recorded paths these identities may see. [`may_find`] alone would hide a lock whose container has been deleted.
+pub(crate) fn history_filter<'a>(pipeline: &'a Pipeline, ids: &'a [Id]) -> impl Fn(&str) -> bool {
+    let user = pipeline.user(ids);
+    let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok();
+    move |path| sees_all || may_find(&pipeline.tree(), user.providers, path, ids)
 }
 
 /// Limit on the ACL entries checked for one path, because the tree is locked meanwhile.

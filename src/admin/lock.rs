@@ -1,4 +1,4 @@
-//! Who holds a lock, who waits, and who watches, for `ferrokeeper lock` and the dashboard.
+//! A lock's holders, waiters and watchers, for `ferrokeeper lock` and the dashboard.
 //!
 //! A lock is a convention among clients, so this module infers the recipe from the names of the znodes. Every member
 //! knows the queue, but only its own clients and watches.
@@ -11,7 +11,9 @@ use datatree::auth::{Id, perm};
 use datatree::tree::watch::Modes;
 use datatree::tree::{Kind, Node, Tree, path};
 use pipeline::Pipeline;
+use pipeline::admin::AdminRequest;
 use pipeline::connection::client::Client;
+use proto::additions::admin::AdminError;
 use serde::{Deserialize, Serialize};
 
 use crate::access::users;
@@ -77,6 +79,12 @@ struct Entry<'a> {
     sequence: Option<&'a str>,
     recipe: Option<&'static str>,
     shares: bool,
+}
+
+pub(crate) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+    let (path, sessions) = jute::from_slice(&request.body)?;
+    let report = report(pipeline, path, sessions, &request.ids).map_err(AdminError::Refused)?;
+    Ok(serde_json::json!(report).to_string().into())
 }
 
 /// Also describes the connections of `sessions`. The caller has checked that the user may operate the server.

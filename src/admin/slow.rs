@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 
 use datatree::auth::Id;
 use pipeline::Pipeline;
+use pipeline::admin::AdminRequest;
 use pipeline::slow::{Cause, SlowRequest};
+use proto::additions::admin::AdminError;
 use serde::{Deserialize, Serialize};
 
-use crate::access::may_find;
+use crate::access::history_filter;
 
 /// Keeps a response below a client's `jute.maxbuffer`.
 const REQUESTS_MAX: usize = 100;
@@ -21,6 +23,11 @@ pub struct SlowReport {
     pub counts: BTreeMap<Cause, u64>,
 }
 
+pub(crate) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+    let report = report(pipeline, jute::from_slice(&request.body)?, &request.ids);
+    Ok(serde_json::json!(report).to_string().into())
+}
+
 /// The waits that ended after that time. The caller has checked that the user may operate the server.
 pub(crate) fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
     let (mut requests, mut counts) = (pipeline.context.slow_log.requests(), BTreeMap::new());
@@ -30,8 +37,9 @@ pub(crate) fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> Slo
     }
     requests.sort_by_key(|request| Reverse(request.waited_ms));
     requests.truncate(REQUESTS_MAX);
+    let is_visible = history_filter(pipeline, ids);
     for SlowRequest { path, .. } in &mut requests {
-        path.take_if(|path| !may_find(&pipeline.tree(), &pipeline.rules().providers, path, ids));
+        path.take_if(|path| !is_visible(path));
     }
     SlowReport { requests, counts }
 }

@@ -61,6 +61,13 @@ pub struct SessionId(pub i64);
 impl SessionId {
     /// For requests of the server itself, and for connections without a session.
     pub const NONE: SessionId = SessionId(0);
+
+    /// Kazoo and Java's AdminServer show decimal ids, which are negative or too long to be taken for hexadecimal.
+    pub fn parse(text: &str) -> Option<SessionId> {
+        let hex = u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16);
+        let id = hex.map(|bits| bits as i64).or_else(|_| text.parse());
+        id.ok().map(SessionId)
+    }
 }
 
 impl fmt::Display for SessionId {

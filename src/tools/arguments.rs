@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use base::ids::SessionId;
 use client::tls::Properties;
 use config::{Config, SystemProperties};
 
@@ -28,9 +29,8 @@ pub(crate) fn zxid(text: &str) -> Result<i64, String> {
     hex(text).ok_or_else(|| "a zxid is hexadecimal, as 0x100000007".to_owned())
 }
 
-/// Java's AdminServer format has decimal ids, which are negative or too long to be taken for hexadecimal.
 pub(crate) fn session(text: &str) -> Result<i64, String> {
-    let id = hex(text).or_else(|| text.parse().ok());
+    let id = SessionId::parse(text).map(|id| id.0);
     id.ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
 }
 

@@ -15,12 +15,11 @@ use pipeline::admin::{AdminRequest, Administration};
 use pipeline::job::{self, Job};
 use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
-use serde_json::json;
 use tokio::runtime::Handle;
 
 use self::backup::RemoteBackups;
 use crate::status::Status;
-use crate::{lock, slow};
+use crate::{lock, sessions, slow};
 
 /// Executes the pipeline's administrative requests on the current runtime.
 pub(crate) fn serve(status: &Arc<Status>) {
@@ -82,21 +81,11 @@ fn execute(
         AdminCommand::BACKUP => backups.execute(status, request, applied),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
-        AdminCommand::SESSION => crate::sessions::execute(status, request),
+        AdminCommand::SESSION => sessions::execute(status, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
-        AdminCommand::LOCK => {
-            let (path, sessions) = jute::from_slice(&request.body)?;
-            let report = lock::report(&status.pipeline, path, sessions, &request.ids);
-            Ok(json!(report.map_err(AdminError::Refused)?)
-                .to_string()
-                .into())
-        }
-        AdminCommand::SLOW => {
-            let since_unix_ms = jute::from_slice(&request.body)?;
-            let report = slow::report(&status.pipeline, since_unix_ms, &request.ids);
-            Ok(json!(report).to_string().into())
-        }
+        AdminCommand::LOCK => lock::execute(&status.pipeline, request),
+        AdminCommand::SLOW => slow::execute(&status.pipeline, request),
         _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
     }
 }

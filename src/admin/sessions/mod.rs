@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::SessionId;
 use base::timestamp::wall_ms;
-use datatree::access::Right;
 use datatree::auth::Id;
 use pipeline::admin::AdminRequest;
 use pipeline::client_log::{ConnectionState, Entry, Event, SessionRecord, SessionState};
@@ -21,7 +20,7 @@ use proto::additions::admin::AdminError;
 pub use report::{Evidence, SessionReport, explain};
 use serde::{Deserialize, Serialize};
 
-use crate::access::may_find;
+use crate::access::history_filter;
 use crate::status::Status;
 
 pub const SESSIONS_MAX: usize = 50;
@@ -64,7 +63,7 @@ pub(crate) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>
     response.map_err(|e| AdminError::Refused(e.to_string()))
 }
 
-/// The answer from this member's entries alone. The user must have [`Right::Operate`].
+/// The answer from this member's entries alone. The user must have the right to operate the server.
 pub(crate) fn explain_locally(status: &Status, who: &str, ids: &[Id]) -> Vec<SessionReport> {
     let sessions = Vec::from_iter(find(status, who, i64::MAX).iter().map(|one| one.session));
     let server = status.member.as_ref().and(status.config.server_id);
@@ -75,10 +74,8 @@ pub(crate) fn explain_locally(status: &Status, who: &str, ids: &[Id]) -> Vec<Ses
 }
 
 fn find(status: &Status, who: &str, until_unix_ms: i64) -> Vec<Match> {
-    let hex = u64::from_str_radix(who.trim_start_matches("0x"), 16).ok();
-    // Kazoo and `getSessionId` show ids in decimal.
-    let ids = [hex.map(|id| id as i64), who.parse().ok()];
-    let ids = Vec::from_iter(ids.into_iter().flatten().filter(|id| *id != 0));
+    let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
+    let ids = Vec::from_iter(id.map(|id| id.0));
     let mut matches = Vec::new();
     for entry in scan(status, &ids).filter(|entry| entry.unix_ms <= until_unix_ms) {
         if ids.contains(&entry.session) || is_match(&entry, who) {
@@ -109,10 +106,7 @@ fn is_match(entry: &Entry, who: &str) -> bool {
 
 /// The entries of these sessions and of the server, without the paths that these identities could not discover.
 fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
-    let (pipeline, sessions) = (
-        &status.pipeline,
-        &sessions[..sessions.len().min(SESSIONS_MAX)],
-    );
+    let sessions = &sessions[..sessions.len().min(SESSIONS_MAX)];
     let mut by_session = BTreeMap::<i64, BTreeSet<Entry>>::new();
     for entry in scan(status, sessions) {
         let entries_max = match entry.session {
@@ -126,10 +120,7 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
             latest.pop_first();
         }
     }
-    // The parent of a lock is often a container, which is deleted with its ACL soon after the session.
-    let user = pipeline.user(ids);
-    let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok();
-    let is_visible = |path: &str| sees_all || may_find(&pipeline.tree(), user.providers, path, ids);
+    let is_visible = history_filter(&status.pipeline, ids);
     let mut entries = Vec::from_iter(by_session.into_values().flatten());
     for entry in &mut entries {
         if let Event::Session(record) = &mut entry.event {

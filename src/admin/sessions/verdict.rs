@@ -142,7 +142,7 @@ fn of_connection(
         Closed | Reset if facts.has_returned => (
             "client_late",
             "the client's or the network's",
-            "and the client came back too late, after a pause or for want of a reachable member",
+            "and the client came back too late, after a pause or because no member was reachable",
         ),
         Closed | Reset => (
             "client_gone",
