@@ -153,7 +153,7 @@ def test_expire_times_out_a_client_that_keeps_trying(sandbox):
     victim, other = Session(lambda: dev.ports, timeout_ms=4000), dev.connect(2)
     victim.ensure("/mine", flags=EPHEMERAL)
     with ThreadPoolExecutor() as pool:
-        expiry = pool.submit(dev.command, f"expire {victim.id:#x}")
+        expiry = pool.submit(dev.command, f"expire {victim.id}")
         with pytest.raises(SessionLost):
             eventually("the expiry", victim.ping)
         assert expiry.result() == {"sessions": [hex(victim.id)]}

@@ -17,6 +17,8 @@ use crate::text::count;
 use crate::{arguments, time};
 
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const EXPIRY_NOTE: &str = "The members see a frozen client, and `ferrokeeper session` says so";
+const DELAY_NOTE: &str = "The delay is in the proxy, where `ferrokeeper slow` cannot see it";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Action {
@@ -73,7 +75,7 @@ impl Supervisor {
             Action::Delay => {
                 let delay = time::duration(argument).map_err(Error::wrong)?;
                 self.proxy.update(|state| state.delay = delay);
-                let text = format!("Responses are delayed by {delay:?}");
+                let text = format!("Responses are delayed by {delay:?}\n{DELAY_NOTE}");
                 Ok((text, json!({ "delay_ms": delay.as_millis() })))
             }
             Action::Heal => {
@@ -142,7 +144,8 @@ impl Supervisor {
         };
         proxy.disconnect(&sessions);
         proxy.update(|state| state.cut_off.retain(|id| !sessions.contains(id)));
-        result.map(|_| of_sessions("Expired", &sessions))
+        let (text, json) = result.map(|_| of_sessions("Expired", &sessions))?;
+        Ok((format!("{}\n{EXPIRY_NOTE}", text.trim_end()), json))
     }
 
     async fn status(&self) -> Result<Outcome> {
@@ -172,11 +175,11 @@ impl Supervisor {
 }
 
 fn choose_sessions(all: BTreeSet<SessionId>, target: &str) -> Result<BTreeSet<SessionId>> {
-    match arguments::hex(target).map(SessionId) {
+    match SessionId::parse(target) {
         Some(id) if all.contains(&id) => Ok([id].into()),
         Some(id) => bail!("session {id} is not connected: see `ferrokeeper dev status`"),
         None if target == "all" => Ok(all),
-        None => Err(Error::wrong("name a session's hexadecimal id, or `all`")),
+        None => Err(Error::wrong("name a session's id, or `all`")),
     }
 }
 
