@@ -180,7 +180,7 @@ impl Pipeline {
         }
     }
 
-    /// Closes a connection for want of a leader.
+    /// Closes a connection because there is no leader.
     pub(crate) fn close_held(&self, client: &Client) {
         // A standalone server closes its connections for a restore.
         if client.open_session().is_some() && self.commit.quorum().is_some() {

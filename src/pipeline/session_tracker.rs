@@ -99,7 +99,7 @@ impl SessionTracker<'_> {
         self.0.connections.output.check();
         self.0.context.client_log.check_probes(now_ms);
         for client in self.0.connections.all() {
-            context.probe(&client, &mut client.state(), now).output();
+            context.waits(&client, &mut client.state(), now).output();
             client.outbox().watermark.ask(now_ms);
             if client.is_idle_too_long(now, idle_timeout) {
                 client.kill();

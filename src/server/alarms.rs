@@ -66,7 +66,7 @@ impl AlarmMonitor {
         let refusal = disk_space.refusal().or_else(|| pipeline.memory_refusal());
         alarms.set(AlarmKind::WritesRefused, refusal);
         alarms.set(AlarmKind::DiskLow, disk_space.warning());
-        let causes = [self.slow_log(pipeline, now), slow_data_dir(data_dir)];
+        let causes = [self.slow_disk(pipeline, now), slow_data_dir(data_dir)];
         let slow_disk = causes
             .into_iter()
             .flatten()
@@ -88,7 +88,7 @@ impl AlarmMonitor {
         alarms.set(AlarmKind::NotAMember, member.lack_of_membership());
     }
 
-    fn slow_log(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
+    fn slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
         let count = self.slow_syncs.recent(self.log.slow_syncs(), now);
         let (busy, threshold) = (pipeline.sync.is_busy_for(), self.fsync_threshold);
         let what = if busy >= threshold.max(Duration::from_secs(1)) * SLOW_SYNCS_MIN {

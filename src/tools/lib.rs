@@ -3,7 +3,6 @@
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
-mod answers;
 mod arguments;
 pub mod backup;
 mod bench;
@@ -21,6 +20,7 @@ mod output;
 mod progress;
 pub mod recover;
 mod remote;
+mod responses;
 mod salvage;
 mod session;
 pub mod shell;

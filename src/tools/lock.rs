@@ -8,11 +8,11 @@ use jiff::SignedDuration;
 use proto::additions::admin::AdminCommand;
 use serde_json::json;
 
-use crate::answers::{Answers, cell, with_server};
 use crate::arguments::{self, Environment};
 use crate::ensemble::survey::Survey;
 use crate::error::Result;
 use crate::remote::RemoteArgs;
+use crate::responses::{Responses, cell, with_server};
 use crate::text::Table;
 
 const HEADINGS: [&str; 8] = [
@@ -38,17 +38,17 @@ pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()>
     let survey = Survey::take(&remote);
     let ask = |sessions: Vec<i64>| {
         let request = (&arguments.path, sessions);
-        Answers::<LockReport>::collect(&remote, &survey, AdminCommand::LOCK, &request)
+        Responses::<LockReport>::collect(&remote, &survey, AdminCommand::LOCK, &request)
     };
     let queues = ask(Vec::new())?.reports.into_iter().map(|(_, queue)| queue);
     let queue = queues.max_by_key(|queue| queue.zxid).unwrap_or_default();
     // Each member sees a busy lock at another moment, so a second round asks for the owners of this very queue.
     let owner = |contender: &Participant| arguments::hex(contender.session.as_ref()?);
-    let answers = ask(queue.contenders.iter().filter_map(owner).collect())?;
+    let responses = ask(queue.contenders.iter().filter_map(owner).collect())?;
 
     let (mut clients, mut participants) = (BTreeMap::new(), Vec::from_iter(&queue.contenders));
     let mut watcher_count = 0;
-    for (server, report) in &answers.reports {
+    for (server, report) in &responses.reports {
         clients.extend(report.clients.iter().map(|(id, at)| (id, (*server, at))));
         participants.extend(&report.watchers);
         watcher_count += report.watcher_count;
@@ -73,5 +73,5 @@ pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()>
     }
     let summary = format!("{}, {watcher_count} watching.", queue.summary);
     let json = json!({ "participants": rows, "summary": summary });
-    answers.print(&remote, &format!("{table}\n{summary}"), json)
+    responses.print(&remote, &format!("{table}\n{summary}"), json)
 }

@@ -6,11 +6,11 @@ use clap::Args;
 use proto::additions::admin::AdminCommand;
 use serde_json::json;
 
-use crate::answers::{Answers, cell};
 use crate::arguments::Environment;
 use crate::ensemble::survey::Survey;
 use crate::error::Result;
 use crate::remote::RemoteArgs;
+use crate::responses::{Responses, cell};
 use crate::text::{Table, count, escaped};
 use crate::time;
 
@@ -40,7 +40,8 @@ pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<
         until_unix_ms: arguments.until.unwrap_or(i64::MAX),
         sessions: Vec::new(),
     };
-    let found = Answers::<Vec<Match>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
+    let found =
+        Responses::<Vec<Match>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
     let mut matches = Vec::from_iter(found.reports.iter().flat_map(|(_, some)| some.clone()));
     keep_best(&mut matches);
     if matches.is_empty() {
@@ -52,19 +53,20 @@ pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<
     }
 
     request.sessions = matches.iter().map(|one| one.session).collect();
-    let answers = Answers::<Vec<_>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
+    let responses =
+        Responses::<Vec<_>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
     let mut evidence = Vec::new();
-    for (server, entries) in answers.reports.iter().cloned() {
+    for (server, entries) in responses.reports.iter().cloned() {
         evidence.extend(entries.into_iter().map(|entry| Evidence { entry, server }));
     }
-    let is_partial = answers.reports.len() < survey.members.len();
+    let is_partial = responses.reports.len() < survey.members.len();
     let report = |one: &Match| explain(one.session, &evidence, is_partial);
     let reports = Vec::from_iter(matches.iter().map(report));
     let text = match &reports[..] {
         [report] => details(report),
         _ => list(&reports),
     };
-    answers.print(&remote, &text, json!({ "sessions": reports }))
+    responses.print(&remote, &text, json!({ "sessions": reports }))
 }
 
 fn list(reports: &[SessionReport]) -> String {
@@ -96,7 +98,7 @@ fn details(report: &SessionReport) -> String {
         text += &format!("\n  {}", escaped(path));
     }
     if let hidden @ 1.. = record.ephemerals.saturating_sub(record.paths.len()) {
-        text += &format!("\n  ({hidden} not shown: too many, or hidden by ACLs)");
+        text += &format!("\n  ({hidden} not shown: not recorded, or hidden by ACLs)");
     }
     text += "\n\n";
     for line in &report.history {

@@ -8,11 +8,11 @@ use clap::Args;
 use proto::additions::admin::AdminCommand;
 use serde_json::json;
 
-use crate::answers::{Answers, cell, with_server};
 use crate::arguments::Environment;
 use crate::ensemble::survey::Survey;
 use crate::error::Result;
 use crate::remote::RemoteArgs;
+use crate::responses::{Responses, cell, with_server};
 use crate::text::{self, Table};
 use crate::time;
 
@@ -39,10 +39,10 @@ pub struct SlowArgs {
 pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
     let survey = Survey::take(&remote);
-    let answers = Answers::collect(&remote, &survey, AdminCommand::SLOW, &arguments.since)?;
-    let summary = summary(answers.reports.iter().map(|(_, report)| report));
+    let responses = Responses::collect(&remote, &survey, AdminCommand::SLOW, &arguments.since)?;
+    let summary = summary(responses.reports.iter().map(|(_, report)| report));
     let mut rows = Vec::new();
-    for (server, SlowReport { requests, .. }) in &answers.reports {
+    for (server, SlowReport { requests, .. }) in &responses.reports {
         rows.extend(requests.iter().map(|request| (*server, request)));
     }
     rows.sort_by_key(|(_, request)| Reverse(request.waited_ms));
@@ -66,5 +66,5 @@ pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()>
             cell(request.path.as_ref()),
         ]);
     }
-    answers.print(&remote, &format!("{table}\n{summary}"), json)
+    responses.print(&remote, &format!("{table}\n{summary}"), json)
 }

@@ -41,7 +41,7 @@ const PROBE_MS: i64 = 1000;
 #[derive(Default)]
 pub struct ClientLog {
     waiting: Mutex<Waiting>,
-    probes: Mutex<Vec<Probe>>,
+    probes: Mutex<Vec<FinProbe>>,
 }
 
 #[derive(Default)]
@@ -52,7 +52,7 @@ struct Waiting {
     writing: Arc<Vec<Entry>>,
 }
 
-struct Probe {
+struct FinProbe {
     client: Arc<Client>,
     entry: Entry,
     due_ms: i64,
@@ -138,7 +138,7 @@ impl ClientLog {
     fn begin_probe(&self, client: Arc<Client>, entry: Entry, due_ms: i64) {
         client.sink.end();
         self.push(entry.clone());
-        self.probes.lock().push(Probe {
+        self.probes.lock().push(FinProbe {
             client,
             entry,
             due_ms,

@@ -174,8 +174,8 @@ impl FinalProcessor {
             } => {
                 drop(held);
                 let request = (OpCode::SYNC, ops::leading_path(&body), body.len());
-                let probe = context.probe(client, state, Instant::now());
-                probe.queued(since, request, Duration::ZERO);
+                let recorder = context.waits(client, state, Instant::now());
+                recorder.queued(since, request, Duration::ZERO);
                 let (op, ids) = (Read::Sync, state.ids.clone());
                 read::execute(context, client, state, tree, watches, xid, op, &body, &ids);
                 return Some(since);
@@ -308,7 +308,7 @@ impl ResponseMetrics<'_> {
             let took = self.now.saturating_duration_since(since);
             if took >= self.context.settings.slow_threshold {
                 self.context
-                    .probe(client, &mut client.state(), self.now)
+                    .waits(client, &mut client.state(), self.now)
                     .write(since, txn);
             }
             Unrecorded {

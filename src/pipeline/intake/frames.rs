@@ -85,15 +85,15 @@ pub(crate) fn receive(
     let resumed = reader.resumed;
     state.blocked = blocked;
     if (blocked.is_some() || state.waits.input.is_some()) && is_established {
-        let mut probe = stages.context.probe(client, &mut state, began);
-        probe.input(input, consumed, blocked);
+        let mut recorder = stages.context.waits(client, &mut state, began);
+        recorder.input(input, consumed, blocked);
     }
     drop(state);
     let took = batch.finish(client);
     if took >= stages.context.settings.slow_threshold && is_established {
         let mut state = client.state();
-        let probe = stages.context.probe(client, &mut state, began + took);
-        probe.batch(began, &input[..consumed]);
+        let recorder = stages.context.waits(client, &mut state, began + took);
+        recorder.batch(began, &input[..consumed]);
     }
     if let Some(resumed) = resumed {
         handshake::take_over(stages, client, resumed);

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | the front of the receive buffer | between two batches | what [`Blocked`] says |
 //! | a batch | by its duration | the CPU |
-//! | the request queue | like the write latency | inferred by `Probe::queued` |
+//! | the request queue | like the write latency | inferred by `WaitRecorder::queued` |
 //! | the send buffer | by the sweep, once a second | the client |
 
 use std::sync::atomic::Ordering;
@@ -47,7 +47,7 @@ pub(crate) struct Waits {
 type Request<'a> = (OpCode, &'a str, usize);
 
 /// Inspects one locked connection at one moment.
-pub(crate) struct Probe<'a> {
+pub(crate) struct WaitRecorder<'a> {
     context: &'a Context,
     client: &'a Client,
     state: &'a mut State,
@@ -56,13 +56,13 @@ pub(crate) struct Probe<'a> {
 
 impl Context {
     #[inline]
-    pub(crate) fn probe<'a>(
+    pub(crate) fn waits<'a>(
         &'a self,
         client: &'a Client,
         state: &'a mut State,
         now: Instant,
-    ) -> Probe<'a> {
-        Probe {
+    ) -> WaitRecorder<'a> {
+        WaitRecorder {
             context: self,
             client,
             state,
@@ -75,25 +75,25 @@ impl Pipeline {
     /// Begins or ends a wait that no batch runs into. `input` is the receive buffer.
     pub fn observe_wait(&self, client: &Client, blocked: Option<Blocked>, input: &[u8]) {
         let mut state = client.state();
-        let mut probe = self.context.probe(client, &mut state, Instant::now());
-        probe.input(input, 0, blocked);
+        let mut recorder = self.context.waits(client, &mut state, Instant::now());
+        recorder.input(input, 0, blocked);
     }
 
     /// Records what a closing connection still waits for. Call before [`Pipeline::leave`].
     pub fn observe_close(&self, client: &Client, input: &[u8]) {
         let mut state = client.state();
-        let mut probe = self.context.probe(client, &mut state, Instant::now());
-        probe.input(input, 0, None);
+        let mut recorder = self.context.waits(client, &mut state, Instant::now());
+        recorder.input(input, 0, None);
         if let Some(Waiting::Write {
             since, op, bytes, ..
-        }) = probe.state.queue.front()
+        }) = recorder.state.queue.front()
         {
-            probe.queued(*since, (op.code(), "", *bytes), self.sync.is_busy_for());
+            recorder.queued(*since, (op.code(), "", *bytes), self.sync.is_busy_for());
         }
     }
 }
 
-impl Probe<'_> {
+impl WaitRecorder<'_> {
     /// A batch has consumed this much of `input`, and the remainder may be blocked.
     #[cold]
     pub(crate) fn input(&mut self, input: &[u8], consumed: usize, blocked: Option<Blocked>) {

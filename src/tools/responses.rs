@@ -12,14 +12,14 @@ use crate::error::{Error, Result, bail};
 use crate::remote::{Remote, in_parallel};
 use crate::text::escaped;
 
-pub(crate) struct Answers<T> {
+pub(crate) struct Responses<T> {
     /// Never empty. Each report has the id of its member, unless the server is standalone.
     pub reports: Vec<(Option<i64>, T)>,
     /// Why each of the other members has not answered.
     warnings: Vec<String>,
 }
 
-impl<T: DeserializeOwned + Send> Answers<T> {
+impl<T: DeserializeOwned + Send> Responses<T> {
     /// Fails unless some member answers.
     pub(crate) fn collect(
         remote: &Remote,
@@ -46,7 +46,7 @@ impl<T: DeserializeOwned + Send> Answers<T> {
         if reports.is_empty() {
             return Err(Error::failed(warnings.join("\n")));
         }
-        Ok(Answers { reports, warnings })
+        Ok(Responses { reports, warnings })
     }
 
     /// Prints the result with the warnings.
