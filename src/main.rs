@@ -67,10 +67,21 @@ const ADMIN_SERVER: u8 = 4;
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(abort_on_panic));
     huge_pages_from_now_on();
+    unset_empty_variables();
     if java::is_called() {
         return java::main();
     }
     execute().unwrap_or_else(print_stop)
+}
+
+/// Templates often define a variable as empty, which clap would reject as a file name.
+fn unset_empty_variables() {
+    for (name, value) in std::env::vars_os() {
+        if value.is_empty() && name.as_encoded_bytes().starts_with(b"FERROKEEPER_") {
+            // SAFETY: no other thread has started yet.
+            unsafe { std::env::remove_var(name) };
+        }
+    }
 }
 
 fn execute() -> Result<ExitCode, Stop> {
