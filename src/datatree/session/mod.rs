@@ -54,8 +54,8 @@ pub struct Session {
     orphaned_writes: AtomicBool,
     /// A [`Scope`].
     scope: AtomicU8,
-    /// How the last connection to this server ended, for the log line about an expiry.
-    pub last_connection: Mutex<Option<Box<str>>>,
+    /// The client log's entry about the last connection to this server, in case the session expires.
+    pub last_connection: Mutex<Option<Box<dyn std::any::Any + Send>>>,
 }
 
 /// Which servers know a session. Within a role, changes at most once, and only from [`Scope::Local`]. The thread that

@@ -19,6 +19,9 @@ pub struct Entry {
     /// The client is one of the operator's commands.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_tool: bool,
+    /// The connection was the last one here of a session that expired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_expiry: bool,
 }
 
 impl Entry {
@@ -30,6 +33,7 @@ impl Entry {
             address: None,
             users: Vec::new(),
             is_tool: false,
+            is_of_expiry: false,
         }
     }
 }

@@ -11,16 +11,21 @@ use super::{Entry, Event, SessionState};
 /// Size limit per file. A full file replaces its predecessor.
 const FILE_BYTES_MAX: u64 = 12 << 20;
 const ROUTINE: &str = "ferrokeeper/clients";
-/// Rotated separately, so that a stream of short sessions does not displace the last night's expiries.
+/// Rotated separately, so that short sessions and reconnects do not displace the last night's expiries.
 const INCIDENTS: &str = "ferrokeeper/clients-incidents";
 
 pub(super) fn write(data_dir: &Path, entries: &[Entry]) -> io::Result<()> {
     let (mut routine, mut incidents) = (Vec::new(), Vec::new());
     for entry in entries {
-        let lines = match &entry.event {
-            Event::Connected | Event::Authenticated => &mut routine,
-            Event::Session(record) if record.state == SessionState::Closed => &mut routine,
-            _ => &mut incidents,
+        let is_incident = match &entry.event {
+            Event::Session(record) => record.state == SessionState::Expired,
+            Event::Outage(..) => true,
+            _ => entry.is_of_expiry,
+        };
+        let lines = if is_incident {
+            &mut incidents
+        } else {
+            &mut routine
         };
         // The newline comes first, because a crash may have left a partial last line.
         lines.push(b'\n');
@@ -99,7 +104,8 @@ mod tests {
     #[test]
     fn routine_entries_are_rotated_out_and_leave_the_incidents() {
         let dir = data_dir();
-        let entries = [Event::Refused, Event::Connected].map(|event| Entry::new(1, 1, event));
+        let mut entries = [Event::Connected, Event::Refused].map(|event| Entry::new(1, 1, event));
+        entries[0].is_of_expiry = true;
         write(dir.path(), &entries).unwrap();
         let mut full = vec![b'x'; FILE_BYTES_MAX as usize];
         full[0] = b'\n';

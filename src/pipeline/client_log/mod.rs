@@ -33,6 +33,8 @@ use crate::flow::liveness::Connection;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Limit on the users, or the paths, of one entry.
 const NAMES_BYTES_MAX: usize = 2 << 10;
+/// Limit on the users that a disconnected session keeps in memory.
+const KEPT_USERS_BYTES_MAX: usize = 256;
 /// Each probe holds a file descriptor.
 const PROBES_MAX: usize = 1024;
 /// Enough for a delayed acknowledgement and a retransmission.
@@ -93,9 +95,9 @@ impl ClientLog {
         let last_connection = session.last_connection.lock().take();
         if record.state == SessionState::Expired
             && session.conn().is_none()
-            && let Some(text) = last_connection
+            && let Some(Ok(entry)) = last_connection.map(|entry| entry.downcast())
         {
-            log_expiry(session.id, &text);
+            self.expired(*entry);
         }
         self.push(Entry::new(unix_ms, session.id.0, Event::Session(record)));
     }
@@ -115,7 +117,11 @@ impl ClientLog {
             return;
         };
         if end != ConnectionState::Silent {
-            *session.last_connection.lock() = entry.describe_connection().map(Into::into);
+            let users = bounded(entry.users.iter().cloned(), KEPT_USERS_BYTES_MAX);
+            *session.last_connection.lock() = Some(Box::new(Entry {
+                users,
+                ..entry.clone()
+            }));
             return self.push(entry);
         }
         let was_heard = now_ms - client.heard_at_ms() < i64::from(session.timeout_ms()) / 2;
@@ -163,8 +169,17 @@ impl ClientLog {
         if let Event::Connection(record) = &mut entry.event {
             record.state = state;
         }
-        let text = entry.describe_connection().unwrap_or_default();
-        log_expiry(SessionId(entry.session), &text);
+        self.expired(entry);
+    }
+
+    /// Takes the last connection of an expired session.
+    fn expired(&self, mut entry: Entry) {
+        let connection = entry.describe_connection().unwrap_or_default();
+        tracing::info!(
+            "session {} has expired. At this server, {connection}",
+            SessionId(entry.session)
+        );
+        entry.is_of_expiry = true;
         self.push(entry);
     }
 
@@ -180,10 +195,6 @@ impl ClientLog {
             waiting.entries.push(entry);
         }
     }
-}
-
-fn log_expiry(session: SessionId, connection: &str) {
-    tracing::info!("session {session} has expired. At this server, {connection}");
 }
 
 impl Client {
@@ -211,7 +222,7 @@ fn client_entry(session: SessionId, event: Event, client: &Client, state: &State
     let users = users.map(|id| format!("{}:{}", id.scheme, without_hash(&id.scheme, &id.id)));
     Entry {
         address: Some(client.remote),
-        users: bounded(users),
+        users: bounded(users, NAMES_BYTES_MAX),
         is_tool: state.drain_class == DrainClass::Tool,
         ..Entry::new(unix_ms, session.0, event)
     }
@@ -241,22 +252,23 @@ impl SessionRecord {
     }
 
     pub fn set_ephemerals(&mut self, count: usize, paths: impl Iterator<Item = String>) {
-        (self.ephemerals, self.paths) = (count, bounded(paths));
+        (self.ephemerals, self.paths) = (count, bounded(paths, NAMES_BYTES_MAX));
     }
 }
 
-/// The first names, as far as they fit into an entry.
-fn bounded(names: impl Iterator<Item = String>) -> Vec<String> {
+/// The first names, as far as they fit.
+fn bounded(names: impl Iterator<Item = String>, bytes_max: usize) -> Vec<String> {
     let mut bytes = 0;
     let fits = |name: &String| {
         bytes += size(name);
-        bytes <= NAMES_BYTES_MAX
+        bytes <= bytes_max
     };
     names.take_while(fits).collect()
 }
 
+/// JSON takes six bytes for a control character.
 fn size(name: &str) -> usize {
-    size_of::<String>() + name.len()
+    size_of::<String>() + name.len() + 5 * name.matches(char::is_control).count()
 }
 
 #[cfg(test)]
@@ -276,6 +288,7 @@ mod tests {
 
     #[test]
     fn names_are_bounded() {
-        assert_eq!(bounded(std::iter::repeat("x".repeat(900))).len(), 2);
+        let count = |letter: &str| bounded(std::iter::repeat(letter.repeat(900)), 2000).len();
+        assert_eq!([count("x"), count("\u{1}")], [2, 0]);
     }
 }
