@@ -244,7 +244,11 @@ def test_rights_of_the_command_and_the_dashboard(sandbox):
     check_paths("closed")
     root.do("delete", calls.versioned("/closed"))
     check_paths("closed")
+    server.stop()
+    server.start()
+    check_paths("closed")
 
+    root = calls.superuser(server.port)
     root.do("setACL", calls.set_acl("/", calls.acl((calls.ALL & ~calls.ADMIN, "world", "anyone"))))
     eventually("the refusal", lambda: "all permissions on the root" in tool.run("bob").stderr)
     assert dashboard() is None
@@ -256,3 +260,25 @@ def test_unlisted_ephemerals_are_counted(sandbox):
     client.close()
     report = Tool(sandbox, server.connect_string).expect(client.id, "closed")
     assert (report["ephemerals"], report["paths"]) == (1, [])
+
+
+def test_reconnects_do_not_displace_an_expiry(sandbox):
+    server = sandbox.server({}, "ferrokeeper")
+    tool, client = Tool(sandbox, server.connect_string), Client(server, "/held")
+    client.drop()
+    tool.expect(client.id, "client_gone")
+    for _ in range(40):
+        with pytest.raises(wire.Refused):
+            wire.Connection(server.port, session=client.session)
+    tool.expect(client.id, "client_late")
+    server.stop()
+    assert "refused" not in (server.data / "ferrokeeper/clients-incidents").read_text()
+    (server.data / "ferrokeeper/clients").unlink()
+    server.start()
+    assert tool.expect(client.id, "client_gone")["address"] == client.address
+
+
+def test_empty_variables_count_as_unset(sandbox):
+    server = sandbox.server({}, "ferrokeeper")
+    env = {f"FERROKEEPER_{name}": "" for name in ("CACERT", "CERT", "KEY")}
+    assert Tool(sandbox, server.connect_string, env=env).run().returncode == 0

@@ -27,11 +27,19 @@ pub(crate) fn is_public(pipeline: &Pipeline, path: &str) -> bool {
     is_served(pipeline, &[]) && may_find(&pipeline.tree(), &pipeline.rules().providers, path, &[])
 }
 
-/// Which recorded paths these identities may see. [`may_find`] alone would hide a lock whose container has been deleted.
-pub(crate) fn history_filter<'a>(pipeline: &'a Pipeline, ids: &'a [Id]) -> impl Fn(&str) -> bool {
+/// Whether these identities may see a path that was recorded at a given time. [`may_find`] alone would hide a lock whose
+/// container has been deleted. The tree knows whether deleted znodes were protected, but only since it was loaded.
+pub(crate) fn history_filter<'a>(
+    pipeline: &'a Pipeline,
+    ids: &'a [Id],
+) -> impl Fn(&str, i64) -> bool {
     let user = pipeline.user(ids);
-    let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok();
-    move |path| sees_all || may_find(&pipeline.tree(), user.providers, path, ids)
+    let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok()
+        && pipeline.checkpoints.installs() == 0;
+    let started_ms = base::timestamp::wall_ms() - pipeline.now_ms();
+    move |path, unix_ms| {
+        (sees_all && unix_ms > started_ms) || may_find(&pipeline.tree(), user.providers, path, ids)
+    }
 }
 
 /// Limit on the ACL entries checked for one path, because the tree is locked meanwhile.

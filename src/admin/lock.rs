@@ -211,7 +211,10 @@ impl Entry<'_> {
             .filter(|(_, digits)| digits.bytes().all(|b| b.is_ascii_digit()))
             .unzip();
         let prefix = prefix.unwrap_or_default();
-        let (recipe, shares) = match RECIPES.iter().find(|(mark, ..)| prefix.ends_with(mark)) {
+        let (recipe, shares) = match RECIPES
+            .iter()
+            .find(|(mark, ..)| ends_with_word(prefix, mark))
+        {
             Some((_, recipe, shares)) => (Some(*recipe), *shares),
             // ZooKeeper's `WriteLock` puts the session id between its mark and the sequence number.
             None => (prefix.starts_with("x-").then_some("ZooKeeper lock"), false),
@@ -223,6 +226,12 @@ impl Entry<'_> {
             shares,
         }
     }
+}
+
+/// `thread-` does not end with the word `read-`.
+fn ends_with_word(text: &str, word: &str) -> bool {
+    let is_separate = |rest: &str| word.starts_with('_') || !rest.ends_with(char::is_alphabetic);
+    text.strip_suffix(word).is_some_and(is_separate)
 }
 
 /// How many contenders at the front of the queue hold the lock. Curator's writer takes the read lock too by reusing its
@@ -238,7 +247,10 @@ fn recipe(node: Option<&Node>, queue: &[Entry<'_>]) -> &'static str {
         Some((Some(recipe), _)) => recipe,
         Some((None, Some(_))) => "unknown recipe; assuming that the lowest number holds",
         Some((None, None)) => "plain ephemeral",
-        None if node.is_some() => "no child is a contender",
+        None if node.is_some_and(|node| node.child_count() > 0) => {
+            "no lock itself, but its children may be locks: `ferrokeeper cli ls` lists them"
+        }
+        None if node.is_some() => "no contenders",
         None => "no such znode",
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use base::events::EventKind;
 use datatree::auth::Id;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
@@ -21,6 +22,8 @@ pub struct SlowReport {
     pub requests: Vec<SlowRequest>,
     /// Includes the requests that are not listed.
     pub counts: BTreeMap<Cause, u64>,
+    /// The reason for the election that delayed a request longest.
+    pub election: Option<String>,
 }
 
 pub(crate) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
@@ -36,18 +39,35 @@ pub(crate) fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> Slo
         *counts.entry(request.cause).or_default() += request.count;
     }
     requests.sort_by_key(|request| Reverse(request.waited_ms));
+    let delayed = requests
+        .iter()
+        .find(|request| request.cause == Cause::Election);
+    let election = delayed.and_then(|request| election_before(pipeline, request.unix_ms));
     requests.truncate(REQUESTS_MAX);
     let is_visible = history_filter(pipeline, ids);
-    for SlowRequest { path, .. } in &mut requests {
-        path.take_if(|path| !is_visible(path));
+    for SlowRequest { path, unix_ms, .. } in &mut requests {
+        path.take_if(|path| !is_visible(path, *unix_ms));
     }
-    SlowReport { requests, counts }
+    SlowReport {
+        requests,
+        counts,
+        election,
+    }
+}
+
+fn election_before(pipeline: &Pipeline, unix_ms: i64) -> Option<String> {
+    let mut events = pipeline.alarms.events.list().into_iter();
+    let event =
+        events.rfind(|event| event.kind == EventKind::Election && event.unix_ms <= unix_ms)?;
+    Some(event.text)
 }
 
 /// A sentence about the cause that delayed the most requests.
 pub fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
     let mut counts = BTreeMap::<Cause, u64>::new();
-    for (cause, count) in reports.into_iter().flat_map(|report| &report.counts) {
+    let reports = Vec::from_iter(reports);
+    let election = reports.iter().find_map(|report| report.election.as_deref());
+    for (cause, count) in reports.iter().flat_map(|report| &report.counts) {
         *counts.entry(*cause).or_default() += count;
     }
     let all: u64 = counts.values().sum();
@@ -56,7 +76,7 @@ pub fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String 
     };
     let explanation = match cause {
         Cause::Admission => "Too many requests were in flight: `ferrokeeper top` shows whose",
-        Cause::Election => "The server had no leader: the log says why",
+        Cause::Election => election.unwrap_or("The server had no leader: its log file says why"),
         Cause::Quorum => "The other members were slow: check their disks, and the network",
         Cause::Disk => "The server's disk stalled: see `ferrokeeper help alarms slow_disk`",
         Cause::Client => "The client did not read its responses: check the client and its network",

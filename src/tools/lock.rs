@@ -16,7 +16,7 @@ use crate::responses::{Responses, cell, with_server};
 use crate::text::Table;
 
 const HEADINGS: [&str; 8] = [
-    "STATE", ">AGE", "SESSION", "SERVER", "CLIENT", "USER", "DATA", "ZNODE",
+    "STATE", ">QUEUED", "SESSION", "SERVER", "CLIENT", "USER", "DATA", "ZNODE",
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]

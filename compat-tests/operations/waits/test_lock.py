@@ -99,6 +99,7 @@ def test_names_of_zookeepers_recipes(start_server, ask, tool):
         ("/lock", "ZooKeeper lock", ["x-9-", "x-1-"], [True, False]),
         ("/election", "ZooKeeper election", ["n_", "n_"], [True, False]),
         ("/shared", "shared lock", ["read-", "read-", "write-"], [True, True, False]),
+        ("/threads", "unknown recipe", ["thread-", "thread-"], [True, False]),
         ("/other", "unknown recipe", ["é", ""], [True, False]),
     ]:
         client.create(path)

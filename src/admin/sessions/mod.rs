@@ -115,7 +115,11 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
             _ => continue,
         };
         let latest = by_session.entry(entry.session).or_default();
-        latest.insert(entry);
+        // A client that keeps returning must not displace the end of its session.
+        let is_refusal = |entry: &Entry| entry.event == Event::Refused;
+        if !(is_refusal(&entry) && latest.iter().any(is_refusal)) {
+            latest.insert(entry);
+        }
         if latest.len() > entries_max {
             latest.pop_first();
         }
@@ -124,7 +128,7 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
     let mut entries = Vec::from_iter(by_session.into_values().flatten());
     for entry in &mut entries {
         if let Event::Session(record) = &mut entry.event {
-            record.paths.retain(|path| is_visible(path));
+            record.paths.retain(|path| is_visible(path, entry.unix_ms));
         }
     }
     entries
