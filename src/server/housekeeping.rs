@@ -47,7 +47,9 @@ pub(crate) fn write_files(
                 positions_due = Instant::now() + POSITIONS_INTERVAL;
             }
         }
-        if let Err(e) = pipeline.context.client_log.write(data_dir)
+        // The last free space is for deletes and a restart. Meanwhile the entries wait in memory.
+        if !pipeline.prep.disk_space.is_low()
+            && let Err(e) = pipeline.context.client_log.write(data_dir)
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(

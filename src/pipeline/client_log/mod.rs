@@ -29,7 +29,7 @@ use crate::connection::client::{Client, State};
 use crate::drain::DrainClass;
 use crate::flow::liveness::Connection;
 
-/// Memory limit for entries waiting to be written. While the disk is stalled, further entries are dropped.
+/// Memory limit for entries waiting to be written. While the disk is stalled or full, further entries are dropped.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Limit on the users, or the paths, of one entry.
 const NAMES_BYTES_MAX: usize = 2 << 10;
