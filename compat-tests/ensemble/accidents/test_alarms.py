@@ -272,6 +272,20 @@ def test_full_disk_raises_alarms(sandbox):
     wait_cleared(server, "writes_refused")
 
 
+@pytest.mark.mounts
+def test_client_log_leaves_the_last_space_alone(sandbox):
+    server = sandbox.server(prometheus.settings(), "ferrokeeper", admin=True, cls=ServerOnSmallDisk)
+    data = Path(f"/proc/{server.process.pid}/root{server.data}")
+    with open(data / "filler", "wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(data).free - (12 << 20))
+    assert_shown_everywhere(sandbox, server, "writes_refused", "critical", "disk space")
+    # The open file outlives the server's mount.
+    with open(data / "ferrokeeper/clients", "a+") as client_log:
+        server.session().close()
+        server.stop()
+        assert client_log.read() == ""
+
+
 def test_slow_disk_raises_an_alarm(sandbox):
     server = sandbox.server({"fsync.warningthresholdms": 20}, "ferrokeeper", start=False)
     server.set_disk_faults()
