@@ -33,6 +33,7 @@ enum Wrong {
     NewLeaderTrustsItsOwnTimes,
     NewLeaderContinuesPlainTimeout,
     RejoinTouchesSession,
+    LateTouchCountsAsNew,
     ElectionRestartsTimeouts,
     OutageCounts,
 }
@@ -57,7 +58,7 @@ enum Client {
     Reconnecting {
         since: Age,
     },
-    /// `served` counts the ticks in which the ensemble has worked since.
+    /// `served` counts the ticks since in which the ensemble has worked, and no touch was in flight.
     Gone {
         served: Age,
     },
@@ -69,11 +70,11 @@ struct Member {
     touch: Touch,
 }
 
-/// How far the member's last touch has come.
+/// How far the member's last touch has come, and its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Touch {
-    Queued,
-    Reported,
+    Queued(Age),
+    Reported(Age),
     Confirmed,
 }
 
@@ -97,7 +98,8 @@ enum Exchange {
     Report {
         asked: Age,
         sent: Age,
-        has_touch: bool,
+        /// The age of the touch when the report was sent.
+        touch: Option<Age>,
     },
     /// The leader has the report, and no quorum has answered a ping since.
     Arrived {
@@ -137,7 +139,10 @@ impl State {
         }
         self.leader.report = match self.client {
             Client::Connected { .. } => return,
-            Client::Reconnecting { .. } => None,
+            Client::Reconnecting { .. } => {
+                (self.member.touch, self.exchange) = (Touch::Confirmed, Exchange::Idle);
+                None
+            }
             Client::Gone { .. } => Some((LONG_AGO, 0)),
         };
         self.member.contact = TIMEOUT / 2;
@@ -183,7 +188,8 @@ impl Sessions {
 
     /// `None` if the client has to send first.
     fn tick(&self, state: &mut State) -> Option<()> {
-        let works = state.leader.is_informed && state.member.touch == Touch::Confirmed;
+        let works = state.leader.is_informed
+            && !matches!(state.exchange, Exchange::Report { touch: Some(_), .. });
         state.client = match state.client {
             Client::Connected { sent, .. } if sent == TIMEOUT / 2 => return None,
             Client::Connected { sent, received } if received + 1 < TIMEOUT * 2 / 3 => {
@@ -203,6 +209,9 @@ impl Sessions {
         let grow = |age: &mut Age, max: Age| *age = max.min(*age + 1);
         let leader = &mut state.leader;
         grow(&mut state.member.contact, TIMEOUT / 2);
+        if let Touch::Queued(age) | Touch::Reported(age) = &mut state.member.touch {
+            grow(age, LONG_AGO);
+        }
         grow(&mut leader.heard, LONG_AGO);
         grow(&mut leader.timer, LONG_AGO);
         state
@@ -236,23 +245,24 @@ impl Sessions {
             }
             Exchange::Idle | Exchange::Arrived { .. } => Exchange::Ping { asked: 0 },
             Exchange::Ping { asked } => {
-                let has_touch = member.touch == Touch::Queued;
-                if has_touch {
-                    member.touch = Touch::Reported;
+                let mut touch = None;
+                if let Touch::Queued(age) = member.touch {
+                    (member.touch, touch) = (Touch::Reported(age), Some(age));
                 }
                 Exchange::Report {
                     asked,
                     sent: 0,
-                    has_touch,
+                    touch,
                 }
             }
-            Exchange::Report {
-                asked,
-                sent,
-                has_touch,
-            } => {
-                if has_touch {
-                    (leader.heard, leader.timer) = (0, 0);
+            Exchange::Report { asked, sent, touch } => {
+                if let Some(age) = touch {
+                    let age = if self.is(Wrong::LateTouchCountsAsNew) {
+                        0
+                    } else {
+                        age
+                    };
+                    (leader.heard, leader.timer) = (leader.heard.min(age), leader.timer.min(age));
                 }
                 let asked = if self.is(Wrong::ReportCompleteUpToItsArrival) {
                     0
@@ -268,7 +278,7 @@ impl Sessions {
                 } else {
                     sent
                 };
-                if member.touch == Touch::Reported {
+                if let Touch::Reported(_) = member.touch {
                     member.touch = Touch::Confirmed;
                 }
                 Exchange::Idle
@@ -278,11 +288,11 @@ impl Sessions {
 
     fn rejoin(&self, state: &mut State) {
         state.exchange = Exchange::Idle;
-        let repeats =
-            state.member.touch == Touch::Reported && !self.is(Wrong::LostTouchesNotRepeated);
-        if repeats || self.is(Wrong::RejoinTouchesSession) {
-            state.member.touch = Touch::Queued;
-        }
+        state.member.touch = match state.member.touch {
+            _ if self.is(Wrong::RejoinTouchesSession) => Touch::Queued(0),
+            Touch::Reported(age) if !self.is(Wrong::LostTouchesNotRepeated) => Touch::Queued(age),
+            touch => touch,
+        };
     }
 
     /// A leader that no quorum has informed passes on no times, which starts the timeouts again, as in ZooKeeper.
@@ -388,7 +398,7 @@ impl Model for Sessions {
         match (action, &mut state.client) {
             (Action::Tick, _) => self.tick(&mut state)?,
             (Action::ClientSends, Client::Connected { sent, .. }) => {
-                (*sent, state.member.touch) = (0, Touch::Queued)
+                (*sent, state.member.touch) = (0, Touch::Queued(0))
             }
             (Action::ClientDies, Client::Connected { .. }) => {
                 state.client = Client::Gone { served: 0 }
@@ -454,6 +464,7 @@ fn each_wrong_rule_breaks_a_promise() {
         (Wrong::NewLeaderTrustsItsOwnTimes, ONE_HOLDER),
         (Wrong::NewLeaderContinuesPlainTimeout, ONE_HOLDER),
         (Wrong::RejoinTouchesSession, DEAD_SESSION_ENDS),
+        (Wrong::LateTouchCountsAsNew, DEAD_SESSION_ENDS),
         (Wrong::ElectionRestartsTimeouts, DEAD_SESSION_ENDS),
         (Wrong::OutageCounts, FULL_TIMEOUT),
     ] {
