@@ -85,6 +85,8 @@ injected_bugs! {
         MissingReportsIgnored,
         /// A member that starts to serve reports all sessions as touched.
         RejoinTouchesSessions,
+        /// A touch that is reported late, or again, starts the session's timeout anew.
+        LateTouchCountsAsNew,
         /// Each new leader gives every session a full timeout.
         ElectionRestartsTimeouts,
         /// A new leader counts the time without a quorum against the sessions.

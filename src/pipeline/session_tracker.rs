@@ -46,12 +46,16 @@ impl SessionTracker<'_> {
     }
 
     /// A member reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
-    pub fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32) {
+    pub fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32, age_ms: i32) {
         let context = self.0.context;
         let Some(session) = context.sessions.get(id) else {
             return;
         };
-        if session.conn().is_some() || session.has_other_owner(Owner::Link(link)) {
+        let has_moved = session.conn().is_some() || session.has_other_owner(Owner::Link(link));
+        if age_ms > 0 && (has_moved || timeout_ms == session.timeout_ms()) {
+            let at_ms = context.now_ms() - i64::from(age_ms);
+            context.sessions.touch_late(&session, at_ms);
+        } else if has_moved {
             context.sessions.touch(&session, context.now_ms());
         } else {
             let sessions = &context.sessions;
@@ -60,9 +64,10 @@ impl SessionTracker<'_> {
     }
 
     /// An observer reported a session as alive to this follower, which relays the report to the leader.
-    pub fn relay_touch(self, id: SessionId) {
+    pub fn relay_touch(self, id: SessionId, age_ms: i32) {
         if let Some(session) = self.0.context.sessions.get(id) {
-            self.0.forwarder.touched(&session, self.0.context.now_ms());
+            let at_ms = self.0.context.now_ms() - i64::from(age_ms);
+            self.0.forwarder.touched(&session, at_ms);
         }
     }
 
@@ -71,10 +76,9 @@ impl SessionTracker<'_> {
     pub fn repeat_touches(self, since_ms: i64) {
         for session in self.0.context.sessions.global() {
             let has_new_timeout = session.is_renegotiated() && session.conn().is_some();
-            if session.touched_ms() >= since_ms
-                || has_new_timeout
-                || is_enabled(InjectedBug::RejoinTouchesSessions)
-            {
+            if is_enabled(InjectedBug::RejoinTouchesSessions) {
+                self.0.forwarder.touched(&session, self.0.context.now_ms());
+            } else if session.touched_ms() >= since_ms || has_new_timeout {
                 self.0.forwarder.touched(&session, session.touched_ms());
             }
         }

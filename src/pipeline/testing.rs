@@ -293,3 +293,11 @@ pub fn bare(xid: i32, op: OpCode) -> Vec<u8> {
 
 pub const OK: i32 = 0;
 pub const NO_NODE: i32 = ErrorCode::NO_NODE.0;
+
+impl crate::forward::Forwarder {
+    /// Takes the queued sessions, with their timeouts.
+    pub fn take_touched_timeouts(&self) -> Vec<(base::ids::SessionId, i32)> {
+        let touched = self.take_touched().into_iter();
+        touched.map(|one| (one.id, one.timeout_ms())).collect()
+    }
+}

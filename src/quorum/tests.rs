@@ -369,7 +369,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     let session = SessionId(7);
     pipeline.sessions().track(session, 4000, 0);
     let tells = |follower: &Follower| {
-        pipeline.session_tracker().relay_touch(session);
+        pipeline.session_tracker().relay_touch(session, 0);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);

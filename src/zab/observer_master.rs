@@ -239,7 +239,10 @@ impl ObserverMaster {
             Phase::Promising => self.promised(link, &packet, ctx),
             Phase::Syncing { position, .. } => self.synced(link, position, &packet, ctx),
             Phase::Live { .. } => match packet.kind {
-                PacketKind::REQUEST | PacketKind::REVALIDATE | PacketKind::PING => {
+                PacketKind::REQUEST
+                | PacketKind::REVALIDATE
+                | PacketKind::PING
+                | PacketKind::SESSIONS => {
                     let is_response = packet.kind == PacketKind::PING && packet.zxid != NO_ZXID;
                     ctx.out.push(Output::Forwarded(link, packet));
                     if is_response {

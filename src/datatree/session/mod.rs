@@ -46,7 +46,7 @@ pub struct Session {
     server_byte: AtomicU16,
     /// No member is known to have heard the client after this time. Outlives roles, unlike the expiry.
     heard_ms: AtomicI64,
-    /// When the session was last queued for the other members.
+    /// The last touch that was queued for the other members.
     touched_ms: AtomicI64,
     /// The session is queued for the next report to the leader, or for the leader's next ping.
     touched: AtomicBool,
@@ -208,18 +208,18 @@ impl Session {
             .is_ok()
     }
 
-    /// Returns true for the first touch since the last report.
+    /// Returns true for the first touch since the last report. Otherwise the thread that clears the mark sees `at_ms`.
     pub fn mark_touched(&self, at_ms: i64) -> bool {
-        self.touched_ms.store(at_ms, Ordering::Relaxed);
-        !self.touched.load(Ordering::Relaxed) && !self.touched.swap(true, Ordering::AcqRel)
+        self.touched_ms.fetch_max(at_ms, Ordering::SeqCst);
+        !self.touched.load(Ordering::SeqCst) && !self.touched.swap(true, Ordering::SeqCst)
     }
 
     pub fn touched_ms(&self) -> i64 {
-        self.touched_ms.load(Ordering::Relaxed)
+        self.touched_ms.load(Ordering::SeqCst)
     }
 
     pub fn clear_touched(&self) {
-        self.touched.store(false, Ordering::Release);
+        self.touched.store(false, Ordering::SeqCst);
     }
 
     /// Call when the session's connection closes with writes outstanding.
@@ -465,12 +465,18 @@ impl Sessions {
         self.renew(session, now_ms);
     }
 
+    /// Records a touch that may be older than the last one.
+    pub fn touch_late(&self, session: &Session, at_ms: i64) {
+        if session.heard_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {
+            self.renew(session, at_ms);
+        }
+    }
+
     /// Gives the session a full timeout, without a sign of life.
     fn renew(&self, session: &Session, now_ms: i64) {
         let expires = self.bucket(now_ms + i64::from(session.timeout_ms()));
-        // Concurrent touches differ by less than a bucket. The time only moves forward.
         if expires > session.expires_at_ms() {
-            session.expires_at_ms.store(expires, Ordering::Relaxed);
+            session.expires_at_ms.fetch_max(expires, Ordering::Relaxed);
         }
         if session.given_ms() != 0 {
             session.given_ms.store(0, Ordering::Relaxed);

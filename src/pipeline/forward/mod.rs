@@ -425,16 +425,11 @@ impl Forwarder {
         }
     }
 
-    /// Takes the queued sessions, with their timeouts.
-    pub fn take_touched(&self) -> Vec<(SessionId, i32)> {
-        let touched = std::mem::take(&mut *self.touched.lock());
+    /// Takes the queued sessions.
+    pub fn take_touched(&self) -> Vec<Arc<Session>> {
+        let mut touched = std::mem::take(&mut *self.touched.lock());
+        touched.retain(|_| !is_enabled(InjectedBug::TouchesLost));
+        touched.iter().for_each(|session| session.clear_touched());
         touched
-            .iter()
-            .filter(|_| !is_enabled(InjectedBug::TouchesLost))
-            .map(|session| {
-                session.clear_touched();
-                (session.id, session.timeout_ms())
-            })
-            .collect()
     }
 }

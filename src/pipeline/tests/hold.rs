@@ -143,7 +143,10 @@ fn held_session_is_reported_to_the_new_leader() {
     assert!(responds(&learner, &peer));
     learner.pipeline().hold_clients(None);
     learner.pipeline().learn(Epoch(2));
-    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
+    assert_eq!(
+        learner.pipeline().forwarder.take_touched_timeouts(),
+        [(id, 4000)]
+    );
 }
 
 #[test]
@@ -151,17 +154,20 @@ fn change_of_role_is_no_sign_of_life() {
     let (_, learner, peer) = learner_with_client();
     let (pipeline, session) = (learner.pipeline(), peer.client.session().unwrap());
     assert!(responds(&learner, &peer));
-    pipeline.forwarder.take_touched();
+    pipeline.forwarder.take_touched_timeouts();
     pipeline.hold_clients(None);
     pipeline.learn(Epoch(2));
     pipeline
         .session_tracker()
         .repeat_touches(session.touched_ms() + 1);
-    assert_eq!(pipeline.forwarder.take_touched(), []);
+    assert_eq!(pipeline.forwarder.take_touched_timeouts(), []);
     pipeline
         .session_tracker()
         .repeat_touches(session.touched_ms());
-    assert_eq!(pipeline.forwarder.take_touched(), [(session.id, 4000)]);
+    assert_eq!(
+        pipeline.forwarder.take_touched_timeouts(),
+        [(session.id, 4000)]
+    );
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn late_touch_from_old_server_keeps_new_timeout() {
     leader
         .pipeline()
         .session_tracker()
-        .touch_remote(LINK, id, 4000);
+        .touch_remote(LINK, id, 4000, 0);
     assert_eq!(peer.client.session().unwrap().timeout_ms(), 20_000);
 }
 

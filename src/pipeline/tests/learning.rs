@@ -150,10 +150,22 @@ fn touched_sessions_are_reported_once() {
         .rig
         .send(&peer, &[get(1, "/"), get(2, "/")].concat());
     learner.rig.send(&peer, &get(3, "/"));
-    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
-    assert!(learner.pipeline().forwarder.take_touched().is_empty());
+    assert_eq!(
+        learner.pipeline().forwarder.take_touched_timeouts(),
+        [(id, 4000)]
+    );
+    assert!(
+        learner
+            .pipeline()
+            .forwarder
+            .take_touched_timeouts()
+            .is_empty()
+    );
     learner.rig.send(&peer, &get(4, "/"));
-    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
+    assert_eq!(
+        learner.pipeline().forwarder.take_touched_timeouts(),
+        [(id, 4000)]
+    );
 }
 
 #[test]
@@ -168,7 +180,10 @@ fn late_create_session_keeps_new_timeout() {
     learner.pipeline().revalidated(id, true);
     learner.follow(&beginning);
     learner.rig.send(&peer, &ping());
-    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 20_000)]);
+    assert_eq!(
+        learner.pipeline().forwarder.take_touched_timeouts(),
+        [(id, 20_000)]
+    );
 }
 
 /// The leader uses the last reported timeout, and the client may stay silent for longer than the old one.
@@ -180,9 +195,15 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     learner.rig.send(&old, &ping());
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
-    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
+    assert_eq!(
+        learner.pipeline().forwarder.take_touched_timeouts(),
+        [(id, 4000)]
+    );
     learner.pipeline().revalidated(id, true);
-    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 20_000)]);
+    assert_eq!(
+        learner.pipeline().forwarder.take_touched_timeouts(),
+        [(id, 20_000)]
+    );
 }
 
 #[test]
@@ -193,9 +214,9 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
     pipeline.revalidated(id, true);
-    pipeline.forwarder.take_touched();
+    pipeline.forwarder.take_touched_timeouts();
     pipeline.session_tracker().repeat_touches(i64::MAX);
-    assert_eq!(pipeline.forwarder.take_touched(), [(id, 20_000)]);
+    assert_eq!(pipeline.forwarder.take_touched_timeouts(), [(id, 20_000)]);
 }
 
 #[test]
@@ -206,8 +227,8 @@ fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
     let (forwarder, observer) = (&pipeline.forwarder, base::ids::LinkId(99));
     forwarder.revalidate_for_observer(observer, id, 20_000, || {});
     pipeline.revalidated(id, true);
-    pipeline.session_tracker().touch_remote(LINK, id, 4000);
-    assert_eq!(forwarder.take_touched(), [(id, 20_000)]);
+    pipeline.session_tracker().touch_remote(LINK, id, 4000, 0);
+    assert_eq!(forwarder.take_touched_timeouts(), [(id, 20_000)]);
 }
 
 /// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
@@ -246,7 +267,7 @@ fn a_learner_forgets_sessions_that_ended() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
     learner.pipeline().disconnect(&peer.client);
     drop(peer);
-    learner.pipeline().forwarder.take_touched();
+    learner.pipeline().forwarder.take_touched_timeouts();
     learner
         .pipeline()
         .session_tracker()

@@ -101,7 +101,13 @@ fn a_session_begins_without_a_transaction() {
             session.id.0.to_be_bytes()[0],
             server.pipeline().settings().session_id_byte
         );
-        assert!(server.pipeline().forwarder.take_touched().is_empty());
+        assert!(
+            server
+                .pipeline()
+                .forwarder
+                .take_touched_timeouts()
+                .is_empty()
+        );
     }
     assert!(sent_up(&learner).is_empty());
 }
@@ -139,7 +145,7 @@ fn ephemeral_upgrades_session_on_learner() {
     learner.rig.send(&peer, &create(8, "/f", EPHEMERAL));
     assert_eq!(sent_up(&learner), [OpCode::CREATE]);
     assert_eq!(
-        learner.pipeline().forwarder.take_touched(),
+        learner.pipeline().forwarder.take_touched_timeouts(),
         [(session.id, 4000)]
     );
 }

@@ -1,6 +1,7 @@
 //! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
 //! such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
 
+use jute::Trailing;
 use serde::{Deserialize, Serialize};
 
 use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
@@ -35,6 +36,8 @@ pub struct SessionUpdate {
     pub silences: Option<Vec<Silence>>,
     /// From a follower, before a ping response: the last reports of its observers.
     pub observers: Vec<ReportAge>,
+    /// The ages of `touched`, or from a learner those of the touches in the next ping response. A missing age is 0.
+    pub ages_ms: Trailing<Vec<i32>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -106,9 +106,10 @@ fn sessions() {
             asked_ms: 6,
             arrived_ms: 7,
         }],
+        ages_ms: jute::Trailing(Some(vec![8])),
     };
     for (update, golden) in [
-        (update, "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4"),
+        (update, "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4 1/4 8/4"),
         (SessionUpdate::default(), "0/4 ffffffff 0/4"),
     ] {
         assert_packet(&update.to_packet(), ("SESSIONS", 1011), golden);

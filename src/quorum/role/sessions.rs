@@ -9,7 +9,9 @@ use std::time::Instant;
 
 use base::ids::{LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use datatree::session::Session;
 use datatree::session::lease::LastReport;
+use jute::Trailing;
 use pipeline::Pipeline;
 use proto::additions::lease::{ReportAge, SessionUpdate, Silence};
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
@@ -20,6 +22,10 @@ use crate::settings::Settings;
 
 /// Keeps a packet within the default `jute.maxbuffer`, whatever this member's own setting is.
 const PACKET_BYTES_MAX: usize = 1 << 20;
+/// More than a packet takes besides its entries.
+const HEADER_BYTES: usize = 64;
+/// Younger touches count as new, so that no ages are sent while the pings are on time.
+const AGE_MS_MIN: i32 = 250;
 
 pub(crate) struct Sessions {
     settings: Arc<Settings>,
@@ -30,8 +36,8 @@ pub(crate) struct Sessions {
     knowledge: Knowledge,
     /// The served learners that take leases.
     learners: BTreeMap<LinkId, Learner>,
-    /// On a leader: what learners have reported since the last ping.
-    reported: Vec<Touch>,
+    /// On a leader: what learners have reported since the last ping, with the ages.
+    reported: Vec<(Touch, i32)>,
 }
 
 struct Learner {
@@ -39,6 +45,8 @@ struct Learner {
     is_follower: bool,
     /// Applies once the next ping response arrives, which has the observers' touches.
     observers: Vec<ReportAge>,
+    /// Of the touches in the next ping response.
+    ages_ms: Option<Vec<i32>>,
 }
 
 /// Whether the times at which sessions were last heard are of use to another member.
@@ -92,6 +100,7 @@ impl Sessions {
             server,
             is_follower: !status.is_observer,
             observers: Vec::new(),
+            ages_ms: None,
         };
         self.learners.insert(status.link, learner);
         if !status.is_observer {
@@ -142,16 +151,18 @@ impl Sessions {
         }
         let mut all = std::mem::take(&mut self.reported);
         all.extend(self.take_touched());
-        for touched in all.chunks(self.entries_max()) {
+        for chunk in all.chunks(self.entries_max()) {
+            let (touched, ages_ms) = self.split_ages(chunk);
             let update = SessionUpdate {
-                touched: touched.to_vec(),
+                touched,
+                ages_ms,
                 ..SessionUpdate::default()
             };
             self.tell_followers(outbox, &update);
         }
     }
 
-    /// Sends the observers' reports, and returns the response, which has the sessions touched since the last one.
+    /// Returns the response, which has the touches since the last one. Sends their ages and the observers' reports first.
     pub(crate) fn ping_response(
         &self,
         peer: &Peer,
@@ -159,23 +170,24 @@ impl Sessions {
         link: LinkId,
         zxid: Zxid,
     ) -> QuorumPacket {
-        if self.settings.observer_master_port.is_some() && peer.contact().is_some() {
+        let (touched, ages_ms) = self.split_ages(&self.take_touched());
+        let mut update = SessionUpdate {
+            ages_ms,
+            ..SessionUpdate::default()
+        };
+        if self.settings.observer_master_port.is_some() {
             let now_ms = self.pipeline.now_ms();
             let age = |(server, report): (ServerId, LastReport)| ReportAge {
                 server_id: server.0,
                 asked_ms: ms_between(report.complete_ms, now_ms),
                 arrived_ms: ms_between(report.arrived_ms, now_ms),
             };
-            let update = SessionUpdate {
-                observers: prune_reports(&self.pipeline).into_iter().map(age).collect(),
-                ..SessionUpdate::default()
-            };
-            if !update.observers.is_empty() {
-                self.send(outbox, link, &update.to_packet());
-            }
+            update.observers = prune_reports(&self.pipeline).into_iter().map(age).collect();
         }
-        let touches = Touch::encode_all(&self.take_touched());
-        QuorumPacket::with_data(PacketKind::PING, zxid.0, touches)
+        if peer.contact().is_some() && update != SessionUpdate::default() {
+            self.send(outbox, link, &update.to_packet());
+        }
+        QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touched))
     }
 
     /// Handles a learner's PING, or SESSIONS from either end. `None` if the packet is malformed.
@@ -188,15 +200,18 @@ impl Sessions {
     ) -> Option<()> {
         let tracker = self.pipeline.session_tracker();
         let leads = peer.status() == Status::Leading;
-        let touch =
-            |one: &Touch| tracker.touch_remote(link, SessionId(one.session_id), one.timeout_ms);
+        let touch = |(one, age_ms): (Touch, i32)| {
+            tracker.touch_remote(link, SessionId(one.session_id), one.timeout_ms, age_ms)
+        };
         if packet.kind == PacketKind::PING {
-            for one in Touch::decode_all(packet).ok()? {
-                touch(&one);
+            let learner = self.learners.get_mut(&link);
+            let ages_ms = learner.and_then(|learner| learner.ages_ms.take());
+            for (one, age_ms) in with_ages(Touch::decode_all(packet).ok()?, ages_ms) {
+                touch((one, age_ms));
                 if leads {
-                    self.reported.push(one);
+                    self.reported.push((one, age_ms));
                 } else {
-                    tracker.relay_touch(SessionId(one.session_id));
+                    tracker.relay_touch(SessionId(one.session_id), age_ms);
                 }
             }
             return Some(());
@@ -204,11 +219,12 @@ impl Sessions {
         let update = SessionUpdate::from_packet(packet)?;
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;
+            learner.ages_ms = update.ages_ms.0;
             if let (server, Some(silences)) = (learner.server, update.silences) {
                 self.collect_silences(peer, outbox, server, &silences);
             }
         } else if !leads {
-            update.touched.iter().for_each(touch);
+            with_ages(update.touched, update.ages_ms.0).for_each(touch);
             if let Some(silences) = update.silences {
                 self.set_heard(&silences, |_, of_leader| of_leader);
                 self.knowledge = Knowledge::Complete;
@@ -311,18 +327,42 @@ impl Sessions {
         }
     }
 
-    fn take_touched(&self) -> Vec<Touch> {
-        let touch = |(session, timeout_ms): (SessionId, i32)| Touch {
-            session_id: session.0,
-            timeout_ms,
+    /// The queued touches, with their ages.
+    fn take_touched(&self) -> Vec<(Touch, i32)> {
+        let now_ms = self.pipeline.now_ms();
+        let with_age = |session: Arc<Session>| {
+            let touch = Touch {
+                session_id: session.id.0,
+                timeout_ms: session.timeout_ms(),
+            };
+            let age_ms = ms_between(session.touched_ms(), now_ms);
+            let is_new = age_ms < AGE_MS_MIN || is_enabled(InjectedBug::LateTouchCountsAsNew);
+            (touch, if is_new { 0 } else { age_ms })
         };
         let touched = self.pipeline.forwarder.take_touched();
-        touched.into_iter().map(touch).collect()
+        touched.into_iter().map(with_age).collect()
     }
 
-    fn entries_max(&self) -> usize {
-        PACKET_BYTES_MAX.min(self.settings.link_limits.packet_bytes_max) / size_of::<Touch>()
+    /// Leaving an age out is always safe.
+    fn split_ages(&self, touches: &[(Touch, i32)]) -> (Vec<Touch>, Trailing<Vec<i32>>) {
+        let (touches, mut ages_ms): (Vec<_>, Vec<_>) = touches.iter().copied().unzip();
+        ages_ms.truncate(self.entries_max());
+        let is_any_late = ages_ms.iter().any(|ms| *ms > 0);
+        (touches, Trailing(is_any_late.then_some(ages_ms)))
     }
+
+    /// The largest entry is a touch with its age, which take 16 bytes.
+    fn entries_max(&self) -> usize {
+        (PACKET_BYTES_MAX.min(self.settings.link_limits.packet_bytes_max) - HEADER_BYTES) / 16
+    }
+}
+
+fn with_ages(
+    touches: impl IntoIterator<Item = Touch>,
+    ages_ms: Option<Vec<i32>>,
+) -> impl Iterator<Item = (Touch, i32)> {
+    let ages_ms = ages_ms.into_iter().flatten().map(|ms| ms.max(0));
+    touches.into_iter().zip(ages_ms.chain(std::iter::repeat(0)))
 }
 
 /// Forgets the reports whose leases have ended for every session.
@@ -335,5 +375,6 @@ pub(crate) fn prune_reports(pipeline: &Pipeline) -> BTreeMap<ServerId, LastRepor
 }
 
 fn ms_between(earlier_ms: i64, later_ms: i64) -> i32 {
-    (later_ms - earlier_ms).try_into().unwrap_or(i32::MAX)
+    let ms = later_ms.saturating_sub(earlier_ms);
+    ms.try_into().unwrap_or(i32::MAX)
 }

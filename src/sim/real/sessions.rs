@@ -62,6 +62,8 @@ pub(crate) struct SessionChecker {
     /// The members may not have noticed yet that there is no service.
     no_service_until: Time,
     is_resting: bool,
+    /// When a client of this member dies during a disturbance.
+    next_death: Option<(Time, usize)>,
 }
 
 impl World {
@@ -75,7 +77,7 @@ impl World {
         };
         self.sessions.is_resting = !self.sessions.is_resting;
         if self.sessions.is_resting {
-            self.kill_a_holder();
+            self.kill_a_holder(None);
             self.nemesis_at = self.now + REST;
             return;
         }
@@ -124,7 +126,13 @@ impl World {
                 self.wires.block(pairs.collect());
                 self.sessions.no_service_until = until;
             }
-            Disturbance::OneWayCut => self.wires.block([direction].into()),
+            Disturbance::OneWayCut => {
+                self.wires.block([direction].into());
+                // Without pings, the learner reports its clients' last touches only when the cut has healed.
+                if direction.0 == leader {
+                    self.sessions.next_death = Some((self.within(500, 2000), learner));
+                }
+            }
             Disturbance::OneWayDelay => {
                 let delay = Impairment::Delay(self.rng.between(100, 1500) * MS);
                 self.wires.impaired.insert(direction, delay);
@@ -151,10 +159,13 @@ impl World {
     }
 
     /// The oldest holder with a short session vanishes, and a new one takes its place.
-    fn kill_a_holder(&mut self) {
+    fn kill_a_holder(&mut self, at: Option<usize>) {
         let victim = self.drivers.iter_mut().find(|driver| {
             let client = &driver.client;
-            client.role == Role::Holder && !client.is_done && client.timeout_ms < LONG_TIMEOUT_MS
+            client.role == Role::Holder
+                && !client.is_done
+                && client.timeout_ms < LONG_TIMEOUT_MS
+                && (at.is_none() || driver.server() == at)
         });
         if let Some(driver) = victim {
             let client = &mut driver.client;
@@ -174,6 +185,11 @@ impl World {
     pub(super) fn check_sessions(&mut self) -> Verdict {
         if self.scenario.kind != Kind::Sessions {
             return Ok(());
+        }
+        if let Some((_, member)) = self.sessions.next_death.take_if(|(at, _)| *at <= self.now)
+            && self.phase != Phase::Leaving
+        {
+            self.kill_a_holder(Some(member));
         }
         for (at, driver) in self.drivers.iter().enumerate() {
             let client = &driver.client;
