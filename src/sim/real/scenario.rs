@@ -447,7 +447,7 @@ impl Scenario {
         let has = |disturbance| is(Kind::Sessions) && self.disturbance == disturbance;
         match bug {
             Bug::RejoinTouchesSessions => has(Disturbance::Rejoin),
-            Bug::LateTouchCountsAsNew => has(Disturbance::OneWayCut),
+            Bug::LateTouchCountsAsNew => has(Disturbance::Rejoin) || has(Disturbance::OneWayDelay),
             Bug::ElectionRestartsTimeouts => has(Disturbance::Election),
             Bug::ShortHoldInSilence | Bug::OutageCountsAsSilence => has(Disturbance::Outage),
             Bug::PingsBehindProposals => has(Disturbance::NarrowLink),

@@ -22,10 +22,12 @@ const LENGTH_MS: (u64, u64) = (3000, 8000);
 pub(crate) const LONG_TIMEOUT_MS: i32 = 20_000;
 /// All members serve for this long before a disturbance, so that a quorum knows when each client was last heard.
 const REST: Time = 600 * MS;
+/// The delay towards a learner whose link flaps.
+const FLAPPING_DELAY: Time = 300 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disturbance {
-    /// A follower's connections break.
+    /// A follower's connections break. A distant follower's may break again and again, each time before a lease arrives.
     Rejoin,
     /// The leader pauses, loses its connections, or hands over.
     Election,
@@ -62,8 +64,15 @@ pub(crate) struct SessionChecker {
     /// The members may not have noticed yet that there is no service.
     no_service_until: Time,
     is_resting: bool,
-    /// When a client of this member dies during a disturbance.
-    next_death: Option<(Time, usize)>,
+    flapping: Option<Flapping>,
+}
+
+struct Flapping {
+    learner: usize,
+    until: Time,
+    /// For how long the learner has served since its link last broke.
+    served: Time,
+    has_victim: bool,
 }
 
 impl World {
@@ -105,13 +114,25 @@ impl World {
         let learner = (leader + 1 + self.rng.index(count - 1)) % count;
         let direction = *self.rng.pick(&[(leader, learner), (learner, leader)]);
         trace!("{disturbance:?}; counted from 0: leader {leader}, direction {direction:?}");
+        let flaps = disturbance == Disturbance::Rejoin && self.rng.chance(200);
         let until = match disturbance {
+            _ if flaps => self.now + LENGTH_MS.1 * MS,
             Disturbance::Rejoin | Disturbance::Election => self.within(100, 1000),
             Disturbance::LeaderStall => self.now + LENGTH_MS.1 * MS,
             Disturbance::LongLeaderStall => self.within(12_000, 18_000),
             _ => self.within(LENGTH_MS.0, LENGTH_MS.1),
         };
         match disturbance {
+            Disturbance::Rejoin if flaps => {
+                let delay = Impairment::Delay(FLAPPING_DELAY);
+                self.wires.impaired.insert((leader, learner), delay);
+                self.sessions.flapping = Some(Flapping {
+                    learner,
+                    until,
+                    served: 0,
+                    has_victim: false,
+                });
+            }
             Disturbance::Rejoin => self.wires.cut(learner, || true),
             Disturbance::Election => match self.rng.below(3) {
                 0 => self.wires.cut(leader, || true),
@@ -126,13 +147,7 @@ impl World {
                 self.wires.block(pairs.collect());
                 self.sessions.no_service_until = until;
             }
-            Disturbance::OneWayCut => {
-                self.wires.block([direction].into());
-                // Without pings, the learner reports its clients' last touches only when the cut has healed.
-                if direction.0 == leader {
-                    self.sessions.next_death = Some((self.within(500, 2000), learner));
-                }
-            }
+            Disturbance::OneWayCut => self.wires.block([direction].into()),
             Disturbance::OneWayDelay => {
                 let delay = Impairment::Delay(self.rng.between(100, 1500) * MS);
                 self.wires.impaired.insert(direction, delay);
@@ -158,7 +173,31 @@ impl World {
         until
     }
 
-    /// The oldest holder with a short session vanishes, and a new one takes its place.
+    /// Breaks a flapping link. At the first break one of the learner's clients dies, whose last touch may be unconfirmed.
+    fn flap(&mut self) {
+        let Some(mut link) = self
+            .sessions
+            .flapping
+            .take()
+            .filter(|link| self.now < link.until)
+        else {
+            return;
+        };
+        link.served = if self.nodes[link.learner].serves() {
+            link.served + STEP
+        } else {
+            0
+        };
+        if link.served == FLAPPING_DELAY {
+            self.wires.cut(link.learner, || true);
+            if !std::mem::replace(&mut link.has_victim, true) {
+                self.kill_a_holder(Some(link.learner));
+            }
+        }
+        self.sessions.flapping = Some(link);
+    }
+
+    /// The oldest holder with a short session vanishes, at that member if any, and a new one takes its place.
     fn kill_a_holder(&mut self, at: Option<usize>) {
         let victim = self.drivers.iter_mut().find(|driver| {
             let client = &driver.client;
@@ -186,10 +225,8 @@ impl World {
         if self.scenario.kind != Kind::Sessions {
             return Ok(());
         }
-        if let Some((_, member)) = self.sessions.next_death.take_if(|(at, _)| *at <= self.now)
-            && self.phase != Phase::Leaving
-        {
-            self.kill_a_holder(Some(member));
+        if self.phase != Phase::Leaving {
+            self.flap();
         }
         for (at, driver) in self.drivers.iter().enumerate() {
             let client = &driver.client;
