@@ -4,6 +4,8 @@
 //!
 //! - Blob files are also written by the flush, and the size estimates of a purge omit them. With
 //!   `enable_blob_direct_write` a value is written once, but RocksDB 11.8 does not recover the value after a crash.
+//! - Large groups in files of our own saved a quarter of the CPU time, but gained at most a seventh in throughput,
+//!   because the reference in RocksDB needs a second sync. Even without that sync the gain was below a quarter.
 //! - No flush can be skipped, because the log is retained for backups and lagging members.
 //! - Direct I/O for flushes saved a tenth of the CPU time for large values, but cost a third of the throughput. A
 //!   restart would also find none of the log in the page cache.
