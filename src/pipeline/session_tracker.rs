@@ -45,7 +45,8 @@ impl SessionTracker<'_> {
         self.0.forwarder.touched(session, now_ms);
     }
 
-    /// A member reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
+    /// A member heard the client `age_ms` ago. If the client has moved since, the timeout of its new connection is
+    /// kept. A touch that changes the timeout counts as new, whatever its age.
     pub fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32, age_ms: i32) {
         let context = self.0.context;
         let Some(session) = context.sessions.get(id) else {

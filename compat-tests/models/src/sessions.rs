@@ -17,6 +17,7 @@ const TIMEOUT_MS: i32 = TIMEOUT as i32 * TICK_MS as i32;
 const LONG_AGO: Age = TIMEOUT * 3 / 2;
 
 const ONE_HOLDER: &str = "a session does not expire while its client holds a lock";
+/// Weaker than P6, which promises about 3T/2.
 const DEAD_SESSION_ENDS: &str = "a dead session ends within twice its timeout";
 const FULL_TIMEOUT: &str = "a living client has a whole timeout to find a new leader";
 
@@ -58,7 +59,7 @@ enum Client {
     Reconnecting {
         since: Age,
     },
-    /// `served` counts the ticks since in which the ensemble has worked, and no touch was in flight.
+    /// `served` counts the ticks of service since the client died, except while a touch is in flight.
     Gone {
         served: Age,
     },
@@ -133,6 +134,7 @@ enum Action {
 
 impl State {
     /// Leases and reports matter only to a connected client. For the others they get the least favourable values.
+    /// A reconnecting client's pending touch is dropped, because that touch could only delay the expiry.
     fn merge_equivalent(&mut self) {
         if self.leader.is_informed {
             self.leader.timer = self.leader.timer.min(TIMEOUT);

@@ -208,7 +208,8 @@ impl Session {
             .is_ok()
     }
 
-    /// Returns true for the first touch since the last report. Otherwise the thread that clears the mark sees `at_ms`.
+    /// Returns true for the first touch since the last report. `SeqCst` ensures that either this call returns true, or
+    /// the thread that clears the mark then reads `at_ms`. A stale time could expire a live session.
     pub fn mark_touched(&self, at_ms: i64) -> bool {
         self.touched_ms.fetch_max(at_ms, Ordering::SeqCst);
         !self.touched.load(Ordering::SeqCst) && !self.touched.swap(true, Ordering::SeqCst)
@@ -472,9 +473,9 @@ impl Sessions {
         }
     }
 
-    /// Gives the session a full timeout, without a sign of life.
-    fn renew(&self, session: &Session, now_ms: i64) {
-        let expires = self.bucket(now_ms + i64::from(session.timeout_ms()));
+    /// Extends the expiry to a full timeout after `from_ms`.
+    fn renew(&self, session: &Session, from_ms: i64) {
+        let expires = self.bucket(from_ms + i64::from(session.timeout_ms()));
         if expires > session.expires_at_ms() {
             session.expires_at_ms.fetch_max(expires, Ordering::Relaxed);
         }

@@ -154,7 +154,7 @@ fn change_of_role_is_no_sign_of_life() {
     let (_, learner, peer) = learner_with_client();
     let (pipeline, session) = (learner.pipeline(), peer.client.session().unwrap());
     assert!(responds(&learner, &peer));
-    pipeline.forwarder.take_touched_timeouts();
+    pipeline.forwarder.take_touched();
     pipeline.hold_clients(None);
     pipeline.learn(Epoch(2));
     pipeline

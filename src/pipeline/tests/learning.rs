@@ -154,13 +154,7 @@ fn touched_sessions_are_reported_once() {
         learner.pipeline().forwarder.take_touched_timeouts(),
         [(id, 4000)]
     );
-    assert!(
-        learner
-            .pipeline()
-            .forwarder
-            .take_touched_timeouts()
-            .is_empty()
-    );
+    assert!(learner.pipeline().forwarder.take_touched().is_empty());
     learner.rig.send(&peer, &get(4, "/"));
     assert_eq!(
         learner.pipeline().forwarder.take_touched_timeouts(),
@@ -214,7 +208,7 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
     pipeline.revalidated(id, true);
-    pipeline.forwarder.take_touched_timeouts();
+    pipeline.forwarder.take_touched();
     pipeline.session_tracker().repeat_touches(i64::MAX);
     assert_eq!(pipeline.forwarder.take_touched_timeouts(), [(id, 20_000)]);
 }
@@ -267,7 +261,7 @@ fn a_learner_forgets_sessions_that_ended() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
     learner.pipeline().disconnect(&peer.client);
     drop(peer);
-    learner.pipeline().forwarder.take_touched_timeouts();
+    learner.pipeline().forwarder.take_touched();
     learner
         .pipeline()
         .session_tracker()

@@ -101,13 +101,7 @@ fn a_session_begins_without_a_transaction() {
             session.id.0.to_be_bytes()[0],
             server.pipeline().settings().session_id_byte
         );
-        assert!(
-            server
-                .pipeline()
-                .forwarder
-                .take_touched_timeouts()
-                .is_empty()
-        );
+        assert!(server.pipeline().forwarder.take_touched().is_empty());
     }
     assert!(sent_up(&learner).is_empty());
 }

@@ -22,8 +22,10 @@ use crate::settings::Settings;
 
 /// Keeps a packet within the default `jute.maxbuffer`, whatever this member's own setting is.
 const PACKET_BYTES_MAX: usize = 1 << 20;
-/// More than a packet takes besides its entries.
+/// Upper bound on the size of a SESSIONS packet without entries.
 const HEADER_BYTES: usize = 64;
+/// A touch with its age.
+const ENTRY_BYTES_MAX: usize = 16;
 /// Younger touches count as new, so that no ages are sent while the pings are on time.
 const AGE_MS_MIN: i32 = 250;
 
@@ -45,7 +47,7 @@ struct Learner {
     is_follower: bool,
     /// Applies once the next ping response arrives, which has the observers' touches.
     observers: Vec<ReportAge>,
-    /// Of the touches in the next ping response.
+    /// The ages of the touches in the next ping response.
     ages_ms: Option<Vec<i32>>,
 }
 
@@ -343,7 +345,7 @@ impl Sessions {
         touched.into_iter().map(with_age).collect()
     }
 
-    /// Leaving an age out is always safe.
+    /// Omits ages that do not fit into one packet. Those touches count as new, which only delays expiry.
     fn split_ages(&self, touches: &[(Touch, i32)]) -> (Vec<Touch>, Trailing<Vec<i32>>) {
         let (touches, mut ages_ms): (Vec<_>, Vec<_>) = touches.iter().copied().unzip();
         ages_ms.truncate(self.entries_max());
@@ -351,9 +353,9 @@ impl Sessions {
         (touches, Trailing(is_any_late.then_some(ages_ms)))
     }
 
-    /// The largest entry is a touch with its age, which take 16 bytes.
     fn entries_max(&self) -> usize {
-        (PACKET_BYTES_MAX.min(self.settings.link_limits.packet_bytes_max) - HEADER_BYTES) / 16
+        let bytes = PACKET_BYTES_MAX.min(self.settings.link_limits.packet_bytes_max);
+        (bytes - HEADER_BYTES) / ENTRY_BYTES_MAX
     }
 }
 

@@ -138,7 +138,7 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
-    let is_heard = || !member.pipeline.forwarder.take_touched_timeouts().is_empty();
+    let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     observer.flood(&member, 60, is_heard).await;
     let leader = member.forwarding.upstream().unwrap();
     assert!(leader.unsent_bytes() < 40 << 20);
@@ -170,7 +170,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     };
     new.say(revalidate(Touch::encode_all(&[question]))).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
-    let is_heard = || !member.pipeline.forwarder.take_touched_timeouts().is_empty();
+    let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     old.flood(&member, 80, is_heard).await;
     let answer = Revalidated {
         session_id,

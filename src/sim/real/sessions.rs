@@ -23,7 +23,7 @@ pub(crate) const LONG_TIMEOUT_MS: i32 = 20_000;
 /// All members serve for this long before a disturbance, so that a quorum knows when each client was last heard.
 const REST: Time = 600 * MS;
 /// The delay towards a learner whose link flaps.
-const FLAPPING_DELAY: Time = 300 * MS;
+const FLAPPING_DELAY: Time = 150 * STEP;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disturbance {
@@ -197,14 +197,14 @@ impl World {
         self.sessions.flapping = Some(link);
     }
 
-    /// The oldest holder with a short session vanishes, at that member if any, and a new one takes its place.
-    fn kill_a_holder(&mut self, at: Option<usize>) {
+    /// Kills the oldest holder with a short session, at `member` if given, and starts a new holder.
+    fn kill_a_holder(&mut self, member: Option<usize>) {
         let victim = self.drivers.iter_mut().find(|driver| {
             let client = &driver.client;
             client.role == Role::Holder
                 && !client.is_done
                 && client.timeout_ms < LONG_TIMEOUT_MS
-                && (at.is_none() || driver.server() == at)
+                && (member.is_none() || driver.server() == member)
         });
         if let Some(driver) = victim {
             let client = &mut driver.client;
@@ -220,7 +220,7 @@ impl World {
         node.serves() && node.epoch == self.newest
     }
 
-    /// Call at each step.
+    /// Call at each step. Also breaks a flapping link.
     pub(super) fn check_sessions(&mut self) -> Verdict {
         if self.scenario.kind != Kind::Sessions {
             return Ok(());
