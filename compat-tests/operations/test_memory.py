@@ -7,6 +7,7 @@ from pathlib import Path
 from harness import wire
 from harness.project import FERROKEEPER
 from harness.session import multi_body, set_body
+from harness.server import ferrokeeper
 from harness.waiting import eventually
 from operations.admin import prometheus
 
@@ -138,6 +139,7 @@ def test_growing_tree_evicts_the_connection_with_most_watches(start_server):
     eventually("the watches to be removed", lambda: server.mntr()["watch_count"] == "2")
     assert watch(modest, "third") == wire.NO_NODE
     assert metric(server, "watches_refusals") >= 2
+    assert "evicted" in ferrokeeper("session", hex(greedy.session.id), "--server", server.connect_string)
 
 
 def test_every_account_has_metrics(start_server):

@@ -29,6 +29,7 @@ SENTENCES = {
     "client_gone": "the client's fault: .* process was killed",
     "client_late": "came back too late",
     "client_not_reading": "the client's fault: .* did not read",
+    "disconnected": "the client's fault: .* did not reconnect",
     "network": "the network's fault: .* link was cut .* cannot tell",
     "election": "the ensemble's fault: .* had no leader",
     "disk_stall": "the ensemble's fault: .* stalled disk",
@@ -101,6 +102,7 @@ def test_faults_of_clients_are_told_apart_also_after_a_restart(sandbox):
         ("client_gone", Client.reset),
         ("network", Client.cut_link),
         ("client_not_reading", Client.stop_reading),
+        ("disconnected", lambda client: client.socket.sendall(struct.pack(">i", -5))),
         ("closed", Client.close),
     ]:
         client = Client(member, f"/ephemeral{len(staged)}")
