@@ -93,7 +93,9 @@ class Comparison(contextlib.AbstractContextManager):
 
     def long_running(self, kind, size):
         if kind not in self.running:
-            cluster = self.running[kind] = self.cluster(kind, size, HEAP_GIB[size])
+            # Otherwise Java's first rounds with large values pay for the first use of each page of the heap.
+            pretouch = () if self.options.quick else ("env", "JAVA_TOOL_OPTIONS=-XX:+AlwaysPreTouch")
+            cluster = self.running[kind] = self.cluster(kind, size, HEAP_GIB[size], pretouch)
             cluster.start()
             if kind == JAVA:
                 print("  warming Java up", flush=True)
