@@ -66,6 +66,32 @@ def test_followers_serve_observers(start_ensemble, participants, observers):
         check_java_observer_disables_keeper_extensions(ensemble)
 
 
+def test_master_relays_the_touches_of_a_session_that_it_has_not_applied(sandbox):
+    settings = {"observerMasterPort": free_port(), "syncLimit": 1000}
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3, ["ferrokeeper"], settings, cls=EnsembleOnOwnAddresses, start=False)
+    for member in ensemble:
+        member.set_disk_faults()
+    ensemble.start()
+
+    def is_master(server):
+        return int(server.mntr().get("synced_observers", 0)) == 1
+
+    eventually("a follower to serve the observer", lambda: any(map(is_master, ensemble.followers())))
+    lagging, master = sorted(ensemble.followers(), key=is_master)
+    lagging.set_disk_faults(slow_ms=3_600_000)
+    session = connected(ensemble.observers()[0], 6000)
+    session.ensure("/lock", b"", EPHEMERAL)
+    master.kill()
+    eventually("the observer to change its master", lambda: is_master(lagging))
+    beyond_timeout = time.monotonic() + 10
+    while time.monotonic() < beyond_timeout:
+        session.ping()
+        time.sleep(0.5)
+    lagging.set_disk_faults()
+    session.ensure("/after")
+    assert session.exists("/lock")
+
+
 def check_writes_replicate(ensemble, name):
     """A write through each server is visible on every server after a sync."""
     for server in ensemble.running():

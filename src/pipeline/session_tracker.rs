@@ -64,24 +64,25 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// An observer reported a session as alive to this follower, which relays the report to the leader.
-    pub fn relay_touch(self, id: SessionId, age_ms: i32) {
-        if let Some(session) = self.0.context.sessions.get(id) {
-            let now_ms = self.0.context.now_ms();
-            session.mark_relayed(now_ms);
-            let at_ms = now_ms - i64::from(age_ms);
-            self.0.forwarder.touched(&session, at_ms);
-        }
+    /// An observer reported a session as alive to this follower, which relays the report to the leader. Returns false
+    /// if the session is unknown here.
+    pub fn relay_touch(self, id: SessionId, age_ms: i32) -> bool {
+        let Some(session) = self.0.context.sessions.get(id) else {
+            return false;
+        };
+        let at_ms = self.0.context.now_ms() - i64::from(age_ms);
+        self.0.forwarder.touched(&session, at_ms);
+        true
     }
 
-    /// Repeats the touches queued since that time, because they may have been lost with a link or a leader. Also
+    /// Queues the touches since that time again, because they may have been lost with a link or a leader. Also
     /// queues the connected sessions whose timeout the leader may not know.
     pub fn repeat_touches(self, since_ms: i64) {
         for session in self.0.context.sessions.global() {
             let has_new_timeout = session.is_renegotiated() && session.conn().is_some();
             if is_enabled(InjectedBug::RejoinTouchesSessions) {
                 self.0.forwarder.touched(&session, self.0.context.now_ms());
-            } else if session.queued_ms() >= since_ms || has_new_timeout {
+            } else if session.touched_ms() >= since_ms || has_new_timeout {
                 self.0.forwarder.touched(&session, session.touched_ms());
             }
         }

@@ -48,8 +48,6 @@ pub struct Session {
     heard_ms: AtomicI64,
     /// The last touch that was queued for the other members.
     touched_ms: AtomicI64,
-    /// When an observer last reported a touch, which may be long after the touch.
-    relayed_ms: AtomicI64,
     /// The session is queued for the next report to the leader, or for the leader's next ping.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding.
@@ -219,16 +217,6 @@ impl Session {
 
     pub fn touched_ms(&self) -> i64 {
         self.touched_ms.load(Ordering::SeqCst)
-    }
-
-    pub fn mark_relayed(&self, now_ms: i64) {
-        self.relayed_ms.store(now_ms, Ordering::Relaxed);
-    }
-
-    /// When this member last learned of a touch that it has to report.
-    pub fn queued_ms(&self) -> i64 {
-        self.touched_ms()
-            .max(self.relayed_ms.load(Ordering::Relaxed))
     }
 
     pub fn clear_touched(&self) {
@@ -432,7 +420,6 @@ impl Sessions {
             server_byte: AtomicU16::new(u16::MAX),
             heard_ms: AtomicI64::new(now_ms),
             touched_ms: AtomicI64::new(i64::MIN),
-            relayed_ms: AtomicI64::new(i64::MIN),
             touched: AtomicBool::new(false),
             orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),

@@ -150,6 +150,20 @@ fn held_session_is_reported_to_the_new_leader() {
 }
 
 #[test]
+fn observers_reports_end_with_the_role() {
+    let learner = Server::learner();
+    let liveness = &learner.pipeline().context.liveness;
+    let report = datatree::session::lease::LastReport {
+        complete_ms: 1,
+        arrived_ms: 2,
+    };
+    liveness.record_report(base::ids::ServerId(4), report);
+    assert_eq!(liveness.prune_reports(0).len(), 1);
+    learner.pipeline().hold_clients(None);
+    assert!(liveness.prune_reports(0).is_empty());
+}
+
+#[test]
 fn change_of_role_is_no_sign_of_life() {
     let (_, learner, peer) = learner_with_client();
     let (pipeline, session) = (learner.pipeline(), peer.client.session().unwrap());

@@ -214,20 +214,6 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
 }
 
 #[test]
-fn observers_touch_is_repeated_if_it_arrived_after_the_contact() {
-    let learner = Server::learner();
-    let (pipeline, id) = (learner.pipeline(), SessionId(7));
-    pipeline.sessions().track_created(id, 4000, 0);
-    let (tracker, contact_ms) = (pipeline.session_tracker(), pipeline.now_ms());
-    tracker.relay_touch(id, 600_000);
-    let touched_ms = pipeline.forwarder.take_touched()[0].touched_ms();
-    assert!(touched_ms < contact_ms);
-    tracker.repeat_touches(contact_ms);
-    let repeated = pipeline.forwarder.take_touched().pop();
-    assert_eq!(repeated.map(|one| one.touched_ms()), Some(touched_ms));
-}
-
-#[test]
 fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
     let learner = Server::learner();
     let (pipeline, id) = (learner.pipeline(), SessionId(7));

@@ -38,7 +38,8 @@ pub(crate) struct Sessions {
     knowledge: Knowledge,
     /// The served learners that take leases.
     learners: BTreeMap<LinkId, Learner>,
-    /// On a leader: what learners have reported since the last ping, with the ages.
+    /// What learners have reported since the last ping, with the ages. On a follower only the unknown sessions: an
+    /// observer that comes from another follower may be ahead of this member.
     reported: Vec<(Touch, i32)>,
 }
 
@@ -151,9 +152,7 @@ impl Sessions {
         if peer.status() != Status::Leading || peer.serving().is_none() {
             return;
         }
-        let mut all = std::mem::take(&mut self.reported);
-        all.extend(self.take_touched());
-        for chunk in all.chunks(self.entries_max()) {
+        for chunk in self.take_touched().chunks(self.entries_max()) {
             let (touched, ages_ms) = self.split_ages(chunk);
             let update = SessionUpdate {
                 touched,
@@ -166,13 +165,14 @@ impl Sessions {
 
     /// Returns the response, which has the touches since the last one. Sends their ages and the observers' reports first.
     pub(crate) fn ping_response(
-        &self,
+        &mut self,
         peer: &Peer,
         outbox: &mut Outbox,
         link: LinkId,
         zxid: Zxid,
     ) -> QuorumPacket {
-        let (touched, ages_ms) = self.split_ages(&self.take_touched());
+        let touched = self.take_touched();
+        let (touched, ages_ms) = self.split_ages(&touched);
         let mut update = SessionUpdate {
             ages_ms,
             ..SessionUpdate::default()
@@ -210,10 +210,8 @@ impl Sessions {
             let ages_ms = learner.and_then(|learner| learner.ages_ms.take());
             for (one, age_ms) in with_ages(Touch::decode_all(packet).ok()?, ages_ms) {
                 touch((one, age_ms));
-                if leads {
+                if leads || !tracker.relay_touch(SessionId(one.session_id), age_ms) {
                     self.reported.push((one, age_ms));
-                } else {
-                    tracker.relay_touch(SessionId(one.session_id), age_ms);
                 }
             }
             return Some(());
@@ -329,8 +327,8 @@ impl Sessions {
         }
     }
 
-    /// The queued touches, with their ages.
-    fn take_touched(&self) -> Vec<(Touch, i32)> {
+    /// The reported and the queued touches, with their ages.
+    fn take_touched(&mut self) -> Vec<(Touch, i32)> {
         let now_ms = self.pipeline.now_ms();
         let with_age = |session: Arc<Session>| {
             let touch = Touch {
@@ -342,7 +340,8 @@ impl Sessions {
             (touch, if is_new { 0 } else { age_ms })
         };
         let touched = self.pipeline.forwarder.take_touched();
-        touched.into_iter().map(with_age).collect()
+        self.reported.extend(touched.into_iter().map(with_age));
+        std::mem::take(&mut self.reported)
     }
 
     /// Omits ages that do not fit into one packet. Those touches count as new, which only delays expiry.
