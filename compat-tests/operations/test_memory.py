@@ -6,8 +6,8 @@ from pathlib import Path
 
 from harness import wire
 from harness.project import FERROKEEPER
-from harness.session import multi_body, set_body
 from harness.server import ferrokeeper
+from harness.session import multi_body, set_body
 from harness.waiting import eventually
 from operations.admin import prometheus
 
