@@ -213,7 +213,8 @@ def test_command_does_not_guess_among_several(sandbox):
 
 @pytest.mark.parametrize("ending", ["SIGTERM", "SIGINT", "SIGHUP", "SIGKILL", "parent"])
 def test_nothing_is_left(sandbox, ending):
-    dev = Dev(sandbox, parent=["sh", "-c", '"$@" & wait', "sh"] if ending == "parent" else [])
+    heeds_hangup = ["env", "--default-signal=HUP"]  # the tests may run under nohup
+    dev = Dev(sandbox, parent=["sh", "-c", '"$@" & wait', "sh"] if ending == "parent" else heeds_hangup)
     dev.post("freeze 1")
     assert len(leftovers(sandbox)) >= 6, "the directory, dev, the janitor and three members"
     if ending == "parent":
