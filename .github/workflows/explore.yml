@@ -9,14 +9,13 @@ jobs:
   explore:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: apt-get update && apt-get install -y --no-install-recommends clang libclang-dev
       - run: micromamba create --yes --prefix /opt/deny --channel conda-forge cargo-deny
       - run: PATH=$PATH:/opt/deny/bin compat-tests/explore 180
       - if: failure()

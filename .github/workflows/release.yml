@@ -11,14 +11,14 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # docker/release needs Debian 12. The runner shares its Docker engine with the container.
-    container: rust:1-bookworm
+    container: rust:1.95.0-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update
-      - run: apt-get install -y --no-install-recommends busybox-static clang docker.io libclang-dev libgssapi-krb5-2
+      - run: .ci/apt-install busybox-static clang docker.io libclang-dev libgssapi-krb5-2
+      # Without a cache, so that a release depends on its sources alone.
       - run: docker/release target/dist
       - uses: actions/upload-artifact@v4
         with:

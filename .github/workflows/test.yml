@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests install Debian 12's packages, create namespaces and start a Docker engine.
     container:
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --privileged --init
       volumes: [/tmp]
     steps:
@@ -24,4 +24,15 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+        with:
+          cache-key: ${{ matrix.tier }}
       - run: compat-tests/run ${{ matrix.tier }}
+  oldest-rust:
+    runs-on: ubuntu-24.04
+    container: rust:1.91.0-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: cargo check --locked --all-targets --features=sim

@@ -1,6 +1,8 @@
 """The licences and sources of our dependencies, and the workflows."""
 
+import re
 import subprocess
+import tomllib
 
 import pytest
 
@@ -29,3 +31,13 @@ def test_actionlint(sandbox):
     workflows = sorted(ROOT.glob(".github/workflows/*.yml"))
     assert workflows
     sandbox.run([tool("actionlint"), *workflows], cwd=ROOT)
+
+
+def test_workflows_pin_one_toolchain_and_check_the_oldest():
+    oldest = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
+    assert f"{oldest} or newer" in (ROOT / "README.md").read_text()
+    workflows = "".join(path.read_text() for path in ROOT.glob(".github/workflows/*.yml"))
+    versions = set(re.findall(r" rust:([^-\s]+)", workflows))
+    assert f"{oldest}.0" in versions
+    [pinned] = versions - {f"{oldest}.0"}
+    assert re.fullmatch(r"1\.\d+\.\d+", pinned)
