@@ -1,4 +1,4 @@
-"""Kazoo's own test suite, unmodified, except for the tests in left-out.txt.
+"""Kazoo's own test suite, unmodified, except for the tests in left-out.txt. `stages.py` settles a race.
 
 The suite is part of Kazoo's wheel, and runs in a pytest process of its own. SUITE_ARGS go to that pytest, as in
 "-k test_lock".
@@ -22,16 +22,27 @@ PORTS_PER_SERVER = 10
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "servers",
-    [
-        pytest.param(1, id="standalone", marks=pytest.mark.standard),
-        pytest.param(3, id="ensemble", marks=[pytest.mark.manual, pytest.mark.timeout(3600)]),
-    ],
-)
-def test_upstream_suite(sandbox, subtests, servers):
+@pytest.mark.standard
+def test_standalone(sandbox, subtests):
+    run_suite(sandbox, subtests, servers=1, tests=["kazoo/tests"], without=["standalone", "timed"])
+
+
+def test_standalone_with_time_limits(sandbox, subtests):
+    run_suite(sandbox, subtests, servers=1, tests=left_out(["timed"]), without=["standalone"])
+
+
+@pytest.mark.slow
+@pytest.mark.manual
+@pytest.mark.timeout(3600)
+def test_ensemble(sandbox, subtests):
+    run_suite(sandbox, subtests, servers=3, tests=["kazoo/tests"], without=[])
+
+
+def run_suite(sandbox, subtests, *, servers, tests, without):
+    """Runs the node ids `tests`, except those in the sections `without` of left-out.txt."""
     environment = {
-        "PYTHONPATH": python.packages("kazoo"),
+        "PYTHONPATH": f"{python.packages('kazoo')}:{HERE}",
+        "PYTEST_PLUGINS": "stages",
         "TMPDIR": sandbox.directory("tmp"),
         "CI": 1,  # Enables the test that compares the server's version with ZOOKEEPER_VERSION.
         "ZOOKEEPER_VERSION": java.VERSIONS[KIND if IS_JAVA else "java-3.9"],
@@ -44,11 +55,11 @@ def test_upstream_suite(sandbox, subtests, servers):
         environment["JAVA_TOOL_OPTIONS"] = f"-Dzookeeper.fips-mode=false {java.logging_flag(sandbox.path)}"
     else:
         environment["PATH"] = f"{sandbox.stand_in().parent}:{os.environ['PATH']}"
-    sections = ["always", KIND, "standalone" if servers == 1 else "ensemble"]
     command = [
         *(sys.executable, "-m", "pytest", "-c", os.devnull, "-p", "no:cacheprovider", "--timeout=180"),
-        *(f"--rootdir={SITE_PACKAGES}", "--junit-xml=report.xml", SITE_PACKAGES / "kazoo/tests"),
-        *(f"--deselect={test}" for test in left_out(sections)),
+        *(f"--rootdir={SITE_PACKAGES}", "--junit-xml=report.xml"),
+        *(SITE_PACKAGES / test for test in tests),
+        *(f"--deselect={test}" for test in left_out(["always", KIND, *without])),
         *cases.SUITE_ARGS,
     ]
     done = sandbox.run(command, env=environment, check=False)
