@@ -1,13 +1,16 @@
 //! Compiles RocksDB as a unity build and exposes the result to the linker as `librocksdb.a`.
 
 use std::path::{Path, PathBuf};
-use std::{env, fs, process, thread};
+use std::{env, fs, io, process, thread};
 
 /// Each part spends ten seconds parsing headers, so the number of parts is capped by the core count and by this limit.
 const PARTS_MAX: u64 = 16;
 
 /// Larger parts need more memory: g++ uses 1.9 GB for a sixth of RocksDB, Clang 1.5 GB for three quarters.
 const GCC_PARTS_MIN: u64 = 6;
+
+/// The file that says how the library beside it was compiled. It is empty until the library is complete.
+const STAMP: &str = "rocksdb-unity.stamp";
 
 /// Checksum of the section of `librocksdb-sys`'s build script that [`compiler`] mirrors. A new version may use
 /// different compiler settings: compare the two, then update this checksum.
@@ -145,6 +148,63 @@ fn run() -> Result<(), String> {
     env::set_current_dir(&directory).map_err(|error| format!("{directory}: {error}"))?;
     let compiler = with_clang(&compiler).unwrap_or(compiler);
 
+    // Without a stamp, no other build takes the objects that this one is about to replace.
+    write_if_changed(Path::new(STAMP), "")?;
+    let stamp = stamp(&compiler)?;
+    let is_copied = other_builds(Path::new(&directory))
+        .filter(|other| read(&other.join(STAMP)).is_ok_and(|other| other == stamp))
+        .any(|other| copy_library(&other).is_ok());
+    if !is_copied {
+        compile_library(compiler, sources)?;
+    }
+    write_if_changed(Path::new(STAMP), &stamp)?;
+    println!("cargo:rustc-link-search=native={directory}");
+    Ok(())
+}
+
+/// Describes all that the objects depend on. The profile is no part of that.
+fn stamp(compiler: &cc::Build) -> Result<String, String> {
+    let mut command = compiler.clone().opt_level(0).get_compiler().to_command();
+    let version = command
+        .arg("--version")
+        .output()
+        .map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+    Ok(format!(
+        "{command:?}\n{}script {:#x}, core-only {}, hot-only {}\n",
+        String::from_utf8_lossy(&version.stdout),
+        checksum(include_str!("build.rs")),
+        cfg!(feature = "core-only"),
+        cfg!(feature = "hot-only"),
+    ))
+}
+
+/// Cargo runs this script again for each profile, and for each feature set of its dependencies. Returns the output
+/// directories of all those runs, `target/PROFILE/build/PACKAGE/out`. With another layout, nothing is reused.
+fn other_builds(own: &Path) -> impl Iterator<Item = PathBuf> {
+    let target = own.ancestors().nth(4).unwrap_or(own);
+    entries(target)
+        .flat_map(|profile| entries(&profile.join("build")))
+        .map(|package| package.join("out"))
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten();
+    entries.flatten().map(|entry| entry.path())
+}
+
+fn copy_library(from: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        if name != STAMP {
+            fs::copy(from.join(&name), name)?;
+        }
+    }
+    Ok(())
+}
+
+fn compile_library(mut compiler: cc::Build, sources: Vec<Source>) -> Result<(), String> {
+    // This path differs between profiles, and so must not be in the stamp.
+    compiler.include(variable("DEP_LZ4_INCLUDE")?);
     let jobs = variable("NUM_JOBS")?.parse().unwrap_or(1);
     let parts_min = if compiler.get_compiler().is_like_clang() {
         1
@@ -153,15 +213,12 @@ fn run() -> Result<(), String> {
     };
     let part_bytes = bytes(&sources) / jobs.clamp(parts_min, PARTS_MAX);
     let (hot, cold) = sources.into_iter().partition(Source::is_hot);
-    // Use the same optimisation levels in every profile, so that ccache needs only one copy.
     let (hot, cold) = thread::scope(|scope| {
         let hot = scope.spawn(|| compile(&compiler, 2, split(hot, part_bytes)));
         let cold = compile(&compiler, 0, split(cold, part_bytes));
         (hot.join().expect("the thread only calls `cc`"), cold)
     });
-    write_library(&hot?, &cold?)?;
-    println!("cargo:rustc-link-search=native={directory}");
-    Ok(())
+    write_library(&hot?, &cold?)
 }
 
 /// Clang compiles unoptimised code much faster than g++. Use Clang if it works on this machine, unless the user has
@@ -307,7 +364,6 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
         .include(package.join("rocksdb/include"))
         .include(package.join("rocksdb"))
         .include(package)
-        .include(variable("DEP_LZ4_INCLUDE")?)
         .flag("-include")
         .flag("cstdint");
     for (name, value) in [

@@ -21,6 +21,8 @@
 //! compaction: a third of the sources. Point lookups become slow, so avoid the feature if the program does many of
 //! them.
 //!
+//! The library is the same in every profile, and is compiled once for each target directory.
+//!
 //! `clang++` is used if installed, because it is faster. Set `CXX` to choose another compiler.
 //!
 //! If `ROCKSDB_LIB_DIR` names a directory with a `librocksdb.a` or `librocksdb.so` of the same version, that library is
