@@ -1,4 +1,5 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
+//! The command is `cargo sim-test`.
 
 use base::injected_bug::InjectedBug;
 use sim::real::seeds::{Search, run_world_if_asked};
@@ -23,6 +24,12 @@ const SEARCH: Search<'_> = Search {
 
 /// Each injected bug must be detected within this many seeds. `sim --real --bug all` reports how many are needed.
 const REAL_SEEDS_MAX: u64 = 6000;
+
+#[test]
+#[should_panic = "overflow"]
+fn overflows_are_checked() {
+    let _ = std::hint::black_box(u8::MAX) + 1;
+}
 
 #[test]
 fn servers_as_they_ship_lose_nothing() {

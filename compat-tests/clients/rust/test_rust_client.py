@@ -15,7 +15,6 @@ def test_suite(sandbox, subtests):
     environment = sandbox.launcher_environment() | {
         "JVMFLAGS": os.environ.get("JVMFLAGS", "") + " -Dznode.container.checkIntervalMs=500",
         "CARGO_TARGET_DIR": TARGET,
-        "CARGO_PROFILE_DEV_DEBUG": 0,
         # Clippy checks the suite as it is compiled. A separate run would process the client's hundred crates again.
         "RUSTC_WORKSPACE_WRAPPER": "clippy-driver",
     }

@@ -44,22 +44,14 @@ fn run_under(launcher: &[&str], test: impl FnOnce()) {
     );
 }
 
-/// Runs `test` in a private mount namespace, where any user may mount a tmpfs.
+/// Runs `test` in a private mount namespace, where any user may mount a tmpfs. That takes root or user namespaces, so
+/// mark the test as ignored. The extended tier runs the ignored tests.
 pub fn in_mount_namespace(test: impl FnOnce()) {
     let unshare: &[&str] = if nix::unistd::geteuid().is_root() {
         &["unshare", "--mount"]
     } else {
         &["unshare", "--mount", "--map-root-user"]
     };
-    let probe = Command::new(unshare[0])
-        .args(&unshare[1..])
-        .arg("true")
-        .output();
-    // Rust's test runner cannot skip a test that has started. `compat-tests/run` reports this message as a skip.
-    assert!(
-        probe.as_ref().is_ok_and(|probe| probe.status.success()),
-        "cannot run here: this test needs a mount namespace; allow user namespaces, or run as root ({probe:?})"
-    );
     run_under(unshare, test);
 }
 
@@ -74,8 +66,8 @@ pub fn use_up_to(number: i32) -> Vec<File> {
     files.take_while(|file| file.as_raw_fd() < number).collect()
 }
 
-fn arguments() -> [String; 3] {
+fn arguments() -> [String; 4] {
     // The test runner names each thread after its test.
     let test = std::thread::current().name().unwrap().to_owned();
-    ["--exact".to_owned(), test, "--nocapture".to_owned()]
+    ["--exact", &test, "--include-ignored", "--nocapture"].map(str::to_owned)
 }

@@ -804,6 +804,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn checkpoint_on_full_disk_restarts_after_deletes() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
@@ -855,6 +856,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn checkpoint_on_full_disk_drops_tables_when_deletes_are_rejected() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(100);
@@ -914,6 +916,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn checkpoint_on_full_disk_purges_obsolete_log() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);

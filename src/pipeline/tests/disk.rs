@@ -295,6 +295,7 @@ fn full_disk_purges_log_needed_by_other_members() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn a_member_waits_for_space_before_it_gives_up() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);

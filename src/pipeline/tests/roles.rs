@@ -139,6 +139,7 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn restore_without_disk_space_changes_nothing() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(30);

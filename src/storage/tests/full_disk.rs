@@ -59,6 +59,7 @@ fn a_write_that_fails_half_way_stops_the_log_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn full_disk_stops_log_and_ballast_allows_restart() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
@@ -111,6 +112,7 @@ fn out_of_space_marker_persists_until_append_or_install() {
 
 /// An ensemble member restarts repeatedly while its leader has more transactions to send.
 #[test]
+#[ignore = "needs a mount namespace"]
 fn member_on_full_disk_can_restart_repeatedly() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
@@ -127,6 +129,7 @@ fn member_on_full_disk_can_restart_repeatedly() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn purge_works_with_less_than_one_log_file_free() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
@@ -145,6 +148,7 @@ fn purge_works_with_less_than_one_log_file_free() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn checkpoint_without_space_is_retried_and_loses_nothing() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(12);
@@ -246,6 +250,7 @@ fn merge(storage: &Storage, nodes: u64) {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(30);
@@ -258,6 +263,7 @@ fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn compressible_tree_larger_than_disk_is_compacted() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(30);
@@ -278,6 +284,7 @@ fn takes_writes(storage: &Storage) -> bool {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn deletes_reclaim_space_on_full_disk() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
@@ -286,6 +293,7 @@ fn deletes_reclaim_space_on_full_disk() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn deletes_reclaim_space_on_full_separate_state_disk() {
     in_mount_namespace(|| {
         let (disk, log_disk) = (SmallDisk::mount(40), SmallDisk::mount(40));
@@ -315,6 +323,7 @@ fn fill_and_delete_half(mut storage: Storage) {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn compaction_reserve_survives_restart() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
@@ -368,6 +377,7 @@ fn backups_fit(sizes: [u64; 2], expected: [bool; 2], fill: impl Fn(&mut Storage,
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn backup_cannot_use_compaction_reserve() {
     let sizes = [8 * NODE_BYTES, 32 * NODE_BYTES];
     backups_fit(sizes, [true, false], |storage, disk| {
@@ -377,6 +387,7 @@ fn backup_cannot_use_compaction_reserve() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn backup_cannot_use_checkpoint_reserve() {
     backups_fit([1 << 20, 5 << 20], [true, false], |storage, disk| {
         for zxid in 1..=64 {
@@ -389,6 +400,7 @@ fn backup_cannot_use_checkpoint_reserve() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn compaction_that_barely_fits_runs_immediately() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
@@ -405,6 +417,7 @@ fn compaction_that_barely_fits_runs_immediately() {
 
 /// A checkpoint writes the path of each deleted node before the log can be purged.
 #[test]
+#[ignore = "needs a mount namespace"]
 fn deletes_leave_the_space_that_their_checkpoint_needs() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
@@ -424,6 +437,7 @@ fn deletes_leave_the_space_that_their_checkpoint_needs() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn checkpoint_leaves_space_for_running_compaction() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
@@ -444,6 +458,7 @@ fn checkpoint_leaves_space_for_running_compaction() {
 
 /// Another checkpoint may add a whole tree, after which no compaction would ever fit.
 #[test]
+#[ignore = "needs a mount namespace"]
 fn compaction_precedes_checkpoint_if_only_one_fits() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
@@ -464,6 +479,7 @@ fn compaction_precedes_checkpoint_if_only_one_fits() {
 
 /// Until the next checkpoint the tables still hold the deleted nodes, and a compaction would rewrite them.
 #[test]
+#[ignore = "needs a mount namespace"]
 fn space_of_deleted_nodes_is_reclaimed_after_checkpoint() {
     in_mount_namespace(|| {
         for is_restarted in [false, true] {
@@ -491,6 +507,7 @@ fn space_of_deleted_nodes_is_reclaimed_after_checkpoint() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn out_of_space_compaction_does_not_stop_checkpoints() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
@@ -507,6 +524,7 @@ fn out_of_space_compaction_does_not_stop_checkpoints() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn corruption_during_compaction_stops_checkpoints() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
@@ -527,6 +545,7 @@ fn corruption_during_compaction_stops_checkpoints() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace"]
 fn log_is_not_warmed_after_install_on_low_space() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(64);

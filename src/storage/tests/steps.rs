@@ -197,11 +197,13 @@ fn every_step(fault: impl Fn(usize) -> Fault) {
 }
 
 #[test]
+#[ignore = "needs ptrace"]
 fn store_reopens_after_kill_at_any_syscall() {
     every_step(|_| Fault::Kill);
 }
 
 #[test]
+#[ignore = "needs ptrace"]
 fn store_reopens_after_failure_of_any_syscall() {
     let errors = [libc::EIO, libc::ENOSPC, libc::EACCES];
     every_step(|at| Fault::Error(errors[at % errors.len()]));

@@ -545,6 +545,7 @@ mod tests {
 
     /// In a snapshot, nodes without data take ten times the size of their paths.
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn snapshot_of_empty_nodes_respects_server_disk_reserve() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
@@ -734,6 +735,7 @@ mod tests {
 
     /// No manifest would list the snapshot, and it would permanently use the space that the next one needs.
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn backup_whose_log_does_not_fit_leaves_no_snapshot() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(1);
@@ -853,6 +855,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn a_copy_of_the_log_does_not_fill_the_servers_disk() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(64);
@@ -870,6 +873,7 @@ mod tests {
 
     /// Many small copies would fill the disk.
     #[test]
+    #[ignore = "needs a mount namespace"]
     fn small_log_copy_respects_server_disk_reserve() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);

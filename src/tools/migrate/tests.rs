@@ -154,7 +154,7 @@ fn restore_picks_unseen_epoch() {
 
 /// Only root can chown files to another user.
 #[test]
-#[ignore = "needs root: `compat-tests/run extended` runs this test"]
+#[ignore = "needs root"]
 fn an_export_by_root_leaves_the_server_its_files() {
     use std::os::unix::fs::{MetadataExt, chown};
     const USER: u32 = 1000;
