@@ -5,7 +5,7 @@
 # Each machine has an address, an /etc/ferrokeeper and a /var/lib/ferrokeeper. All share /var/backups. The servers are
 # real, while ssh, sudo, systemctl and apt-get are stand-ins: packages/ tests the unit and the package themselves.
 set -euo pipefail
-export SITE=$PWD
+export SITE=$PWD service=ferrokeeper config=/etc/ferrokeeper/zoo.cfg
 
 # shadow DIRECTORY NAME...: covers the directory with a tmpfs that has links to all entries but these.
 shadow() {

@@ -4,6 +4,7 @@ A procedure is the code blocks of one section that are marked `sh procedure`. A 
 follows procedures, and checks the outcome. site.sh provides the machines.
 """
 
+import re
 from collections import defaultdict
 from pathlib import Path
 
@@ -29,6 +30,13 @@ def procedures():
 def test_every_procedure_is_in_a_scenario():
     scripts = "".join(scenario.read_text() for scenario in SCENARIOS)
     assert [name for name in procedures() if f"follow {name}\n" not in scripts.replace(" >", "\n")] == []
+
+
+@pytest.mark.standard
+def test_only_new_machines_use_the_service_of_the_package():
+    """After a migration by one line, the server runs under ZooKeeper's service."""
+    command = re.compile(r"systemctl (start|stop|restart|reload|disable --now) ferrokeeper")
+    assert [page.name for page in PAGES if command.search(page.read_text())] == []
 
 
 @pytest.mark.slow

@@ -36,7 +36,7 @@ Exit codes:
 
 Examples:
   ferrokeeper ensemble --server zk1:2181
-  systemctl restart ferrokeeper && ferrokeeper ensemble --wait 5m";
+  ferrokeeper ensemble --wait 5m    # between the steps of a rolling restart";
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = AFTER_HELP)]
