@@ -164,13 +164,15 @@ fn run() -> Result<(), String> {
 
 /// Describes all that the objects depend on. The profile is no part of that.
 fn stamp(compiler: &cc::Build) -> Result<String, String> {
-    let mut command = compiler.clone().opt_level(0).get_compiler().to_command();
-    let version = command
+    let tool = compiler.clone().opt_level(0).get_compiler();
+    let version = tool
+        .to_command()
         .arg("--version")
         .output()
-        .map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+        .map_err(|error| format!("{}: {error}", tool.path().display()))?;
     Ok(format!(
-        "{command:?}\n{}script {:#x}, core-only {}, hot-only {}\n",
+        "{:?}\n{}script {:#x}, core-only {}, hot-only {}\n",
+        tool.args(),
         String::from_utf8_lossy(&version.stdout),
         checksum(include_str!("build.rs")),
         cfg!(feature = "core-only"),
