@@ -59,11 +59,16 @@ def server_command(kind, config, flags=(), jvm=java.TEST_JVM, classpath=None):
     return ["java", *jvm, logging, *flags, "-cp", classpath or java.classpath(kind), MAIN_CLASS, str(config)]
 
 
+def preload_library(name):
+    """The library for LD_PRELOAD that is built from harness/`name`.c."""
+    source = TESTS / f"harness/{name}.c"
+    command = ["cc", "-O2", "-shared", "-fPIC", "-o", f"{name}.so", source, "-ldl"]
+    return cached(name, source.read_text(), lambda to: subprocess.run(command, cwd=to, check=True)) / f"{name}.so"
+
+
 def disk_library():
-    """The library for LD_PRELOAD that makes fsync slow or fail."""
-    source = TESTS / "harness/disk.c"
-    command = ["cc", "-O2", "-shared", "-fPIC", "-o", "disk.so", source, "-ldl"]
-    return cached("disk", source.read_text(), lambda to: subprocess.run(command, cwd=to, check=True)) / "disk.so"
+    """The library that makes fsync slow or fail."""
+    return preload_library("disk")
 
 
 class HttpResponse(NamedTuple):
@@ -186,7 +191,8 @@ class Server:
         if self.stand_in and self.kind == "ferrokeeper":
             command = [self.stand_in, *self.flags, MAIN_CLASS, self.config]
         if self.disk_faults.exists():
-            command = ["env", f"LD_PRELOAD={disk_library()}", f"FAULT_DISK={self.disk_faults}", *command]
+            libraries = f"{disk_library()} {self.env.get('LD_PRELOAD', '')}"
+            command = ["env", f"LD_PRELOAD={libraries}", f"FAULT_DISK={self.disk_faults}", *command]
         if self.memory_mib:
             lines = (f"{key}: {self.memory_mib << 10} kB\n" for key in ("MemTotal", "MemFree", "MemAvailable"))
             meminfo = self.write("meminfo", "".join(lines))

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from clients.clickhouse.engines import CURRENT, OLDER, Engine, QueryError
-from clients.clickhouse.proxy import MULTI_READ, Proxy
+from clients.clickhouse.request_log import MULTI_READ, RecordingRelay
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
 from harness.session import EPHEMERAL, SEQUENTIAL, SYNC, multi_body, set_body
@@ -33,8 +33,8 @@ def sync(member):
 
 
 def test_keeper_map_uses_the_advertised_extensions(sandbox, server):
-    proxy = Proxy(sandbox, server.port)
-    engine = Engine(sandbox, proxy.port)
+    relay = RecordingRelay(sandbox, server.port)
+    engine = Engine(sandbox, relay.port)
     engine.create_table("t")
     flags = engine.feature_flags()
     assert {flag for flag, state in flags.items() if state == "enabled"} >= {
@@ -59,9 +59,9 @@ def test_keeper_map_uses_the_advertised_extensions(sandbox, server):
     assert engine.query("select count() from d.t") == [[0]]
     engine.query("drop table d.t sync")
 
-    assert proxy.requests[MULTI_READ]
-    assert proxy.requests[MULTI, CREATE_IF_NOT_EXISTS]
-    assert proxy.errors == []
+    assert relay.requests[MULTI_READ]
+    assert relay.requests[MULTI, CREATE_IF_NOT_EXISTS]
+    assert relay.errors == []
 
 
 @pytest.mark.parametrize("release", [CURRENT, OLDER])
@@ -178,14 +178,14 @@ def test_ttl_is_advertised_only_while_all_members_support_it(sandbox, start_ense
 
 def test_replicated_tables_create_and_remove_their_znodes(sandbox, server):
     """The tables stay read-only, because the library has no interserver port."""
-    proxy = Proxy(sandbox, server.port)
-    engines = [Engine(sandbox, proxy.port) for _ in range(2)]
+    relay = RecordingRelay(sandbox, server.port)
+    engines = [Engine(sandbox, relay.port) for _ in range(2)]
     for engine in engines:
         engine.query("create table d.r (n UInt64) engine=ReplicatedMergeTree('/tables/r', '{replica}') order by n")
     for engine in engines:
         engine.query("drop table d.r sync")
-    assert proxy.requests[REMOVE_RECURSIVE]
-    assert proxy.errors == []
+    assert relay.requests[REMOVE_RECURSIVE]
+    assert relay.errors == []
     assert ferrokeeper("cli", "-server", server.connect_string, "--quiet", "ls", "/tables").strip() == "[]"
 
 
@@ -214,8 +214,8 @@ def share_a_view(server, *engines):
 
 
 def test_two_engines_refresh_one_view(sandbox, server):
-    proxy = Proxy(sandbox, server.port)
-    one, other = engines = [Engine(sandbox, proxy.port, release=OLDER) for _ in range(2)]
+    relay = RecordingRelay(sandbox, server.port)
+    one, other = engines = [Engine(sandbox, relay.port, release=OLDER) for _ in range(2)]
 
     def refreshers():
         return sorted(key.split()[0] for [key] in other.query("select k from d.t"))
@@ -240,9 +240,9 @@ def test_two_engines_refresh_one_view(sandbox, server):
         eventually(lambda: f"{expected}, not {refreshers()}", lambda: refreshers() == expected, interval=0.05)
         wait_last_refresher(engine.name)
     assert refreshers() == expected
-    assert proxy.requests[MULTI_READ]
-    assert proxy.requests[MULTI, CREATE_IF_NOT_EXISTS]
-    assert proxy.errors == []
+    assert relay.requests[MULTI_READ]
+    assert relay.requests[MULTI, CREATE_IF_NOT_EXISTS]
+    assert relay.errors == []
 
 
 def test_view_is_refused_without_extensions(sandbox, start_server):
@@ -254,23 +254,25 @@ def test_view_is_refused_without_extensions(sandbox, start_server):
 
 
 def test_keeper_map_without_extensions(sandbox, start_server):
-    proxy = Proxy(sandbox, start_server(WITHOUT_EXTENSIONS, "ferrokeeper").port)
-    engine = Engine(sandbox, proxy.port)
+    relay = RecordingRelay(sandbox, start_server(WITHOUT_EXTENSIONS, "ferrokeeper").port)
+    engine = Engine(sandbox, relay.port)
     engine.create_table("t")
     assert "enabled" not in engine.feature_flags().values()
     engine.query("insert into d.t values ('a', 1), ('b', 2)")
     assert engine.query("select count() from d.t") == [[2]]
     engine.query("drop table d.t sync")
-    assert 0 < proxy.highest_opcode() < MULTI_READ
-    assert proxy.errors == []
+    assert 0 < relay.highest_opcode() < MULTI_READ
+    assert relay.errors == []
 
 
 @pytest.mark.parametrize("extensions", [True, False])
 def test_cli_uses_recursive_requests_if_available(sandbox, start_server, extensions):
-    proxy = Proxy(sandbox, start_server({"clickhouse.extensions": str(extensions).lower()}, "ferrokeeper").port)
+    relay = RecordingRelay(
+        sandbox, start_server({"clickhouse.extensions": str(extensions).lower()}, "ferrokeeper").port
+    )
     commands = "create /a\ncreate /a/b\ncreate /a/b/c\nls -R /a\ndeleteall /a\nls /\n"
-    cli = [FERROKEEPER, "cli", "-server", f"127.0.0.1:{proxy.port}", "--quiet"]
+    cli = [FERROKEEPER, "cli", "-server", f"127.0.0.1:{relay.port}", "--quiet"]
     output = sandbox.run(cli, input=commands, stderr=subprocess.STDOUT).stdout
     assert output.splitlines()[-4:] == ["/a", "/a/b", "/a/b/c", "[zookeeper]"]
-    assert proxy.requests[LIST_RECURSIVE] == proxy.requests[REMOVE_RECURSIVE] == (1 if extensions else 0)
-    assert bool(proxy.requests[MULTI]) != extensions
+    assert relay.requests[LIST_RECURSIVE] == relay.requests[REMOVE_RECURSIVE] == (1 if extensions else 0)
+    assert bool(relay.requests[MULTI]) != extensions

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from clients.clickhouse.engines import Engine
-from clients.clickhouse.proxy import Proxy
+from clients.clickhouse.request_log import RecordingRelay
 from clients.programs.products import JOB_PATIENCE, ClickHouse, HBase, Kafka, KeeperMap, Solr
 from harness import jaas
 from harness.java import TEST_JVM
@@ -70,9 +70,9 @@ class Migration:
         self.products = {
             cls: cls(sandbox, self.ensemble.connect_string) for cls in (Kafka, Solr, HBase, ClickHouse, KeeperMap)
         }
-        # One more engine, which the proxy sends from member to member.
-        self.proxy = Proxy(sandbox, self.ensemble[1].port)
-        self.engine = Engine(sandbox, self.proxy.port)
+        # One more engine, which the relay sends from member to member.
+        self.relay = RecordingRelay(sandbox, self.ensemble[1].port)
+        self.engine = Engine(sandbox, self.relay.port)
         self.engine.create_table("probe")
         self.keys = itertools.count()
         self.original_owners = None
@@ -92,7 +92,7 @@ class Migration:
 
     def offers_extensions(self, member):
         """Whether the member advertises ClickHouse Keeper's extensions. The engine must use them exactly then."""
-        self.proxy.switch_to(member.port)
+        self.relay.switch_to(member.port)
 
         def insert():
             key = f"key{next(self.keys)}"
@@ -100,10 +100,10 @@ class Migration:
 
         key = eventually(lambda: f"the engine to reconnect: {self.engine.last_error}", insert)
         assert self.engine.query(f"select v from d.probe where k in ('{key}', 'none')") == [[1]]
-        assert self.proxy.errors == []
+        assert self.relay.errors == []
         advertised = "enabled" in self.engine.feature_flags().values()
         # ClickHouse sends higher opcodes only to a server with the extensions.
-        assert (self.proxy.highest_opcode() > MULTI) == advertised, f"{member}: {self.proxy.requests}"
+        assert (self.relay.highest_opcode() > MULTI) == advertised, f"{member}: {self.relay.requests}"
         return advertised
 
     def wait_extensions(self, offered):

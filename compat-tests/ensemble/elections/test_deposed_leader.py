@@ -4,7 +4,7 @@ import select
 
 import pytest
 
-from ensemble.elections.relay import Relay
+from harness.relay import MemberRelays
 from harness.session import SYNC, set_body
 from harness.waiting import PATIENCE
 from harness.wire import GET, SET, Lost, text
@@ -18,12 +18,12 @@ def client_of_deposed_leader(sandbox, start_ensemble, kind):
     """The ensemble has "new" in /key, and this client's server has "old"."""
     ensemble = start_ensemble([kind] * 3, settings=SETTINGS, start=False)
     leader, others = ensemble[3], [ensemble[1], ensemble[2]]
-    relay = Relay(sandbox, ensemble, leader)
+    relays = MemberRelays(sandbox, ensemble, leader)
     ensemble.start()
     client = leader.connect(HOUR_MS)
     client.create("/key", b"old")
 
-    relay.cut()
+    relays.cut()
     for member in others:
         member.kill()
     for member in others:
@@ -33,16 +33,16 @@ def client_of_deposed_leader(sandbox, start_ensemble, kind):
     writer.read_timeout_s = PATIENCE
     assert writer.write(SET, set_body("/key", b"new", -1))[0] == 0
     assert client.read("/key")[0] == b"old"
-    return client, relay
+    return client, relays
 
 
 def test_read_after_sync_is_never_stale(sandbox, start_ensemble):
-    client, relay = client_of_deposed_leader(sandbox, start_ensemble, "ferrokeeper")
+    client, relays = client_of_deposed_leader(sandbox, start_ensemble, "ferrokeeper")
     sync, get = client.send(SYNC, text("/")), client.send(GET, text("/key") + b"\0")
     # Time for a wrong response. No length of this wait fails a correct server.
     assert select.select([client.socket], [], [], 1)[0] == []
 
-    relay.heal()
+    relays.heal()
     try:
         client.receive(sync)
         _, response = client.receive(get)
@@ -52,10 +52,8 @@ def test_read_after_sync_is_never_stale(sandbox, start_ensemble):
 
 
 @pytest.mark.java
-def test_java_responds_to_sync_from_stale_data(sandbox, start_ensemble, monkeypatch):
+def test_java_responds_to_sync_from_stale_data(sandbox, start_ensemble):
     """The handbook names this difference."""
-    # The relay redirects only IPv4 sockets.
-    monkeypatch.setenv("JAVA_TOOL_OPTIONS", "-Djava.net.preferIPv4Stack=true")
     client, _ = client_of_deposed_leader(sandbox, start_ensemble, "java")
     assert client.call(SYNC, text("/"))[0] == 0
     assert client.read("/key")[0] == b"old"

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from ensemble.elections.relay import Relay
+from harness.relay import MemberRelays
 from harness.session import SYNC
 from harness.waiting import eventually
 from harness.wire import CREATE, create_body, text
@@ -22,19 +22,21 @@ class FollowersAhead:
 
     def __init__(self, sandbox, ensemble):
         self.leader, self.followers = ensemble[3], [ensemble[1], ensemble[2]]
-        self.relay = Relay(sandbox, ensemble, self.leader)
+        self.relays = MemberRelays(sandbox, ensemble, self.leader)
         ensemble.start()
         self.writer, self.leader_reader = self.leader.connect(HOUR_MS), self.leader.connect(HOUR_MS)
         self.client = self.followers[0].connect(HOUR_MS)
         ensemble.wait_equal_zxid()
 
-        self.relay.hold(*self.followers)
+        for follower in self.followers:
+            self.relays.of_learner(follower).hold()
         self.write_xid = self.writer.send(CREATE, create_body("/key", b"value", 0))
         eventually("the follower to commit", lambda: self.client.exists("/key"))
         assert not self.leader_reader.exists("/key")
 
     def release(self):
-        self.relay.release(*self.followers)
+        for follower in self.followers:
+            self.relays.of_learner(follower).release()
         assert self.writer.receive(self.write_xid)[0] == 0
 
 
@@ -71,7 +73,7 @@ def test_follower_rejoins_without_a_snapshot_and_keeps_its_client(ahead):
 
     diffs, snapshots = syncs()
     # The other follower stays held, so the leader is still behind when this follower returns.
-    ahead.relay.close(ahead.followers[0])
+    ahead.relays.of_learner(ahead.followers[0]).disconnect()
     assert ahead.writer.receive(ahead.write_xid)[0] == 0
     assert ahead.client.read("/key")[0] == b"value"
     ahead.client.create("/after")

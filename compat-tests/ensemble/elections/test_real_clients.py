@@ -7,10 +7,10 @@ import pytest
 
 from ensemble.elections.applications import JavaApplications
 from ensemble.elections.audit import Writes, applied, holders, write_violations
-from ensemble.elections.relay import Relay
 from ensemble.elections.workload import LONG_SESSION_MS, Workload
 from harness.ensemble import OVERDUE
 from harness.project import FERROKEEPER
+from harness.relay import MemberRelays
 from harness.sandbox import Sandbox
 from harness.server import SUPER_PASSWORD
 from harness.waiting import eventually
@@ -75,8 +75,8 @@ def test_clients_of_survivors_notice_nothing(role, fault, timing):
         victim = ensemble[3 if role == "leader" else 1]
         survivors = [member for member in ensemble if member is not victim]
         if fault == "cut":
-            relay = Relay(sandbox, ensemble, victim)
-            begin, end = relay.cut, relay.heal
+            relays = MemberRelays(sandbox, ensemble, victim)
+            begin, end = relays.cut, relays.heal
         else:
             begin = {"killed": victim.kill, "terminated": victim.stop, "frozen": victim.pause}[fault]
             end = victim.resume if fault == "frozen" else victim.spawn

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from ensemble.elections.relay import Relay
+from harness.relay import MemberRelays
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
 from harness.session import SYNC
 from harness.waiting import eventually
@@ -94,10 +94,10 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
 
 
 def test_cut_link(sandbox, ensemble, recorded):
-    relay = Relay(sandbox, ensemble, ensemble[1])
+    relays = MemberRelays(sandbox, ensemble, ensemble[1])
     ensemble.start()
     writer, syncer, quitter = (ensemble[1].connect(HOUR_MS) for _ in range(3))
-    relay.cut()
+    relays.cut()
     send_create(writer, "/cut")
     send_create(quitter, "/abandoned")
     syncer.send(SYNC, text("/"))
@@ -105,7 +105,7 @@ def test_cut_link(sandbox, ensemble, recorded):
     let_the_fault_last()
     quitter.drop()
     ensemble[1].wait_log("slow request")
-    relay.heal()
+    relays.heal()
     assert recorded(ensemble[3], quitter, operation="CREATE")[0]["cause"] == "quorum"
     assert recorded(ensemble[3], syncer, operation="SYNC")[0]["cause"] == "quorum"
     request, answer = recorded(ensemble[3], writer, path="/cut")
