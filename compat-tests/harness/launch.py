@@ -1,7 +1,7 @@
 """Starts servers for the suites that are not written in Python. SERVER names the kind, JVMFLAGS adds -D options.
 
-launch port                                  prints a free port
-launch serve DIR PORT [KEY=VALUE ...]        becomes a standalone server on a new or used directory
+launch serve DIR PORT [KEY=VALUE ...]        becomes a standalone server on a new or used directory; PORT 0 is a free
+                                             port; prints the port once the server serves, and nothing on failure
 launch config FILE                           becomes a server on a zoo.cfg that the caller wrote
 launch supervise KINDS DIR [KEY=VALUE ...]   starts a standalone server, or an ensemble of KIND,KIND,...; prints the
                                              client ports, the leader's first; ends the servers when stdin ends
@@ -12,9 +12,9 @@ import sys
 from pathlib import Path
 
 from harness.ensemble import Ensemble
-from harness.ports import free_port
 from harness.project import KIND
-from harness.server import Server, server_command
+from harness.server import Server, four_letter, server_command
+from harness.waiting import eventually
 
 FLAGS = os.environ.get("JVMFLAGS", "").split()
 
@@ -30,14 +30,30 @@ def become(command, directory):
     os.execvp(command[0], command)
 
 
-def port():
-    print(free_port())
-
-
 def serve(directory, port, *lines):
     server = Server(directory, KIND, parse(lines), flags=FLAGS, port=int(port))
     server.configure()
-    become(server.command(), directory)
+    command, pid = server.command(), os.getpid()
+    # The server keeps this process id, so that the caller can signal the server and wait for its exit.
+    if os.fork():
+        become(command, directory)
+    else:
+        announce(server, pid)
+
+
+def announce(server, pid):
+    """Prints the port once the parent process, `pid`, serves."""
+
+    def log():
+        return (server.directory / "server.log").read_text(errors="replace")
+
+    def serves():
+        if os.getppid() != pid:
+            sys.exit(f"{server} exited before it served:\n{log()}")
+        return "Mode: standalone" in (four_letter(server.port, "srvr") or "")
+
+    eventually(lambda: f"{server} to serve:\n{log()}", serves)
+    print(server.port)
 
 
 def config(file):
@@ -61,7 +77,7 @@ def supervise(kinds, directory, *lines):
 
 
 if __name__ == "__main__":
-    commands = {command.__name__: command for command in (port, serve, config, supervise)}
+    commands = {command.__name__: command for command in (serve, config, supervise)}
     if len(sys.argv) < 2 or sys.argv[1] not in commands:
         sys.exit(__doc__)
     commands[sys.argv[1]](*sys.argv[2:])

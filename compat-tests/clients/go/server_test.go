@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -26,16 +25,11 @@ type server struct {
 	addr  string
 	lines []string
 	cmd   *exec.Cmd
-	ended chan struct{}
 }
 
-func newServer(dir string, lines ...string) (*server, error) {
-	port, err := exec.Command(os.Getenv("SERVER_COMMAND"), "port").Output()
-	if err != nil {
-		return nil, err
-	}
-	s := &server{dir: dir, addr: "127.0.0.1:" + strings.TrimSpace(string(port)), lines: lines}
-	return s, os.MkdirAll(dir, 0o755)
+func startServer(dir string, lines ...string) (*server, error) {
+	s := &server{dir: dir, addr: "127.0.0.1:0", lines: lines}
+	return s, s.start()
 }
 
 // start runs the server on its directory and returns once it serves.
@@ -44,45 +38,23 @@ func (s *server) start() error {
 	s.cmd = exec.Command(os.Getenv("SERVER_COMMAND"), append([]string{"serve", s.dir, port}, s.lines...)...)
 	s.cmd.Stderr = os.Stderr
 	s.cmd.Env = append(os.Environ(), "JVMFLAGS="+os.Getenv("JVMFLAGS")+" -Dznode.container.checkIntervalMs=500")
+	output, err := s.cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
 	if err := s.cmd.Start(); err != nil {
 		return err
 	}
-	ended := make(chan struct{})
-	s.ended = ended
-	go func() { s.cmd.Wait(); close(ended) }()
-	for {
-		select {
-		case <-ended:
-			log, _ := os.ReadFile(filepath.Join(s.dir, "server.log"))
-			return fmt.Errorf("the server ended before it served:\n%s", log)
-		default:
-		}
-		if s.word("srvr") != "" {
-			return nil
-		}
-		time.Sleep(20 * time.Millisecond)
+	if _, err := fmt.Fscanln(output, &port); err != nil {
+		return fmt.Errorf("the server did not start: %w", err)
 	}
-}
-
-// word returns the response to a four-letter command, or "" if there is none.
-func (s *server) word(word string) string {
-	c, err := net.DialTimeout("tcp", s.addr, time.Second)
-	if err != nil {
-		return ""
-	}
-	defer c.Close()
-	c.SetDeadline(time.Now().Add(5 * time.Second))
-	io.WriteString(c, word)
-	text, err := io.ReadAll(c)
-	if err != nil || !strings.Contains(string(text), "Mode:") && word == "srvr" {
-		return ""
-	}
-	return string(text)
+	s.addr = "127.0.0.1:" + port
+	return nil
 }
 
 func (s *server) end(signal os.Signal) {
 	s.cmd.Process.Signal(signal)
-	<-s.ended
+	s.cmd.Wait()
 }
 
 var (
@@ -102,11 +74,8 @@ func TestMain(m *testing.M) {
 func shared(t *testing.T) *server {
 	t.Helper()
 	sharedOnce.Do(func() {
-		sharedServer, sharedErr = newServer(filepath.Join(os.Getenv("WORK"), "shared"),
+		sharedServer, sharedErr = startServer(filepath.Join(os.Getenv("WORK"), "shared"),
 			"extendedTypesEnabled=true", "minSessionTimeout=1000")
-		if sharedErr == nil {
-			sharedErr = sharedServer.start()
-		}
 	})
 	if sharedErr != nil {
 		t.Fatal(sharedErr)
@@ -117,13 +86,8 @@ func shared(t *testing.T) *server {
 // own is a server for this test alone.
 func own(t *testing.T) *server {
 	t.Helper()
-	s, err := newServer(filepath.Join(os.Getenv("WORK"), t.Name()), "minSessionTimeout=1000")
-	if err == nil {
-		err = s.start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	s, err := startServer(filepath.Join(os.Getenv("WORK"), t.Name()), "minSessionTimeout=1000")
+	must(t, err)
 	t.Cleanup(func() { s.end(os.Kill) })
 	return s
 }

@@ -1,11 +1,11 @@
 'use strict';
 // Servers that tests start and kill, a relay that can be cut, and the client's calls as promises.
 
-const { execFileSync, spawn } = require('node:child_process');
+const { spawn } = require('node:child_process');
 const { once } = require('node:events');
-const fs = require('node:fs');
 const net = require('node:net');
 const path = require('node:path');
+const consumers = require('node:stream/consumers');
 const zookeeper = require('node-zookeeper-client');
 
 function listen(server) {
@@ -17,7 +17,7 @@ class Server {
   static async start(name) {
     const server = new Server();
     server.directory = path.join(process.env.WORK, name);
-    server.port = Number(execFileSync(process.env.SERVER_COMMAND, ['port'], { encoding: 'utf8' }));
+    server.port = 0;
     await server.start();
     return server;
   }
@@ -25,30 +25,15 @@ class Server {
   // Runs the server on its directory and returns once it serves.
   async start() {
     const args = ['serve', this.directory, String(this.port), 'minSessionTimeout=1000'];
-    this.process = spawn(process.env.SERVER_COMMAND, args, { stdio: ['ignore', 'ignore', 'inherit'] });
+    this.process = spawn(process.env.SERVER_COMMAND, args, { stdio: ['ignore', 'pipe', 'inherit'] });
     this.ended = once(this.process, 'exit');
-    while (!(await this.word('srvr')).includes('Mode:')) {
-      if (this.process.exitCode !== null || this.process.signalCode !== null) {
-        throw new Error(`the server ended before it served:\n${fs.readFileSync(path.join(this.directory, 'server.log'))}`);
-      }
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
+    this.port = Number(await consumers.text(this.process.stdout));
+    if (!this.port) throw new Error('the server did not start');
   }
 
   async stop(signal) {
     this.process.kill(signal);
     await this.ended;
-  }
-
-  // The response to a four-letter command, or '' if there is none.
-  word(word) {
-    return new Promise((resolve) => {
-      let text = '';
-      const socket = net.connect(this.port, '127.0.0.1', () => socket.write(word));
-      socket.on('data', (data) => { text += data; });
-      socket.on('error', () => {});
-      socket.on('close', () => resolve(text));
-    });
   }
 }
 

@@ -1,7 +1,5 @@
 //! Servers that tests start and kill, a relay that can be cut, and short names for what the tests say often.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,8 +31,7 @@ impl Server {
     pub(crate) fn start(name: &str) -> Server {
         let work = variable("WORK");
         let directory = PathBuf::from(work).join(name);
-        let port = free_port();
-        let process = Server::run(&directory, port);
+        let (process, port) = Server::run(&directory, 0);
         Server {
             directory,
             port,
@@ -42,24 +39,20 @@ impl Server {
         }
     }
 
-    /// Starts on the directory, new or used before, and returns once it serves.
-    fn run(directory: &PathBuf, port: u16) -> Child {
+    /// Starts on the directory, new or used before, and returns once it serves. Port 0 is a free port.
+    fn run(directory: &PathBuf, port: u16) -> (Child, u16) {
         let mut process = Command::new(variable("SERVER_COMMAND"))
             .arg("serve")
             .arg(directory)
             .arg(port.to_string())
             .args(["minSessionTimeout=1000", "extendedTypesEnabled=true"])
             .stdin(Stdio::null())
+            .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        while !serves(port) {
-            assert!(
-                process.try_wait().unwrap().is_none(),
-                "the server ended before it served"
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        process
+        let output = std::io::read_to_string(process.stdout.take().unwrap()).unwrap();
+        let port = output.trim().parse().expect("the server did not start");
+        (process, port)
     }
 
     pub(crate) fn end(&mut self, signal: &str) {
@@ -73,7 +66,7 @@ impl Server {
     }
 
     pub(crate) fn restart(&mut self) {
-        self.process = Server::run(&self.directory, self.port);
+        (self.process, self.port) = Server::run(&self.directory, self.port);
     }
 }
 
@@ -86,27 +79,6 @@ impl Drop for Server {
 
 fn variable(name: &str) -> String {
     std::env::var(name).expect("test_rust_client.py starts this suite")
-}
-
-fn free_port() -> u16 {
-    let output = Command::new(variable("SERVER_COMMAND"))
-        .arg("port")
-        .output()
-        .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    text.trim().parse().unwrap()
-}
-
-fn serves(port: u16) -> bool {
-    let ask = || -> std::io::Result<String> {
-        let mut socket = TcpStream::connect(("127.0.0.1", port))?;
-        socket.set_read_timeout(Some(Duration::from_secs(5)))?;
-        socket.write_all(b"srvr")?;
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer)?;
-        Ok(answer)
-    };
-    ask().is_ok_and(|answer| answer.contains("Mode:"))
 }
 
 /// The port of the server shared by all tests that do not stop theirs. The pytest harness kills it at the end.

@@ -5,7 +5,6 @@ import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -21,19 +20,17 @@ import java.util.concurrent.atomic.AtomicInteger;
 public final class Server implements AutoCloseable {
     public static final String SUPER_USER = "super:test";
     private static final String SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
-    private static final int READY_SECONDS_MAX = 60;
     private static final AtomicInteger COUNTER = new AtomicInteger();
     private static final String LAUNCHER = System.getenv("SERVER_COMMAND");
 
     private final Path directory;
-    private final int port;
     private final List<String> lines;
     private final List<String> flags;
+    private volatile int port; // 0 until the launcher has chosen one
     private Process process;
 
     private Server(List<String> lines, List<String> flags) {
         this.directory = Path.of(System.getenv("WORK"), "server" + COUNTER.incrementAndGet());
-        this.port = freePort();
         this.lines = lines;
         this.flags = flags;
     }
@@ -112,11 +109,15 @@ public final class Server implements AutoCloseable {
     public synchronized void start() {
         List<String> command = new ArrayList<>(List.of(LAUNCHER, "serve", directory.toString(), String.valueOf(port)));
         command.addAll(lines);
-        ProcessBuilder builder = new ProcessBuilder(command).inheritIO();
+        ProcessBuilder builder = new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT);
         builder.environment().merge("JVMFLAGS", String.join(" ", flags), (theirs, ours) -> theirs + " " + ours);
         try {
             process = builder.start();
-            awaitReady();
+            String output = new String(process.getInputStream().readAllBytes(), StandardCharsets.US_ASCII);
+            if (output.isEmpty()) {
+                throw new IllegalStateException("the server did not start: see " + directory.resolve("server.log"));
+            }
+            port = Integer.parseInt(output.trim());
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
@@ -152,10 +153,6 @@ public final class Server implements AutoCloseable {
         stop();
     }
 
-    private Path log() {
-        return directory.resolve("server.log");
-    }
-
     private void end(boolean forcibly) {
         if (process == null) {
             return;
@@ -175,32 +172,5 @@ public final class Server implements AutoCloseable {
             process.destroyForcibly();
         }
         process = null;
-    }
-
-    private void awaitReady() throws IOException {
-        long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(READY_SECONDS_MAX);
-        while (System.nanoTime() < deadline) {
-            if (!process.isAlive()) {
-                throw new IllegalStateException("the server ended before it served:\n" + Files.readString(log()));
-            }
-            try {
-                if (word("srvr").contains("Mode: standalone")) {
-                    return;
-                }
-            } catch (IOException e) {
-                // Not listening yet.
-            }
-            Await.pause();
-        }
-        throw new IllegalStateException("the server did not serve:\n" + Files.readString(log()));
-    }
-
-    private static int freePort() {
-        try {
-            Process launcher = new ProcessBuilder(LAUNCHER, "port").redirectError(ProcessBuilder.Redirect.INHERIT).start();
-            return Integer.parseInt(new String(launcher.getInputStream().readAllBytes(), StandardCharsets.US_ASCII).trim());
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
     }
 }
