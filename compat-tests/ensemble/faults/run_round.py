@@ -8,12 +8,12 @@ import sys
 import time
 from pathlib import Path
 
-from ensemble.faults.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
-from ensemble.faults.history import Epochs, History, select
 from ensemble.faults.members import IsolatedEnsemble
 from ensemble.faults.nemesis import WEIGHTS, Nemesis, hand_over, kill_one, kill_successive_leaders
 from ensemble.faults.network import Network
-from ensemble.faults.recorders import Workload
+from ensemble.histories.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
+from ensemble.histories.history import Epochs, History, select
+from ensemble.histories.recorders import Workload
 from harness import trees
 from harness.session import Session, SessionLost
 from harness.waiting import eventually

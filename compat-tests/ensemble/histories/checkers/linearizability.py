@@ -6,7 +6,7 @@ time after its request, or never. Zxids only guide the order of the search.
 
 from collections import defaultdict
 
-from ensemble.faults.history import Epochs, select
+from ensemble.histories.history import Epochs, select
 from harness.session import Violation
 
 STEPS_MAX = 200_000

@@ -1,6 +1,6 @@
 """Each session reads its own writes, and never sees a version or a zxid decrease."""
 
-from ensemble.faults.history import answered, by_session, select
+from ensemble.histories.history import answered, by_session, select
 from harness.session import Violation
 
 

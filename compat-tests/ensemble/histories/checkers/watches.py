@@ -3,7 +3,7 @@
 On one connection each change is reported once, in order, after it happened and before any response that reflects it.
 """
 
-from ensemble.faults.history import select
+from ensemble.histories.history import select
 from harness.session import Violation
 
 

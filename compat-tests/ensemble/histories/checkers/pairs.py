@@ -4,7 +4,7 @@ Two znodes are only written together. A client that reads the first and then the
 as new, and must find equal data at equal versions.
 """
 
-from ensemble.faults.history import select
+from ensemble.histories.history import select
 from harness.session import Violation
 
 

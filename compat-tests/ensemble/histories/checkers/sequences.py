@@ -5,7 +5,7 @@ At the end every acknowledged create exists, a create without a response exists 
 
 from collections import defaultdict
 
-from ensemble.faults.history import answered, select
+from ensemble.histories.history import answered, select
 from harness.session import Violation
 
 

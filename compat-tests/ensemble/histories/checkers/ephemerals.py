@@ -3,7 +3,7 @@
 Unless it is closed, a session lives for at least its timeout after the last request that got a response.
 """
 
-from ensemble.faults.history import Epochs, answered, by_session, select
+from ensemble.histories.history import Epochs, answered, by_session, select
 from harness.session import Violation
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ensemble.faults.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
+from ensemble.histories.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
 from harness.session import CREATED, DELETED, Violation
 
 E1, E2 = 1 << 32, 2 << 32

@@ -4,7 +4,7 @@ The token is the czxid of the holder's lock znode. Each holder writes its token,
 those writes.
 """
 
-from ensemble.faults.history import answered, select
+from ensemble.histories.history import answered, select
 from harness.session import Violation
 
 
