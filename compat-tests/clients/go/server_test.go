@@ -52,6 +52,19 @@ func (s *server) start() error {
 	return nil
 }
 
+// word returns the response to a four-letter command, or "" if there is none.
+func (s *server) word(word string) string {
+	c, err := net.DialTimeout("tcp", s.addr, patience)
+	if err != nil {
+		return ""
+	}
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(patience))
+	io.WriteString(c, word)
+	text, _ := io.ReadAll(c)
+	return string(text)
+}
+
 func (s *server) end(signal os.Signal) {
 	s.cmd.Process.Signal(signal)
 	s.cmd.Wait()
