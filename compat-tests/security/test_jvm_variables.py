@@ -38,6 +38,11 @@ def test_server_does_not_start_open_where_a_launcher_would_have_closed_it(check,
     assert code == 0 and variable not in output
 
 
+def test_dropped_demand_for_sasl_is_an_error(check):
+    code, output = check(KAFKA_OPTS="-Dzookeeper.sessionRequireClientSASLAuth=true")
+    assert code != 0 and "does not read KAFKA_OPTS" in output
+
+
 def test_other_dropped_flags_get_a_warning_without_their_values(check):
     code, output = check(
         KAFKA_OPTS="-Xmx1g -Dkafka.logs.dir=/a -Dzookeeper.ssl.keyStore.password=hunter2",
