@@ -1,8 +1,9 @@
 """An ensemble under the workload, which a test puts through failures and reconfigurations."""
 
 import contextlib
+import random
 
-from ensemble.workload import Workload
+from ensemble.workload import SCENARIO, Workload
 from harness import trees
 from harness.server import SUPER_PASSWORD
 from harness.session import DATA_CHANGED, Session, SessionLost, Unknown
@@ -32,9 +33,10 @@ class Scenario:
     def __init__(self, sandbox, ensemble):
         self.ensemble = ensemble
         self.members = list(ensemble)  # the servers in the current configuration
-        self.workload = Workload(self.ports, has_weak_sync=self.is_java_leader)
-        sandbox.on_close(self.workload.abort)
+        self.workload = Workload(SCENARIO, ensemble.directory, random.random(), self.ports, self.is_java_leader)
+        sandbox.on_close(self.workload.close)
         self.workload.start()
+        self.progress(1)
 
     def ports(self):
         return [server.port for server in self.members if server.process]
@@ -67,7 +69,7 @@ class Scenario:
         znodes = self._pause_and_compare()
         self.workload.finish()
         trees.compare(self.ensemble)
-        print(f"{znodes} znodes\n{self.workload.report()}")
+        print(f"{znodes} znodes")
 
     def _pause_and_compare(self):
         self.ensemble.wait_serving()

@@ -261,16 +261,16 @@ def test_sessions_belong_to_the_ensemble(start_scenario):
         session.connect()
 
     # Two sessions lose their client, and then their server. Only the short one expires.
-    expired = owner_of("/churn/expired", followers[0], 4000)
-    kept = owner_of("/churn/kept", followers[0], 40_000)
+    expired = owner_of("/e/expired", followers[0], 4000)
+    kept = owner_of("/e/kept", followers[0], 40_000)
     expired.lose()
     kept.lose()
     followers[0].kill()
     reader = super_session(leader)
-    eventually("the short session to expire", lambda: reader.exists("/churn/expired") is None)
-    assert reader.exists("/churn/kept")
+    eventually("the short session to expire", lambda: reader.exists("/e/expired") is None)
+    assert reader.exists("/e/kept")
     move(kept, followers[1])
-    assert kept.exists("/churn/kept").owner == kept.id
+    assert kept.exists("/e/kept").owner == kept.id
     for server in (leader, followers[1]):
         with pytest.raises(SessionLost):
             move(expired, server)
@@ -279,10 +279,10 @@ def test_sessions_belong_to_the_ensemble(start_scenario):
     # After a session has moved, a write on its old connection is rejected.
     stale, kept.connection = kept.connection, None
     move(kept, leader)
-    kept.ensure("/churn/moved", b"", EPHEMERAL)
+    kept.ensure("/e/moved", b"", EPHEMERAL)
     with contextlib.suppress(Lost):  # Java may close the connection instead of responding.
-        assert stale.call(SET, set_body("/churn/moved", b"stale", -1))[0] == SESSION_MOVED
-    assert not kept.get("/churn/moved")[0]
+        assert stale.call(SET, set_body("/e/moved", b"stale", -1))[0] == SESSION_MOVED
+    assert not kept.get("/e/moved")[0]
     stale.drop()
 
     # Every role rejects a wrong password.
@@ -293,7 +293,7 @@ def test_sessions_belong_to_the_ensemble(start_scenario):
             forged.connect()
 
     # A new leader expires the short session and keeps the long one.
-    short = owner_of("/churn/short", leader, 4000)
+    short = owner_of("/e/short", leader, 4000)
     leader.kill()
     short.lose()
     new_leader = ensemble.leader()
@@ -301,12 +301,12 @@ def test_sessions_belong_to_the_ensemble(start_scenario):
     kept.ports = scenario.ports
     kept.ping()
     move(reader, new_leader)
-    eventually("the new leader to expire the short session", lambda: reader.exists("/churn/short") is None)
-    assert kept.exists("/churn/kept")
+    eventually("the new leader to expire the short session", lambda: reader.exists("/e/short") is None)
+    assert kept.exists("/e/kept")
     kept.close()
     reader.sync()
-    assert not reader.exists("/churn/kept")
-    assert not reader.exists("/churn/moved")
+    assert not reader.exists("/e/kept")
+    assert not reader.exists("/e/moved")
     reader.close()
     scenario.restart(leader)
     scenario.finish()

@@ -1,4 +1,4 @@
-"""The history of a round, which the clients record and the checkers read.
+"""The history of a workload, which the clients record and the checkers read.
 
 A record is a dictionary with `client`, `session`, `op`, the monotonic times `t0` of the request and `t1` of the response
 (None if there was none), and fields that depend on the operation. Each module in `checkers` checks one property: its
@@ -11,7 +11,7 @@ from collections import defaultdict
 
 
 class History:
-    """All records of a round, in memory and in a file."""
+    """All records of a workload, in memory and in a file."""
 
     def __init__(self, path):
         self.file, self.lock, self.records = open(path, "w"), threading.Lock(), []

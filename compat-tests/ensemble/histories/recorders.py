@@ -1,5 +1,7 @@
 """Clients that record their requests and responses in a `History`, for the checkers."""
 
+import contextlib
+import itertools
 import random
 import threading
 import time
@@ -7,6 +9,7 @@ import traceback
 
 from harness.session import (
     CREATED,
+    DATA_CHANGED,
     DELETED,
     EPHEMERAL,
     RECURSIVE,
@@ -18,23 +21,24 @@ from harness.session import (
     multi_body,
     set_body,
 )
+from harness.waiting import eventually
 from harness.wire import BAD_VERSION, MULTI, SET, Lost, Stat
 
 SYSTEM_ERROR = -1
 ERROR_RESULT = -1  # the opcode of each result of a failed multi
-DIRECTORIES = ("/r", "/q", "/lock", "/e", "/w", "/m")
+FREE = b"0"  # in /fence while nobody holds the lock
 OPERATIONS_PER_KEY = 120
-READ_TIMEOUT_S = 1.0  # then a client tries another server
 
 
 class Tracked(Session):
     """A session that records when it sent the last request that got a response."""
 
-    patience_s = 3600  # The round decides how long an outage may last.
-
-    def __init__(self, workload, timeout_ms):
-        super().__init__(workload.addresses, timeout_ms, first=workload.random.randrange(99))
-        self.read_timeout_s = READ_TIMEOUT_S
+    def __init__(self, workload, timeout_ms, first):
+        super().__init__(workload.addresses, timeout_ms, first)
+        self.has_nemesis = workload.profile.has_nemesis
+        if self.has_nemesis:
+            self.patience_s = 3600  # The round decides how long an outage may last.
+            self.read_timeout_s = 1.0  # Then the client tries another server.
         self.last_heard = None
         self.earlier_events = []  # from lost connections
 
@@ -56,7 +60,7 @@ class Tracked(Session):
             self.connect()
         begun = time.monotonic()
         error, reply = super().attempt(opcode, body)
-        if error == SYSTEM_ERROR:
+        if error == SYSTEM_ERROR and self.has_nemesis:
             # The server's disk is full.
             time.sleep(0.1)
             raise Lost("refused")
@@ -65,53 +69,92 @@ class Tracked(Session):
 
 
 class Client(threading.Thread):
-    """Calls `begin` with a new session, then `step` in a loop. Records an expired session and opens the next."""
+    """Calls `begin` with a new session, then `step` in a loop. Under a nemesis, replaces a session that expires."""
 
-    timeout_ms = 20_000
-    pace_s = 0.01
+    timeout_ms = pace_s = None  # by default those of the profile
     session_class = Tracked
 
     def __init__(self, workload, number):
         super().__init__(name=f"{type(self).__name__.lower()}-{number}", daemon=True)
-        self.workload, self.number = workload, number
+        self.workload, self.profile, self.number = workload, workload.profile, number
         self.random = random.Random(f"{workload.seed}/{self.name}")
         self.steps, self.failure, self.session, self.last_step = 0, None, None, time.monotonic()
+        self.idle = False
 
     def run(self):
         try:
             while not self.workload.stopping:
-                self.open()
                 try:
+                    self.open()
                     self.begin()
-                    while not self.workload.stopping:
-                        self.step()
-                        self.steps += 1
-                        self.last_step = time.monotonic()
-                        time.sleep(self.pace_s)
+                    self.loop()
                 except SessionLost:
+                    if not self.profile.has_nemesis:
+                        raise
                     self.record_expiry(self.session)
         except Exception:
             self.failure = traceback.format_exc()
+        finally:
+            self.idle = True
 
     def open(self):
         """A new session, with an ephemeral znode of its own."""
-        while True:
-            self.session = self.session_class(self.workload, self.timeout_ms)
-            try:
-                self.session.connect()
-                self.create_ephemeral(self.session)
-                return
-            except SessionLost:
-                self.record_expiry(self.session)
+        first = self.random.randrange(99) if self.profile.has_nemesis else self.number
+        self.session = self.session_class(self.workload, self.timeout_ms or self.profile.session_ms, first)
+        self.session.connect()
+        self.ephemeral = None
+        while not self.ephemeral:
+            self.ephemeral = self.create_ephemeral(self.session)
+
+    def loop(self):
+        while not self.workload.stopping:
+            if self.workload.paused:
+                self.idle_while_paused()
+                continue
+            self.step()
+            self.steps += 1
+            self.last_step = time.monotonic()
+            time.sleep(self.pace_s or self.profile.pace_s)
+
+    def idle_while_paused(self):
+        """Keeps the session alive until the workload resumes."""
+        self.idle = True
+        last = 0
+        while self.workload.paused and not self.workload.stopping:
+            if time.monotonic() - last > 1.5:
+                self.session.ping()
+                last = time.monotonic()
+            time.sleep(0.02)
+        self.idle = False
 
     def create_ephemeral(self, session):
+        """Returns the path, or None if the outcome is unknown."""
         begun = time.monotonic()
         path = None
-        try:
+        with contextlib.suppress(Unknown):
             path, stat = session.create("/e/n-", self.name.encode(), EPHEMERAL | SEQUENTIAL)
-        except Unknown:
-            pass
+            if stat.owner != session.id:
+                raise Violation(f"{path} belongs to {stat.owner:#x}, not {session.id:#x}")
         self.record("ephemeral", begun, path is not None, session, path=path, timeout=session.session.timeout / 1000)
+        return path
+
+    def has_survived(self):
+        """Whether the session of the stopped client can still write."""
+
+        def write():
+            with contextlib.suppress(Unknown):
+                return self.session.set("/e", self.name.encode())
+
+        try:
+            self.session.sync()
+            eventually(f"a write of {self.name}", write)
+        except SessionLost:
+            if not self.profile.has_nemesis:
+                raise
+            self.record_expiry(self.session)
+            return False
+        self.record("usable", self.session.last_heard, True)
+        return True
 
     def record_expiry(self, session):
         self.workload.history.add(
@@ -136,12 +179,18 @@ class Client(threading.Thread):
     def step(self):
         raise NotImplementedError
 
+    def finish(self, session):
+        """Checks the final tree, which `session` reads after a sync. Called if the client's session has survived."""
+
+    def counts(self):
+        return f"{self.steps} steps"
+
     def synced(self, read):
         """Syncs and reads. Returns (start time, result), or None if the sync does not cover the read."""
         begun, reconnects = time.monotonic(), self.session.reconnects
         self.session.sync()
         result = read()
-        covered = reconnects == self.session.reconnects and self.workload.has_strong_sync(self.session.port)
+        covered = reconnects == self.session.reconnects and not self.workload.has_weak_sync(self.session.port)
         return (begun, result) if covered else None
 
 
@@ -225,7 +274,7 @@ class Sequencer(Client):
 
 
 class Locker(Client):
-    """The lock recipe. The holder writes the czxid of its lock znode as a fencing token."""
+    """The lock recipe. The holder writes the czxid of its lock znode to /fence as a fencing token, and then FREE."""
 
     def step(self):
         token = f"{self.name}-{self.session.id:x}-{self.steps}-"
@@ -234,30 +283,46 @@ class Locker(Client):
             return
         fence = self.session.exists(f"/lock/{znode}").czxid
         begun = time.monotonic()
-        for _ in range(2):
-            self.write(fence)
+        data, stat = self.session.get("/fence")
+        self.check_free(data)
+        self.write(fence, str(fence).encode(), stat.version)
         data, stat = self.session.get("/fence")
         self.record("fence", begun, True, fence=fence, seen=int(data), zxid=stat.mzxid)
+        self.write(fence, FREE, stat.version)
         self.record("hold", begun, True, fence=fence, znode=znode)
         self.release(znode)
 
-    def write(self, fence):
-        while True:
-            begun = time.monotonic()
-            try:
-                stat = self.session.set("/fence", str(fence).encode())
-                self.record("fence", begun, True, fence=fence, seen=None, zxid=stat.mzxid)
-                return
-            except Unknown:
-                pass
+    def check_free(self, data):
+        # A holder whose session expires leaves its token.
+        if data != FREE and not self.profile.has_nemesis:
+            raise Violation(f"the lock was released, but /fence is still {data}")
+
+    def write(self, fence, data, version):
+        """Changes /fence, which no other client may touch while this client holds the lock."""
+        begun, stat = time.monotonic(), None
+        attempts = 0
+        while stat is None:
+            attempts += 1
+            with contextlib.suppress(Unknown):
+                stat = self.session.set("/fence", data, version)
+        if not isinstance(stat, Stat):
+            # Only an attempt whose response was lost may have come first.
+            self.session.sync()
+            found, stat = self.session.get("/fence")
+            if attempts == 1 or (found, stat.version) != (data, version + 1):
+                raise Violation(f"{self.name} holds the lock, but /fence changed after {version}: {found}, {stat}")
+        self.record("fence", begun, True, fence=fence, seen=None, zxid=stat.mzxid)
 
     def enqueue(self, token):
         while True:
             try:
                 return self.session.create(f"/lock/{token}", b"", EPHEMERAL | SEQUENTIAL)[0].rsplit("/", 1)[1]
             except Unknown:
+                # The new server may not have applied the create yet.
                 self.session.sync()
                 found = [name for name in self.session.children("/lock") if name.startswith(token)]
+                if len(found) > 1:
+                    raise Violation(f"one create produced {found}") from None
                 if found:
                     return found[0]
 
@@ -285,32 +350,67 @@ class Locker(Client):
             except Unknown:
                 pass
 
+    def finish(self, session):
+        self.check_free(session.get("/fence")[0])
+        if remaining := [name for name in session.children("/lock") if f"-{self.session.id:x}-" in name]:
+            raise Violation(f"lock znodes remain: {remaining}")
+
 
 class SessionChurn(Client):
     """Opens short sessions with an ephemeral znode each, and closes or abandons them."""
 
+    def begin(self):
+        self.closed = set()
+
     def step(self):
-        session = Tracked(self.workload, 4000)
+        session = Tracked(self.workload, self.profile.short_session_ms, self.random.randrange(99))
         try:
             session.connect()
-            self.create_ephemeral(session)
-            until = time.monotonic() + self.random.random()
+            path = self.create_ephemeral(session)
+            until = time.monotonic() + self.random.random() * self.profile.linger_s
             while time.monotonic() < until:
                 session.ping()
                 time.sleep(0.1)
             if self.random.random() < 0.6:
                 begun = time.monotonic()
-                self.record("close", begun, session.close(), session)
+                if is_closed := session.close():
+                    self.closed.add(path)
+                self.record("close", begun, is_closed, session)
             else:
                 self.workload.history.add(
                     client=self.name, session=session.id, op="abandon", t0=session.last_heard, t1=time.monotonic()
                 )
         except SessionLost:
-            self.record_expiry(session)
+            # The checker would time the expiry. The other profile's sessions are too short for that on a busy machine.
+            if self.profile.has_nemesis:
+                self.record_expiry(session)
         finally:
             session.lose()
         self.session.ping()
-        time.sleep(0.2)
+        time.sleep(max(0.05, self.profile.linger_s / 5))
+
+    def finish(self, session):
+        if kept := self.closed & {f"/e/{name}" for name in session.children("/e")}:
+            raise Violation(f"{kept} outlived their closed sessions")
+
+
+class Sleeper(Client):
+    """A session that is disconnected most of the time, but reconnects before its timeout. Its znode must survive."""
+
+    timeout_ms = 50_000
+
+    def idle_while_paused(self):
+        self.step()
+        super().idle_while_paused()
+
+    def step(self):
+        stat = self.session.exists(self.ephemeral)
+        if stat is None or stat.owner != self.session.id:
+            raise Violation(f"lost the ephemeral znode of session {self.session.id:#x}: {stat}")
+        self.session.lose()
+        until = time.monotonic() + 3
+        while time.monotonic() < until and not self.workload.stopping and not self.workload.paused:
+            time.sleep(0.05)
 
 
 class EphemeralLister(Client):
@@ -332,7 +432,9 @@ class Emitter(Client):
             begun, zxid = time.monotonic(), None
             try:
                 result = self.session.create(path) if kind == CREATED else self.session.delete(path)
-                if not isinstance(result, int) or result == 0:
+                if not isinstance(result, int):
+                    zxid = result[1].czxid
+                elif result == 0:
                     zxid = self.session.last_zxid
             except Unknown:
                 pass
@@ -342,69 +444,50 @@ class Emitter(Client):
 class Streaming(Tracked):
     """Records the events and responses of each connection in the order of their arrival."""
 
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.streams = []  # one for each connection
+
     def connect_to(self, port):
-        self.stream = []
         super().connect_to(port)
-        self.connection.event = self.event
-        self.reply()
-
-    def event(self, reply, zxid):
-        kind, _state = reply.take(">ii")
-        path = reply.text()
-        self.connection.events.append((kind, path, zxid))
-        self.stream.append(["event", kind, path, zxid])
-
-    def reply(self):
-        self.stream.append(["reply", self.last_zxid])
+        self.streams.append([])
 
     def attempt(self, opcode, body):
         result = super().attempt(opcode, body)
-        self.reply()
+        # Events after the last response of a connection cannot be checked, and are left out.
+        self.streams[-1] += [*(["event", *event] for event in self.connection.events), ["reply", self.last_zxid]]
+        self.take_events()
         return result
 
 
 class Watcher(Client):
-    """A persistent recursive watch. A span, the events and responses of one connection, is one record."""
+    """A persistent recursive watch, which setWatches restores. A span, the stream of one connection, is one record."""
 
     pace_s = 0.05
     session_class = Streaming
 
     def begin(self):
-        self.watch()
+        self.session.watch("/w", RECURSIVE)
+        self.session.streams = [[]]
 
-    def watch(self):
-        """Sets the watch. The span begins with the next response on the same connection."""
-        self.seen = None
-        while self.seen != self.session.reconnects:
-            self.session.watch("/w", RECURSIVE)
-            self.session.watched.clear()
-            self.seen = self.session.reconnects
-            self.session.stream.clear()
-            self.session.get("/w")
-        stream = self.session.stream
-        while stream[0][0] == "event":
-            stream.pop(0)
+    def loop(self):
+        try:
+            super().loop()
+        finally:
+            self.record_spans()
 
     def step(self):
-        stream = self.session.stream
         self.session.get("/w")
-        if self.session.reconnects != self.seen:
-            self.record_span(stream)
-            self.watch()
-        elif len(stream) > 2000:
-            self.record_span(stream)
-            # The next span begins with the response that ends this one.
-            stream[:] = [["reply", self.session.last_zxid]]
+        if len(self.session.streams) > 1 or len(self.session.streams[-1]) > 2000:
+            self.record_spans()
 
-    def record_span(self, stream):
-        # Events after the last response cannot be checked.
-        last = max((at for at, entry in enumerate(stream) if entry[0] == "reply"), default=-1)
-        self.record("span", time.monotonic(), True, stream=stream[: last + 1])
-
-    def run(self):
-        super().run()
-        if self.failure is None and self.session.reconnects == self.seen:
-            self.record_span(self.session.stream)
+    def record_spans(self):
+        for stream in self.session.streams:
+            # The watch was set before the first response, and so covers every later change.
+            span = itertools.dropwhile(lambda entry: entry[0] == "event", stream)
+            self.record("span", time.monotonic(), True, stream=list(span))
+        # The next span begins with the response that ends this one.
+        self.session.streams = [self.session.streams[-1][-1:]]
 
 
 class OneShot(Client):
@@ -432,12 +515,25 @@ class OneShot(Client):
         if self.random.random() < 0.5:
             self.session.wait_events(0.3)
         begun, reconnects = time.monotonic(), self.session.reconnects
+        if self.session.earlier_events:
+            # This server may not have applied yet what the previous server has reported.
+            self.session.sync()
         _, stat = self.session.get(self.path)
         if reconnects == self.session.reconnects:
+            # A restored watch may repeat the event of a lost connection.
+            is_repeated = len(self.session.connection.events) > 1
             events = [event[:2] for event in self.session.take_events()]
+            if is_repeated or set(events) - {(DATA_CHANGED, self.path)}:
+                raise Violation(f"the data watch on {self.path} delivered {events}")
             self.record("watched", begun, True, armed=self.armed["version"], events=events, version=stat.version)
             if events:
                 self.arm()
+
+    def finish(self, session):
+        final = session.get(self.path)[1].version
+        eventually(
+            f"the event of version {final} of {self.path}", lambda: self.armed["version"] >= final or self.step()
+        )
 
 
 class Pair(Client):
@@ -470,54 +566,3 @@ class Pair(Client):
             a=[a.decode(), a_stat.mzxid, a_stat.version],
             b=[b.decode(), b_stat.mzxid, b_stat.version],
         )
-
-
-class Workload:
-    CLIENTS = {
-        Register: 4,
-        MovingRegister: 2,
-        Sequencer: 2,
-        Locker: 3,
-        SessionChurn: 2,
-        EphemeralLister: 1,
-        Emitter: 1,
-        Watcher: 2,
-        OneShot: 1,
-        Pair: 2,
-    }
-
-    def __init__(self, addresses, history, seed, has_strong_sync):
-        """`has_strong_sync(address)` is true if a read after a sync on that server sees all acknowledged writes."""
-        self.addresses, self.history, self.seed, self.has_strong_sync = addresses, history, seed, has_strong_sync
-        self.random = random.Random(f"{seed}/workload")
-        self.operations = 0
-        self.stopping = False
-        self.clients = [cls(self, number) for cls, count in self.CLIENTS.items() for number in range(count)]
-
-    def start(self):
-        session = Session(self.addresses)
-        for path in DIRECTORIES:
-            session.ensure(path)
-        for path in ("/m/a", "/m/b"):
-            session.ensure(path)
-        session.ensure("/fence", b"0")
-        session.close()
-        for client in self.clients:
-            client.start()
-
-    def raise_failures(self):
-        failures = [f"{client.name}: {client.failure}" for client in self.clients if client.failure]
-        assert not failures, "\n".join(failures)
-
-    def stalled_since(self, since):
-        return [client.name for client in self.clients if client.last_step < since]
-
-    def stop(self, patience_s):
-        """Stops the clients, and leaves their sessions open."""
-        self.stopping = True
-        deadline = time.monotonic() + patience_s
-        for client in self.clients:
-            client.join(max(0.0, deadline - time.monotonic()))
-        self.raise_failures()
-        stuck = [client.name for client in self.clients if client.is_alive()]
-        assert not stuck, f"{stuck} did not stop"

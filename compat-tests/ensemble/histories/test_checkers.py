@@ -127,6 +127,10 @@ class TestSequences(CheckerTests):
         self.rejects(sequence(0, None, None, None, "a"), end_of_sequences((0, 5, "a"), (1, 6, "a")))
         self.rejects(end_of_sequences((0, 5, "a")))
 
+    def test_unacknowledged_create_is_out_of_order(self):
+        creates = sequence(0, 1, 0, 5, "a"), sequence(0, None, None, None, "b")
+        self.rejects(*creates, end_of_sequences((0, 5, "a"), (1, 4, "b")))
+
     def test_missing_final_state(self):
         self.rejects(sequence(0, 1, 0, 5, "a"))
 
@@ -187,6 +191,7 @@ class TestEphemerals(CheckerTests):
         self.accepts(ephemeral(0, 1), end([["/e/n-1", 1]], [1]))
         self.rejects(ephemeral(0, 1), end([["/e/n-1", 1]], []))
         self.rejects(ephemeral(0, 1), end([], [1]))
+        self.rejects(ephemeral(0, 1), end([["/e/n-2", 1]], [1]))
 
     def test_list_from_a_deposed_leader_is_excluded(self):
         newer_write = record("sequence", 3, 3.5, path="/q/1", zxid=E2 + 1, data="")
@@ -226,6 +231,9 @@ class TestWatches(CheckerTests):
     def test_early_event(self):
         self.rejects(*self.changes, span(1, (CREATED, "/w/a", 5), (DELETED, "/w/a", 7), 6, 8))
         self.rejects(*self.changes, span(1, (CREATED, "/w/a", -1), (DELETED, "/w/a", -1), 6, 8))
+
+    def test_event_with_another_zxid(self):
+        self.rejects(*self.changes, span(1, (CREATED, "/w/a", 4), 6))
 
     def test_out_of_order(self):
         self.rejects(*self.changes, span(1, (DELETED, "/w/a", -1), (CREATED, "/w/a", -1), 8))

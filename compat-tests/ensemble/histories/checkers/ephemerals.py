@@ -38,9 +38,9 @@ def check(history):
         for path, owner in end["znodes"]:
             if owner not in end["alive"]:
                 raise Violation(f"{path} outlived session {owner:#x}")
-        owners = {owner for _, owner in end["znodes"]}
+        owners = dict(end["znodes"])
         for record in ephemerals:
-            if record["session"] in end["alive"] and record["session"] not in owners:
+            if record["session"] in end["alive"] and owners.get(record["path"]) != record["session"]:
                 raise Violation(f"{record['path']} of the live session {record['session']:#x} is gone at the end")
     return {"ephemerals": len(ephemerals), "lists": len(lists), "sessions expired": len(lost)}
 

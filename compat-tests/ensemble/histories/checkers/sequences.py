@@ -26,7 +26,11 @@ def check(history):
             earliest = record
     found = defaultdict(list)
     for end in select(history, "end of sequences"):
-        for path, data, czxid in end["znodes"]:
+        previous = 0
+        for path, data, czxid in sorted(end["znodes"]):
+            if czxid <= previous:
+                raise Violation(f"{path} was created at {czxid:#x}, its predecessor at {previous:#x}")
+            previous = czxid
             found[data].append((path, czxid))
     if not select(history, "end of sequences"):
         raise Violation("the history has no final state")

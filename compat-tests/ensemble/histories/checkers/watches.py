@@ -61,6 +61,8 @@ def check_span(record, changes):
             )
         if at < last:
             raise Violation(f"event {kind} of {path} comes before that of an earlier change: {excerpt(stream, at)}")
+        if stream[at][3] not in (-1, zxid):
+            raise Violation(f"event {kind} of {path} has zxid {stream[at][3]:#x}, expected {zxid:#x}")
         before = max((entry[1] for entry in stream[:at] if entry[0] == "reply"), default=0)
         after = next((entry[1] for entry in stream[at:] if entry[0] == "reply"), None)
         if before >= zxid or (after is not None and after < zxid):
