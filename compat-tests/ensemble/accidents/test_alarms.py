@@ -8,18 +8,18 @@ import shutil
 import signal
 import ssl
 import struct
-import zlib
 from pathlib import Path
 
 import pytest
 
 from harness.ensemble import Ensemble, Member
+from harness.java_files import write_java_files, znode
 from harness.needs import UNSHARE, UNSHARE_MOUNTS
 from harness.ports import free_port
 from harness.project import FERROKEEPER, ROOT
 from harness.server import Server, ferrokeeper
 from harness.waiting import PATIENCE, eventually
-from harness.wire import CREATE, blob, create_body, text
+from harness.wire import CREATE, create_body, text
 from operations.admin import prometheus
 
 THREE = ["ferrokeeper"] * 3
@@ -201,23 +201,11 @@ def test_election_works_while_dns_is_away(sandbox, listens_on_all):
 # -- one server --
 
 
-def write_snapshot(server, counters):
-    """Writes a Java snapshot, in which each of these znodes has had that many children."""
-
-    def node(path, counter):
-        stat = struct.pack(">qqqqiiiqq", 0, 0, 0, 0, 0, counter, 0, 0, 0)
-        return text(path) + blob(b"") + struct.pack(">q", -1) + stat
-
-    nodes = dict.fromkeys(["", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"], 0) | counters
-    content = b"ZKSN" + struct.pack(">iqii", 2, -1, 0, 0) + b"".join(map(node, nodes, nodes.values())) + text("/")
-    (server.data / "version-2").mkdir(parents=True)
-    (server.data / "version-2/snapshot.5").write_bytes(content + struct.pack(">q", zlib.adler32(content)) + text("/"))
-
-
 def test_sequence_counter_warns_halfway(sandbox):
     server = sandbox.server(prometheus.settings(), "ferrokeeper", admin=True, start=False)
     server.configure()
-    write_snapshot(server, {"/app": 0, "/app/locks": 2**30 - 1, "/app/young": 2**30 - 1})
+    parents = [znode(path, cversion=2**30 - 1) for path in ("/app/locks", "/app/young")]
+    write_java_files(server.data, 5, [znode("/app"), *parents])
     ferrokeeper("import", server.config)
     session = server.start().session()
 
