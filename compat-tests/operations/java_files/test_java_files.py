@@ -5,14 +5,17 @@ Every znode keeps its data, ACL and stat, sessions survive, and each server acce
 
 import contextlib
 import hashlib
+import struct
 from pathlib import Path
 
 import pytest
 
 from harness import java
+from harness.java_files import write_java_files, znode
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
 from harness.waiting import eventually
+from harness.wire import CREATE, DELETE, OPEN_ACL, blob, text
 
 pytestmark = pytest.mark.java
 
@@ -91,6 +94,43 @@ def test_import_export_and_import_again(sandbox, start_server, subtests):
     ferrokeeper("import", exported.config)
     with running(exported, "ferrokeeper"), subtests.test("a directory with files of both servers is imported"):
         assert client.dump(exported) == tree
+
+
+def test_import_is_refused_while_java_runs(sandbox, start_server):
+    server = start_server({}, "java")
+
+    def refusal():
+        done = sandbox.run([FERROKEEPER, "import", server.config], check=False)
+        assert done.returncode != 0
+        return done.stderr
+
+    # Java opens a log only at the first write.
+    assert f"port {server.port} is in use" in refusal()
+    client = server.connect()
+    client.create("/before")
+    assert f"process {server.process.pid} is writing" in refusal()
+    client.create("/after")
+
+    server.kill()
+    ferrokeeper("import", server.config)
+    server.kind = "ferrokeeper"
+    assert server.start().connect().children("/") == ["after", "before", "zookeeper"]
+
+
+def test_subtree_that_was_recreated_during_a_snapshot_has_its_new_data(start_server):
+    """The snapshot has the old /a above the new /a/b and /a/b/c, so the log deletes znodes that have children."""
+    server, paths = start_server(start=False), ["/a", "/a/b", "/a/b/c"]
+    snapshot = [
+        znode("/a", b"old", czxid=1, cversion=1, pzxid=2),
+        znode("/a/b", b"new", czxid=6, cversion=1, pzxid=7),
+        znode("/a/b/c", b"new", czxid=7, pzxid=7),
+    ]
+    log = [(DELETE, text("/a/b")), (DELETE, text("/a"))]
+    log += [(CREATE, text(path) + blob(b"new") + OPEN_ACL + struct.pack(">?i", False, 1)) for path in paths]
+    write_java_files(server.data, 2, snapshot, log)
+
+    client = server.start().connect()
+    assert [(data, stat.czxid) for data, stat in map(client.read, paths)] == [(b"new", 5), (b"new", 6), (b"new", 7)]
 
 
 def checksums(directory):
