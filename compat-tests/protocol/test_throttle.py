@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from harness.project import KIND
+from harness.server import Server
 from harness.session import EPHEMERAL
 from harness.waiting import eventually
 from harness.wire import CLOSE, CREATE, EXISTS, GET, NO_NODE, NODE_EXISTS, PING, SET, Lost, blob, create_body, text
@@ -267,6 +268,19 @@ def test_drop_probability_rises_while_the_bucket_is_empty(start):
 
 
 # -- file descriptors --
+
+
+def test_soft_descriptor_limit_does_not_limit_clients(start_server):
+    """systemd and containerd set a soft limit far below the hard one, and a JVM raises the soft limit."""
+
+    class LimitedServer(Server):
+        def command(self):
+            return ["prlimit", "--nofile=128:1024", *super().command()]
+
+    server = start_server({"maxSessionTimeout": HOUR_MS}, cls=LimitedServer)
+    assert resource.prlimit(server.process.pid, resource.RLIMIT_NOFILE) == (1024, 1024)
+    clients = [connect(server) for _ in range(200)]
+    assert all(client.exists("/") for client in clients)
 
 
 def test_clients_cannot_take_the_descriptors_reserved_for_files(start):
