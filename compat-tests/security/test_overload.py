@@ -13,11 +13,12 @@ import socket
 import struct
 import time
 from itertools import repeat
+from pathlib import Path
 
 import pytest
 
 from harness import wire
-from harness.session import RECURSIVE
+from harness.session import PERSISTENT, RECURSIVE
 from harness.waiting import eventually
 from harness.wire import Lost
 from security import calls
@@ -34,6 +35,7 @@ SETTINGS = {"tickTime": 500, "syncLimit": 20, "minSessionTimeout": 1000, "maxSes
 GET_LARGE = frame("getData", calls.watched("/large"))
 SET_LARGE = frame("setData", calls.set_data("/large", LARGE))
 SET_SMALL = frame("setData", calls.set_data("/small"))
+ANY_WATCH = 3
 AUTH_ACL = calls.acl((calls.ALL, "auth", ""))
 
 
@@ -336,3 +338,27 @@ def test_writers_under_backpressure_keep_their_sessions(target):
     for sender in senders:
         sender.stop()
     target.check()
+
+
+def test_removing_a_watch_does_not_scan_the_other_watches(start_server):
+    """Compares CPU times of one server, so the speed and the load of the machine cancel out."""
+    server = start_server(SETTINGS, "ferrokeeper")
+    client = server.connect(60_000)
+
+    def cpu_ticks():
+        fields = Path(f"/proc/{server.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return int(fields[11]) + int(fields[12])
+
+    def cost(name, mode, count):
+        before = cpu_ticks()
+        for first in range(0, count, 1000):
+            batch = [frame(name, calls.numbered(f"/{number}", mode)) for number in range(first, first + 1000)]
+            client.socket.sendall(b"".join(batch))
+            assert all(client.receive(1)[0] == 0 for _ in batch)
+        return cpu_ticks() - before
+
+    adding = cost("addWatch", PERSISTENT, 300_000)
+    removing = cost("removeWatches", ANY_WATCH, 50_000)
+    print(f"adding took {adding} ticks, removing {removing}")
+    # About a sixth is expected. Scans would take ten billion steps.
+    assert removing < 3 * adding
