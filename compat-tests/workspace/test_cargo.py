@@ -36,7 +36,6 @@ def cargo_test(run, subtests):
 
 
 @cargo_lock
-@pytest.mark.standard
 def test_unit_tests(cargo_test):
     """Plain `cargo test`, which includes some seeds of both simulators."""
     cargo_test("test")
