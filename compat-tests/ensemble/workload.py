@@ -157,6 +157,8 @@ class Workload:
         for client in survivors:
             if client.session.close():
                 reader.sync()
+                if self.has_weak_sync(reader.port):
+                    eventually(f"the znode of {client.name} to go", lambda: not reader.exists(client.ephemeral))
                 assert not reader.exists(client.ephemeral), f"the znode of {client.name} outlived its session"
         self.record_tree(reader)
         reader.close()

@@ -519,6 +519,9 @@ class OneShot(Client):
             # This server may not have applied yet what the previous server has reported.
             self.session.sync()
         _, stat = self.session.get(self.path)
+        may_lag = self.session.earlier_events and self.workload.has_weak_sync(self.session.port)
+        if may_lag and stat.version == self.armed["version"]:
+            return
         if reconnects == self.session.reconnects:
             # A restored watch may repeat the event of a lost connection.
             is_repeated = len(self.session.connection.events) > 1
