@@ -207,7 +207,7 @@ impl World {
         std::mem::forget(node.stop.take());
         (node.pipeline, node.compared, node.snapshots) = (None, Zxid::ZERO, 0);
         node.dir = if power_fails {
-            directories::copy_after_power_failure(&node.dir, &mut Rng::new(self.now))
+            directories::copy_after_power_failure(&node.dir, &mut Rng::new(self.now + at as u64))
         } else {
             directories::copy(&node.dir)
         };

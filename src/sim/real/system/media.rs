@@ -2,7 +2,7 @@
 //!
 //! A sync of a file stores its bytes, and a sync of a directory stores its names. Nothing else is certain to survive:
 //! unsynced sectors reach the medium in any order or not at all, and unsynced creations, renames and deletions may be
-//! undone. A sector is never torn.
+//! undone. A sector is never torn, but a file may end at any unsynced byte.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
