@@ -3,6 +3,9 @@
 //! Reads neither files nor the environment. Corresponds to the argument handling of Java's `QuorumPeerMain` and
 //! `ZooKeeperServerMain`, and accepts all of their forms.
 
+// The doc comments here are help texts, not Markdown.
+#![allow(rustdoc::broken_intra_doc_links, rustdoc::invalid_html_tags)]
+
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 

@@ -517,7 +517,7 @@ impl Pipeline {
         while self.connections.forget_some(client) {}
     }
 
-    /// Closes the connection and detaches the session. [`Connections::forget_some`] does the remaining cleanup.
+    /// Closes the connection and detaches the session. `Connections::forget_some` does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
         let shared = || self.connections.get(client.id);
         let client_log = &self.context.client_log;

@@ -1,7 +1,7 @@
 //! The in-memory data tree at one zxid, and its primitive mutations: znodes, ACLs, ephemeral owners, sessions and
 //! quotas. Corresponds to Java's `DataTree`.
 //!
-//! Has no dependency on sockets, clocks, disks or watchers. An impossible mutation returns an error ([`Missing`] and
+//! Has no dependency on sockets, clocks, disks or watchers. An impossible mutation returns an error ([`CreateError`] and
 //! others) and never stops the server, because such mutations occur when a log is replayed over a newer tree.
 
 #![deny(clippy::disallowed_methods)]

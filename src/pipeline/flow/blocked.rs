@@ -3,7 +3,7 @@
 /// Why a connection's next request stays in the receive buffer. A connection is blocked for one reason at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocked {
-    /// This member has no leader, or its lease has run out: see [`gate`](super::gate).
+    /// This member has no leader, or its lease has run out: see `gate`.
     Quorum,
     /// The client has to read some responses first.
     Output,

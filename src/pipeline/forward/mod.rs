@@ -1,7 +1,7 @@
 //! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and matches the results
 //! to their connections. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
 //! revalidation queues of `Follower`. Syncs from a leader's own clients wait here too. All of this state is cleared
-//! when the role ends. The requests stay in the queues of their connections, from where [`resend`] submits them again.
+//! when the role ends. The requests stay in the queues of their connections, from where `resend` submits them again.
 //!
 //! The leader commits a learner's requests in the order sent, one transaction each. So a transaction for a connection
 //! always belongs to the request at the head of that connection's queue, identified by the request number.

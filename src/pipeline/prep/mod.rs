@@ -5,7 +5,7 @@
 //! thread would cost more than the validation, and at queue depth one it would add latency before the fsync. The same
 //! lock guards the queue from which sync takes its work, so the order of zxids is the order of the log.
 //!
-//! Only a leader or a standalone server has a [`Prep`], and only a `Prep` creates transactions. So no write is possible
+//! Only a leader or a standalone server has a `Prep`, and only a `Prep` creates transactions. So no write is possible
 //! in another role, neither for a client nor for the server itself (session expiry, container removal).
 //!
 //! Prep calls no other stage.

@@ -77,14 +77,14 @@ fn list(bytes: &[u8]) -> Option<Reader<'_>> {
     only(bytes, SEQUENCE).map(|list| Reader::new(list.contents))
 }
 
-/// SEQUENCE { type, [0] value }
+/// SEQUENCE { type, `[0]` value }
 fn content(info: Element<'_>) -> Option<(&[u8], Reader<'_>)> {
     let mut info = list(info.whole)?;
     let kind = pkcs(info.take(OBJECT_IDENTIFIER)?.contents);
     Some((kind, info.enter(field(0))?))
 }
 
-/// SEQUENCE { version, SEQUENCE { type, algorithm, [0] bytes } }
+/// SEQUENCE { version, SEQUENCE { type, algorithm, `[0]` bytes } }
 fn encrypted(mut content: Reader<'_>) -> Option<(Element<'_>, &[u8])> {
     let mut data = content.enter(SEQUENCE)?;
     data.number()?;
@@ -258,7 +258,7 @@ impl BagAttributes {
 }
 
 impl Found {
-    /// SEQUENCE { type, [0] value, SET of attributes }
+    /// SEQUENCE { type, `[0]` value, SET of attributes }
     fn add(&mut self, bag: Element<'_>, password: &str) -> Result<(), Reason> {
         let (kind, mut value) = content(bag).ok_or(DAMAGED)?;
         let attrs = BagAttributes::parse(bag).ok_or(DAMAGED)?;
@@ -344,7 +344,7 @@ mod tests {
         written(OBJECT_IDENTIFIER, &[&PKCS, end])
     }
 
-    /// SEQUENCE { type, [0] value, more }
+    /// SEQUENCE { type, `[0]` value, more }
     fn of_kind(kind: &[u8], value: &[u8], more: &[u8]) -> Vec<u8> {
         let value = written(field(0), &[value]);
         written(SEQUENCE, &[&identifier(kind), &value, more])

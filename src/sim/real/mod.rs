@@ -1,7 +1,7 @@
 //! Whole ensembles of the production server, in one process and in simulated time. Each server is a call of
 //! `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system is simulated (`system`).
 //!
-//! The world is one more thread. At each [`STEP`] the world injects faults, moves bytes between the servers, compares
+//! The world is one more thread. At each `STEP` the world injects faults, moves bytes between the servers, compares
 //! what they have applied, and runs the clients. Each world needs its own process (`seeds`), because killed servers
 //! leak their threads and memory.
 

@@ -1,4 +1,4 @@
-//! `ferrokeeper tree dump`: writes a subtree in the [`format`] that `tree load` reads.
+//! `ferrokeeper tree dump`: writes a subtree in the [`mod@format`] that `tree load` reads.
 
 use std::io::{self, Write};
 
