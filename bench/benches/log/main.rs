@@ -140,7 +140,8 @@ fn open(directory: &Path) -> Storage {
     storage::open(&config, &mut Restoring::new(false, true)).expect("the directory is ours")
 }
 
-/// The bytes that this process has sent to the block layer, without the file system's journal.
+/// The bytes that the kernel has charged to this process, without the file system's journal. A buffered write is charged
+/// each folio that it dirties in full, so the count is too high for small groups.
 fn disk_bytes() -> u64 {
     let counters = std::fs::read_to_string("/proc/self/io").expect("the kernel counts I/O");
     let bytes = counters
