@@ -103,6 +103,10 @@ injected_bugs! {
         StaleUpgrade,
         /// Transactions are reported as durable before they are written.
         DurableTooSoon,
+        /// The log is written, but not synced.
+        LogNotSynced,
+        /// A file is synced, but the directory with its name is not.
+        DirectoryNotSynced,
         /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
         ForwardedByXid,
         /// A write that was committed during an election is resent all the same.

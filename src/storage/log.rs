@@ -17,6 +17,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, RwLock};
 use base::logging::RepeatFilter;
 use rocksdb::{DB, DBRawIterator, Env, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
@@ -142,7 +143,7 @@ impl Log {
         let db = DB::open(&options, &db_dir).map_err(|e| open_failed(&db_dir, &e))?;
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
         let mut write = WriteOptions::default();
-        write.set_sync(config.force_sync);
+        write.set_sync(config.force_sync && !is_enabled(InjectedBug::LogNotSynced));
         // A write that would stall returns an error instead. See `stalled`.
         write.set_no_slowdown(true);
         let store = Store::new(db, dir, mark, purged);

@@ -148,7 +148,7 @@ impl World {
         let node = &mut self.nodes[at];
         let copy = node.dir.with_file_name("copy");
         if node.serves() && matches!(node.data, Data::Own) && !copy.exists() {
-            directories::copy_to(&node.dir, &copy, false);
+            directories::copy_to(&node.dir, &copy);
             node.copy = Some(copy);
         }
     }
@@ -168,7 +168,7 @@ impl World {
     fn put_back(&mut self, at: usize, copy: &Path) {
         let node = &mut self.nodes[at];
         (node.dir, node.applied) = (directories::next(&node.dir), Zxid::ZERO);
-        directories::copy_to(copy, &node.dir, false);
+        directories::copy_to(copy, &node.dir);
     }
 
     /// Removes the data of a stopped server.
@@ -201,7 +201,7 @@ impl World {
         }
         self.kill(victim);
         let own = self.nodes[victim].dir.clone();
-        let dir = directories::copy(&own, false);
+        let dir = directories::copy(&own);
         let mut zoo_cfg = self.standalone_cfg(victim);
         if self.rng.chance(500) || !self.all_have_a_write() {
             directories::remove_data(&dir);
@@ -227,7 +227,7 @@ impl World {
         self.kill(victim);
         let node = &mut self.nodes[victim];
         let own = node.dir.clone();
-        (node.dir, node.starts_at) = (directories::copy(&own, false), Some(threads::NEVER));
+        (node.dir, node.starts_at) = (directories::copy(&own), Some(threads::NEVER));
         let script = self.spawn_script(victim, administrator::recovers_a_clone);
         self.nodes[victim].data = Data::Away(script, own);
     }

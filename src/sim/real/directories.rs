@@ -1,7 +1,6 @@
 //! The directories of simulated servers, in shared memory if available. Each new process of a server gets a copy of the
 //! previous process's directory, because the files of a killed process stay open and locked.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -13,7 +12,7 @@ use base::rng::Rng;
 use storage::view::View;
 use storage::{StorageConfig, disk_space};
 
-use super::system::disks;
+use super::system::media;
 
 /// A container may have less shared memory than a few worlds need.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
@@ -42,8 +41,15 @@ pub(crate) fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
 }
 
 fn write(path: &Path, text: &str) {
-    let written = fs::write(path, text).and_then(|()| File::open(path)?.sync_all());
-    written.expect("there is space for a small file");
+    fs::write(path, text).expect("there is space for a small file");
+    sync(path);
+    sync(path.parent().expect("a file is in a directory"));
+}
+
+/// No power failure undoes what the operator or an accident has done.
+fn sync(path: &Path) {
+    let synced = File::open(path).and_then(|file| file.sync_all());
+    synced.expect("only a server's syncs fail");
 }
 
 pub(crate) fn mark_new(dir: &Path) {
@@ -74,6 +80,7 @@ pub(crate) fn remove_data(dir: &Path) {
     let stores = dir.join(STORES);
     if stores.exists() {
         fs::remove_dir_all(stores).expect("the server is stopped");
+        sync(&dir.join("data"));
     }
 }
 
@@ -99,6 +106,7 @@ pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
     let file = File::options().write(true).open(path);
     file.and_then(|file| file.write_all_at(&bytes[from..to], from as u64))
         .expect("no other thread runs");
+    sync(path);
 }
 
 /// Lists the files that have content.
@@ -122,49 +130,31 @@ pub(crate) fn next(dir: &Path) -> PathBuf {
     dir.with_file_name((number + 1).to_string())
 }
 
-/// Copies a process's files for the next process. After a power failure, files are truncated to their synced length.
-pub(crate) fn copy(dir: &Path, power_failed: bool) -> PathBuf {
+/// Copies a process's files for the next process.
+pub(crate) fn copy(dir: &Path) -> PathBuf {
     let next = next(dir);
-    copy_to(dir, &next, power_failed);
+    copy_to(dir, &next);
     next
 }
 
-pub(crate) fn copy_to(dir: &Path, next: &Path, power_failed: bool) {
-    copy_all(dir, next, power_failed, &mut BTreeMap::new()).expect("no other thread runs");
-    // The file contains the paths of the data directory and of the dynamic configuration.
+pub(crate) fn copy_to(dir: &Path, next: &Path) {
+    media::all().copy(dir, next).expect("no other thread runs");
+    move_paths(dir, next);
+}
+
+/// Like [`copy`], but unsynced writes may be lost.
+pub(crate) fn copy_after_power_failure(dir: &Path, rng: &mut Rng) -> PathBuf {
+    let next = next(dir);
+    let copied = media::all().copy_after_power_failure(dir, &next, rng);
+    copied.expect("no other thread runs");
+    move_paths(dir, &next);
+    next
+}
+
+/// `zoo.cfg` contains the paths of the data directory and of the dynamic configuration.
+fn move_paths(dir: &Path, next: &Path) {
     let file = next.join("zoo.cfg");
     let text = fs::read_to_string(&file).expect("a server always has its zoo.cfg");
     let [old, new] = [dir, next].map(|dir| format!("{}/", dir.display()));
     write(&file, &text.replace(&old, &new));
-}
-
-/// `copies` has a copy of each inode so far. Hard links are kept, or the copy would take more space than the original.
-fn copy_all(
-    from: &Path,
-    to: &Path,
-    power_failed: bool,
-    copies: &mut BTreeMap<u64, PathBuf>,
-) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (from, to, about) = (entry.path(), to.join(entry.file_name()), entry.metadata()?);
-        if about.is_dir() {
-            copy_all(&from, &to, power_failed, copies)?;
-            continue;
-        }
-        if let Some(copy) = copies.insert(about.ino(), to.clone()) {
-            fs::hard_link(copy, to)?;
-            continue;
-        }
-        let mut copy = File::create(to)?;
-        // A ballast file is entirely sparse.
-        if about.blocks() > 0 {
-            io::copy(&mut File::open(from)?, &mut copy)?;
-        }
-        let synced = disks::synced_bytes(&about).min(about.len());
-        copy.set_len(if power_failed { synced } else { about.len() })?;
-        disks::set_synced_bytes(&copy.metadata()?, synced);
-    }
-    Ok(())
 }

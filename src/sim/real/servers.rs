@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use base::ids::{Epoch, Zxid};
+use base::rng::Rng;
 use config::{Config, SystemProperties};
 use datatree::auth::digest::{self, Algorithm};
 use datatree::tree::Tree;
@@ -205,7 +206,11 @@ impl World {
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
         (node.pipeline, node.compared, node.snapshots) = (None, Zxid::ZERO, 0);
-        node.dir = directories::copy(&node.dir, power_fails);
+        node.dir = if power_fails {
+            directories::copy_after_power_failure(&node.dir, &mut Rng::new(self.now + at as u64))
+        } else {
+            directories::copy(&node.dir)
+        };
         node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
         if self.scenario.is_standalone && self.scenario.kind == Kind::Faults && self.rng.chance(200)
         {

@@ -1,16 +1,14 @@
-//! Simulated disks. The files are real. This module decides how long an fsync takes, whether it fails, which data
-//! survives a power failure, and how much space is free.
+//! Simulated disks. The files are real. This module decides how long an fsync takes, whether it fails, and how much
+//! space is free. `media` decides which data survives a power failure.
 
-use std::collections::BTreeMap;
 use std::ffi::{c_char, c_int};
-use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Inode, SERVERS_MAX, fail, inode_of, threads};
+use super::{SERVERS_MAX, fail, media, threads};
 use crate::real::hooks::{self, End};
 use crate::workload::{MS, Time};
 
@@ -83,22 +81,10 @@ fn bytes_below(path: PathBuf) -> u64 {
     }
 }
 
-/// For each file, the length that survives a power failure.
-static SYNCED: Mutex<BTreeMap<Inode, u64>> = Mutex::new(BTreeMap::new());
-
-pub(crate) fn synced_bytes(file: &Metadata) -> u64 {
-    let synced = SYNCED.lock();
-    synced.get(&(file.dev(), file.ino())).map_or(0, |b| *b)
-}
-
-pub(crate) fn set_synced_bytes(file: &Metadata, bytes: u64) {
-    SYNCED.lock().insert((file.dev(), file.ino()), bytes);
-}
-
 fn sync(fd: c_int) -> c_int {
-    let Some((inode, bytes)) = inode_of(fd) else {
-        return -1;
-    };
+    let path = PathBuf::from(format!("/proc/self/fd/{fd}"));
+    let pending = media::all().begin_sync(&path);
+    let pending = pending.expect("an open file can be read");
     let mut sync_fault = None;
     if let Some(server) = threads::server() {
         let time;
@@ -114,7 +100,7 @@ fn sync(fd: c_int) -> c_int {
             _ => {}
         }
     }
-    SYNCED.lock().insert(inode, bytes);
+    media::all().complete(pending);
     if let Some(SyncFault::KilledAfterSync) = sync_fault {
         hooks::end_process(End::Killed);
     }

@@ -38,6 +38,7 @@ macro_rules! replace {
 
 pub(crate) mod clocks;
 pub(crate) mod disks;
+pub(crate) mod media;
 pub(crate) mod sockets;
 pub(crate) mod threads;
 mod waits;
@@ -91,10 +92,10 @@ fn fail(errno: c_int) -> c_int {
 /// Device and inode.
 type Inode = (u64, u64);
 
-/// The inode of an open file or socket, and its length.
-fn inode_of(fd: c_int) -> Option<(Inode, u64)> {
+/// The inode of an open file or socket.
+fn inode_of(fd: c_int) -> Option<Inode> {
     let mut about = std::mem::MaybeUninit::<libc::stat>::uninit();
     // SAFETY: the struct is read only if the call has filled it.
     let about = unsafe { (libc::fstat(fd, about.as_mut_ptr()) == 0).then(|| about.assume_init()) }?;
-    Some(((about.st_dev, about.st_ino), about.st_size as u64))
+    Some((about.st_dev, about.st_ino))
 }

@@ -75,7 +75,7 @@ pub(crate) fn close_all(server: usize) -> io::Result<()> {
     let nothing = File::open("/dev/null")?;
     for entry in fs::read_dir("/proc/self/fd")? {
         if let Ok(fd) = entry?.file_name().to_string_lossy().parse()
-            && inode_of(fd).is_some_and(|(inode, _)| owned.contains_key(&inode))
+            && inode_of(fd).is_some_and(|inode| owned.contains_key(&inode))
         {
             // SAFETY: the threads that used the descriptor never run again.
             unsafe { libc::dup2(nothing.as_raw_fd(), fd) };
@@ -184,7 +184,7 @@ fn name(address: SocketAddrV4) -> SockAddr {
 fn adopt(fd: c_int) -> c_int {
     if fd >= 0 {
         limit_buffer(fd);
-        if let Some((server, (inode, _))) = threads::server().zip(inode_of(fd)) {
+        if let Some((server, inode)) = threads::server().zip(inode_of(fd)) {
             NETWORK.lock().owners.insert(inode, server);
         }
     }
