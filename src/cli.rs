@@ -360,6 +360,9 @@ mod tests {
             "status a:1 --output json",
             "backup z.cfg to --full",
             "ensemble recover z.cfg --keep 3,4 --yes",
+            "recover z.cfg --empty --yes",
+            "recover z.cfg --quarantine damaged --dry-run",
+            "export z.cfg to",
             "ensemble",
             "ensemble --wait 5m --server a:1 --cacert ca.pem --output json",
             "ensemble leader",
@@ -373,6 +376,8 @@ mod tests {
         }
         for line in [
             "backup",
+            "export z.cfg",
+            "recover z.cfg --empty --quarantine damaged",
             "ensemble recover z.cfg --keep all",
             "ensemble --wait 5",
             "ensemble --wait 5m leader",

@@ -16,7 +16,6 @@ use client::shell;
 use client::tls::Properties;
 use config::{Config, Invalid, Level, Notice, SystemProperties};
 use server::ServerError;
-use tools::migrate::switch;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -205,8 +204,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
     if replaces_java {
         java::warn_of_differences(&config);
     }
-    let mut on_phase = switch::on_phase(&config, replaces_java);
-    server::run(&config, &mut on_phase, explain)
+    server::run(&config, explain)
 }
 
 /// Prints why the server cannot start, and returns the exit code.

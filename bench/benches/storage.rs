@@ -1,15 +1,16 @@
-//! Benchmarks of the storage layer, which is mostly RocksDB: the log, a checkpoint of 100,000 znodes, and startup from
-//! that checkpoint. Appends are not synced, so the results show CPU cost rather than disk latency.
+//! Benchmarks of the storage layer: the log, and a snapshot and a checkpoint of 100,000 znodes, with a start from each.
+//! Appends are not synced, so the results show CPU cost rather than disk latency.
 
 use std::hint::black_box;
 use std::path::Path;
 
+use base::ids::Zxid;
 use criterion::{Criterion, criterion_group, criterion_main};
-use pipeline::checkpoint::recovery::Restoring;
-use pipeline::checkpoint::write_aside;
+use datatree::ops::encoded;
+use datatree::tree::acl;
 use proto::OpCode;
 use proto::txn::TxnHeader;
-use storage::{Log, Storage, StorageConfig, group};
+use storage::{CheckpointBatch, Log, Storage, StorageConfig, group};
 
 mod nodes;
 
@@ -19,10 +20,9 @@ const GROUPS: usize = 1000;
 fn open(directory: &Path) -> Storage {
     let config = StorageConfig {
         force_sync: false,
-        warm_log: false,
         ..StorageConfig::new(directory)
     };
-    storage::open(&config, &mut Restoring::new(false, true)).expect("the directory is ours")
+    storage::open(&config).expect("the directory is ours").0
 }
 
 fn append(log: &mut Log) {
@@ -62,15 +62,41 @@ fn log(c: &mut Criterion) {
 fn state(c: &mut Criterion) {
     let directory = tempfile::tempdir().expect("there is a place for temporary files");
     let mut store = open(directory.path());
-    let (tree, _) = nodes::filled();
+    let (mut tree, _) = nodes::filled();
+    tree.set_last_zxid(Zxid(1));
     let mut save = || {
-        let install = write_aside(&tree, tree.last_zxid(), &store.places);
+        let install = store.files.stage(&tree);
         let saved = install.and_then(|install| install.switch(&mut store.log, &store.state));
         saved.expect("the disk is healthy");
     };
     save();
+    c.bench_function("snapshot/write 100,000 nodes", |b| b.iter(&mut save));
+    drop(store);
+    c.bench_function("snapshot/start with 100,000 nodes", |b| {
+        b.iter(|| open(directory.path()))
+    });
+
+    let store = open(directory.path());
+    let mut save = || {
+        store.state.discard().expect("the disk is healthy");
+        tree.mark_all(0, u32::MAX);
+        let mut image = tree.begin_image();
+        let mut batch = CheckpointBatch::new(image.zxid.0);
+        for (id, list) in tree.acl_lists() {
+            batch.put_acl(id, &encoded(&Vec::from_iter(list.iter().map(acl::to_wire))));
+        }
+        while tree.take_nodes(&mut image, usize::MAX, |path, node| {
+            batch.put_node(path, node)
+        }) {}
+        store.state.write(batch).expect("the disk is healthy");
+    };
+    save();
     c.bench_function("state/write 100,000 nodes", |b| b.iter(&mut save));
     drop(store);
+    assert!(
+        !open(directory.path()).state.is_empty(),
+        "a start ignores the state"
+    );
     c.bench_function("state/start with 100,000 nodes", |b| {
         b.iter(|| open(directory.path()))
     });

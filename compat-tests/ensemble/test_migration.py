@@ -29,7 +29,7 @@ def test_migration_with_empty_data_directories(start_scenario, mix):
         "ferrokeeper new=java-3.9",
     ]
 )
-def test_migration_with_import_and_export(start_scenario, mix):
+def test_migration_on_the_same_data_directories(start_scenario, mix):
     migrate_and_roll_back(start_scenario(), mix.new, keep_data=True)
 
 

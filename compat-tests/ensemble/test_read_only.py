@@ -58,7 +58,7 @@ def restore_quorum(ensemble):
 
 def durable_state(server):
     """Hashes of the logs, snapshots and epochs. Other files may change in the background."""
-    durable = r"(log|snapshot)\..*|.*\.log|ack-mark|(accepted|current)Epoch"
+    durable = r"(log|snapshot)\..*|ack-mark|(accepted|current)Epoch"
     files = [path for path in server.data.rglob("*") if re.fullmatch(durable, path.name) and path.is_file()]
     assert any("log" in path.name for path in files)
     return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in files}

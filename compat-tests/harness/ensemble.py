@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 from harness.ports import free_ports
-from harness.server import SUPER_DIGEST, Server, ferrokeeper, four_letter
+from harness.server import SUPER_DIGEST, Server, four_letter
 from harness.waiting import eventually
 
 # In the log of a member that closes connections, because an election has outlasted their hold.
@@ -65,11 +65,9 @@ class Member(Server):
     def replace(self, kind, keep_data=False):
         """Puts another implementation in the place of the stopped server, with a new zoo.cfg."""
         assert self.process is None, f"{self} is running"
-        before, self.kind = self.kind, kind
+        self.kind = kind
         if not keep_data:
             shutil.rmtree(self.data)
-        elif before == "ferrokeeper" and kind != before:
-            ferrokeeper("export", self.config)
         self.configure()
 
     def take_over(self, kind):

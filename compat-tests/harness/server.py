@@ -156,7 +156,7 @@ class Server:
     def on_disk(self, marker):
         """Whether a file of the data directory contains these bytes."""
         for path in self.data.rglob("*"):
-            # Java preallocates its logs: all but the first megabytes are a hole.
+            # Logs are preallocated: all but the first megabytes are zeros.
             with contextlib.suppress(OSError), open(path, "rb") as file:
                 if marker in file.read(8 << 20):
                     return True

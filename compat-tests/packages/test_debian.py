@@ -141,7 +141,7 @@ def test_service_from_start_to_removal(sandbox, package, subtests):
         assert server.stop() == 0
     with subtests.test("starts on data that root restored"):
         system.run("ferrokeeper", "backup", CONFIG, "/backup")
-        system.run("mv", "/var/lib/ferrokeeper/ferrokeeper", "/before")
+        system.run("rm", "-r", "/var/lib/ferrokeeper/ferrokeeper", "/var/lib/ferrokeeper/version-2")
         system.run("ferrokeeper", "restore", "/backup", CONFIG)
         server.start()
         assert system.output(*cli, "--quiet", "get", "/a") == "1"
@@ -152,7 +152,7 @@ def test_service_from_start_to_removal(sandbox, package, subtests):
     with subtests.test("removal keeps the data"):
         system.run("dpkg", "--no-triggers", "--remove", "ferrokeeper")
         assert not system.path("/usr/bin/ferrokeeper").exists()
-        assert system.path("/var/lib/ferrokeeper/ferrokeeper").is_dir()
+        assert any(system.path("/var/lib/ferrokeeper/version-2").glob("snapshot.*"))
 
 
 def write_config_directory(system, directory):

@@ -143,7 +143,7 @@ def test_standalone_server_there_and_back(sandbox, package, cls):
         written.append(str(phase))
         host.assert_has(written)
         host.stop()
-    assert "ferrokeeper finish-migration" in host.log()
+    assert "transactions replayed" in host.log()
 
 
 def test_other_scripts_of_apache_need_no_jvm(sandbox, package):

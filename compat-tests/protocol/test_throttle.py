@@ -299,12 +299,12 @@ def test_clients_cannot_take_the_descriptors_reserved_for_files(start):
     connect_until_refused()
     server.wait_log("no file descriptor for a client")
 
-    # Enough to rotate the log several times.
+    # Enough to begin a new log file.
     for number in range(120):
         writer.create(f"/{number}", bytes(900_000))
-    assert any(number >= 300 and target.endswith(".sst") for number, target in open_descriptors(server).items())
+    assert len(list(server.data.glob("version-2/log.*"))) > 1
 
-    # The very next client need not be refused: it may get the descriptor of a file that RocksDB has closed.
+    # The very next client need not be refused: it may get the descriptor of a file that the server has closed.
     connect_until_refused()
     for client in clients[:10]:
         client.close()

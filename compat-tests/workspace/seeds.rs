@@ -52,6 +52,10 @@ fn servers_as_they_ship_lose_nothing() {
         "accident: old copy",
         "accident: recovered clone",
         "accident: lost quorum",
+        "accident: deleted files",
+        "accident: lost state",
+        "start from a fuzzy snapshot",
+        "purge",
     ];
     for branch in branches {
         let reached = found.reached.get(branch).copied().unwrap_or(0);

@@ -39,9 +39,10 @@ line() { echo "server.$((ENSEMBLE_FIRST_ID + $1))=$(address "$1"):$ENSEMBLE_PORT
 
 # The members, as one of them knows them. While there is none, each pod says that it is new.
 find_members() {
-  local size new other answer said='' log_dir=${ZOO_DATA_LOG_DIR:-/bitnami/zookeeper/data}
+  local size new other answer said='' data_dir=/bitnami/zookeeper/data
+  local log_dir=${ZOO_DATA_LOG_DIR:-$data_dir}
   size=$(cat "$ENSEMBLE_SIZE")
-  if [ -n "$(ls /bitnami/zookeeper/data/version-2/snapshot.* 2> /dev/null)" ]; then
+  if [ ! -d "$data_dir/ferrokeeper" ] && compgen -G "$data_dir/version-2/snapshot.*" > /dev/null; then
     # A Java server's volume: all of them have one.
     for ((other = 0; other < size; other++)); do line $other; done
     return
@@ -146,7 +147,7 @@ start() {
   join &
   # The server does not wait for children, so the kernel must not keep them.
   trap '' CHLD
-  IS_CHART=yes exec /docker-entrypoint.sh zkServer.sh start-foreground
+  exec /docker-entrypoint.sh zkServer.sh start-foreground
 }
 
 admin() {

@@ -88,12 +88,7 @@ stop() {
 [ "$verb" = version ] || echo "Using config: $file" >&2
 # Only the image has this script.
 if [ "${verb%-foreground}" = start ] && [ -x "$bin/check-volumes.sh" ]; then
-  data=$(value dataDir) log=$(value dataLogDir)
-  "$bin/check-volumes.sh" "$data" "$log" || exit
-  # With version-2, a new server also leaves its data to the old image at every stop. The chart replaces no image.
-  if [ -z "${IS_CHART:-}${ZOO_DATADIR_AUTOCREATE_DISABLE:-}" ] && [ -d "$data" ]; then
-    [ -d "$data/ferrokeeper" ] || [ -d "$data/version-2" ] || mkdir -p "$data/version-2" "${log:-$data}/version-2"
-  fi
+  "$bin/check-volumes.sh" "$(value dataDir)" "$(value dataLogDir)" || exit
 fi
 case $verb in
   start) start ;;

@@ -116,7 +116,7 @@ containerSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 # Asked of the AdminServer, which logs nothing of it. Alive says nothing of a quorum; ready means that clients are served.
-# A server answers once it has loaded or imported its data, for which the startup probe allows half an hour.
+# A server answers once it has loaded its data, for which the startup probe allows half an hour.
 startupProbe:
   enabled: true
   initialDelaySeconds: 0

@@ -14,8 +14,7 @@ use net::http::Body;
 use pipeline::Pipeline;
 use pipeline::checkpoint::stored_bytes;
 use storage::snapshot::{Limits, SnapshotReader, StateWriter};
-use storage::view::View;
-use storage::{State, StorageConfig, StoreDirs};
+use storage::{State, StateView, StorageConfig};
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
@@ -26,8 +25,8 @@ pub struct Backup {
     pub pipeline: Arc<Pipeline>,
     pub state: Arc<State>,
     pub storage: StorageConfig,
-    /// `None` on an ensemble member, which must not replace the tree.
-    pub places: Option<StoreDirs>,
+    /// A member of an ensemble must not replace the tree.
+    pub is_member: bool,
     /// Holds snapshots during download.
     pub dir: PathBuf,
     pub limits: Limits,
@@ -63,14 +62,27 @@ impl Backup {
         Ok(BusyGuard(&self.is_busy))
     }
 
-    /// Checkpoints the current tree. With `streaming`, also writes a snapshot in Java's format. Blocks.
+    /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in `version-2`. Blocks.
     pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _busy = self.begin()?;
-        self.checkpoint()?;
+        let wanted = self.pipeline.tree().applied_zxid();
         if streaming {
-            return self.write_file();
+            self.pipeline.checkpoints.request_checkpoint();
+            let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted.0;
+            wait_for(|| (is_current() || !self.state.fits()).then_some(()))?;
+            return if is_current() {
+                self.write_file()
+            } else {
+                Err(io::ErrorKind::StorageFull.into())
+            };
         }
-        let zxid = Zxid(self.state.durable_zxid());
+        self.pipeline.checkpoints.request_snapshot();
+        let zxid = wait_for(|| {
+            self.state
+                .files()
+                .newest_snapshot()
+                .filter(|zxid| *zxid >= wanted)
+        })?;
         let tree = self.pipeline.tree();
         Ok(Taken {
             zxid,
@@ -83,10 +95,10 @@ impl Backup {
     /// Writes the snapshot from a point-in-time view of the on-disk stores, while the tree keeps changing.
     fn write_file(&self) -> io::Result<Taken> {
         let bytes = stored_bytes(&self.pipeline.tree());
-        if !self.state.has_spare_space(bytes) {
+        if self.state.files().spare_bytes() <= bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let tables = View::table_count(&self.storage).map_err(io::Error::other)?;
+        let tables = StateView::file_count(&self.storage);
         net::descriptors::check_for_files(tables)?;
         let path = self
             .dir
@@ -100,7 +112,7 @@ impl Backup {
         // Unlink the open file, so that the space is freed on close whatever happens next.
         fs::remove_file(&path)?;
         let mut writer = StateWriter::new(BufWriter::with_capacity(PIECE_BYTES, file));
-        let view = View::open(&self.storage).map_err(io::Error::other)?;
+        let view = wait_for(|| StateView::open(&self.storage).ok())?;
         view.restore(&mut writer).map_err(io::Error::other)?;
         let nodes = writer.node_count();
         let (zxid, file) = writer.finish()?;
@@ -115,26 +127,11 @@ impl Backup {
         })
     }
 
-    fn checkpoint(&self) -> io::Result<()> {
-        let wanted = self.pipeline.tree().applied_zxid();
-        self.pipeline.checkpoints.request_checkpoint();
-        let began = Instant::now();
-        // A new server has no checkpoint yet.
-        let has_any = || wanted > Zxid::ZERO || self.pipeline.checkpoints.last().is_some();
-        while self.state.durable_zxid() < wanted.0 || !has_any() {
-            if began.elapsed() > CHECKPOINT_WAIT_MAX {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(())
-    }
-
     /// The reason why this server cannot restore a snapshot, if any.
     pub fn refuses(&self) -> Option<&'static str> {
-        self.places.is_none().then_some(
-            "a snapshot cannot be restored on a single member of an ensemble: stop all members, import the snapshot \
-             on each, and start them",
+        self.is_member.then_some(
+            "a snapshot cannot be restored on a single member of an ensemble: stop all members, replace the files \
+             in version-2 with the snapshot on each, and start them",
         )
     }
 
@@ -170,12 +167,10 @@ impl Backup {
             return Ok(Err(denied));
         }
         let (pipeline, state) = (self.pipeline.clone(), self.state.clone());
-        let places = self.places.clone();
         let put = move || {
             let (snapshot, zxid) = reader.finish_file().map_err(io::Error::other)?;
-            let places = places.ok_or_else(|| io::Error::other("not alone"))?;
             pipeline
-                .restore(snapshot.tree, zxid, places, state)
+                .restore(snapshot.tree, state)
                 .map_err(io::Error::other)?;
             Ok(Ok(zxid))
         };
@@ -183,4 +178,16 @@ impl Backup {
             .await
             .map_err(io::Error::other)?
     }
+}
+
+/// Polls until the checkpoint thread has done its work.
+fn wait_for<T>(poll: impl Fn() -> Option<T>) -> io::Result<T> {
+    let began = Instant::now();
+    while began.elapsed() < CHECKPOINT_WAIT_MAX {
+        if let Some(done) = poll() {
+            return Ok(done);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(io::ErrorKind::TimedOut.into())
 }

@@ -119,11 +119,9 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     out.counter("ferrokeeper_slow_syncs_total", status.log.slow_syncs());
     let repairs = pipeline.stats.repairs.load(Ordering::Relaxed);
     out.counter("ferrokeeper_repairs_total", repairs);
-    let (log, state) = (status.log.metrics(), status.backup.state.metrics());
-    for ((name, of_log), (_, of_state)) in log.into_iter().zip(state) {
+    for (name, of_state) in status.backup.state.metrics() {
         let name = format!("ferrokeeper_rocksdb_{name}");
         out.family(&name, Kind::Gauge);
-        out.sample(&name, &[("db", "log")], of_log as f64);
         out.sample(&name, &[("db", "state")], of_state as f64);
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Config;
-use pipeline::checkpoint::recovery::Restoring;
 use pipeline::testing::Rig;
 use storage::StorageConfig;
 use storage::snapshot::Limits;
@@ -31,12 +30,12 @@ pub(crate) fn status_of(rig: &Rig, dir: &Path, settings: &str) -> Status {
     .unwrap();
     let config = Config::load(&file, &Default::default()).unwrap().0;
     let (storage, pipeline) = (StorageConfig::new(dir), rig.pipeline.clone());
-    let store = storage::open(&storage, &mut Restoring::new(false, false)).unwrap();
+    let store = storage::open(&storage).unwrap().0;
     let backup = Backup {
         pipeline,
         state: store.state.into(),
         storage,
-        places: None,
+        is_member: true,
         dir: dir.to_owned(),
         limits: Limits {
             field_bytes_max: config.field_bytes_max(),

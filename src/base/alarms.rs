@@ -79,6 +79,8 @@ kinds! {
     NoSpareVoter: "no_spare_voter", Warning;
     /// This member has repaired itself recently.
     Repaired: "repaired", Warning;
+    /// Files have vanished, were damaged, or were replaced by older ones.
+    FilesLost: "files_lost", Warning;
     DiskLow: "disk_low", Warning;
     MemoryLow: "memory_low", Warning;
     SlowDisk: "slow_disk", Warning;

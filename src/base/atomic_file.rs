@@ -7,8 +7,6 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::injected_bug::{InjectedBug, is_enabled};
-
 /// Replaces the content of `path`, durably.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     write(path, content, |_| Ok(()))
@@ -50,9 +48,6 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Syncs the parent directory, which makes the creation, rename or removal of `path` durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    if is_enabled(InjectedBug::DirectoryNotSynced) {
-        return Ok(());
-    }
     match path.parent() {
         // A bare name is in the current directory.
         Some(parent) if parent.as_os_str().is_empty() => File::open(".")?.sync_all(),

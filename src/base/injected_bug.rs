@@ -105,7 +105,7 @@ injected_bugs! {
         DurableTooSoon,
         /// The log is written, but not synced.
         LogNotSynced,
-        /// A file is synced, but the directory with its name is not.
+        /// A new file of the log is synced, but the directory with its name is not.
         DirectoryNotSynced,
         /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
         ForwardedByXid,
@@ -160,8 +160,6 @@ injected_bugs! {
         SessionsNeedSpace,
         /// No disk space is reserved for a restart.
         NoBallast,
-        /// A store whose creation was interrupted is treated as corrupt.
-        HalfMadeStoreRefused,
         /// The log is purged before `autopurge.purgeInterval` has elapsed.
         PurgedTooYoung,
         /// Only the first 4 KiB of a backup's manifest are read.

@@ -91,10 +91,11 @@ pub struct Config {
     pub batch_txns_max: u32,
     pub fsync_warning_threshold_ms: u64,
     pub slow_request_threshold_ms: u32,
-    /// `autopurge.purgeInterval`: how long the log is kept, as long as there is disk space; `None`: forever.
+    /// `autopurge.purgeInterval`: how long older snapshots and logs are kept, while there is disk space; `None`: forever.
     pub log_retention_ms: Option<u64>,
     /// The number of transactions that a log purge retains, for learners that lag only slightly.
     pub retained_txns_min: u32,
+    pub files: Files,
     /// Whether transactions and checkpoints have a digest of the tree.
     pub tree_digest_enabled: bool,
     /// Whether closeSession transactions list the session's ephemerals.
@@ -322,6 +323,21 @@ pub struct ElectionPort {
     /// An unanswered vote is resent after the minimum interval, then with backoff up to the maximum.
     pub notification_ms_min: u32,
     pub notification_ms_max: u32,
+}
+
+/// The snapshots and logs in `version-2`. A limit is `None` if unset or disabled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Files {
+    /// `autopurge.snapRetainCount`
+    pub retained_snapshots: usize,
+    /// `snapCount`
+    pub snapshot_txns: Option<u64>,
+    /// `snapSizeLimitInKb`
+    pub snapshot_log_bytes: Option<u64>,
+    /// `txnLogSizeLimitInKb`
+    pub log_file_bytes: Option<u64>,
+    /// `snapshot.trust.empty`
+    pub trusts_missing_snapshot: bool,
 }
 
 #[derive(Debug, Clone)]

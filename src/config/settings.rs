@@ -15,6 +15,7 @@ use crate::{Secret, values};
 pub(crate) const MILLISECONDS: &str = "a number of milliseconds";
 pub(crate) const COUNT: &str = "a whole number";
 pub(crate) const BYTES: &str = "a number of bytes";
+pub(crate) const KILOBYTES: &str = "a number of kilobytes";
 pub(crate) const INT: RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
 pub(crate) const NATURAL: RangeInclusive<i64> = 0..=i32::MAX as i64;
 pub(crate) const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;

@@ -4,6 +4,7 @@
 //! files and searches in `ps` stay right. Everything else goes to a real JVM.
 
 mod command_line;
+mod purge;
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -53,7 +54,9 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
             let version = base::version::FULL.replace(", built on", "");
             format!("Apache ZooKeeper, version {version}")
         }
-        Some("server.PurgeTxnLog") => "Nothing to do: Ferrokeeper purges its own log.".to_owned(),
+        Some("server.PurgeTxnLog") => {
+            return purge::run(&line.arguments).map(|()| ExitCode::SUCCESS);
+        }
         _ => {
             exec_real_java();
             return without_jvm(&line.main);

@@ -428,6 +428,7 @@ impl Pipeline {
             memory: &self.settings().memory,
             commit: &self.commit,
             disk_space: &self.prep.disk_space,
+            alarms: &self.alarms,
             state,
             log,
         }

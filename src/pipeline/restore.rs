@@ -10,15 +10,11 @@ use base::timestamp::wall_ms;
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
-use storage::{Install, Log, State, StorageError, StoreDirs, group};
+use storage::{Log, State, StorageError};
 
 use crate::checkpoint::recovery::{check_types, remove_orphans};
-use crate::checkpoint::write_aside;
 use crate::role::Role;
 use crate::{NewRole, Pipeline};
-
-/// Target size of a group in a log that is being staged for installation.
-pub const GROUP_BYTES: usize = 1 << 20;
 
 enum Failure {
     /// Nothing has changed, so the server resumes with the old tree.
@@ -28,36 +24,35 @@ enum Failure {
 }
 
 impl Pipeline {
-    /// Redirs the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
+    /// Replaces the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
     /// the new tree. Blocks. After an error either nothing has changed, or the server is stopping.
-    pub fn restore(
-        self: &Arc<Self>,
-        mut new: Tree,
-        zxid: Zxid,
-        dirs: StoreDirs,
-        state: Arc<State>,
-    ) -> Result<(), String> {
+    pub fn restore(self: &Arc<Self>, mut new: Tree, state: Arc<State>) -> Result<(), String> {
         if self.role() != Role::Standalone {
             return Err("restore is only supported on a standalone server".to_owned());
         }
         check_types(&new)?;
         remove_orphans(&mut new);
-        if !state.has_spare_space(new.data_bytes()) {
+        if state.files().spare_bytes() <= new.data_bytes() {
             return Err(
                 "the disk has no space for the restored data beside the current data".to_owned(),
             );
         }
-        // Stage the new tree while still serving clients. Nothing changes until the switch.
-        let mut install = write_aside(&new, zxid, &dirs).map_err(|e| e.to_string())?;
         self.stop_serving();
         let (done, outcome) = sync_channel(1);
         let pipeline = self.clone();
         self.sync.log_job(Box::new(move |log| {
             let seen = pipeline.await_applied(log);
-            if let Err(e) = pipeline.advance_beyond(seen, &mut new, &mut install) {
-                let _ = done.send(Err(Failure::BeforeSwitch(e.to_string())));
-                return Ok(());
+            // So after a crash at any point, a restart finds either the old tree or one that accepts the old clients.
+            if seen > new.applied_zxid() {
+                begin_epoch(&mut new, &pipeline.context.rules, Epoch(seen.epoch().0 + 1));
             }
+            let install = match state.files().stage(&new) {
+                Ok(install) => install,
+                Err(e) => {
+                    let _ = done.send(Err(Failure::BeforeSwitch(e.to_string())));
+                    return Ok(());
+                }
+            };
             let handle = log.handle();
             let checkpointer = pipeline.checkpointer(&state, &handle);
             let result = checkpointer.install(new, install, log);
@@ -81,38 +76,17 @@ impl Pipeline {
         }
         Zxid(log.last_zxid())
     }
-
-    /// If clients have seen a later zxid than the new tree has, starts a new epoch in that tree before the switch. So
-    /// after a crash at any point, a restart finds either the old tree or one that accepts these clients.
-    fn advance_beyond(
-        &self,
-        seen: Zxid,
-        new: &mut Tree,
-        install: &mut Install,
-    ) -> Result<(), StorageError> {
-        if seen.0 > install.zxid() {
-            let epoch = Epoch(seen.epoch().0 + 1);
-            begin_epoch(new, &self.context.rules, epoch, install)?;
-        }
-        Ok(())
-    }
 }
 
-/// Starts an epoch that no client has seen, and closes all sessions, in a tree that is already staged in `install`. The
-/// transactions for this go to the new log; the first is a no-op. Returns the zxid of the last one.
+/// Starts an epoch that no client has seen, and closes all sessions, in a tree that is about to be installed. The first
+/// transaction for this is a no-op. Returns the zxid of the last one.
 ///
 /// Without the new epoch, every server would reject clients that have seen a later zxid. And if such a client resumed
 /// its session, the client would rely on locks that are gone.
-pub fn begin_epoch(
-    tree: &mut Tree,
-    rules: &Rules,
-    epoch: Epoch,
-    install: &mut Install,
-) -> Result<Zxid, StorageError> {
+pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
     let sessions = tree.sessions().map(|(id, _)| (Write::CloseSession, id));
     let nothing = (Write::Unknown, SessionId::NONE);
     let requests: Vec<_> = std::iter::once(nothing).chain(sessions).collect();
-    let mut group = Vec::new();
     let mut zxid = Zxid::new(epoch, 0);
     for (op, session) in requests {
         zxid = zxid.next();
@@ -135,14 +109,6 @@ pub fn begin_epoch(
         if let Err(e) = ops::apply(tree, &txn, &mut Unwatched) {
             panic!("cannot decode a server-generated transaction: {e}");
         }
-        group::push(&mut group, &txn);
-        if group.len() >= GROUP_BYTES {
-            install.append(zxid.0, &group)?;
-            group.clear();
-        }
     }
-    if !group.is_empty() {
-        install.append(zxid.0, &group)?;
-    }
-    Ok(zxid)
+    zxid
 }

@@ -17,7 +17,6 @@ use bytes::BytesMut;
 use config::{Config, SystemProperties};
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks};
-use pipeline::checkpoint::recovery::Restoring;
 use pipeline::role::Role;
 use pipeline::settings::{rules, settings};
 use proto::election::{Notification, PeerState};
@@ -112,21 +111,20 @@ async fn member_of(
     let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
     let (config, _) = loaded.unwrap();
     let store = StorageConfig {
-        warm_log: false,
         log_file_bytes: 1 << 20,
         replay: Replay::None,
         ..StorageConfig::new(dir)
     };
-    let mut restoring = Restoring::new(true, false);
+    let (store, tree) = storage::open(&store).unwrap();
     let Storage {
         log,
         state,
         epochs,
-        places,
+        files,
         opened,
-    } = storage::open(&store, &mut restoring).unwrap();
+    } = store;
     let (pipeline, _) = Pipeline::new(
-        restoring.finish(),
+        tree,
         rules(&config).unwrap(),
         pipeline::Settings {
             memory: MemoryBudget {
@@ -144,7 +142,7 @@ async fn member_of(
     let stores = Stores {
         log: log.handle(),
         state: Arc::new(state),
-        places,
+        files,
         epochs,
         ran_out_of_space: opened.ran_out_of_space,
     };
@@ -295,7 +293,7 @@ fn stop(member: &QuorumPeer, disk: JoinHandle<Result<Log, StorageError>>) {
 
 /// The last zxid on disk. Must not race with a write.
 fn last(log: &LogHandle) -> Zxid {
-    let runs = log.runs().unwrap().runs;
+    let runs = log.runs().runs;
     runs.last().map_or(Zxid::ZERO, |(_, last)| Zxid(*last))
 }
 
@@ -532,17 +530,15 @@ async fn stopping_leader_closes_new_links() {
 /// Writes a log of `txns` no-op transactions of 1 MiB each.
 fn write_long_log(dir: &std::path::Path, txns: i64) {
     let store = StorageConfig {
-        warm_log: false,
         force_sync: false,
         ..StorageConfig::new(dir)
     };
-    let mut store = storage::open(&store, &mut Restoring::new(true, false)).unwrap();
+    let mut store = storage::open(&store).unwrap().0;
     for zxid in 1..=txns {
         let mut group = Vec::new();
         storage::group::push(&mut group, &[txn(zxid), vec![0; 1 << 20]].concat());
         store.log.append(zxid, &group).unwrap();
     }
-    store.log.handle().flush();
 }
 
 /// Joins as an observer whose log ends at `last`. Returns the kind of sync that the leader chooses.
@@ -648,11 +644,8 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
     for (is_outgrown, applied) in [(false, zxids[0]), (true, Zxid::ZERO)] {
         let dir = tempfile::tempdir().unwrap();
         {
-            let config = StorageConfig {
-                warm_log: false,
-                ..StorageConfig::new(dir.path())
-            };
-            let mut store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+            let config = StorageConfig::new(dir.path());
+            let mut store = storage::open(&config).unwrap().0;
             for Zxid(zxid) in zxids {
                 let mut group = Vec::new();
                 storage::group::push(&mut group, &txn(zxid));
@@ -678,16 +671,14 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
 async fn any_leader_ends_the_sessions_of_a_backup() {
     let dir = tempfile::tempdir().unwrap();
     let (restored, live) = (SessionId(1), SessionId(2));
-    let mut tree = Restoring::new(true, false).finish();
+    let mut tree = datatree::tree::Tree::new(true);
+    tree.set_last_zxid(Zxid(2));
     tree.add_session(restored, datatree::session::RESTORED_TIMEOUT_MS);
     tree.add_session(live, 4000);
     {
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(dir.path())
-        };
-        let mut store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-        let install = pipeline::checkpoint::write_aside(&tree, Zxid(2), &store.places).unwrap();
+        let config = StorageConfig::new(dir.path());
+        let mut store = storage::open(&config).unwrap().0;
+        let install = store.files.stage(&tree).unwrap();
         install.switch(&mut store.log, &store.state).unwrap();
     }
     let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;

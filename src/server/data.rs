@@ -8,8 +8,8 @@ use admin::Backup;
 use config::Config;
 use datatree::ops::Rules;
 use datatree::tree::Tree;
-use pipeline::checkpoint::Pending;
-use pipeline::checkpoint::recovery::{Restoring, check_types};
+use pipeline::checkpoint::recovery::check_types;
+use pipeline::checkpoint::{Pending, raise_files_lost, stored_bytes};
 use pipeline::{Pipeline, Settings};
 use quorum::Stores;
 use storage::snapshot::Limits;
@@ -33,9 +33,11 @@ pub(crate) fn load(
     let total_bytes = settings.memory.total_bytes;
     tracing::info!("memory limit: {} MiB", total_bytes >> 20);
     crate::footprint::avoid_huge_pages_if_small(total_bytes);
-    let storage = storage_config(config).within_memory(settings.memory.rocksdb.limit());
+    let storage = storage_config(config);
     let (store, tree) = open_store(config, &storage)?;
     let opened = store.opened;
+    store.files.set_tree_bytes(stored_bytes(&tree));
+    store.files.ensure_ballast();
     let (pipeline, checkpoints) = Pipeline::new(tree, rules, settings);
     let nodes = pipeline.tree().node_count();
     tracing::info!(
@@ -44,6 +46,13 @@ pub(crate) fn load(
         opened.replayed,
         began.elapsed().as_millis()
     );
+    if let Some(reached) = opened.rolled_back_from {
+        let text = format!(
+            "version-2 was replaced by older files or cut, and lacks writes up to zxid {reached}. If you did not mean \
+             to go back, stop the server, and see `ferrokeeper help recovery quarantine`"
+        );
+        raise_files_lost(&pipeline.alarms, text);
+    }
     let metrics = &pipeline.stats.metrics;
     metrics.dbinittime.record(opened.took.as_millis() as i64);
     metrics.startup_txns_loaded.record(opened.replayed as i64);
@@ -52,7 +61,7 @@ pub(crate) fn load(
     let stores = Stores {
         log: log.handle(),
         state: state.clone(),
-        places: store.places,
+        files: store.files,
         epochs: store.epochs,
         ran_out_of_space: opened.ran_out_of_space,
     };
@@ -70,7 +79,7 @@ pub(crate) fn backup(config: &Config, pipeline: &Arc<Pipeline>, stores: &Stores)
         pipeline: pipeline.clone(),
         state: stores.state.clone(),
         storage: storage_config(config),
-        places: (!config.is_distributed()).then(|| stores.places.clone()),
+        is_member: config.is_distributed(),
         dir: config.data_dir.clone(),
         limits: Limits {
             field_bytes_max: config.field_bytes_max(),
@@ -82,6 +91,7 @@ pub(crate) fn backup(config: &Config, pipeline: &Arc<Pipeline>, stores: &Stores)
 }
 
 pub fn storage_config(config: &Config) -> StorageConfig {
+    let defaults = StorageConfig::new(&config.data_dir);
     StorageConfig {
         data_log_dir: config.data_log_dir.clone(),
         force_sync: config.force_sync,
@@ -92,7 +102,19 @@ pub fn storage_config(config: &Config) -> StorageConfig {
         } else {
             Replay::All
         },
-        ..StorageConfig::new(&config.data_dir)
+        log_file_bytes: config
+            .files
+            .log_file_bytes
+            .map_or(defaults.log_file_bytes, |bytes| bytes as usize),
+        extended_types: config.extended_types_enabled,
+        has_digest: config.tree_digest_enabled,
+        limits: Limits {
+            field_bytes_max: config
+                .field_bytes_max()
+                .max(defaults.limits.field_bytes_max),
+        },
+        trusts_missing_snapshot: config.files.trusts_missing_snapshot,
+        ..defaults
     }
 }
 
@@ -101,12 +123,10 @@ pub(crate) fn open_store(
     config: &Config,
     storage: &StorageConfig,
 ) -> Result<(Storage, Tree), ServerError> {
-    let empty = || Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
-    let (store, restoring) = if has_other_voter(config) {
-        storage::repair::open(storage, empty)?
+    let (store, tree) = if has_other_voter(config) {
+        storage::repair::open(storage)?
     } else {
-        let mut restoring = empty();
-        (storage::open(storage, &mut restoring)?, restoring)
+        storage::open(storage)?
     };
     if store.epochs.is_restored() && !config.is_distributed() {
         return Err(ServerError::Config(
@@ -114,10 +134,6 @@ pub(crate) fn open_store(
              locks. Start it as a member, or restore the backup again with this configuration"
                 .to_owned(),
         ));
-    }
-    let mut tree = restoring.finish();
-    if store.epochs.is_fuzzy_at(store.opened.marker) {
-        tree.mark_from_snapshot();
     }
     check_types(&tree).map_err(ServerError::Config)?;
     Ok((store, tree))

@@ -28,7 +28,6 @@ use base::hooks;
 use base::ids::ServerId;
 use base::process::end_process;
 use config::Config;
-use datatree::tree::Tree;
 use net::descriptors;
 use net::election::ElectionInbox;
 use net::peer_auth::PeerAuth;
@@ -47,24 +46,9 @@ use crate::systemd::Notifier;
 use crate::threads::Threads;
 use crate::tls::{Certificates, TlsContexts};
 
-/// The points in a server's life at which a migration acts on the data directories.
-pub enum Phase<'a> {
-    /// The configuration is valid, and the stores are not open yet.
-    Loading,
-    /// The stores are open, and no transaction has been appended yet.
-    Serving {
-        is_damaged: bool,
-    },
-    Stopping,
-    /// Nothing more will be acknowledged. The stores are still locked.
-    Stopped(&'a Tree),
-}
-
-type OnPhase<'a> = &'a mut dyn FnMut(Phase<'_>) -> Result<(), ServerError>;
-
 /// Runs a server until a stop signal arrives, then exits the process. If startup fails, `explain` reports the error and
 /// returns the exit code.
-pub fn run(config: &Config, on_phase: OnPhase<'_>, explain: impl FnOnce(ServerError) -> u8) -> ! {
+pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     signals::ignore_until_started();
     // Before the first thread. A server that needs Kerberos reports a failure when it reads the JAAS file.
     let _ = sasl::select_krb5_conf(&config.sasl.kerberos);
@@ -75,7 +59,7 @@ pub fn run(config: &Config, on_phase: OnPhase<'_>, explain: impl FnOnce(ServerEr
     }
     let code = Notifier::start()
         .map_err(ServerError::from)
-        .and_then(|systemd| serve(config, systemd, on_phase, signals::catch))
+        .and_then(|systemd| serve(config, systemd, signals::catch))
         .map_or_else(explain, |()| 0);
     // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
     // running.
@@ -88,15 +72,13 @@ pub fn run_until<Stop: Future<Output = ()>>(
     config: &Config,
     listen_for_stop: impl FnOnce() -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
-    serve(config, Notifier::default(), &mut |_| Ok(()), |_| {
-        listen_for_stop()
-    })
+    serve(config, Notifier::default(), |_| listen_for_stop())
 }
 
 fn serve<Stop: Future<Output = ()>>(
     config: &Config,
     systemd: Notifier,
-    on_phase: OnPhase<'_>,
+
     listen_for_stop: impl FnOnce(Arc<Certificates>) -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
     raise_descriptor_limit();
@@ -107,9 +89,8 @@ fn serve<Stop: Future<Output = ()>>(
     let tls = TlsContexts::new(config)?;
     let listen = ports::client_addresses(config)?;
 
-    on_phase(Phase::Loading)?;
+    restart::wait_for_previous_stop(&config.data_dir);
     let (pipeline, stores, writers) = data::load(config, rules, settings)?;
-    let is_damaged = stores.places.damage().is_some();
     let backup = data::backup(config, &pipeline, &stores);
     let runtime = runtime(config)?;
     let joining = join(config, &pipeline, stores, &tls, sasl.members);
@@ -121,11 +102,9 @@ fn serve<Stop: Future<Output = ()>>(
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);
 
-    on_phase(Phase::Serving { is_damaged })?;
     let threads = Threads::start(config, &pipeline, member.as_ref(), writers, &tls)?;
     let listeners =
-        ports::open_for_clients(config, listen, &tls, &threads.loops, &pipeline, &status)
-            .or_else(|error| on_phase(Phase::Stopped(&pipeline.tree())).and(Err(error)))?;
+        ports::open_for_clients(config, listen, &tls, &threads.loops, &pipeline, &status)?;
     audit_start(config);
     match member.zip(inbox) {
         Some((member, inbox)) => member.begin(inbox, listeners),
@@ -141,7 +120,7 @@ fn serve<Stop: Future<Output = ()>>(
     status.is_stopping.store(true, Ordering::Relaxed);
     restart::disable();
     systemd.stopping();
-    on_phase(Phase::Stopping)?;
+    restart::announce_stop(&config.data_dir);
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }
@@ -149,7 +128,6 @@ fn serve<Stop: Future<Output = ()>>(
     // Do not wait for AdminServer commands: they may be blocked on the log thread or a checkpoint, and both have
     // stopped.
     runtime.shutdown_background();
-    on_phase(Phase::Stopped(&pipeline.tree()))?;
     tracing::info!("Exiting normally");
     Ok(())
 }

@@ -3,14 +3,17 @@
 //! A thread of its own does that: the new process inherits the priority of the calling thread, and the checkpoint
 //! thread's priority is low.
 
+use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
+use std::time::Duration;
 
 use base::process::{exit, thread};
+use storage::java::VERSION_DIR;
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
@@ -41,6 +44,27 @@ pub(crate) fn enable() -> io::Result<()> {
 /// A server that was told to stop must not come back.
 pub(crate) fn disable() {
     IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
+/// Locks `version-2` until the process ends. `zkServer.sh restart` does not wait for the old process, so the new one does.
+pub(crate) fn announce_stop(data_dir: &Path) {
+    if let Ok(dir) = File::open(data_dir.join(VERSION_DIR))
+        && !base::hooks::shares_process()
+        && dir.try_lock().is_ok()
+    {
+        std::mem::forget(dir);
+    }
+}
+
+pub(crate) fn wait_for_previous_stop(data_dir: &Path) {
+    if let Ok(dir) = File::open(data_dir.join(VERSION_DIR))
+        && let Err(TryLockError::WouldBlock) = dir.try_lock()
+    {
+        tracing::info!("waiting for the previous server to stop");
+        let _ = dir.lock();
+        // An exiting process releases its locks and ports in no particular order.
+        std::thread::sleep(Duration::from_millis(500));
+    }
 }
 
 /// Returns only on failure.

@@ -50,6 +50,10 @@ fn fuzzy_snapshot_stays_fuzzy_across_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let config = standalone(dir.path());
     let open = || open_store(&config, &storage_config(&config)).unwrap();
+    // A tree that comes from a snapshot instead of the state is never confirmed.
+    let mut batch = storage::CheckpointBatch::new(0);
+    batch.put_node("/", &Default::default());
+    open().0.state.write(batch).unwrap();
     assert!(open().1.is_digest_confirmed());
     open().0.epochs.set_fuzzy(true).unwrap();
     assert!(!open().1.is_digest_confirmed());
@@ -98,7 +102,7 @@ fn failed_start_skips_exit_handlers() {
         let config = config_in(dir, other.local_addr().unwrap().port());
         // SAFETY: `clean_up` is safe to call at any time.
         unsafe { libc::atexit(clean_up) };
-        run(&config, &mut |_| Ok(()), |error| match error {
+        run(&config, |error| match error {
             ServerError::Listen { .. } => 10,
             _ => 1,
         });

@@ -4,12 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use base::hooks;
 use base::process::thread;
 use config::Config;
 use pipeline::Pipeline;
-use pipeline::checkpoint::Retained;
+use pipeline::checkpoint::Policy;
 use quorum::QuorumPeer;
 use storage::fatal;
 
@@ -111,13 +112,16 @@ fn start_writers(
     };
     let checkpoint = {
         let pipeline = pipeline.clone();
-        let retained = Retained {
-            txns_min: hooks::scaled(config.retained_txns_min as usize) as u64,
-            ms_min: config.log_retention_ms,
+        let policy = Policy {
+            snapshot_txns: config.files.snapshot_txns,
+            snapshot_log_bytes: config.files.snapshot_log_bytes,
+            retained_snapshots: config.files.retained_snapshots,
+            retained_txns: hooks::scaled(config.retained_txns_min as usize) as u64,
+            retained_age: config.log_retention_ms.map(Duration::from_millis),
         };
         thread("checkpoint", move || {
             let checkpointer = pipeline.checkpointer(&writers.state, &log_handle);
-            if let Err(e) = checkpointer.run(&writers.checkpoints, retained) {
+            if let Err(e) = checkpointer.run(&writers.checkpoints, policy) {
                 fatal(&e);
             }
         })?

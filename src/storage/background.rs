@@ -2,16 +2,13 @@
 
 use base::hooks;
 
-/// Both stores share RocksDB's thread pools. With the default of one flush thread and one compaction thread, the log
-/// would wait for compactions of the state, and log writes would stall.
-const THREADS: usize = 2;
 /// About a third of the scheduler weight of a request thread: enough to make progress under any load.
 const NICE: i32 = 5;
 
-/// Sizes RocksDB's thread pools. Call before opening the first store.
+/// Starts RocksDB's threads, so that [`lower_background_priority`] finds them.
 pub(super) fn init_thread_pools() {
     if !hooks::shares_process() {
-        set_background_threads(THREADS);
+        set_background_threads(1);
     }
 }
 

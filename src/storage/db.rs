@@ -1,13 +1,27 @@
-//! What the RocksDB instances of the log and the state have in common: options and metrics.
-
-use std::path::Path;
+//! The options and metrics of the state's RocksDB instance.
 
 use rocksdb::properties::{self, PropName};
-use rocksdb::{BlockBasedOptions, Cache, DB, LogLevel, Options};
+use rocksdb::{
+    BlockBasedOptions, Cache, DB, DBCompactionStyle, DBCompressionType, LogLevel, Options,
+    UniversalCompactOptions,
+};
 
-use crate::error::{DirectoryKind, StorageError};
+/// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
+const BYTES_PER_SECOND: i64 = 40 << 20;
+/// The number of tables that triggers a compaction.
+const COMPACTION_TRIGGER_TABLES: i32 = 12;
+/// Size amplification limit: all tables are compacted once the newer ones reach this percentage of the oldest one's
+/// size.
+const ADDED_PERCENT_MAX: i32 = 100;
 
-pub(super) fn options(dir: &Path) -> Options {
+pub(super) fn options() -> Options {
+    // Compactions are rare and wide. A full compaction runs once the added data is as large as the original.
+    let mut merge = UniversalCompactOptions::default();
+    merge.set_max_size_amplification_percent(ADDED_PERCENT_MAX);
+    // Unless the maximum merge width is far above the usual number of tables, RocksDB leaves out the newest tables. The
+    // compaction would then rewrite nodes that those tables delete.
+    merge.set_max_merge_width(1 << 10);
+
     let mut table = BlockBasedOptions::default();
     table.set_block_size(16 << 10);
     table.set_block_cache(&Cache::new_lru_cache(1 << 20));
@@ -15,8 +29,15 @@ pub(super) fn options(dir: &Path) -> Options {
 
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
-    // In an existing store, a missing CURRENT is corruption and must not create a new database.
-    options.create_if_missing(crate::is_new_store(dir));
+    // Checkpoints ingest tables directly, so only small writes go through a memtable.
+    options.set_write_buffer_size(64 << 10);
+    options.set_compression_type(DBCompressionType::Lz4);
+    options.set_compaction_style(DBCompactionStyle::Universal);
+    options.set_universal_compaction_options(&merge);
+    options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_TABLES);
+    options.set_level_zero_stop_writes_trigger(1 << 20);
+    options.set_target_file_size_base(16 << 20);
+    options.set_ratelimiter(BYTES_PER_SECOND, 100_000, 10);
     options.set_paranoid_checks(true);
     // Sync tables incrementally. One large sync at the end of a table would delay the log's syncs.
     options.set_bytes_per_sync(1 << 20);
@@ -35,24 +56,6 @@ pub(super) fn options(dir: &Path) -> Options {
     options
 }
 
-/// Opens a store that another process may be writing.
-pub(super) fn view(
-    kind: DirectoryKind,
-    dir: &Path,
-    mut options: Options,
-) -> Result<DB, StorageError> {
-    crate::manifest::check(dir)?;
-    options.create_if_missing(false);
-    // Open all tables now, so that they stay readable if the server deletes them.
-    options.set_max_open_files(-1);
-    DB::open_for_read_only(&options, dir, false).map_err(|e| open_failed(kind, dir, &e))
-}
-
-pub(super) fn open_failed(kind: DirectoryKind, dir: &Path, error: &rocksdb::Error) -> StorageError {
-    let is_io = error.kind() == rocksdb::ErrorKind::IOError;
-    StorageError::opening(kind, dir, is_io, error.to_string())
-}
-
 /// Returns 0 if RocksDB does not report the property.
 pub(super) fn property(db: &DB, name: &PropName) -> u64 {
     db.property_int_value(name).ok().flatten().unwrap_or(0)
@@ -66,10 +69,10 @@ pub(super) fn memory_bytes(db: &DB) -> usize {
     bytes as usize
 }
 
-/// The gauges of one store, with their names.
+/// The gauges of the state, with their names.
 pub type DbMetrics = [(&'static str, u64); 6];
 
-pub(super) fn metrics(db: &DB) -> DbMetrics {
+pub(super) fn metrics(db: Option<&DB>) -> DbMetrics {
     let gauges = [
         ("files_bytes", properties::TOTAL_SST_FILES_SIZE),
         ("live_bytes", properties::ESTIMATE_LIVE_DATA_SIZE),
@@ -81,5 +84,5 @@ pub(super) fn metrics(db: &DB) -> DbMetrics {
         ("running_compactions", properties::NUM_RUNNING_COMPACTIONS),
         ("running_flushes", properties::NUM_RUNNING_FLUSHES),
     ];
-    gauges.map(|(name, of)| (name, property(db, of)))
+    gauges.map(|(name, of)| (name, db.map_or(0, |db| property(db, of))))
 }

@@ -1,12 +1,11 @@
 //! Disk budget: how much may still be written to a store's disk, and a ballast file that is deleted if startup needs
 //! the space.
 //!
-//! After a failed write RocksDB does not recover while open, and reopening needs space too, because recovery flushes
-//! the WAL to a table. So writes are rejected long before the disk is full. `DiskBudget::left` reports how many more
-//! bytes of transactions fit, after subtracting all the space that they and earlier transactions will still need. The
-//! ballast file next to the log covers the case where something else fills the disk.
+//! A failed append stops the server, so writes are rejected long before the disk is full. `DiskBudget::left` reports how
+//! many more bytes of transactions fit, after subtracting the space that the next snapshot needs. The ballast file covers
+//! the case where something else fills the disk.
 //!
-//! All sizes are multiples of the log file size, which shrinks on a small disk. Java has no such guard.
+//! All sizes are multiples of a unit, which shrinks on a small disk. Java has no such guard.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,33 +17,24 @@ use nix::sys::statvfs::statvfs;
 
 const MIB: u64 = 1 << 20;
 
-/// The size of one log file on a disk of `total` bytes. The log keeps seven: three awaiting a flush and four for
-/// recycling.
-const fn file_bytes(total: u64) -> u64 {
-    match total / 64 {
-        0..MIB => MIB,
-        part if part > 16 * MIB => 16 * MIB,
-        part => part,
-    }
-}
-
-/// Space that transactions may never use, in log files, because RocksDB preallocates files.
-const KEPT_FILES: u64 = 1;
-/// Additional space, in log files, reserved for requests that free space and for the sessions that send them.
-const RESERVED_FILES: u64 = 4;
-const BALLAST_FILES: u64 = 4;
+/// The unit, and a file of the log, take at most this part of a disk.
+const DISK_PART: u64 = 64;
+const UNIT_BYTES_MAX: u64 = 16 * MIB;
+/// Space that transactions may never use: for the zeros ahead of the log, and for small files.
+const KEPT_UNITS: u64 = 1;
+/// Additional space that is reserved for requests that free space, and for the sessions that send them.
+const RESERVED_UNITS: u64 = 4;
+const BALLAST_UNITS: u64 = 4;
 /// An empty marker file that tells later startups that the log ran out of space.
 const OUTGROWN: &str = "outgrown";
-/// A purge writes the purge mark and a RocksDB manifest record before freeing any space.
-const PURGE_BYTES: u64 = 256 << 10;
-/// Write amplification: a transaction is written to the WAL, to a log table and to the state.
+/// A new znode takes space in the log, in the next snapshot and in the state.
 const TIMES_WRITTEN: i64 = 3;
 
 /// The space budget of the disk that holds one directory.
 #[derive(Clone, Debug)]
 pub(super) struct DiskBudget {
     dir: PathBuf,
-    file_bytes: u64,
+    total_bytes: u64,
 }
 
 /// How many more bytes of transactions fit on a disk.
@@ -53,41 +43,41 @@ pub struct Headroom {
     pub bytes: i64,
     /// The final portion of `bytes`, available only to requests that free space.
     pub reserved: i64,
-    /// The portion of `reserved` set aside for the next compaction of the state.
-    pub for_compaction: i64,
+    /// The portion of `reserved` set aside for the next snapshot.
+    pub for_snapshot: i64,
 }
 
 impl Headroom {
-    /// Reserves `bytes` for a checkpoint, and the same amount for compacting the checkpoint's tables.
-    pub(super) fn before_checkpoint_of(self, bytes: u64) -> Headroom {
-        let bytes = bytes as i64 / TIMES_WRITTEN;
-        Headroom {
-            bytes: self.bytes,
-            reserved: self.reserved + 2 * bytes,
-            for_compaction: self.for_compaction + bytes,
-        }
+    /// Sets aside `bytes` more for snapshots.
+    pub fn reserving(mut self, bytes: u64) -> Headroom {
+        self.reserved += bytes as i64 / TIMES_WRITTEN;
+        self.for_snapshot += bytes as i64 / TIMES_WRITTEN;
+        self
     }
 
-    /// Whether `bytes` of other files fit without causing writes to be rejected.
-    pub(super) fn has_spare_space(self, bytes: u64) -> bool {
-        let free = (self.bytes - self.reserved).saturating_mul(TIMES_WRITTEN);
-        free > 0 && free as u64 > bytes
+    /// How many bytes of other files fit without causing writes to be rejected.
+    pub fn spare_bytes(self) -> u64 {
+        (self.bytes - self.reserved)
+            .saturating_mul(TIMES_WRITTEN)
+            .max(0) as u64
     }
 }
 
 impl DiskBudget {
     pub(super) fn of(dir: &Path) -> DiskBudget {
-        // Treat a disk of unknown size as large.
-        let total = disk_space(dir).map_or(u64::MAX, |(_, total)| total);
         DiskBudget {
             dir: dir.to_path_buf(),
-            file_bytes: file_bytes(total),
+            // Treat a disk of unknown size as large.
+            total_bytes: disk_space(dir).map_or(u64::MAX, |(_, total)| total),
         }
     }
 
-    /// The log file size for this disk.
-    pub(super) fn file_bytes(&self) -> usize {
-        self.file_bytes as usize
+    pub(super) fn log_file_bytes_max(&self) -> u64 {
+        (self.total_bytes / DISK_PART).max(MIB)
+    }
+
+    pub(super) fn unit_bytes(&self) -> u64 {
+        self.log_file_bytes_max().min(UNIT_BYTES_MAX)
     }
 
     /// Records for the next startup that the log ran out of space.
@@ -112,12 +102,11 @@ impl DiskBudget {
         let _ = fs::remove_file(self.dir.join(OUTGROWN));
     }
 
-    /// Deletes the ballast if opening the stores needs the space. Call before opening them. `log_bytes` is the size of
-    /// the WALs that recovery may have to flush.
-    pub(super) fn begin(&self, log_bytes: u64) {
+    /// Deletes the ballast if a start needs the space.
+    pub(super) fn begin(&self) {
         let path = self.ballast();
         let free = free_bytes(&self.dir).unwrap_or(u64::MAX);
-        if free >= log_bytes + self.kept() || !path.exists() {
+        if free >= 2 * self.kept() || !path.exists() {
             return;
         }
         match fs::remove_file(&path) {
@@ -131,13 +120,13 @@ impl DiskBudget {
     }
 
     /// Creates the ballast file if it is missing and the disk has space.
-    pub(super) fn ensure_ballast(&self) {
+    pub(super) fn ensure_ballast(&self, snapshot_bytes: u64) {
         let path = self.ballast();
-        let len = BALLAST_FILES * self.file_bytes;
+        let len = BALLAST_UNITS * self.unit_bytes();
         let is_there = fs::metadata(&path).is_ok_and(|file| file.len() >= len);
         if is_there
             || is_enabled(InjectedBug::NoBallast)
-            || !self.has_space_for(len + RESERVED_FILES * self.file_bytes)
+            || self.left(snapshot_bytes).spare_bytes() < 2 * len
         {
             return;
         }
@@ -147,15 +136,14 @@ impl DiskBudget {
         }
     }
 
-    /// Computes the headroom, given that `taken` bytes are unavailable, `in_state` bytes remain to be checkpointed, and
-    /// the next compaction needs `in_merge` bytes. Takes about a microsecond.
-    pub(super) fn left(&self, taken: u64, in_state: u64, in_merge: u64) -> Headroom {
+    /// Computes the headroom, given the size of the next snapshot on this disk. Takes about a microsecond.
+    pub(super) fn left(&self, snapshot_bytes: u64) -> Headroom {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
-        let reserved = RESERVED_FILES * self.file_bytes + in_state + in_merge;
+        let reserved = RESERVED_UNITS * self.unit_bytes() + snapshot_bytes;
         Headroom {
-            bytes: free.saturating_sub_unsigned(self.kept() + taken) / TIMES_WRITTEN,
+            bytes: free.saturating_sub_unsigned(self.kept()) / TIMES_WRITTEN,
             reserved: reserved as i64 / TIMES_WRITTEN,
-            for_compaction: in_merge as i64 / TIMES_WRITTEN,
+            for_snapshot: snapshot_bytes as i64 / TIMES_WRITTEN,
         }
     }
 
@@ -164,23 +152,13 @@ impl DiskBudget {
         free_bytes(&self.dir).is_none_or(|free| free >= bytes + self.kept())
     }
 
-    /// Whether the log can be reopened after appending `more` bytes, with `in_log` bytes not yet flushed.
-    pub(super) fn is_startable(&self, in_log: u64, more: u64) -> bool {
-        free_bytes(&self.dir).is_none_or(|free| free >= in_log + 2 * more + self.file_bytes / 2)
-    }
-
-    /// Whether the disk may be too full even for a purge.
-    pub(super) fn is_used_up(&self) -> bool {
-        free_bytes(&self.dir).is_some_and(|free| free < PURGE_BYTES)
-    }
-
-    /// Whether there is space for optional files.
-    pub(super) fn is_ample(&self) -> bool {
-        free_bytes(&self.dir).is_some_and(|free| free > 512 * MIB)
+    /// Whether the server can start again after appending `bytes`.
+    pub(super) fn is_startable(&self, bytes: u64) -> bool {
+        free_bytes(&self.dir).is_none_or(|free| free >= 2 * bytes + self.kept() / 2)
     }
 
     fn kept(&self) -> u64 {
-        KEPT_FILES * self.file_bytes
+        KEPT_UNITS * self.unit_bytes()
     }
 
     fn ballast(&self) -> PathBuf {
@@ -188,17 +166,13 @@ impl DiskBudget {
     }
 }
 
-/// The total size of the files in `dir` whose names end with `suffix`.
-pub(super) fn bytes_of(dir: &Path, suffix: &str) -> u64 {
-    let Ok(entries) = fs::read_dir(dir) else {
-        return 0;
-    };
-    let len = |entry: fs::DirEntry| {
-        let is_one = entry.file_name().to_string_lossy().ends_with(suffix);
-        let len = entry.metadata().map_or(0, |file| file.len());
-        if is_one { len } else { 0 }
-    };
-    entries.flatten().map(len).sum()
+/// The total size of the files that exist.
+pub(super) fn bytes_of(paths: impl IntoIterator<Item = PathBuf>) -> u64 {
+    paths
+        .into_iter()
+        .flat_map(fs::metadata)
+        .map(|file| file.len())
+        .sum()
 }
 
 /// Whether two directories are on the same disk.
@@ -206,16 +180,6 @@ pub(super) fn is_same_disk(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let disk = |dir| fs::metadata(dir).map(|dir| dir.dev());
     matches!((disk(one), disk(other)), (Ok(one), Ok(other)) if one == other)
-}
-
-/// Whether there is too little space for a table.
-pub(super) fn is_full(dir: &Path) -> bool {
-    free_bytes(dir).is_some_and(|free| free < 8 * MIB)
-}
-
-/// Whether fewer than `bytes` are free.
-pub(super) fn is_scarce(dir: &Path, bytes: u64) -> bool {
-    free_bytes(dir).is_some_and(|free| free < bytes)
 }
 
 /// The free and total bytes of a directory's disk, or `None` if the file system does not report them.
@@ -263,29 +227,28 @@ mod tests {
         let left = Headroom {
             bytes: 100,
             reserved: 40,
-            for_compaction: 0,
+            for_snapshot: 0,
         };
-        assert!(left.has_spare_space(179) && !left.has_spare_space(180));
-        let bytes = 40;
-        assert!(!Headroom { bytes, ..left }.has_spare_space(0));
+        assert_eq!(left.spare_bytes(), 180);
+        assert_eq!(Headroom { bytes: 39, ..left }.spare_bytes(), 0);
     }
 
     /// Like some network file systems, /proc does not report a size.
     #[test]
     fn disk_of_unknown_size_is_not_full() {
-        let room = DiskBudget::of(Path::new("/proc"));
-        assert!(room.left(1 << 30, 1 << 30, 0).has_spare_space(1 << 40));
-        assert!(!room.is_used_up() && room.has_space_for(1 << 40));
-        assert_eq!(room.file_bytes(), 16 << 20);
+        let budget = DiskBudget::of(Path::new("/proc"));
+        assert!(budget.left(1 << 30).spare_bytes() > 1 << 40);
+        assert!(budget.is_startable(1 << 40) && budget.has_space_for(1 << 40));
+        assert_eq!(budget.unit_bytes(), 16 * MIB);
     }
 
     #[test]
     fn reserves_fit_on_small_disk() {
-        assert_eq!(file_bytes(100 << 30), 16 * MIB);
-        assert_eq!(file_bytes(1 << 30), 16 * MIB);
-        for total in [40 * MIB, 100 * MIB, 300 * MIB, 1 << 30] {
-            let files = 7 + KEPT_FILES + RESERVED_FILES + BALLAST_FILES;
-            assert!(files * file_bytes(total) < total / 2, "{total}");
+        for total_bytes in [40 * MIB, 100 * MIB, 300 * MIB, 1 << 30] {
+            let dir = PathBuf::new();
+            let unit = DiskBudget { dir, total_bytes }.unit_bytes();
+            let units = KEPT_UNITS + RESERVED_UNITS + BALLAST_UNITS;
+            assert!(units * unit < total_bytes / 4, "{total_bytes}");
         }
     }
 }

@@ -1,23 +1,37 @@
 //! Per-member metadata stored next to the log and the state. acceptedEpoch and currentEpoch are promises, made durable
 //! before they are sent. The commit mark is a hint for restarts: the last zxid recorded as committed.
 //!
-//! As in Java, the epochs are two decimal text files in the state directory. Trailing tabs serve as a check digit
-//! (`check_tabs`). The files live outside the stores because a member accepts an epoch before it has any history from
-//! that epoch. The member record is kept beside them (`identity`). Corresponds to the epoch files of Java's
-//! `QuorumPeer`.
+//! The epochs are Java's two files. Java reads only the first line, so a second line of tabs serves as a check digit, and
+//! shows which server wrote last. The member record and the flags are beside the epochs in `version-2`, so that they are
+//! copied and deleted together with the data. Corresponds to the epoch files of Java's `QuorumPeer`.
 
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 
 use base::atomic_file;
-use proto::additions::identity::MemberRecord;
+use base::ids::{Epoch, Zxid};
+use proto::additions::identity::{Identity, MemberRecord};
 
 use crate::error::{StorageError, unless_damaged};
+use crate::layout::Directory;
+use crate::small_files::SmallFiles;
 use crate::{identity, mark};
+
+const ACCEPTED: &str = "acceptedEpoch";
+const CURRENT: &str = "currentEpoch";
+/// See [`announce`].
+const ANNOUNCED: &str = "currentEpoch.tmp";
+const RECORD: &str = "ferrokeeper.identity";
+const RESTORED: &str = "ferrokeeper.restored";
+const FUZZY: &str = "ferrokeeper.fuzzy";
+const EXACT: &str = "ferrokeeper.exact-mark";
+/// Changes every second, and so is outside of `version-2`.
+const COMMITTED: &str = "commit-mark";
 
 /// This server's accepted and current epochs, with related marks and flags.
 #[derive(Clone, Debug, Default)]
 pub struct Epochs {
-    dir: PathBuf,
+    files: SmallFiles,
     accepted: Option<i64>,
     current: Option<i64>,
     committed: Option<i64>,
@@ -25,29 +39,31 @@ pub struct Epochs {
     is_restored: bool,
     is_fuzzy: bool,
     record: MemberRecord,
-    /// The files describe damaged stores, and only the accepted epoch is written. See `repair`.
+    /// The files describe damaged data, and only the accepted epoch is written. See `repair`.
     is_interim: bool,
 }
 
 impl Epochs {
     /// Reads the epoch files, marks and flags. A missing epoch file yields `None`, not zero.
-    pub fn open(dir: &Path) -> Result<Self, StorageError> {
+    pub fn open(data_dir: &Path) -> Result<Self, StorageError> {
+        let files = SmallFiles::new(Directory::for_data(data_dir));
+        let flag = |name| files.read(name, |_| Some(())).map(|found| found.is_some());
         let epochs = Self {
-            dir: dir.to_path_buf(),
-            accepted: read(&dir.join("acceptedEpoch"))?,
-            current: read(&dir.join("currentEpoch"))?,
-            // Read before `exact-mark`: a running server writes that mark before it removes this flag.
-            is_fuzzy: dir.join(FUZZY).exists(),
-            exact_from: mark::read(&dir.join(EXACT))?,
-            committed: mark::read_hint(&dir.join(COMMITTED)),
-            is_restored: dir.join(RESTORED).exists(),
-            record: identity::read(dir)?,
+            // A running server writes `accepted` before `current`, and the exact mark before it removes the fuzzy flag.
+            current: files.read(CURRENT, decode)?,
+            accepted: files.read(ACCEPTED, decode)?,
+            is_fuzzy: flag(FUZZY)?,
+            exact_from: files.read(EXACT, mark::decode)?.map(|[zxid]| zxid),
+            committed: mark::read(&files.dir.own.join(COMMITTED)).map(|[zxid]| zxid),
+            is_restored: flag(RESTORED)?,
+            record: files.read(RECORD, identity::decode)?.unwrap_or_default(),
             is_interim: false,
+            files,
         };
         if let (Some(accepted), Some(current)) = (epochs.accepted, epochs.current)
             && current > accepted
         {
-            let dir = epochs.dir;
+            let dir = epochs.files.dir.files;
             return Err(StorageError::EpochsCrossed {
                 dir,
                 accepted,
@@ -58,41 +74,101 @@ impl Epochs {
     }
 
     /// What is readable of a member's promises, for a member that has lost its history.
-    pub(super) fn interim(dir: &Path) -> Result<Self, StorageError> {
-        let epoch = |name| unless_damaged(read(&dir.join(name)));
+    pub(super) fn interim(data_dir: &Path) -> Result<Self, StorageError> {
+        let files = SmallFiles::new(Directory::for_data(data_dir));
+        let epoch = |name| unless_damaged(files.read(name, decode));
         Ok(Self {
-            dir: dir.to_path_buf(),
-            accepted: epoch("acceptedEpoch")?.max(epoch("currentEpoch")?),
+            accepted: epoch(ACCEPTED)?.max(epoch(CURRENT)?),
             record: MemberRecord {
                 has_lost_data: true,
                 is_recovering: false,
                 standalone: None,
-                ..unless_damaged(identity::read(dir))?
+                ..unless_damaged(files.read(RECORD, identity::decode))?.unwrap_or_default()
             },
             is_interim: true,
+            files,
             ..Self::default()
         })
     }
 
-    /// Like [`Epochs::interim`], with the marks that a reader of the damaged stores needs.
-    pub(super) fn salvage(dir: &Path) -> Result<Self, StorageError> {
+    /// Like [`Epochs::interim`], with the marks that a reader of the damaged files needs.
+    pub(super) fn salvage(data_dir: &Path) -> Result<Self, StorageError> {
+        let dir = Directory::for_data(data_dir);
         Ok(Self {
-            committed: mark::read_hint(&dir.join(COMMITTED)),
-            exact_from: mark::read_hint(&dir.join(EXACT)),
-            is_fuzzy: dir.join(FUZZY).exists(),
-            ..Self::interim(dir)?
+            committed: mark::read(&dir.own.join(COMMITTED)).map(|[zxid]| zxid),
+            exact_from: mark::read(&dir.files.join(EXACT)).map(|[zxid]| zxid),
+            is_fuzzy: dir.files.join(FUZZY).exists(),
+            ..Self::interim(data_dir)?
         })
     }
 
-    /// Replaces the files that describe the damaged stores. Durable on return.
+    /// Replaces the files that describe the damaged data. Durable on return.
     pub(super) fn end_interim(&mut self) -> Result<(), StorageError> {
         self.is_interim = false;
-        identity::write(&self.dir, &self.record)?;
+        self.set_record(self.record.clone())?;
         self.set_accepted(self.accepted.unwrap_or(0))?;
         self.set_fuzzy(self.is_fuzzy)?;
-        ["currentEpoch", COMMITTED, EXACT, RESTORED]
-            .iter()
-            .try_for_each(|name| self.set_flag(name, false))
+        self.set_flag(CURRENT, false)?;
+        self.set_restored(false)?;
+        self.forget_marks()
+    }
+
+    pub(super) fn files(&self) -> &SmallFiles {
+        &self.files
+    }
+
+    pub(super) fn has_record(&self) -> bool {
+        self.files.dir.files.join(RECORD).exists()
+    }
+
+    /// Whether Java has followed or led since this server last did.
+    pub(super) fn has_java_run(&self) -> bool {
+        self.is_from_java(ACCEPTED) || self.is_from_java(CURRENT)
+    }
+
+    fn is_from_java(&self, name: &str) -> bool {
+        let content = atomic_file::read(&self.files.dir.files.join(name));
+        matches!(content, Ok(Some(content)) if !content.contains(&b'\t'))
+    }
+
+    /// Updates the record after Java has used the files. A member that Java has synchronised has its whole history, and
+    /// so keeps its vote. Its identity is tentative, as after any time under a Java leader.
+    pub(super) fn take_over(&mut self, last: Zxid) -> Result<(), StorageError> {
+        if self.committed() > Some(last.0) {
+            self.forget_marks()?;
+        }
+        if let Some(current) = self.current.filter(|_| self.is_from_java(CURRENT)) {
+            let tentative = |identity| Identity {
+                is_confirmed: false,
+                ..identity
+            };
+            // Java also writes the file if that is missing, without having met a leader.
+            self.set_record(MemberRecord {
+                identity: self.record.identity.map(tentative),
+                is_imported: self.record.is_imported || self.record.has_lost_data,
+                ..MemberRecord::default()
+            })?;
+            self.set_restored(false)?;
+            self.set_current(current)?;
+            let announced = announce(&self.files.dir, last.epoch());
+            announced.map_err(|e| StorageError::io("writing", &self.files.dir.files, e))?;
+        }
+        match self.accepted {
+            Some(accepted) if self.is_from_java(ACCEPTED) => self.set_accepted(accepted),
+            _ => Ok(()),
+        }
+    }
+
+    fn forget_marks(&mut self) -> Result<(), StorageError> {
+        self.forget_committed()?;
+        self.exact_from = None;
+        self.set_flag(EXACT, false)
+    }
+
+    fn forget_committed(&mut self) -> Result<(), StorageError> {
+        self.committed = None;
+        let path = self.files.dir.own.join(COMMITTED);
+        atomic_file::remove(&path).map_err(|e| StorageError::io("removing", &path, e))
     }
 
     pub fn accepted(&self) -> Option<i64> {
@@ -111,7 +187,8 @@ impl Epochs {
     /// Durable on return.
     pub fn set_record(&mut self, record: MemberRecord) -> Result<(), StorageError> {
         if !self.is_interim {
-            identity::write(&self.dir, &record)?;
+            self.files
+                .set(RECORD, Some(identity::encode(&record).into()))?;
         }
         self.record = record;
         Ok(())
@@ -128,7 +205,7 @@ impl Epochs {
             return;
         }
         self.committed = Some(zxid);
-        if let Err(e) = mark::write_hint(&self.dir.join(COMMITTED), zxid) {
+        if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid) {
             tracing::warn!("cannot record the last committed zxid: {e}");
         }
     }
@@ -174,30 +251,23 @@ impl Epochs {
         // A later commit mark belongs to the history that the snapshot replaced. The leader may reuse that zxid for a
         // proposal.
         if self.committed > Some(zxid) {
-            mark::write_durably(&self.dir.join(COMMITTED), zxid)?;
-            self.committed = Some(zxid);
+            self.forget_committed()?;
         }
-        mark::write_durably(&self.dir.join(EXACT), zxid)?;
+        self.files.set(EXACT, Some(mark::encode([zxid])))?;
         self.exact_from = Some(zxid);
         self.set_fuzzy(false)
     }
 
-    fn set_flag(&self, name: &str, is_set: bool) -> Result<(), StorageError> {
+    fn set_flag(&self, name: &'static str, is_set: bool) -> Result<(), StorageError> {
         if self.is_interim {
             return Ok(());
         }
-        let path = self.dir.join(name);
-        let changed = if is_set {
-            atomic_file::replace(&path, b"")
-        } else {
-            atomic_file::remove(&path)
-        };
-        changed.map_err(|e| StorageError::io("changing", &path, e))
+        self.files.set(name, is_set.then(Vec::new))
     }
 
     /// Durable on return.
     pub fn set_accepted(&mut self, epoch: i64) -> Result<(), StorageError> {
-        write(&self.dir.join("acceptedEpoch"), epoch)?;
+        self.files.set(ACCEPTED, Some(encode(epoch)))?;
         self.accepted = Some(epoch);
         Ok(())
     }
@@ -205,51 +275,49 @@ impl Epochs {
     /// Durable on return.
     pub fn set_current(&mut self, epoch: i64) -> Result<(), StorageError> {
         if !self.is_interim {
-            write(&self.dir.join("currentEpoch"), epoch)?;
+            self.files.set(CURRENT, Some(encode(epoch)))?;
+            self.files.set(ANNOUNCED, None)?;
         }
         self.current = Some(epoch);
         Ok(())
     }
 }
 
-/// Whether the server in `dir` has been a member of an ensemble.
-pub(super) fn exist(dir: &Path) -> bool {
-    ["acceptedEpoch", "currentEpoch"]
-        .iter()
-        .any(|name| dir.join(name).exists())
+/// Whether the server has been a member of an ensemble. False if dataDir is not mounted.
+pub(super) fn was_member(dir: &Directory) -> bool {
+    let traces = [
+        dir.files.join(ACCEPTED),
+        dir.files.join(CURRENT),
+        dir.own.join(COMMITTED),
+    ];
+    traces.iter().any(|path| path.exists())
 }
 
-const COMMITTED: &str = "commit-mark";
-const RESTORED: &str = "restored";
-const FUZZY: &str = "fuzzy";
-const EXACT: &str = "exact-mark";
-
-fn read(path: &Path) -> Result<Option<i64>, StorageError> {
-    let content = atomic_file::read(path).map_err(|e| StorageError::io("reading", path, e))?;
-    let Some(content) = content else {
-        return Ok(None);
-    };
-    let text = String::from_utf8_lossy(&content);
-    let tabs = text.matches('\t').count();
-    match text.trim().parse() {
-        Ok(epoch) if epoch >= 0 && (tabs == 0 || tabs == check_tabs(epoch)) => Ok(Some(epoch)),
-        _ => Err(StorageError::damaged(
-            "an epoch file",
-            path,
-            "it does not hold a decimal number, or a digit has changed",
-        )),
+/// Call before the history enters `epoch`. A learner stores the history before the current epoch, and Java refuses to
+/// start in between unless this file exists (ZOOKEEPER-4269). Java then adopts the epoch. That is safe, because a member
+/// with a transaction of an epoch has all earlier history of that epoch's leader.
+pub(super) fn announce(dir: &Directory, epoch: Epoch) -> io::Result<()> {
+    match atomic_file::read(&dir.files.join(CURRENT))?.and_then(|content| decode(&content)) {
+        Some(current) if current < epoch.0 => dir.replace(ANNOUNCED, &encode(epoch.0)),
+        _ => Ok(()),
     }
 }
 
-/// The number of tabs after an epoch: a check digit that earlier versions skip as whitespace. Any one changed digit
-/// changes the remainder modulo 11. Undetected, a higher current epoch would let an outdated history win an election.
-fn check_tabs(epoch: i64) -> usize {
-    2 + epoch.rem_euclid(11) as usize
+fn encode(epoch: i64) -> Vec<u8> {
+    format!("{epoch}\n{}", "\t".repeat(check_tabs(epoch))).into()
 }
 
-fn write(path: &Path, epoch: i64) -> Result<(), StorageError> {
-    let text = format!("{epoch}{}", "\t".repeat(check_tabs(epoch)));
-    atomic_file::replace(path, text.as_bytes()).map_err(|e| StorageError::io("writing", path, e))
+fn decode(content: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(content).ok()?;
+    let tabs = text.matches('\t').count();
+    let epoch = text.trim().parse().ok()?;
+    (epoch >= 0 && (tabs == 0 || tabs == check_tabs(epoch))).then_some(epoch)
+}
+
+/// Any one changed digit changes the remainder modulo 11. Undetected, a higher current epoch would let an outdated history
+/// win an election.
+fn check_tabs(epoch: i64) -> usize {
+    2 + epoch.rem_euclid(11) as usize
 }
 
 #[cfg(test)]
@@ -287,6 +355,7 @@ mod tests {
     fn commit_mark_is_monotonic_and_ignored_if_torn() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = Epochs::open(dir.path()).unwrap();
+        epochs.files.dir.create().unwrap();
         assert_eq!(epochs.committed(), None);
         epochs.note_committed(5);
         epochs.note_committed(7);
@@ -294,7 +363,7 @@ mod tests {
         again.note_committed(6);
         assert_eq!(again.committed(), Some(7));
         assert_eq!(Epochs::open(dir.path()).unwrap().committed(), Some(7));
-        std::fs::write(dir.path().join(COMMITTED), b"torn").unwrap();
+        std::fs::write(Directory::for_data(dir.path()).own.join(COMMITTED), b"torn").unwrap();
         assert_eq!(Epochs::open(dir.path()).unwrap().committed(), None);
     }
 
@@ -304,7 +373,7 @@ mod tests {
         let open = || Epochs::open(dir.path()).unwrap();
         open().set_fuzzy(true).unwrap();
         open().set_exact_from(7).unwrap();
-        std::fs::write(dir.path().join(COMMITTED), b"torn").unwrap();
+        std::fs::write(Directory::for_data(dir.path()).own.join(COMMITTED), b"torn").unwrap();
         assert_eq!((open().is_fuzzy(), open().committed()), (false, Some(7)));
     }
 
@@ -314,8 +383,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
         let mut epochs = open();
-        epochs.note_committed(200);
         epochs.set_fuzzy(true).unwrap();
+        epochs.note_committed(200);
+        assert_eq!(open().committed(), Some(200));
         epochs.set_exact_from(7).unwrap();
         assert_eq!((epochs.committed(), open().committed()), (Some(7), Some(7)));
         epochs.note_committed(8);
@@ -337,30 +407,16 @@ mod tests {
 
     #[test]
     fn flipped_bit_never_yields_another_epoch() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("currentEpoch");
         for epoch in [0, 2, 11, 407] {
-            write(&path, epoch).unwrap();
-            let good = std::fs::read(&path).unwrap();
+            let good = encode(epoch);
+            assert_eq!(decode(&good), Some(epoch));
             for bit in 0..good.len() * 8 {
                 let mut bad = good.clone();
                 bad[bit / 8] ^= 1 << (bit % 8);
-                std::fs::write(&path, bad).unwrap();
-                let found = read(&path).unwrap_or(Some(epoch));
-                assert_eq!(found, Some(epoch), "bit {bit}");
+                assert_eq!(decode(&bad).unwrap_or(epoch), epoch, "bit {bit}");
             }
         }
-        std::fs::write(&path, "12\n").unwrap();
-        assert_eq!(read(&path).unwrap(), Some(12), "a file without the check");
-    }
-
-    #[test]
-    fn garbage_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("currentEpoch"), b"\xffabc").unwrap();
-        assert!(matches!(
-            Epochs::open(dir.path()),
-            Err(StorageError::Damaged { .. })
-        ));
+        assert_eq!(decode(b"12"), Some(12), "Java's file");
+        assert_eq!(decode(b"\xffabc"), None);
     }
 }

@@ -1,10 +1,15 @@
 //! Storage errors, with advice for the operator.
 //!
 //! Every variant says what happened and where. Actionable errors end with what to do. This file must not depend on
-//! RocksDB: `log.rs` and `state.rs` translate RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
+//! RocksDB: `state.rs` translates RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
 //! (whose messages are kept verbatim) and `IOException`.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use base::ids::Zxid;
+
+use crate::java::JavaError;
 
 /// A failure to open or write a store.
 #[derive(Debug, thiserror::Error)]
@@ -44,22 +49,11 @@ pub enum StorageError {
     InUse { dir: PathBuf, holder: String },
 
     #[error(
-        "{dir} is the data directory of a Java ZooKeeper (it holds {example}). Nothing in it was changed. Stop that \
-         server and run `ferrokeeper import` with the same configuration file to import its data, or give this server \
-         an empty dataDir and dataLogDir."
+        "{dir} was written by an earlier Ferrokeeper, which kept its log in RocksDB. Nothing in it was changed. To \
+         convert the data, run `export zoo.cfg` with the earlier program, move the directory `ferrokeeper` out of \
+         dataDir and dataLogDir, and start this server again."
     )]
-    JavaData { dir: PathBuf, example: String },
-
-    #[error(
-        "{dir} holds Java ZooKeeper files that are newer than this server's data ({example}), and may lack this \
-         server's writes. Nothing in it was changed. To continue from Java's data, move {own} (and the directory \
-         of this name in dataLogDir) away; to continue from this server's, move {dir}/version-2 away."
-    )]
-    JavaWentOn {
-        dir: PathBuf,
-        own: PathBuf,
-        example: String,
-    },
+    OlderFormat { dir: PathBuf },
 
     #[error(
         "{dir} was written by a newer Ferrokeeper (format {found}; this program knows up to \
@@ -72,10 +66,18 @@ pub enum StorageError {
     },
 
     #[error(
-        "{dir} is not a directory of Ferrokeeper: {why}. Nothing in it was changed. Set dataDir \
-         and dataLogDir to empty directories or to those of this server."
+        "there is no data in {dir}. Set dataDir and dataLogDir to the directories of a server."
     )]
-    Foreign { dir: PathBuf, why: String },
+    NoData { dir: PathBuf },
+
+    #[error(
+        "the files in {dir} do not have the tree as of zxid {zxid}: {why}. Choose another point, or read a backup."
+    )]
+    NotRetained {
+        dir: PathBuf,
+        zxid: Zxid,
+        why: String,
+    },
 
     #[error("{what} in {place} is damaged: {why}. {ADVICE}")]
     Damaged {
@@ -130,9 +132,8 @@ pub enum StorageError {
 
 /// What to do about a damaged log or state.
 const ADVICE: &str = "Check the disk, and that the volumes of dataDir and dataLogDir are mounted. If you have changed \
-    dataLogDir, move the contents of `ferrokeeper/log` from the old one to the new one. Otherwise `ferrokeeper salvage \
-    zoo.cfg` continues from what can be read, and keeps the old files. If a backup is newer, use `ferrokeeper restore`. \
-    See `ferrokeeper help recovery corrupted-data`.";
+    dataLogDir, move the logs in `version-2` from the old one to the new one. Otherwise `ferrokeeper recover zoo.cfg` \
+    shows what can be read, and offers to continue from there. See `ferrokeeper help recovery corrupted-data`.";
 
 /// Failures of the machine, which RocksDB may quote in an error of the kind "Corruption".
 const NOT_DAMAGE: [&str; 6] = [
@@ -169,14 +170,14 @@ impl StorageError {
             | Self::CannotWriteDirectory { .. }
             | Self::Swapped { .. }
             | Self::InUse { .. }
-            | Self::JavaData { .. }
-            | Self::JavaWentOn { .. }
+            | Self::OlderFormat { .. }
             | Self::NewerFormat { .. }
-            | Self::Foreign { .. } => 3,
+            | Self::NoData { .. } => 3,
             Self::NoSpace { .. } | Self::Io { .. } | Self::Poisoned { .. } => 10,
             Self::Damaged { .. }
             | Self::RepairedRecently { .. }
             | Self::Restore { .. }
+            | Self::NotRetained { .. }
             | Self::EpochsCrossed { .. } => 1,
         }
     }
@@ -197,37 +198,28 @@ impl StorageError {
         Self::Damaged { what, place, why }
     }
 
-    /// Wraps an OS error. A full disk becomes `NoSpace`.
+    /// Wraps an OS error.
     pub(super) fn io(doing: &'static str, place: &Path, source: std::io::Error) -> Self {
         let place = place.to_path_buf();
-        if source.kind() == std::io::ErrorKind::StorageFull {
-            let why = format!("{doing}: {source}");
-            return Self::NoSpace { place, why };
-        }
-        let why = source.to_string();
-        Self::Io { doing, place, why }
-    }
-
-    /// Classifies an error from opening the log or state database. A missing file is corruption, not an I/O error. A
-    /// permission error is neither: a tool or server run as root may have created the file.
-    pub(super) fn opening(kind: DirectoryKind, dir: &Path, is_io: bool, why: String) -> Self {
-        if why.contains("Permission denied") {
-            return Self::CannotWriteDirectory {
-                kind,
-                dir: dir.to_path_buf(),
-                source: std::io::Error::new(std::io::ErrorKind::PermissionDenied, why),
-            };
-        }
-        let corrupt = !is_io || why.contains("No such file");
-        match kind {
-            DirectoryKind::Log => Self::store("opening the log", "the log", dir, corrupt, why),
-            DirectoryKind::State => {
-                Self::store("opening the state", "the state", dir, corrupt, why)
+        match source.kind() {
+            ErrorKind::StorageFull => {
+                let why = format!("{doing}: {source}");
+                Self::NoSpace { place, why }
+            }
+            ErrorKind::NotFound => Self::damaged("the data", &place, "a file is missing"),
+            ErrorKind::PermissionDenied => Self::CannotWriteDirectory {
+                kind: DirectoryKind::Log,
+                dir: place,
+                source,
+            },
+            _ => {
+                let why = source.to_string();
+                Self::Io { doing, place, why }
             }
         }
     }
 
-    /// Classifies an error from the log or state database by its message, because RocksDB does not expose errno.
+    /// Classifies an error from the state by its message, because RocksDB does not expose errno.
     pub(super) fn store(
         doing: &'static str,
         what: &'static str,
@@ -246,6 +238,33 @@ impl StorageError {
     }
 }
 
+impl From<JavaError> for StorageError {
+    fn from(error: JavaError) -> Self {
+        match error {
+            JavaError::Io {
+                doing,
+                path,
+                source,
+            } => Self::io(doing, &path, source),
+            JavaError::Snapshot { path, error } => {
+                Self::damaged("the snapshot", &path, error.to_string())
+            }
+            JavaError::Log { path, offset } => Self::damaged(
+                "the log",
+                &path,
+                format!("there is no valid entry at byte {offset}"),
+            ),
+            JavaError::Gap { path, after, next } => {
+                let why = format!("transactions are missing between 0x{after:x} and 0x{next:x}");
+                Self::damaged("the log", &path, why)
+            }
+            JavaError::Nothing { ref dir } | JavaError::NotEmpty { ref dir, .. } => {
+                Self::damaged("the data", dir, error.to_string())
+            }
+        }
+    }
+}
+
 /// Treats damaged content as absent.
 pub(super) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Result<T, StorageError> {
     match read {
@@ -257,6 +276,6 @@ pub(super) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Resul
 /// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
 /// contains. After damage a member restarts instead: see `repair`.
 pub fn fatal(error: &StorageError) -> ! {
-    crate::repair::report(error);
+    crate::repair::restart_if_damage(error);
     base::process::exit(error.exit_code(), error)
 }

@@ -1,4 +1,4 @@
-//! The value stored under one log key: the concatenated transactions of one group commit.
+//! A group: the concatenated transactions of one group commit.
 //!
 //! `[u32 big-endian length][transaction]`, repeated. A transaction starts with Java's `TxnHeader`, of which only the
 //! zxid is read here. The same bytes are proposed and exported without re-encoding.
@@ -49,11 +49,6 @@ impl<'a> Txns<'a> {
             .ok_or(Malformed)?;
         self.rest = rest;
         Ok(Some((zxid_of(txn).ok_or(Malformed)?, txn)))
-    }
-
-    /// The number of bytes not yet consumed.
-    pub(crate) fn rest_len(&self) -> usize {
-        self.rest.len()
     }
 }
 

@@ -1,29 +1,31 @@
 //! Storage: makes the tree and its history durable.
 //!
-//! The in-memory tree is the primary copy, backed by two stores. The **log** holds every acknowledged transaction since
-//! the last checkpoint, synced before the acknowledgement. The **state** holds the tree as of one exact zxid, the
-//! **marker**, and is updated by background checkpoints. A restart loads the state, then replays the log after the
-//! marker. Invariants:
+//! The in-memory tree is the primary copy. **`version-2` is always true**: it has a **snapshot** and the **log** of every
+//! acknowledged transaction since, in ZooKeeper's format, so Java can start from there at any time. The **state** in
+//! RocksDB holds the tree as of one exact transaction, the **marker**, and is updated by background checkpoints. An
+//! ordinary start loads the state, then replays the log after the marker. Invariants:
 //!
 //! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is
 //!   on).
-//! - The state is never ahead of the log, and the log has no gap after the marker.
+//! - A state whose marker `version-2` does not contain is never served: see `view`.
 //! - The server reports lost or corrupt data as an error, never as a shorter log or a partial tree.
-//! - A snapshot install replaces both stores atomically: see `install`.
-//! - Damaged stores stay in place until a snapshot replaces them (`repair`), and are then kept (`quarantine`). The
-//!   tools read what is left of them (`salvage`).
+//! - Damaged files stay in place until a snapshot replaces them (`repair`, `install`), and are then kept (`quarantine`).
+//!   The tools read what is left of them (`salvage`).
 //! - After a failed write nothing more is written, and the process must restart.
 //!
-//! All calls block, so they belong on dedicated threads. The stores know nothing of trees, sessions or sockets: a
-//! transaction is opaque bytes with a zxid. Only `snapshot` and `java` depend on the tree. Corresponds to Java's
-//! `FileTxnSnapLog`.
+//! All calls block, so they belong on dedicated threads. Corresponds to Java's `FileTxnSnapLog`.
 
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::hooks;
 use base::ids::Zxid;
+use datatree::tree::Tree;
 use datatree::tree::stored::StoredNode;
+use proto::additions::identity::MemberRecord;
 
 mod background;
 mod batch;
@@ -31,11 +33,13 @@ mod db;
 mod disk_budget;
 mod epochs;
 mod error;
+mod files;
 pub mod group;
 mod identity;
 mod install;
 pub mod java;
 mod layout;
+mod load;
 mod lock;
 mod log;
 mod manifest;
@@ -45,6 +49,7 @@ pub mod quarantine;
 mod record;
 pub mod repair;
 pub mod salvage;
+mod small_files;
 pub mod snapshot;
 mod state;
 #[cfg(any(test, feature = "testing"))]
@@ -54,20 +59,24 @@ mod tests;
 pub mod view;
 
 pub use background::{lower_background_priority, set_background_threads};
-use base::hooks;
-use base::injected_bug::{InjectedBug, is_enabled};
 pub use batch::CheckpointBatch;
 pub use db::DbMetrics;
 use disk_budget::DiskBudget;
 pub use disk_budget::{Headroom, disk_space};
 pub use epochs::Epochs;
 pub use error::{DirectoryKind, StorageError, fatal};
-pub use install::{Install, StoreDirs};
-pub use layout::{Importing, Locks, check_no_newer_java_data, is_any_there};
-pub use log::{Log, LogHandle, LogReader, Purge, Runs};
+pub use files::{Files, StagedSnapshot};
+pub use install::Install;
+use java::log_file::{HEADER_BYTES, Tail};
+use layout::Layout;
+pub use layout::{Locks, is_any_there};
+pub use load::{replay, tree_at};
+pub use log::{Log, LogHandle, LogReader, LostFile, Purge, Runs};
 pub use memory::release_memory;
-use state::Pace;
-pub use state::{Checkpoint, State};
+use quarantine::Reason;
+use snapshot::Limits;
+pub use state::{Checkpoint, State, StateView};
+use view::View;
 
 /// How often a long startup logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -83,14 +92,17 @@ pub struct StorageConfig {
     pub autocreate: bool,
     /// `fsync.warningthresholdms`.
     pub fsync_warning_threshold_ms: u64,
-    /// The size of one WAL and one memtable of the log, and the granularity of purges.
+    /// The size at which the log continues in a new file.
     pub log_file_bytes: usize,
-    /// Pre-fill the first WALs (twice `log_file_bytes`), so that a new server syncs as fast as a long-running one.
-    /// Skipped when disk space is low.
-    pub warm_log: bool,
     pub replay: Replay,
-    /// Allow a Java server's files in the directories, as import and export require.
-    pub allow_java_files: bool,
+    /// `extendedTypesEnabled`.
+    pub extended_types: bool,
+    /// `digest.enabled`.
+    pub has_digest: bool,
+    /// For one transaction, and for one field of a snapshot.
+    pub limits: Limits,
+    /// `snapshot.trust.empty`.
+    pub trusts_missing_snapshot: bool,
 }
 
 /// How much of the log after the state's marker is replayed on open.
@@ -113,48 +125,49 @@ impl StorageConfig {
             force_sync: true,
             autocreate: true,
             fsync_warning_threshold_ms: 1000,
-            log_file_bytes: hooks::scaled(16 << 20),
-            warm_log: true,
+            log_file_bytes: hooks::scaled(64 << 20),
             replay: Replay::All,
-            allow_java_files: false,
+            extended_types: false,
+            has_digest: true,
+            // Generous, so that files stay readable after `jute.maxbuffer` was lowered.
+            limits: Limits {
+                field_bytes_max: 256 << 20,
+            },
+            trusts_missing_snapshot: false,
         }
     }
 
-    /// Shrinks the log's three memtables to half of `bytes`. The other half is for the table that a checkpoint sorts,
-    /// and for block caches and indexes.
-    #[must_use]
-    pub fn within_memory(self, bytes: usize) -> Self {
-        let memtable_mib = (bytes / 6 / (1 << 20)).max(1);
-        Self {
-            log_file_bytes: self.log_file_bytes.min(memtable_mib << 20),
-            ..self
+    fn tree(&self, new: fn(bool) -> Tree) -> Tree {
+        let tree = new(self.extended_types);
+        if self.has_digest {
+            tree
+        } else {
+            tree.without_digest()
         }
     }
 }
 
-/// Receives the stored data on open, in this order: ACLs, sessions, nodes (sorted by path), the marker, then the
-/// transactions after the marker. An error aborts startup.
+/// Receives the state, in this order: ACLs, sessions, nodes (sorted by path), the marker.
 pub trait Restore {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String>;
     fn session(&mut self, id: i64, timeout_ms: i32);
     fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String>;
     fn marker(&mut self, zxid: i64);
-    fn txn(&mut self, zxid: i64, bytes: &[u8]) -> Result<(), String>;
 }
 
-/// The opened stores. The log and the state move to separate threads. The directories stay locked until both are
-/// dropped.
+/// The opened stores. The log and the state move to separate threads. The directories stay locked until all are dropped.
 pub struct Storage {
     pub log: Log,
     pub state: State,
     pub epochs: Epochs,
-    pub places: StoreDirs,
+    pub files: Files,
     pub opened: Opened,
 }
 
-/// Statistics from opening the stores, for logging and metrics.
-#[derive(Clone, Copy, Debug)]
+/// What opening the stores has found, for logging, alarms and metrics.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Opened {
+    /// See [`View::marker`].
     pub marker: i64,
     pub last_zxid: i64,
     pub replayed: u64,
@@ -162,174 +175,120 @@ pub struct Opened {
     /// The server previously stopped because the leader sent more than the disk could hold. See
     /// [`LogHandle::check_space`].
     pub ran_out_of_space: bool,
+    /// See [`View::rolled_back_from`].
+    pub rolled_back_from: Option<Zxid>,
 }
 
-/// Opens or creates the stores and passes their contents to `into`.
-pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, StorageError> {
-    let layout = layout::prepare(config)?;
-    let epochs = Epochs::open(&layout.state)?;
-    let dirs = install::current(&layout.log, &layout.state)?;
-    open_stores(config, layout, dirs, epochs, into)
-}
-
-fn open_stores(
-    config: &StorageConfig,
-    layout: layout::Layout,
-    (log_dir, state_dir): (PathBuf, PathBuf),
-    epochs: Epochs,
-    into: &mut dyn Restore,
-) -> Result<Storage, StorageError> {
-    let begin = Instant::now();
-    memory::tune_malloc(config.log_file_bytes);
+/// Opens or creates the stores, and loads the tree. No data is changed unless the tree can be loaded.
+pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
+    let began = Instant::now();
     background::init_thread_pools();
-    let room = DiskBudget::of(&layout.log);
-    let config = &StorageConfig {
-        log_file_bytes: config.log_file_bytes.min(room.file_bytes()),
-        ..config.clone()
-    };
     if !config.force_sync {
         tracing::warn!("forceSync is off: acknowledged writes are lost when the machine fails");
     }
-    let locks = Arc::new(layout.locks);
-    let ran_out_of_space = room.ran_out_of_space();
-    room.begin(disk_budget::bytes_of(&log_dir.join("db"), ".log"));
-    let mut log = Log::open(&log_dir, config, Arc::clone(&locks), room)?;
-    let state = State::open(
-        &state_dir,
-        DiskBudget::of(&layout.state),
-        log.handle(),
-        Arc::clone(&locks),
-        Pace::Background,
-    )?;
-    let marker = state.durable_zxid();
-    check_pair(&log_dir, &log.handle(), marker)?;
-
-    state.restore(into)?;
-    let replayed = match config.replay {
-        Replay::All => replay(&log_dir, &log.handle(), &state, into)?,
-        Replay::None => {
-            check_whole(&log_dir, &log.handle(), marker)?;
-            if log.last_zxid() > marker {
-                state.set_replay_bytes(log.handle().bytes_from(marker + 1));
-            }
-            0
-        }
-    };
-    // A server that cannot repair itself must not leave a report for a later start as a member.
-    repair::take_report(&layout.log, &layout.state);
-    log.start_mark_sync();
-    state.ensure_ballast();
-    if config.warm_log {
-        log.warm();
+    let locks = Arc::new(layout::claim(config)?);
+    let layout = Layout::of(config);
+    let mut view = View::attempt(config)?;
+    if matches!(view.origin, view::Origin::Files(_)) && layout::has_files(config) {
+        tracing::info!(
+            "loading the tree from version-2, because there is no state that belongs to those files"
+        );
     }
-    memory::release_memory();
+    let (mut tree, is_stored) = view.load()?;
+    if config.replay == Replay::All {
+        replay(&mut tree, &view.log, Zxid(i64::MAX))?;
+    }
+    let marker = Zxid(view.marker());
+    let last = Zxid(view.log.last_zxid());
+    if !is_stored && tree.exact_from() > marker {
+        hooks::reached("start from a fuzzy snapshot");
+    }
     let opened = Opened {
-        marker,
-        last_zxid: log.last_zxid(),
-        replayed,
-        took: begin.elapsed(),
-        ran_out_of_space,
+        marker: marker.0,
+        last_zxid: last.0,
+        replayed: view.log.txns_after(marker) - view.log.txns_after(tree.applied_zxid()),
+        took: began.elapsed(),
+        ran_out_of_space: view.log.budget().ran_out_of_space(),
+        rolled_back_from: view.rolled_back_from,
     };
-    Ok(Storage {
-        log,
-        state,
-        epochs,
-        places: StoreDirs {
-            repairs: repair::Repairs::read(&layout.state),
-            damage: Arc::default(),
-            log: layout.log,
-            state: layout.state,
-            config: config.clone(),
-            locks,
-        },
+
+    let failed = |e| StorageError::io("preparing the files", &config.data_dir, e);
+    prepare_files(&layout, &view).map_err(failed)?;
+    update_record(&mut view)?;
+    if !is_stored {
+        state::remove(&layout.data)?;
+    }
+    view.log.state_reached(marker.0);
+    let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
+    let mut storage = Storage {
+        log: Log::open(view.log, &layout, Arc::clone(&locks))?,
+        state: State::new(&files, is_stored.then_some(marker)),
+        epochs: view.epochs,
+        files,
         opened,
-    })
-}
-
-/// A state ahead of the log, or a gap between the two, means that one of them was replaced or is corrupt.
-fn check_pair(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageError> {
-    let (purged, last) = (log.purged_zxid(), log.last_zxid());
-    let why = if last < marker {
-        format!("the log ends at zxid 0x{last:x}, the state is already at 0x{marker:x}")
-    } else if marker < purged {
-        format!("the state is at zxid 0x{marker:x}, the log begins after 0x{purged:x}")
-    } else {
-        return Ok(());
     };
-    Err(StorageError::damaged("the pair of log and state", dir, why))
-}
-
-/// Fails if the log has a gap after the state's marker.
-fn check_whole(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageError> {
-    match log.hole_after(marker)? {
-        Some((last, next)) => Err(hole(dir, last, next)),
-        None => Ok(()),
+    if config.replay == Replay::All && tree.exact_from() > last {
+        let exact = tree.exact_from();
+        tracing::warn!(
+            "the snapshot shows changes up to zxid {exact}, but the log ends at {last}: some may be missing"
+        );
+        // Clients have seen these changes, so the zxid must not go backwards.
+        tree.set_last_zxid(exact);
+        storage.opened.last_zxid = exact.0;
+        storage.files.stage(&tree)?.add()?;
+        storage.state.discard()?;
+        storage.log.restart_after(exact, &layout, || Ok(()))?;
+    } else if !is_stored && storage.files.newest_snapshot().is_none() {
+        storage.files.stage(&tree)?.add()?;
     }
+    layout.mark_used().map_err(failed)?;
+    memory::release_memory();
+    Ok((storage, tree))
 }
 
-fn hole(dir: &Path, last: i64, next: i64) -> StorageError {
-    StorageError::damaged(
-        "the log",
-        dir,
-        format!("transactions are missing between 0x{last:x} and 0x{next:x}"),
-    )
-}
-
-fn replay(
-    dir: &Path,
-    log: &LogHandle,
-    state: &State,
-    into: &mut dyn Restore,
-) -> Result<u64, StorageError> {
-    let (mut replayed, mut bytes) = (0, 0);
-    let mut last = state.durable_zxid();
-    let mut reader = log.read_from(last + 1);
-    let mut reported = Instant::now();
-    while let Some((zxid, txn)) = reader.next()? {
-        if !Zxid(zxid).follows(Zxid(last)) {
-            return Err(hole(dir, last, zxid));
-        }
-        last = zxid;
-        into.txn(zxid, txn).map_err(|why| StorageError::Restore {
-            place: dir.to_path_buf(),
-            why: format!("transaction 0x{zxid:x}: {why}"),
-        })?;
-        replayed += 1;
-        bytes += txn.len() as u64;
-        if reported.elapsed() >= PROGRESS_INTERVAL {
-            reported = Instant::now();
-            let end = log.last_zxid();
-            tracing::info!(
-                "replaying the log: {replayed} transactions, at zxid 0x{zxid:x} of 0x{end:x}"
+/// Removes what a crash has left behind, and makes the log durable: a killed server may have written without a sync.
+fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
+    layout::remove(&repair::interim_dir(&view.config))?;
+    for dir in [&layout.log, &layout.data] {
+        dir.remove_staged()?;
+        DiskBudget::of(&dir.own).begin();
+        dir.create()?;
+        dir.restrict();
+        File::open(&dir.files)?.sync_all()?;
+    }
+    for end in &view.ends {
+        if matches!(end.tail, Tail::Cut | Tail::Zeros) && end.offset > HEADER_BYTES {
+            File::open(&end.path)?.sync_all()?;
+        } else {
+            tracing::warn!(
+                "cutting an incomplete write from {} at byte {}",
+                end.path.display(),
+                end.offset
             );
+            hooks::reached("torn log");
+            log::cut(&end.path, end.offset)?;
         }
     }
-    state.set_replay_bytes(bytes);
-    Ok(replayed)
+    Ok(())
 }
 
-/// Returns a store's RocksDB directory. A new directory is made durable before anything is written to it.
-fn store_dir(dir: &Path) -> Result<PathBuf, StorageError> {
-    let dir = dir.join("db");
-    if !dir.is_dir() {
-        std::fs::create_dir(&dir)
-            .and_then(|()| base::atomic_file::sync_parent(&dir))
-            .map_err(|e| StorageError::io("creating", &dir, e))?;
+/// Records that somebody else has worked on the files. Data of unknown age counts as imported: see `zab::peer::voters`.
+fn update_record(view: &mut View) -> Result<(), StorageError> {
+    let last = Zxid(view.log.last_zxid());
+    if let Some(reached) = view.rolled_back_from {
+        let why = format!("version-2 was set back from zxid {reached}, and ended at {last}");
+        tracing::warn!("{why}");
+        hooks::reached("rollback");
+        if matches!(view.origin, view::Origin::Files(_)) {
+            quarantine::keep(&view.config, Reason::RolledBack, &why)?;
+        }
     }
-    manifest::check(&dir)?;
-    Ok(dir)
-}
-
-/// Whether a store's directory holds no data yet. RocksDB writes CURRENT before it creates a WAL or a table, so a
-/// directory with neither is at most a half-created store and can be created again.
-fn is_new_store(dir: &Path) -> bool {
-    let Ok(entries) = std::fs::read_dir(dir) else {
-        return false;
-    };
-    !entries.flatten().any(|entry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        name.ends_with(".sst")
-            || name.ends_with(".log")
-            || is_enabled(InjectedBug::HalfMadeStoreRefused)
-    })
+    if view.rolled_back_from.is_some() || !view.epochs.has_record() {
+        let has_had_data = last > Zxid::ZERO || view.rolled_back_from.is_some();
+        view.epochs.set_record(MemberRecord {
+            is_imported: has_had_data && view.config.replay == Replay::None,
+            ..MemberRecord::default()
+        })?;
+    }
+    view.epochs.take_over(last)
 }

@@ -11,7 +11,7 @@ use crate::error::StorageError;
 
 /// The lock is held until this is dropped.
 #[derive(Debug)]
-pub struct DirectoryLock {
+pub(crate) struct DirectoryLock {
     file: File,
     /// Also locked, because an operator may delete the `LOCK` file, thinking it stale.
     directory: File,
@@ -19,7 +19,7 @@ pub struct DirectoryLock {
 
 impl DirectoryLock {
     /// Locks `dir`, or returns an error that names the holder.
-    pub fn take(dir: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn take(dir: &Path) -> Result<Self, StorageError> {
         let path = dir.join("LOCK");
         let failed = |source| StorageError::io("taking the lock", &path, source);
         let mut file = OpenOptions::new()

@@ -14,26 +14,22 @@ const RECYCLED_WAL_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
 pub(super) fn check(db: &Path) -> Result<(), StorageError> {
     let name = fs::read_to_string(db.join("CURRENT")).unwrap_or_default();
     let place = db.join(name.trim());
-    let records = records(&fs::read(&place).unwrap_or_default());
-    if records
-        .iter()
-        .any(|(kind, _)| RECYCLED_WAL_TYPES.contains(kind))
-    {
+    let records = record_types(&fs::read(&place).unwrap_or_default());
+    if records.iter().any(|kind| RECYCLED_WAL_TYPES.contains(kind)) {
         let why = "a record has an invalid type".to_owned();
         return Err(StorageError::damaged("the manifest", &place, why));
     }
     Ok(())
 }
 
-/// The type of each record, and the offset at which the record ends.
-pub(super) fn records(manifest: &[u8]) -> Vec<(u8, usize)> {
+fn record_types(manifest: &[u8]) -> Vec<u8> {
     let mut records = Vec::new();
-    for (number, block) in manifest.chunks(BLOCK_BYTES).enumerate() {
+    for block in manifest.chunks(BLOCK_BYTES) {
         let mut end = 0;
         // A header has a checksum, a length and a type. Type 0 is preallocated space.
         while let Some(&[.., low, high, kind @ 1..=u8::MAX]) = block.get(end..end + HEADER_BYTES) {
             end += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
-            records.push((kind, number * BLOCK_BYTES + end.min(block.len())));
+            records.push(kind);
         }
     }
     records

@@ -1,152 +1,165 @@
-//! Two zxids stored outside the log, to detect data that a damaged log has lost.
+//! Marks: small files with a zxid and a checksum.
 //!
-//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced once a second. A
-//! log that ends below the mark has lost acknowledged transactions. RocksDB reads a recycled WAL up to the first bad
-//! record and treats the rest as stale data, so without the mark a flipped bit would cause silent data loss. The
-//! **purge mark** is the zxid up to which the log has been purged: an older state cannot be brought up to date from
-//! this log.
+//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced once a second. A bad
+//! entry after the mark is a torn tail, and one before the mark is damage. The mark also identifies the two newest log
+//! files. If one of those ends the log too early, data was lost; if another file does, somebody has restored a copy.
 
-use std::fs::{File, OpenOptions};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use base::atomic_file;
+use base::ids::Zxid;
 
-use crate::error::StorageError;
+use crate::layout::Directory;
 
-const LEN: usize = 16;
-const MAGIC: &[u8; 4] = b"FKzx";
+const ACK_MARK: &str = "ack-mark";
+const MAGIC: &[u8] = b"FKzx";
 
-/// Access mode. A reader may lack write permission, or the disk may be mounted read-only.
+/// Tells a file from its copies. Inode numbers are reused, so the birth time counts too, where there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Use {
-    Read,
-    Write,
+pub(crate) struct FileId(i64);
+
+impl FileId {
+    pub(crate) const NONE: FileId = FileId(0);
+
+    pub(crate) fn of(file: &Metadata) -> FileId {
+        let born = file
+            .created()
+            .ok()
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        FileId(file.ino() as i64 ^ born.unwrap_or_default().as_nanos() as i64)
+    }
 }
 
-/// The file `ack-mark`.
-#[derive(Debug)]
-pub(super) struct AckMark {
-    path: PathBuf,
-    file: File,
+/// The content of the ack mark.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Acknowledged {
+    pub zxid: Zxid,
+    files: [FileId; 2],
+}
+
+impl Acknowledged {
+    /// `None` if the mark is missing or damaged.
+    pub(crate) fn read(dir: &Directory) -> Option<Acknowledged> {
+        let [zxid, newest, previous] = read(&dir.own.join(ACK_MARK))?;
+        Some(Acknowledged {
+            zxid: Zxid(zxid),
+            files: [newest, previous].map(FileId),
+        })
+    }
+
+    /// Whether this very file was one of the newest.
+    pub(crate) fn names(&self, path: &Path) -> bool {
+        path.metadata()
+            .is_ok_and(|file| self.files.contains(&FileId::of(&file)))
+    }
+}
+
+pub(crate) struct AckMark {
+    file: Arc<File>,
+    content: Acknowledged,
 }
 
 impl AckMark {
-    /// Writes the first mark of a new log, durably.
-    pub(super) fn create(dir: &Path, zxid: i64) -> Result<(), StorageError> {
-        write_durably(&dir.join("ack-mark"), zxid)
-    }
-
-    /// Opens the mark and reads it.
-    pub(super) fn open(dir: &Path, to: Use) -> Result<(Self, i64), StorageError> {
-        let path = dir.join("ack-mark");
-        let Some(zxid) = read(&path)? else {
-            let why = "the file that holds the last acknowledged zxid is missing";
-            return Err(StorageError::damaged("the log", &path, why));
+    /// Durable on return. Needs no disk space if a mark exists.
+    pub(crate) fn create(dir: &Directory, zxid: Zxid, newest: FileId) -> io::Result<AckMark> {
+        dir.create()?;
+        let path = dir.own.join(ACK_MARK);
+        let old = Acknowledged::read(dir).map(|old| old.files);
+        if old.is_none() {
+            atomic_file::replace(&path, &encode([0; 3]))?;
+        }
+        let files = old
+            .filter(|old| old[0] == newest)
+            .unwrap_or([newest, FileId::NONE]);
+        let mut mark = AckMark {
+            file: Arc::new(File::options().write(true).open(&path)?),
+            content: Acknowledged { zxid, files },
         };
-        let file = OpenOptions::new()
-            .read(true)
-            .write(to == Use::Write)
-            .open(&path)
-            .map_err(|e| StorageError::io("opening", &path, e))?;
-        Ok((Self { path, file }, zxid))
+        mark.set(zxid)?;
+        mark.file.sync_data()?;
+        Ok(mark)
     }
 
-    /// A stand-in for a reader that ignores the mark, which may be missing. Every write fails.
-    pub(super) fn unused() -> Result<Self, StorageError> {
-        let path = PathBuf::from("/dev/null");
-        let file = File::open(&path).map_err(|e| StorageError::io("opening", &path, e))?;
-        Ok(Self { path, file })
+    /// Creates the file again if it was deleted.
+    pub(crate) fn restore(&mut self, dir: &Directory) -> io::Result<()> {
+        if !dir.own.join(ACK_MARK).exists() {
+            *self = AckMark::create(dir, self.content.zxid, self.content.files[0])?;
+        }
+        Ok(())
     }
 
-    /// Does not sync: see `Log::start_mark_sync`. A write within one sector is never torn.
-    pub(super) fn advance(&self, zxid: i64) -> Result<(), StorageError> {
+    /// Takes effect with the next [`AckMark::set`].
+    pub(crate) fn add_file(&mut self, newest: FileId) {
+        self.content.files = [newest, self.content.files[0]];
+    }
+
+    /// Names another file in place of the newest one. Does not sync.
+    pub(crate) fn replace_file(&mut self, newest: FileId) -> io::Result<()> {
+        self.content.files[0] = newest;
+        self.set(self.content.zxid)
+    }
+
+    /// Does not sync. A write within one sector is never torn.
+    pub(crate) fn set(&mut self, zxid: Zxid) -> io::Result<()> {
+        self.content.zxid = zxid;
+        let [newest, previous] = self.content.files;
         self.file
-            .write_all_at(&encode(zxid), 0)
-            .map_err(|e| StorageError::io("writing", &self.path, e))
+            .write_all_at(&encode([zxid.0, newest.0, previous.0]), 0)
     }
 
-    /// Durably lowers the mark. Call before truncating the log, or the shorter log would look corrupt.
-    pub(super) fn lower(&self, zxid: i64) -> Result<(), StorageError> {
-        self.advance(zxid)?;
-        self.sync()
-    }
-
-    pub(super) fn sync(&self) -> Result<(), StorageError> {
-        self.file
-            .sync_data()
-            .map_err(|e| StorageError::io("syncing", &self.path, e))
+    pub(crate) fn file(&self) -> Arc<File> {
+        Arc::clone(&self.file)
     }
 }
 
-/// Reads the purge mark; 0 if nothing was ever purged.
-pub(super) fn read_purged(dir: &Path) -> Result<i64, StorageError> {
-    Ok(read(&dir.join("purge-mark"))?.unwrap_or(0))
-}
-
-/// Call before deleting any log file.
-pub(super) fn write_purged(dir: &Path, zxid: i64) -> Result<(), StorageError> {
-    write_durably(&dir.join("purge-mark"), zxid)
-}
-
-/// Reads a mark that may be stale. Returns `None` if the mark is torn or missing.
-pub(super) fn read_hint(path: &Path) -> Option<i64> {
+/// Returns `None` if the mark is torn or missing.
+pub(crate) fn read<const N: usize>(path: &Path) -> Option<[i64; N]> {
     decode(&atomic_file::read(path).ok()??)
 }
 
 /// Overwrites a mark in place, without a sync.
-pub(super) fn write_hint(path: &Path, zxid: i64) -> std::io::Result<()> {
+pub(crate) fn write_hint(path: &Path, zxid: i64) -> io::Result<()> {
     let file = File::options()
         .write(true)
         .create(true)
         .truncate(false)
         .open(path)?;
-    file.write_all_at(&encode(zxid), 0)
+    file.write_all_at(&encode([zxid]), 0)
 }
 
-pub(super) fn write_durably(path: &Path, zxid: i64) -> Result<(), StorageError> {
-    atomic_file::replace(path, &encode(zxid)).map_err(|e| StorageError::io("writing", path, e))
+pub(crate) fn encode<const N: usize>(numbers: [i64; N]) -> Vec<u8> {
+    let body = numbers.map(i64::to_be_bytes);
+    let body = body.as_flattened();
+    [body, &crc32fast::hash(body).to_be_bytes(), MAGIC].concat()
 }
 
-/// Reads a mark that was written durably. Returns `None` if the mark is missing.
-pub(super) fn read(path: &Path) -> Result<Option<i64>, StorageError> {
-    let content = atomic_file::read(path).map_err(|e| StorageError::io("reading", path, e))?;
-    let damaged = || StorageError::damaged("the log", path, "the checksum of the file is wrong");
-    let zxid = content.map(|content| decode(&content).ok_or_else(damaged));
-    zxid.transpose()
-}
-
-fn encode(zxid: i64) -> [u8; LEN] {
-    let mut bytes = [0; LEN];
-    bytes[..4].copy_from_slice(MAGIC);
-    bytes[4..12].copy_from_slice(&zxid.to_be_bytes());
-    let sum = crc32fast::hash(&bytes[..12]);
-    bytes[12..].copy_from_slice(&sum.to_be_bytes());
-    bytes
-}
-
-fn decode(bytes: &[u8]) -> Option<i64> {
-    let bytes: &[u8; LEN] = bytes.try_into().ok()?;
-    let (body, sum) = bytes.split_at(12);
-    let good = body.starts_with(MAGIC) && crc32fast::hash(body).to_be_bytes() == sum;
-    let zxid = i64::from_be_bytes(body[4..].try_into().ok()?);
-    (good && zxid >= 0).then_some(zxid)
+pub(crate) fn decode<const N: usize>(bytes: &[u8]) -> Option<[i64; N]> {
+    let numbers = bytes
+        .as_chunks()
+        .0
+        .first_chunk::<N>()?
+        .map(i64::from_be_bytes);
+    (encode(numbers) == bytes).then_some(numbers)
 }
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]
     fn mark_round_trips_and_detects_every_bit_flip() {
-        let good = encode(0x1_0000_0007);
-        assert_eq!(decode(&good), Some(0x1_0000_0007));
-        for bit in 0..LEN * 8 {
-            let mut bad = good;
+        let good = encode([0x1_0000_0007]);
+        assert_eq!(decode(&good), Some([0x1_0000_0007]));
+        for bit in 0..good.len() * 8 {
+            let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(&bad), None, "bit {bit}");
+            assert_eq!(decode::<1>(&bad), None, "bit {bit}");
         }
-        assert_eq!(decode(&good[..15]), None);
+        assert_eq!(decode::<1>(&good[..15]), None);
     }
 }

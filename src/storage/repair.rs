@@ -1,17 +1,16 @@
-//! Self-repair: a member whose files are damaged leaves them in place, and runs on empty interim stores.
+//! Self-repair: a member whose files are damaged leaves them in place, and runs with an empty tree and an interim log.
 //!
 //! The member counts as one that has lost data, and so does not vote and asks for a snapshot. Only the install of that
-//! snapshot moves the damaged stores into the quarantine. Until then nothing but the accepted epoch is written: the
-//! tools still find the data, and the next startup judges the files anew. Damage that a running server finds is
-//! written to a file, and the process restarts.
+//! snapshot moves the damaged files into the quarantine. Until then nothing but the accepted epoch is written: the
+//! tools still find the data, and the next startup judges the files anew. A running member restarts if it finds damage
+//! that it cannot repair from memory.
 //!
 //! ```text
 //! <dataDir>/ferrokeeper/last-repair     the number of repairs, and the time and cause of the last one
-//! <dataDir>/ferrokeeper/interim-state/  the empty state; `interim-log` is in dataLogDir
-//! <dataDir>/ferrokeeper/damage          what a running server found; in dataLogDir if the damage is in the log
+//! <dataLogDir>/ferrokeeper/interim/     the interim log
 //! ```
 //! A repair can hide a bug or a failing disk, so there is at most one an hour. A full disk, a permission, a lock
-//! and a newer format are not damage. Java refuses to start on damaged files.
+//! and another format are not damage. Java refuses to start on damaged files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,32 +20,30 @@ use std::time::Duration;
 use base::locks::Mutex;
 use base::timestamp::wall_ms;
 use base::{atomic_file, hooks};
+use datatree::tree::Tree;
 
-use crate::mark::AckMark;
-use crate::{Epochs, Restore, Storage, StorageConfig, StorageError, epochs, layout, quarantine};
+use crate::layout::{self, Directory, Layout};
+use crate::log::Table;
+use crate::{
+    Epochs, Files, Log, LogHandle, Opened, State, Storage, StorageConfig, StorageError, epochs,
+};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(3600);
 const LAST_REPAIR: &str = "last-repair";
-const DAMAGE: &str = "damage";
 
-/// Like [`crate::open`], but opens interim stores in place of damaged ones. Only for a member that can get the data
-/// from another voter. `new_target` is called for each attempt.
-pub fn open<R: Restore>(
-    config: &StorageConfig,
-    new_target: impl Fn() -> R,
-) -> Result<(Storage, R), StorageError> {
-    let (log, state) = layout::roots(config);
-    let mut target = new_target();
-    let damage =
-        match take_report(&log, &state).map_or_else(|| crate::open(config, &mut target), Err) {
-            Ok(storage) => return Ok((storage, target)),
-            // The state's volume is not mounted, or no other member has ever had this data.
-            Err(error) if !epochs::exist(&state) => return Err(error),
-            Err(error) => layout::damage(config, error)?,
-        };
-    let repairs = Repairs::read(&state);
+/// Like [`crate::open`], but opens an interim log in place of damaged files. Only for a member that can get the data
+/// from another voter.
+pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
+    let dir = Directory::for_data(&config.data_dir);
+    // Deleting `version-2` is how operators reset a member.
+    let is_reset = !layout::has_files(config);
+    let damage = match crate::open(config) {
+        Err(error) if is_reset || epochs::was_member(&dir) => error.damage().ok_or(error)?,
+        opened => return opened,
+    };
+    let repairs = Repairs::read(&dir.own);
     let wait = repairs.wait();
-    if !wait.is_zero() {
+    if !wait.is_zero() && !is_reset {
         return Err(StorageError::RepairedRecently {
             damage,
             minutes: wait.as_secs().div_ceil(60),
@@ -54,34 +51,41 @@ pub fn open<R: Restore>(
         });
     }
     hooks::reached("self-repair");
-    target = new_target();
-    Ok((open_interim(config, damage, &mut target)?, target))
+    open_interim(config, damage)
 }
 
-/// Opens empty stores beside the existing ones. The next install must call [`crate::Install::replace_damaged`].
+/// Opens an empty log beside the existing files. The next install must call [`crate::Install::replace_damaged`].
 pub fn open_interim(
     config: &StorageConfig,
     damage: String,
-    into: &mut dyn Restore,
-) -> Result<Storage, StorageError> {
-    let layout = layout::claim(config)?;
-    let [log, state] = interim_dirs(&layout.log, &layout.state);
-    for dir in [&log, &state] {
-        let created = quarantine::remove(dir).and_then(|()| fs::create_dir(dir));
-        created.map_err(|e| StorageError::io("creating", dir, e))?;
-    }
-    AckMark::create(&log, 0)?;
-    let epochs = Epochs::interim(&layout.state)?;
-    let storage = crate::open_stores(config, layout, (log, state), epochs, into)?;
-    *storage.places.damage.lock() = Some(damage);
-    Ok(storage)
+) -> Result<(Storage, Tree), StorageError> {
+    let locks = Arc::new(layout::claim(config)?);
+    let dir = interim_dir(config);
+    layout::remove(&dir).map_err(|e| StorageError::io("removing", &dir, e))?;
+    let interim = Layout {
+        data: Directory::for_data(&dir),
+        log: Directory::for_logs(&dir),
+    };
+    let log = Log::open(
+        LogHandle::new(Table::default(), config),
+        &interim,
+        Arc::clone(&locks),
+    )?;
+    let epochs = Epochs::interim(&config.data_dir)?;
+    let files = Files::new(config, log.handle(), &epochs, locks)?;
+    *files.0.damage.lock() = Some(damage);
+    let storage = Storage {
+        log,
+        state: State::new(&files, None),
+        epochs,
+        files,
+        opened: Opened::default(),
+    };
+    Ok((storage, config.tree(Tree::new)))
 }
 
-pub(super) fn interim_dirs(log: &Path, state: &Path) -> [PathBuf; 2] {
-    [
-        log.with_file_name("interim-log"),
-        state.with_file_name("interim-state"),
-    ]
+pub(super) fn interim_dir(config: &StorageConfig) -> PathBuf {
+    config.data_log_dir.join("ferrokeeper/interim")
 }
 
 static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
@@ -91,35 +95,11 @@ pub fn restart_after_damage(restart: impl Fn() + Send + Sync + 'static) {
     RESTART.get_or_init(|| Box::new(restart));
 }
 
-/// If `error` is damage, tells the next startup, which may not read the damaged block. Then restarts, if possible.
-pub(super) fn report(error: &StorageError) {
-    let (StorageError::Damaged { place, .. }, Some(damage)) = (error, error.damage()) else {
-        return;
-    };
-    let is_root =
-        |dir: &&Path| dir.ends_with("ferrokeeper/log") || dir.ends_with("ferrokeeper/state");
-    let Some(root) = place.ancestors().find(is_root) else {
-        return;
-    };
-    if atomic_file::replace(&root.with_file_name(DAMAGE), damage.as_bytes()).is_ok()
-        && let Some(restart) = RESTART.get()
-    {
+pub(super) fn restart_if_damage(error: &StorageError) {
+    if let (Some(damage), Some(restart)) = (error.damage(), RESTART.get()) {
         tracing::error!("restarting for a self-repair: {damage}");
         restart();
     }
-}
-
-/// Removes and returns what [`report`] has written. A report counts once, so restarts cannot loop.
-pub(super) fn take_report(log: &Path, state: &Path) -> Option<StorageError> {
-    [log, state].into_iter().find_map(|root| {
-        let path = root.with_file_name(DAMAGE);
-        let text = fs::read(&path).ok()?;
-        // If the removal fails, so does a repair.
-        let _ = atomic_file::remove(&path);
-        let text = String::from_utf8_lossy(&text);
-        let why = format!("the previous run found that {text}");
-        Some(StorageError::damaged("the data", root.parent()?, why))
-    })
 }
 
 /// The durable record of this member's repairs, of damaged files and of a diverged tree alike.

@@ -1,25 +1,25 @@
-//! Reads what is left of stores that fail the server's checks, and changes nothing.
+//! Reads what is left of files that fail the server's checks, and changes nothing.
 //!
-//! The result is the newest checkpoint that can be read completely, and the log from there up to the first gap or bad
-//! block. Either part may be empty. So a salvaged tree may be old, but is never a part of a tree.
+//! The result is the state or a snapshot that can be read completely, and the log from there up to the first gap or bad
+//! entry: whichever reaches furthest. So a salvaged tree may be old, but is never a part of a tree.
 
-use std::os::unix::fs::symlink;
-use std::path::Path;
-use std::{fmt, fs, io};
+use std::fmt;
 
 use base::ids::Zxid;
 use base::timestamp::iso_date;
-use datatree::tree::stored::StoredNode;
 use proto::txn::TxnHeader;
 
 use crate::error::unless_damaged;
+use crate::java::{self, LogFiles};
+use crate::layout::Layout;
+use crate::log::Table;
+use crate::mark::Acknowledged;
 use crate::state::StateView;
-use crate::view::{self, View};
-use crate::{Epochs, LogHandle, Restore, StorageConfig, StorageError};
-use crate::{install, layout, manifest, mark, quarantine};
+use crate::view::{self, Origin, View};
+use crate::{Epochs, LogHandle, StorageConfig, StorageError, quarantine};
 
-/// How many flushes, checkpoints and compactions a reader goes back.
-const VERSIONS_MAX: usize = 64;
+/// How many snapshots are tried.
+const SNAPSHOTS_MAX: usize = 10;
 
 /// Why the data of a view may be incomplete, and how far the data reaches.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ impl fmt::Display for Salvaged {
 }
 
 impl View {
-    /// Like [`View::open`], but salvages stores that do not open.
+    /// Like [`View::open`], but salvages files that do not open.
     pub fn open_or_salvage(config: &StorageConfig) -> Result<View, StorageError> {
         match View::open(config) {
             Ok(view) if quarantine::reason_of(&config.data_dir).is_none() => Ok(view),
@@ -66,136 +66,82 @@ impl View {
         }
     }
 
-    /// Checks every block of stores that are not in use. Sets [`View::salvaged`], unless the stores are intact.
+    /// Reads all that a start would read, of files that are not in use. Sets [`View::salvaged`], unless a server can start.
     pub fn salvage(config: &StorageConfig) -> Result<View, StorageError> {
-        let intact = view::attempt(config).and_then(|view| {
-            view.restore(&mut Scan::default())?;
-            view.log.runs().map(|_| view)
-        });
-        let why = match (intact, quarantine::reason_of(&config.data_dir)) {
-            (Ok(view), None) => return Ok(view),
-            (Ok(_), Some(why)) => format!("this copy was quarantined, because {why}"),
-            (Err(error), _) => layout::damage(config, error)?,
+        view::check_has_data(config)?;
+        let why = match quarantine::reason_of(&config.data_dir) {
+            Some(why) => format!("this copy was quarantined, because {why}"),
+            None => match View::attempt(config).and_then(|view| view.tree().map(|_| view)) {
+                Ok(view) => return Ok(view),
+                Err(error) => error.damage().ok_or(error)?,
+            },
         };
-        let (log_root, state_root) = layout::roots(config);
-        let (log_dir, state_dir) = install::likely_in_use(&log_root, &state_root);
-        let (state, state_ms) = newest_version(&state_dir, |dir| {
-            let (state, mut scan) = (StateView::open(dir)?, Scan::default());
-            state.restore(&mut scan)?;
-            Ok((state, scan.newest_ms))
-        })?
-        .unzip();
-        let marker = state.as_ref().map_or(0, StateView::marker);
-        let mut log = LogHandle::empty(&log_dir, marker)?;
-        if !layout::are_unrelated(&log_root, &state_root) {
-            // A missing table may be an old one that is not needed, or a new one whose WAL an earlier version reads.
-            for needs_all_tables in [false, true] {
-                let open =
-                    |dir: &Path| LogHandle::salvage(dir, needs_all_tables)?.run_after(marker);
-                let found = newest_version(&log_dir, open)?;
-                log = found
-                    .filter(|found| found.last_zxid() > log.last_zxid())
-                    .unwrap_or(log);
-            }
+        let epochs = Epochs::salvage(&config.data_dir)?;
+        let acknowledged = Acknowledged::read(&Layout::of(config).log).map(|mark| mark.zxid);
+        let marked = acknowledged
+            .max(epochs.committed().map(Zxid))
+            .unwrap_or_default();
+        for (origin, table) in histories(config)?.into_iter().rev() {
+            let last = table.last();
+            let mut view = View {
+                log: LogHandle::new(table, config),
+                epochs: epochs.clone(),
+                salvaged: None,
+                rolled_back_from: None,
+                config: config.clone(),
+                origin,
+                ends: Vec::new(),
+            };
+            let Some(tree) = unless_damaged(view.tree().map(Some))? else {
+                continue;
+            };
+            let logged_ms = view
+                .log
+                .read_from(last.0)
+                .next()?
+                .and_then(|(_, txn)| TxnHeader::time_of(txn));
+            let changed_ms = || tree.all().map(|(_, node)| node.stat_fields().mtime).max();
+            view.salvaged = Some(Salvaged {
+                why,
+                last,
+                last_ms: logged_ms.or_else(changed_ms).unwrap_or(0),
+                marked,
+                is_fuzzy: epochs.is_fuzzy_at(last.0) || tree.exact_from() > last,
+            });
+            return Ok(view);
         }
-        let (epochs, last) = (Epochs::salvage(&state_root)?, log.last_zxid());
-        let logged_ms = log
-            .read_from(last)
-            .next()?
-            .and_then(|(_, txn)| TxnHeader::time_of(txn));
-        let marked = mark::read_hint(&log_dir.join("ack-mark")).max(epochs.committed());
-        let salvaged = Some(Salvaged {
-            why,
-            last: Zxid(last),
-            last_ms: logged_ms.or(state_ms).unwrap_or(0),
-            marked: Zxid(marked.unwrap_or(0)),
-            is_fuzzy: epochs.is_fuzzy_at(last),
+        unreachable!("the empty history can be read")
+    }
+}
+
+/// Each tree that may be readable, with the log that continues the tree. The best comes last.
+fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageError> {
+    let after = |zxid: Zxid| java::logs_after(&config.data_log_dir, zxid.0, config.limits);
+    let continued = |origin: Origin, files: Option<LogFiles>| {
+        let mut table = Table::after(origin.zxid());
+        let scanned = files.map_or(Ok(()), |files| {
+            table.scan(&mut files.passing_snapshots(&config.data_dir)?)
         });
-        Ok(View {
-            log,
-            epochs,
-            salvaged,
-            state,
-            state_dir,
-        })
+        unless_damaged(scanned.map_err(StorageError::from)).map(|()| (origin, table))
+    };
+    let mut histories = vec![(Origin::Nothing, Table::default())];
+    let snapshots = java::snapshots(&config.data_dir)?;
+    let newest = snapshots.iter().rev().take(SNAPSHOTS_MAX);
+    for zxid in newest.map(|(zxid, _)| *zxid).chain([Zxid::ZERO]) {
+        histories.push(continued(Origin::Files(zxid), Some(after(zxid)?))?);
     }
-}
-
-/// Opens the log alone, including transactions that do not continue the state.
-pub fn open_log(config: &StorageConfig) -> Result<LogHandle, StorageError> {
-    let (log, state) = layout::roots(config);
-    LogHandle::salvage(&install::likely_in_use(&log, &state).0, false)
-}
-
-/// Opens the newest version of the store in `dir` in which `open` finds no damage.
-///
-/// In a copy of a running server, the manifest may name tables that are newer than the copy. Each prefix of the
-/// manifest is an earlier version of the database. RocksDB's own `best_efforts_recovery` does not fit here: that mode
-/// ignores the WALs, and accepts a checkpoint that lacks some of its tables.
-fn newest_version<T>(
-    dir: &Path,
-    open: impl Fn(&Path) -> Result<T, StorageError>,
-) -> Result<Option<T>, StorageError> {
-    let attempt = |dir: &Path| unless_damaged(open(dir).map(Some));
-    if !dir.join("db").is_dir() {
-        return Ok(None);
+    if let Ok(state) = StateView::open(config) {
+        let marker = state.marker();
+        // An entry that differs belongs to another history. An entry that is lost says nothing.
+        let mut own = after(Zxid(marker.zxid.0 - 1))?;
+        let is_other =
+            matches!(own.next_entry(), Ok(Some((_, entry))) if entry.zxid == marker.zxid);
+        let files = match view::log_from(config, marker)? {
+            None if !is_other => Some(after(marker.zxid)?),
+            files => files,
+        };
+        histories.push(continued(Origin::State(state), files)?);
     }
-    if let Some(opened) = attempt(dir)? {
-        return Ok(Some(opened));
-    }
-    let failed = |e| StorageError::io("linking from $TMPDIR to the files", dir, e);
-    // A reader keeps its files open, and so outlives the links.
-    let links = tempfile::tempdir().map_err(failed)?;
-    let db = links.path().join("db");
-    let manifest = link_files(&dir.join("db"), &db).map_err(failed)?;
-    fs::write(db.join("CURRENT"), "MANIFEST-000001\n").map_err(failed)?;
-    let records = manifest::records(&manifest);
-    for (_, end) in records.into_iter().rev().take(VERSIONS_MAX) {
-        fs::write(db.join("MANIFEST-000001"), &manifest[..end]).map_err(failed)?;
-        if let Some(opened) = attempt(links.path())? {
-            return Ok(Some(opened));
-        }
-    }
-    Ok(None)
-}
-
-/// Fills the new directory `links` with links to the tables and WALs in `db`. Returns the newest manifest's content.
-fn link_files(db: &Path, links: &Path) -> io::Result<Vec<u8>> {
-    fs::create_dir(links)?;
-    let mut newest = None;
-    for entry in fs::read_dir(db.canonicalize()?)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if name.ends_with(".sst") || name.ends_with(".log") {
-            symlink(entry.path(), links.join(name))?;
-        } else if let Some(Ok(number)) = name.strip_prefix("MANIFEST-").map(str::parse::<u64>) {
-            newest = newest.max(Some((number, entry.path())));
-        }
-    }
-    newest.map_or(Ok(Vec::new()), |(_, path)| fs::read(path))
-}
-
-/// Reads a state without building the tree.
-#[derive(Default)]
-pub struct Scan {
-    newest_ms: i64,
-}
-
-impl Restore for Scan {
-    fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn session(&mut self, _: i64, _: i32) {}
-
-    fn node(&mut self, _: &str, node: StoredNode<'_>) -> Result<(), String> {
-        self.newest_ms = self.newest_ms.max(node.stat.mtime);
-        Ok(())
-    }
-
-    fn marker(&mut self, _: i64) {}
-
-    fn txn(&mut self, _: i64, _: &[u8]) -> Result<(), String> {
-        Ok(())
-    }
+    histories.sort_by_key(|(origin, table)| (table.last(), origin.zxid()));
+    Ok(histories)
 }

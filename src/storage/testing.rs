@@ -8,8 +8,8 @@ use std::process::Command;
 
 use base::child_process;
 
-use crate::java::{JavaError, LogFiles, VERSION_DIR};
-use crate::{Log, State, Storage, disk_budget};
+use crate::java::{self, JavaError, VERSION_DIR};
+use crate::{Log, State, Storage, StorageConfig, disk_budget};
 
 const GOLDEN: &str = include_str!("../../compat-tests/protocol/golden/files.txt");
 
@@ -77,7 +77,7 @@ pub(crate) fn directory(files: &[(&str, &[u8])]) -> tempfile::TempDir {
 }
 
 pub(crate) fn log_after(dir: &Path, zxid: i64) -> Result<Vec<(i64, Vec<u8>)>, JavaError> {
-    let mut files = LogFiles::after(&dir.join(VERSION_DIR), zxid, 1 << 20)?;
+    let mut files = java::logs_after(dir, zxid, StorageConfig::new(dir).limits)?;
     let mut txns = Vec::new();
     while let Some(txn) = files.next()? {
         txns.push(txn);

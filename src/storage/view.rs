@@ -1,22 +1,26 @@
-//! A read-only view of the stores for another process. The view takes no lock, so a server may be writing concurrently.
+//! What a server would start from. A view changes nothing and takes no lock, so a server may be writing concurrently.
 //!
-//! A view is consistent: the state is exact at its marker, and the log has everything after the marker. The state is
-//! opened first. Opening is retried if the server purges the log past the marker or deletes a file between two steps.
-//! The view may include transactions that were appended but not yet synced. On a standalone server, a crash could leave
-//! the same data. On an ensemble member, the caller must exclude uncommitted transactions.
+//! The history is the newest snapshot and the log after it, as for Java. The state is a shortcut, and counts only if that
+//! history contains the state's marker. The view may include transactions that were appended but not yet synced. On a
+//! standalone server, a crash could leave the same data. On a member, the caller must exclude uncommitted transactions.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::ids::Zxid;
+use datatree::tree::Tree;
 use proto::additions::identity::{EnsembleId, MemberRecord};
 
 use crate::disk_budget::{self, DiskBudget};
 use crate::epochs::Epochs;
-use crate::layout;
-use crate::log::LogHandle;
+use crate::java::log_file::Tail;
+use crate::java::{self, LogFiles};
+use crate::layout::{self, Layout};
+use crate::log::{LogHandle, Table};
+use crate::mark::Acknowledged;
 use crate::salvage::Salvaged;
-use crate::state::StateView;
-use crate::{Restore, StorageConfig, StorageError, identity, install};
+use crate::state::{Marker, StateView};
+use crate::{Replay, StorageConfig, StorageError, load};
 
 /// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
 const ATTEMPTS: usize = 20;
@@ -27,74 +31,189 @@ pub struct View {
     pub epochs: Epochs,
     /// Set if the data may be incomplete.
     pub salvaged: Option<Salvaged>,
-    /// `None` if no checkpoint could be salvaged.
-    pub(super) state: Option<StateView>,
-    pub(super) state_dir: PathBuf,
+    /// If somebody has put older files in place: the zxid that the server had reached.
+    pub rolled_back_from: Option<Zxid>,
+    pub(crate) config: StorageConfig,
+    pub(crate) origin: Origin,
+    /// The file with the last entry, and any later ones.
+    pub(crate) ends: Vec<End>,
+}
+
+/// Where the tree comes from.
+pub(crate) enum Origin {
+    State(StateView),
+    /// The snapshots, and the log up to this zxid.
+    Files(Zxid),
+    /// No tree could be salvaged.
+    Nothing,
+}
+
+pub(crate) struct End {
+    pub path: PathBuf,
+    pub offset: u64,
+    pub tail: Tail,
 }
 
 impl View {
     pub fn open(config: &StorageConfig) -> Result<View, StorageError> {
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            match attempt(config) {
-                // Retrying does not help.
-                Err(error @ (StorageError::Foreign { .. } | StorageError::NewerFormat { .. })) => {
-                    return Err(error);
-                }
-                Err(_) if attempts < ATTEMPTS => std::thread::sleep(PAUSE),
-                result => return result,
+        check_has_data(config)?;
+        for _ in 1..ATTEMPTS {
+            match View::attempt(config) {
+                Ok(view) => return Ok(view),
+                Err(_) => std::thread::sleep(PAUSE),
             }
         }
+        View::attempt(config)
     }
 
-    /// The number of files that a view would keep open.
-    pub fn table_count(config: &StorageConfig) -> Result<usize, StorageError> {
-        let (log_root, state_root) = layout::find(config)?;
-        let dirs: [PathBuf; 2] = install::in_use(&log_root, &state_root)?.into();
-        let entries = dirs
+    pub(crate) fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
+        let layout = Layout::of(config);
+        // Read before the log, because a running server writes these after the log.
+        let snapshot = java::snapshots(&config.data_dir)?.pop();
+        let state = StateView::open(config).ok();
+        let epochs = Epochs::open(&config.data_dir)?;
+        let acknowledged = Acknowledged::read(&layout.log);
+
+        let marker = state.as_ref().map(StateView::marker);
+        let begun = snapshot.as_ref().map_or(Zxid::ZERO, |(zxid, _)| *zxid);
+        let continued = match marker.filter(|marker| marker.zxid >= begun) {
+            Some(marker) => log_from(config, marker)?,
+            None => None,
+        };
+        let (origin, mut files) = match state.zip(continued) {
+            Some((state, files)) => (Origin::State(state), files),
+            None if snapshot.is_none() && !load::begins_empty(config)? => {
+                let why = "there is no snapshot that the log continues (ZooKeeper 3.4 may have written none: then \
+                           set snapshot.trust.empty=true)";
+                return Err(StorageError::damaged("the data", &layout.data.files, why));
+            }
+            None => (
+                Origin::Files(begun),
+                java::logs_after(&config.data_log_dir, begun.0, config.limits)?,
+            ),
+        };
+        let mut table = Table::after(origin.zxid());
+        table.scan(&mut files)?;
+        table.add_earlier_files(config)?;
+        let mut view = View {
+            ends: check_ends(files, table.last(), acknowledged)?,
+            log: LogHandle::new(table, config),
+            epochs,
+            salvaged: None,
+            rolled_back_from: None,
+            config: config.clone(),
+            origin,
+        };
+        view.check_nothing_is_missing(marker, acknowledged)?;
+        view.rolled_back_from = view.find_rollback(marker, acknowledged)?;
+        Ok(view)
+    }
+
+    fn check_nothing_is_missing(
+        &self,
+        marker: Option<Marker>,
+        acknowledged: Option<Acknowledged>,
+    ) -> Result<(), StorageError> {
+        let layout = Layout::of(&self.config);
+        let last = Zxid(self.log.last_zxid());
+        let snapshots = java::all_snapshots(&self.config.data_dir)?;
+        let reached = marker
+            .map(|marker| marker.zxid)
+            .max(acknowledged.map(|mark| mark.zxid));
+        let is_unmounted = !snapshots.is_empty()
+            && acknowledged.is_none()
+            && self.config.data_dir != self.config.data_log_dir
+            && (layout.was_used() || !layout.log.files.is_dir());
+        if self.ends.is_empty() && (reached > Some(last) || is_unmounted) {
+            return Err(StorageError::damaged(
+                "the log",
+                &layout.log.files,
+                "its files are missing",
+            ));
+        }
+        // Such a snapshot may have come from a leader, in place of a part of the log.
+        for (zxid, path) in snapshots
             .iter()
-            .flat_map(|dir| std::fs::read_dir(dir.join("db")));
-        let paths = entries.flatten().flatten().map(|entry| entry.path());
-        Ok(paths
-            .filter(|path| path.extension().is_some_and(|end| end == "sst"))
-            .count())
-    }
-
-    /// The zxid that the state reflects.
-    pub fn marker(&self) -> i64 {
-        self.state.as_ref().map_or(0, StateView::marker)
-    }
-
-    /// Passes the state to `into`, ending with the marker. The caller reads the log after the marker.
-    pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
-        match &self.state {
-            Some(state) => state.restore(into)?,
-            None => into.marker(0),
+            .filter(|(zxid, _)| *zxid > self.origin.zxid())
+        {
+            if self.log.entry(*zxid)?.is_none() {
+                let why = "the file is incomplete, and the log lacks its transactions";
+                return Err(StorageError::damaged("the snapshot", path, why));
+            }
         }
         Ok(())
     }
 
-    /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
-    pub fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
-        if !disk_budget::is_same_disk(dir, &self.state_dir) {
-            return self.log.has_spare_space_at(dir, bytes);
+    fn find_rollback(
+        &self,
+        marker: Option<Marker>,
+        acknowledged: Option<Acknowledged>,
+    ) -> Result<Option<Zxid>, StorageError> {
+        let mut reached = None;
+        if let Some(marker) = marker.filter(|marker| marker.zxid > self.origin.zxid()) {
+            let entry = self.log.entry(marker.zxid)?;
+            let is_logged = entry
+                .is_some_and(|entry| marker.offset.is_none() || entry.checksum == marker.checksum);
+            reached = (!is_logged).then_some(marker.zxid);
         }
-        // The server reserves space for a checkpoint and for a subsequent compaction, which writes no more than it
-        // reads.
-        let tables = disk_budget::bytes_of(&self.state_dir.join("db"), ".sst");
-        let bytes = bytes + tables + 2 * self.log_bytes_behind();
-        let left = DiskBudget::of(&self.state_dir).left(0, 0, 0);
-        left.has_spare_space(bytes) && self.log.has_spare_space_at(dir, bytes)
+        // A leader has told Java to drop proposals.
+        let is_truncated = self.config.replay == Replay::None
+            && self.epochs.has_java_run()
+            && self.ends.first().is_some_and(|end| end.tail == Tail::Cut);
+        let lost = acknowledged.filter(|mark| mark.zxid.0 > self.log.last_zxid() && !is_truncated);
+        Ok(reached.max(lost.map(|mark| mark.zxid)))
     }
 
-    /// Approximate log bytes not yet checkpointed.
-    fn log_bytes_behind(&self) -> u64 {
-        if self.log.last_zxid() > self.marker() {
-            self.log.bytes_from(self.marker() + 1) + self.log.unwritten()
-        } else {
-            0
+    /// The zxid of the state or the snapshot that the tree comes from.
+    pub fn marker(&self) -> i64 {
+        self.origin.zxid().0
+    }
+
+    /// The earliest tree that is not fuzzy, as far as the log allows. The caller replays the rest of the log.
+    pub fn tree(&self) -> Result<Tree, StorageError> {
+        Ok(self.load()?.0)
+    }
+
+    /// Also returns whether the tree has come from the state.
+    pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
+        let stored = match &self.origin {
+            Origin::State(state) => state.tree(&self.config),
+            Origin::Files(_) => None,
+            Origin::Nothing => Some(self.config.tree(Tree::new)),
+        };
+        let is_stored = stored.is_some();
+        let mut tree = match stored {
+            Some(tree) => tree,
+            None => load::rebuild(&self.config, self.origin.zxid())?,
+        };
+        if self.epochs.is_fuzzy_at(self.marker()) {
+            tree.mark_from_snapshot();
         }
+        // These transactions had been applied when the snapshot was complete, and so are committed.
+        let exact = tree
+            .exact_from()
+            .max(Zxid(self.epochs.exact_from().unwrap_or(0)));
+        load::replay(&mut tree, &self.log, exact)?;
+        Ok((tree, is_stored))
+    }
+
+    /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
+    pub fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
+        let Layout { data, log } = Layout::of(&self.config);
+        let snapshot_bytes = if disk_budget::is_same_disk(dir, &data.files) {
+            let newest = java::snapshots(&self.config.data_dir)
+                .unwrap_or_default()
+                .pop();
+            let tables = layout::list(&data.own.join("db")).unwrap_or_default();
+            let stored = disk_budget::bytes_of(newest.map(|(_, path)| path))
+                .max(disk_budget::bytes_of(tables));
+            stored + self.log.bytes_from(self.marker() + 1)
+        } else if disk_budget::is_same_disk(dir, &log.files) {
+            0
+        } else {
+            return true;
+        };
+        DiskBudget::of(dir).left(snapshot_bytes).spare_bytes() > bytes
     }
 
     /// See [`data_identity`].
@@ -108,93 +227,81 @@ impl View {
     }
 }
 
-/// The identity of the ensemble or standalone server whose history the stores hold, if that is settled.
+impl Origin {
+    pub(crate) fn zxid(&self) -> Zxid {
+        match self {
+            Origin::State(state) => state.marker().zxid,
+            Origin::Files(zxid) => *zxid,
+            Origin::Nothing => Zxid::ZERO,
+        }
+    }
+}
+
+/// The log from the state's marker on, if `version-2` has the entry or the snapshot that the marker names.
+pub(crate) fn log_from(
+    config: &StorageConfig,
+    marker: Marker,
+) -> Result<Option<LogFiles>, StorageError> {
+    let after = |zxid| java::logs_after(&config.data_log_dir, zxid, config.limits);
+    let Some(offset) = marker.offset else {
+        let is_there = Marker::of_snapshot(config, marker.zxid) == Some(marker);
+        return Ok(is_there.then(|| after(marker.zxid.0)).transpose()?);
+    };
+    let mut files = after(marker.zxid.0 - 1)?;
+    let is_there = files
+        .seek(offset)?
+        .is_some_and(|entry| entry.checksum == marker.checksum);
+    Ok(is_there.then_some(files))
+}
+
+/// Fails unless the log ends as a crash, a copy or one of Java's tools would leave it.
+fn check_ends(
+    files: LogFiles,
+    last: Zxid,
+    acknowledged: Option<Acknowledged>,
+) -> Result<Vec<End>, StorageError> {
+    let mut ends = Vec::new();
+    for mut file in files.into_ends() {
+        let tail = file.tail(last)?;
+        let original = acknowledged.filter(|mark| mark.names(&file.path));
+        let is_cut = tail == Tail::Cut && file.offset > java::log_file::HEADER_BYTES;
+        if let Some(mark) = original.filter(|mark| mark.zxid > last && !is_cut) {
+            let why = format!("it ends at zxid {last}, but {} was acknowledged", mark.zxid);
+            return Err(StorageError::damaged("the log", &file.path, why));
+        }
+        let is_harmless = match tail {
+            Tail::Cut | Tail::Zeros | Tail::Interrupted => true,
+            Tail::Torn if file.link.is_some() => acknowledged.is_some_and(|mark| mark.zxid <= last),
+            Tail::Torn | Tail::Corrupt => original.is_some(),
+        };
+        if !is_harmless {
+            return Err(file.damaged().into());
+        }
+        ends.push(End {
+            path: file.path,
+            offset: file.offset,
+            tail,
+        });
+    }
+    Ok(ends)
+}
+
+pub(crate) fn check_has_data(config: &StorageConfig) -> Result<(), StorageError> {
+    layout::check(config)?;
+    if layout::is_any_there(config) {
+        return Ok(());
+    }
+    let dir = config.data_dir.clone();
+    Err(StorageError::NoData { dir })
+}
+
+/// The identity of the ensemble or standalone server whose history the files hold, if that is settled.
 pub fn data_identity(config: &StorageConfig) -> Result<Option<EnsembleId>, StorageError> {
-    Ok(identity_in(&identity::read(&layout::find(config)?.1)?))
+    Ok(identity_in(Epochs::open(&config.data_dir)?.record()))
 }
 
 fn identity_in(record: &MemberRecord) -> Option<EnsembleId> {
     let confirmed = record.identity.filter(|identity| identity.is_confirmed);
     let of_standalone = record.standalone.map(|run| run.id);
     of_standalone.or(confirmed.map(|identity| identity.id))
-}
-
-pub(super) fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
-    let (log_root, state_root) = layout::find(config)?;
-    let (log_dir, state_dir) = install::in_use(&log_root, &state_root)?;
-    let state = StateView::open(&state_dir)?;
-    // Read before the log: if the marks say that the tree is no longer fuzzy, the log then has the necessary
-    // transactions.
-    let epochs = Epochs::open(&state_root)?;
-    let log = LogHandle::view(&log_dir, config)?;
-    crate::check_pair(&log_dir, &log, state.marker())?;
-    crate::check_whole(&log_dir, &log, state.marker())?;
-    Ok(View {
-        log,
-        epochs,
-        salvaged: None,
-        state: Some(state),
-        state_dir,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-    use crate::salvage::Scan;
-    use crate::testing::golden_txns;
-    use crate::{group, open};
-
-    #[test]
-    fn view_sees_appends_and_changes_nothing() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = StorageConfig::new(dir.path());
-        assert!(View::open(&config).is_err(), "there is nothing yet");
-        let mut store = open(&config, &mut Scan::default()).unwrap();
-        let txns = golden_txns();
-        let mut zxids = Vec::new();
-        for (zxid, txn) in txns.iter().take(5) {
-            let mut bytes = Vec::new();
-            group::push(&mut bytes, txn);
-            store.log.append(*zxid, &bytes).unwrap();
-            zxids.push(*zxid);
-        }
-        for _ in 0..2 {
-            let view = View::open(&config).unwrap();
-            view.restore(&mut Scan::default()).unwrap();
-            assert_eq!(view.marker(), 0);
-            let mut found = Vec::new();
-            let mut reader = view.log.read_from(0);
-            while let Some((zxid, _)) = reader.next().unwrap() {
-                found.push(zxid);
-            }
-            assert_eq!(found, zxids);
-        }
-        // The writer continues while the view is open, and a new view sees the append.
-        let (zxid, txn) = &txns[5];
-        let mut bytes = Vec::new();
-        group::push(&mut bytes, txn);
-        store.log.append(*zxid, &bytes).unwrap();
-        assert_eq!(View::open(&config).unwrap().log.last_zxid(), *zxid);
-    }
-
-    #[test]
-    fn view_rejects_log_with_gap() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(dir.path())
-        };
-        let mut store = open(&config, &mut Scan::default()).unwrap();
-        let txns = golden_txns();
-        for (zxid, txn) in &txns[..3] {
-            let mut bytes = Vec::new();
-            group::push(&mut bytes, txn);
-            store.log.append(*zxid, &bytes).unwrap();
-        }
-        store.log.handle().lose(txns[1].0);
-        let error = attempt(&config).err().unwrap().to_string();
-        assert!(error.contains("are missing"), "{error}");
-    }
 }

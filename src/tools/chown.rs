@@ -7,6 +7,18 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
+use config::Config;
+use storage::java::VERSION_DIR;
+
+/// Guards for all directories in which a server keeps data.
+pub(super) fn chown_guards(config: &Config) -> Vec<ChownGuard> {
+    [&config.data_dir, &config.data_log_dir]
+        .into_iter()
+        .flat_map(|dir| [dir.join("ferrokeeper"), dir.join(VERSION_DIR)])
+        .filter_map(|place| ChownGuard::of(&place))
+        .collect()
+}
+
 /// On drop, chowns the root-owned files under `place` to the owner of the parent directory.
 pub(super) struct ChownGuard {
     place: PathBuf,

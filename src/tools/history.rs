@@ -2,7 +2,9 @@
 //! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
 use std::collections::HashMap;
+use std::fs::Metadata;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
@@ -15,11 +17,10 @@ use proto::txn::*;
 use proto::{Acl, OpCode};
 use serde_json::json;
 use storage::java::{self, JavaError};
-use storage::{LogHandle, StorageConfig, salvage};
 
 use crate::arguments::Environment;
-use crate::error::{Error, Result};
-use crate::migrate::FOREIGN_LIMITS;
+use crate::data::{self, FOREIGN_LIMITS};
+use crate::error::{Error, Result, bail};
 use crate::output::Output;
 use crate::progress::note;
 use crate::{arguments, text, time};
@@ -78,10 +79,14 @@ pub(crate) fn run(arguments: &LogArgs, environment: &Environment) -> Result<()> 
         };
         writeln!(out, "{}", line(header, change, who, json))
     };
-    let after = Zxid(match &config {
-        None => of_files(source, wanted, &mut print)?,
-        Some(config) => of_log(&crate::salvage::open(config)?.log, wanted, &mut print)?,
-    });
+    let dir = config.as_ref().map_or(source, |own| &own.data_log_dir);
+    let after = match (of_files(dir, wanted, &mut print), &config) {
+        // Nothing may have been logged since a restore or a leader's snapshot.
+        (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
+            Zxid(data::open(config)?.log.last_zxid())
+        }
+        (after, _) => after?,
+    };
     out.flush()?;
     if !json && after.0 > 0 && wanted.zxids().0 <= after.0 {
         note(format!(
@@ -212,33 +217,95 @@ impl Filter {
 }
 
 /// Returns the zxid after which the log starts.
-fn of_log(log: &LogHandle, wanted: &Filter, tell: OnChange<'_>) -> Result<i64> {
-    let mut reader = log.read_from(wanted.zxids().0.max(0));
-    while let Some((_, txn)) = reader.next()? {
-        tell_of(txn, wanted, tell)?;
-    }
-    Ok(log.purged_zxid())
+fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<Zxid> {
+    read_logs(dir, |entry| match entry {
+        Logged::Txn(txn) => tell_of(txn, wanted, tell),
+        Logged::Gap => Ok(()),
+    })
 }
 
-/// Reads a copy in the quarantine, or else the Java-format logs in a directory. Returns the zxid after which the log
-/// starts.
-fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<i64> {
-    if dir.join("ferrokeeper/log").is_dir() && java::files(dir).is_empty() {
-        return of_log(&salvage::open_log(&StorageConfig::new(dir))?, wanted, tell);
-    }
-    let (first, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
-    loop {
-        match log.next() {
-            Ok(Some((_, txn))) => tell_of(&txn, wanted, tell)?,
-            Ok(None) => return Ok(first),
-            // The server purged the log between two backups, or got a snapshot from the leader.
-            Err(gap @ JavaError::Gap { next, .. }) => {
-                tracing::warn!("{gap}");
-                log = java::logs_after(dir, next - 1, FOREIGN_LIMITS)?;
+/// The last transaction with a timestamp up to `ms`, or else a snapshot from before then. Timestamps are not monotonic.
+pub(crate) fn zxid_at(config: &Config, ms: i64) -> Result<Zxid> {
+    let mut found = None;
+    let mut previous = None;
+    let mut is_before_log = true;
+    let base = read_logs(&config.data_log_dir, |entry| {
+        match entry {
+            Logged::Txn(txn) => {
+                let header: TxnHeader = from_slice(txn)?;
+                previous = Some(Zxid(header.zxid));
+                if header.time <= ms {
+                    found = previous;
+                    is_before_log = false;
+                }
             }
-            Err(error) => return Err(Error::failed(error)),
+            // The wanted transaction may be among the missing ones.
+            Logged::Gap if found == previous => found = None,
+            Logged::Gap => {}
         }
+        Ok(())
+    })?;
+    let is_earlier = |file: Metadata| file.mtime() <= ms / 1000;
+    let mut snapshots = java::snapshots(&config.data_dir)?.into_iter();
+    if is_before_log
+        && snapshots.any(|(zxid, path)| zxid == base && path.metadata().is_ok_and(is_earlier))
+    {
+        return Ok(base);
     }
+    let Some(zxid) = found else {
+        let time = timestamp::iso_date(ms);
+        bail!(
+            "{time} is not in the retained logs, which `ferrokeeper log zoo.cfg` shows. Use another member, or a backup"
+        );
+    };
+    Ok(zxid)
+}
+
+enum Logged<'a> {
+    Txn(&'a [u8]),
+    /// Transactions are missing or damaged.
+    Gap,
+}
+
+/// Visits all logs in a directory, and warns of gaps. Returns the zxid after which the log starts.
+fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Result<Zxid> {
+    let (first, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
+    let mut resumed = first;
+    loop {
+        let error = match log.next() {
+            Ok(Some((_, txn))) => {
+                visit(Logged::Txn(&txn))?;
+                continue;
+            }
+            Ok(None) => return Ok(Zxid(first)),
+            Err(error) => error,
+        };
+        let next = match &error {
+            // The server purged the log between two backups, or got a snapshot from the leader.
+            JavaError::Gap { next, .. } => Some(*next),
+            JavaError::Log { path, .. } => next_log(dir, path),
+            _ => return Err(error.into()),
+        };
+        tracing::warn!("{error}");
+        visit(Logged::Gap)?;
+        let Some(next) = next.filter(|next| next - 1 > resumed) else {
+            return Ok(Zxid(first));
+        };
+        resumed = next - 1;
+        log = java::logs_after(dir, resumed, FOREIGN_LIMITS)?;
+    }
+}
+
+/// The first zxid of the log file that follows `path`.
+fn next_log(dir: &Path, path: &Path) -> Option<i64> {
+    let first_zxid = |name: &str| arguments::hex(name.rsplit_once("/log.")?.1);
+    let own = first_zxid(&path.to_string_lossy())?;
+    let names = java::files(dir);
+    names
+        .iter()
+        .filter_map(|name| first_zxid(name))
+        .filter(|zxid| *zxid > own)
+        .min()
 }
 
 fn tell_of(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Result<()> {
@@ -384,6 +451,29 @@ mod tests {
         told.dedup();
         let kept: Vec<i64> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
         assert_eq!(told, kept);
+    }
+
+    #[test]
+    fn time_is_found_only_where_the_log_is_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = crate::testing::config(dir.path());
+        let mut txns = storage::testing::golden_txns();
+        for ((_, txn), ms) in txns.iter_mut().zip([10_i64, 20, 30, 40, 50, 60]) {
+            txn[20..28].copy_from_slice(&ms.to_be_bytes());
+        }
+        for part in txns[..6].chunks(2) {
+            crate::testing::append(&config, part);
+        }
+        let at = |ms| zxid_at(&config, ms).ok().map(|zxid| zxid.0 - txns[0].0);
+        assert_eq!([9, 10, 39, 999].map(at), [None, Some(0), Some(2), Some(5)]);
+
+        let middle = dir.path().join(format!("version-2/log.{:x}", txns[2].0));
+        let mut bytes = std::fs::read(&middle).unwrap();
+        bytes[30] ^= 1;
+        std::fs::write(&middle, bytes).unwrap();
+        assert_eq!([19, 39, 50].map(at), [Some(0), None, Some(4)]);
+        std::fs::remove_file(middle).unwrap();
+        assert_eq!([19, 39, 50].map(at), [Some(0), None, Some(4)]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Operator tools: import and export, status, backup and restore, recovery, hand-over, and the change log. Each tool
+//! Operator tools: export, status, backup and restore, recovery, hand-over, and the change log. Each tool
 //! takes arguments, prints lines and returns an exit code.
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
@@ -7,26 +7,29 @@ mod arguments;
 pub mod backup;
 mod bench;
 mod chown;
+mod data;
 mod dev;
 mod digest;
 pub mod ensemble;
 mod error;
+mod export;
 mod history;
+mod install;
 mod leader;
 mod lock;
 mod log_level;
-pub mod migrate;
 mod output;
 mod progress;
 pub mod recover;
 mod remote;
 mod responses;
-mod salvage;
 mod session;
 pub mod shell;
 mod slow;
 mod staging;
 mod status;
+#[cfg(test)]
+mod testing;
 mod text;
 mod time;
 mod top;
@@ -47,8 +50,6 @@ use net::descriptors;
 pub enum Tool {
     /// Run a throwaway ensemble on this machine, and inject faults into it
     Dev(Box<dev::DevArgs>),
-    #[command(flatten)]
-    Migrate(migrate::command::MigrateTool),
     /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
     Status(status::StatusArgs),
     /// Measure how fast a server is. Do not point this at production
@@ -57,8 +58,10 @@ pub enum Tool {
     Backup(backup::command::BackupArgs),
     /// Create the data of a new server from a backup
     Restore(restore::RestoreArgs),
-    /// Let a stopped server start from what can be read of damaged, incomplete or copied files. Keeps the old files
-    Salvage(salvage::SalvageArgs),
+    /// Check the files of a stopped server, and offer a way on if they are damaged. Keeps the old files
+    Recover(recover::files::FilesArgs),
+    /// Write the data of a stopped server into a new directory, from which Java or Ferrokeeper can start
+    Export(export::ExportArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     Log(history::LogArgs),
     /// Make the digest of a password, for superDigest or an ACL
@@ -104,12 +107,12 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
 fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
     match tool {
         Tool::Dev(arguments) => dev::run(arguments, environment),
-        Tool::Migrate(tool) => migrate::command::run(tool, environment),
+        Tool::Export(arguments) => export::run(arguments, environment),
         Tool::Status(arguments) => status::run(arguments, environment),
         Tool::Bench(arguments) => bench::run(arguments, environment),
         Tool::Backup(arguments) => backup::command::run(arguments, environment),
         Tool::Restore(arguments) => restore::run(arguments, environment),
-        Tool::Salvage(arguments) => salvage::run(arguments, environment),
+        Tool::Recover(arguments) => recover::files::run(arguments, environment),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::Log(arguments) => history::run(arguments, environment),
         Tool::Session(arguments) => session::run(arguments, environment),

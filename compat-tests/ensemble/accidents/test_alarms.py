@@ -17,7 +17,7 @@ from harness.java_files import write_java_files, znode
 from harness.needs import UNSHARE, UNSHARE_MOUNTS
 from harness.ports import free_port
 from harness.project import FERROKEEPER, ROOT
-from harness.server import Server, ferrokeeper
+from harness.server import Server
 from harness.waiting import PATIENCE, eventually
 from harness.wire import CREATE, create_body, text
 from operations.admin import prometheus
@@ -206,7 +206,6 @@ def test_sequence_counter_warns_halfway(sandbox):
     server.configure()
     parents = [znode(path, cversion=2**30 - 1) for path in ("/app/locks", "/app/young")]
     write_java_files(server.data, 5, [znode("/app"), *parents])
-    ferrokeeper("import", server.config)
     session = server.start().session()
 
     session.create("/app/locks/lock-", flags=SEQUENTIAL)
@@ -272,6 +271,14 @@ def test_client_log_leaves_the_last_space_alone(sandbox):
         server.session().close()
         server.stop()
         assert client_log.read() == ""
+
+
+def test_vanished_snapshot_raises_an_alarm(sandbox):
+    server = sandbox.server(prometheus.settings(), "ferrokeeper", admin=True)
+    server.session().create("/a")
+    assert metric(server, "files_lost") == 0
+    (server.data / "version-2/snapshot.0").unlink()
+    assert_shown_everywhere(sandbox, server, "files_lost", "warning", "snapshot")
 
 
 def test_slow_disk_raises_an_alarm(sandbox):

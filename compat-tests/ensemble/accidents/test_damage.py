@@ -17,8 +17,7 @@ THREE = ["ferrokeeper"] * 3
 def create_nodes(server):
     session = server.session()
     for name in sorted(NODES):
-        # In a table of the log, these two end the blocks before and with the damage. The last block is cached.
-        session.create(f"/{name}", bytes(20_000 if name in ("node-5", "node-6") else 100))
+        session.create(f"/{name}", bytes(100))
 
 
 def assert_nodes(ensemble, nodes):
@@ -30,14 +29,37 @@ def assert_nodes(ensemble, nodes):
 
 def damage_log(server):
     """Overwrites the path of one transaction in place, so that a running server reads the damage too."""
-    damaged = False
-    for file in (server.data / "ferrokeeper/log").glob("**/db/0*"):
-        if (offset := file.read_bytes().find(b"/node-50")) >= 0:
-            with open(file, "r+b") as opened:
-                opened.seek(offset)
-                opened.write(b"damaged!")
-            damaged = True
-    assert damaged
+    (file,) = (file for file in server.data.glob("version-2/log.*") if b"/node-50" in file.read_bytes())
+    with open(file, "r+b") as opened:
+        opened.seek(file.read_bytes().index(b"/node-50"))
+        opened.write(b"damaged!")
+
+
+def kill_without_checkpoint(server):
+    """The next start needs the whole log, whenever the last checkpoint was."""
+    eventually("the nodes in the log", lambda: server.on_disk(b"/node-99"))
+    server.kill()
+    shutil.rmtree(server.data / "ferrokeeper/state")
+
+
+def delete_logs(server):
+    for file in server.data.glob("version-2/log.*"):
+        file.unlink()
+
+
+def add_log_disk(server):
+    server.settings["dataLogDir"] = server.directory / "logs"
+    return server
+
+
+def unmount_log_disk(server):
+    (server.directory / "logs").rename(server.directory / "unmounted")
+    (server.directory / "logs").mkdir()
+
+
+def mount_log_disk(server):
+    shutil.rmtree(server.directory / "logs")
+    (server.directory / "unmounted").rename(server.directory / "logs")
 
 
 def quarantine(server):
@@ -45,7 +67,7 @@ def quarantine(server):
 
 
 def stored_position(member):
-    record = (member.data / "ferrokeeper/state/identity").read_text()
+    record = (member.data / "version-2/ferrokeeper.identity").read_text()
     found = re.search(rf"reached=.*\b{member.sid}:(\d+)", record)
     return int(found[1]) if found else 0
 
@@ -65,13 +87,13 @@ def assert_tools_read(sandbox, server, name, *options):
     assert any(b"/node-49" in file.read_bytes() for file in export.glob("version-2/*"))
 
 
-def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensemble):
+def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensemble, sandbox):
     ensemble = start_ensemble(THREE)
     leader, (damaged, lagging) = ensemble.leader(), ensemble.followers()
     lagging.kill()
     create_nodes(leader)
     leader.kill()
-    damaged.kill()
+    kill_without_checkpoint(damaged)
     damage_log(damaged)
 
     damaged.settings |= prometheus.settings()
@@ -88,64 +110,84 @@ def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensem
     assert_nodes(ensemble, NODES)
     assert "the log" in damaged.wait_alarm("repaired")
     assert prometheus.scrape(damaged).samples["ferrokeeper_repairs_total"] == 1
-    assert "/node-49" in ferrokeeper("log", quarantine(damaged) / "damaged")
+    assert "/node-49" in tool(sandbox, "log", quarantine(damaged) / "damaged").stdout
     assert not quarantine(lagging).exists()
 
     damaged.kill()
-    for mark in (damaged.data / "ferrokeeper/log").glob("**/ack-mark"):
-        mark.write_bytes(b"damaged!")
+    (damaged.data / "version-2/currentEpoch").write_bytes(b"damaged!")
     assert damaged.spawn().wait_exit() == 1
     assert "less than an hour ago" in damaged.log()
 
 
-@pytest.mark.parametrize("is_stand_in", [False, True], ids=["own_name", "as_java"])
-def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_ensemble, sandbox, is_stand_in):
-    ensemble = start_ensemble(THREE, stand_in=sandbox.stand_in() if is_stand_in else None)
-    lagging = ensemble.followers()[0]
-    ensemble.wait_equal_zxid()
-    lagging.kill()
-    create_nodes(ensemble.leader())
-    # A restart moves the log from memory into a table, which is read from the disk.
-    others = ensemble.running()
-    for member in others:
-        member.stop()
-    for member in others:
-        member.spawn()
-    ensemble.wait_serving()
-    leader = ensemble.leader()
+def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_ensemble, sandbox):
+    ensemble = start_ensemble(THREE)
+    leader, lagging = ensemble.leader(), ensemble.followers()[0]
+    lagging.session().set("/", b"in use")
+    lagging.stop()
+    create_nodes(leader)
+    # The server may write the last block of its log again.
+    leader.session().set("/", bytes(20_000))
     damage_log(leader)
 
     lagging.spawn()
-    leader.wait_alarm("repaired")
+    assert "was damaged" in leader.wait_alarm("files_lost")
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
-    assert "restarting for a self-repair" in leader.log()
+    leader.stop()
+    shutil.rmtree(leader.data / "ferrokeeper")
+    assert "intact" in ferrokeeper("recover", leader.config)
+    assert "/node-99" in tool(sandbox, "tree", "dump", "--from", leader.config).stdout
+
+
+@pytest.mark.parametrize("is_stand_in", [False, True], ids=["own_name", "as_java"])
+def test_member_that_finds_damage_in_what_its_tree_lacks_restarts(start_ensemble, sandbox, is_stand_in):
+    ensemble = start_ensemble(THREE, stand_in=sandbox.stand_in() if is_stand_in else None)
+    member, *others = ensemble
+    create_nodes(member)
+    kill_without_checkpoint(member)
+    ensemble.kill()
+    # Without a leader and a commit mark, the member has checked its log, but applies nothing.
+    member.spawn()
+    eventually(f"{member} to listen", lambda: member.four_letter("ruok"))
+    damage_log(member)
+
+    for other in others:
+        other.spawn()
+    member.wait_alarm("repaired")
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+    assert "restarting for a self-repair" in member.log()
     if is_stand_in:
-        shown = sandbox.run(["ps", "-ww", "-o", "comm=,args=", leader.process.pid]).stdout
-        assert shown.split() == ["java", *map(str, leader.command())]
+        shown = sandbox.run(["ps", "-ww", "-o", "comm=,args=", member.process.pid]).stdout
+        assert shown.split() == ["java", *map(str, member.command())]
 
 
-def test_standalone_server_with_a_damaged_log_starts_after_a_salvage(start_server, sandbox):
+def test_standalone_server_with_a_damaged_log_starts_after_recover(start_server, sandbox):
     server = start_server(kind="ferrokeeper")
-    create_nodes(server)
-    server.kill()
+    server.session().close()
+    server.stop()
+    checkpoint = shutil.copytree(server.data / "ferrokeeper/state", sandbox.path / "checkpoint")
+    create_nodes(server.start())
+    kill_without_checkpoint(server)
+    checkpoint.rename(server.data / "ferrokeeper/state")
     damage_log(server)
     assert server.spawn().wait_exit() == 1
-    assert "`ferrokeeper salvage zoo.cfg`" in server.log()
-    assert any(b"/node-99" in file.read_bytes() for file in server.data.glob("ferrokeeper/log/db/0*"))
+    assert "`ferrokeeper recover zoo.cfg`" in server.log()
+    assert any(b"/node-99" in file.read_bytes() for file in server.data.glob("version-2/log.*"))
     assert_tools_read(sandbox, server, "in-place")
-    tool(sandbox, "salvage", server.config, "--dry-run")
+    tool(sandbox, "recover", server.config, "--dry-run")
+    assert "nothing was changed" in tool(sandbox, "recover", server.config, check=False).stderr
     assert not quarantine(server).exists()
 
     for options in ([], ["--quarantine", "damaged"]):
-        tool(sandbox, "salvage", server.config, *options)
+        tool(sandbox, "recover", "--yes", server.config, *options)
         server.start()
         found = set(server.session().children("/")) - {"zookeeper"}
         assert {name for name in NODES if name < "node-50"} <= found <= NODES
         server.session().create("/later")
-        assert "in use" in tool(sandbox, "salvage", server.config, check=False).stderr
+        assert "in use" in tool(sandbox, "recover", "--yes", server.config, check=False).stderr
         server.stop()
-    assert "intact" in ferrokeeper("salvage", server.config)
+    assert "intact" in ferrokeeper("recover", server.config)
     assert_tools_read(sandbox, server, "copy", "--quarantine", "damaged-1")
 
 
@@ -153,16 +195,16 @@ def test_tools_write_no_empty_tree_for_unreadable_data(start_server, sandbox):
     server = start_server(kind="ferrokeeper")
     create_nodes(server)
     server.stop()
-    for file in server.data.glob("ferrokeeper/*/db/0*"):
+    for file in [*server.data.glob("ferrokeeper/state/db/0*"), *server.data.glob("version-2/log.*")]:
         file.write_bytes(b"damaged!")
     target = sandbox.path / "target"
-    for command in (["backup", server.config, target], ["export", server.config, target], ["salvage", server.config]):
-        done = tool(sandbox, *command, check=False)
+    for command, argument in (("backup", target), ("export", target), ("recover", "--yes")):
+        done = tool(sandbox, command, server.config, argument, check=False)
         assert (done.returncode, "has no data" in done.stderr) == (1, True), done
     assert not target.exists()
 
 
-@pytest.mark.parametrize("command", ["salvage", "recover"])
+@pytest.mark.parametrize("command", ["recover", "ensemble recover"])
 def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_ensemble, sandbox, command):
     ensemble = start_ensemble(THREE)
     create_nodes(ensemble.leader())
@@ -170,15 +212,15 @@ def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_e
     for member in ensemble:
         member.stop()
     for member in ensemble:
-        shutil.rmtree(member.data / "ferrokeeper/log")
-        assert "`ferrokeeper salvage zoo.cfg`" in member.spawn().wait_alarm("lost_data")
+        delete_logs(member)
+        assert "`ferrokeeper recover zoo.cfg`" in member.spawn().wait_alarm("lost_data")
     ensemble[1].stop()
     assert_tools_read(sandbox, ensemble[1], "in-place")
 
-    chosen = list(ensemble) if command == "salvage" else [ensemble[1]]
+    chosen = list(ensemble) if command == "recover" else [ensemble[1]]
     for member in chosen:
         member.stop()
-        tool(sandbox, *(["salvage"] if command == "salvage" else ["ensemble", "recover", "--yes"]), member.config)
+        tool(sandbox, *command.split(), "--yes", member.config)
     for member in chosen:
         member.spawn()
     ensemble.wait_serving()
@@ -188,8 +230,10 @@ def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_e
 
 @pytest.mark.parametrize("way_out", ["mount", "recover"])
 def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(start_ensemble, sandbox, way_out):
-    ensemble = start_ensemble(THREE)
-    lagging = ensemble.followers()[0]
+    ensemble = start_ensemble(THREE, start=False)
+    for member in ensemble:
+        add_log_disk(member)
+    lagging = ensemble.start().followers()[0]
     lagging.session().set("/", b"in use")
     lagging.stop()
     create_nodes(ensemble.leader())
@@ -198,7 +242,7 @@ def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(st
     eventually("the positions to be stored", lambda: all(stored_position(member) >= written for member in damaged))
     for member in damaged:
         member.stop()
-        (member.data / "ferrokeeper/log").rename(member.directory / "unmounted")
+        unmount_log_disk(member)
     for member in damaged:
         member.spawn().wait_alarm("lost_data")
     lagging.spawn()
@@ -208,8 +252,7 @@ def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(st
 
     first.stop()
     if way_out == "mount":
-        shutil.rmtree(first.data / "ferrokeeper/log")
-        (first.directory / "unmounted").rename(first.data / "ferrokeeper/log")
+        mount_log_disk(first)
         first.spawn()
     else:
         assert f"server {second.sid}: damaged" in tool(sandbox, "ensemble", "recover", "--yes", first.config).stdout
@@ -225,9 +268,9 @@ def test_member_that_was_salvaged_beside_a_serving_majority_joins(start_ensemble
     ensemble = start_ensemble(THREE)
     member = ensemble.followers()[0]
     create_nodes(member)
-    member.kill()
+    kill_without_checkpoint(member)
     damage_log(member)
-    tool(sandbox, "salvage", member.config)
+    tool(sandbox, "recover", "--yes", member.config)
     member.spawn()
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
@@ -239,8 +282,8 @@ def test_member_that_was_salvaged_beside_damaged_members_names_the_way_out(start
     create_nodes(salvaged)
     for member in ensemble:
         member.stop()
-        shutil.rmtree(member.data / "ferrokeeper/log")
-    tool(sandbox, "salvage", salvaged.config)
+        delete_logs(member)
+    tool(sandbox, "recover", "--yes", salvaged.config)
     for member in ensemble:
         member.spawn()
     assert "`ferrokeeper ensemble recover zoo.cfg`" in salvaged.wait_alarm("lost_data")
@@ -251,19 +294,19 @@ def test_member_that_was_salvaged_beside_damaged_members_names_the_way_out(start
     assert_nodes(ensemble, NODES)
 
 
-def test_salvage_can_be_undone_when_the_log_turns_up(start_server, sandbox):
-    server = start_server(kind="ferrokeeper")
+def test_recover_can_be_undone_when_the_log_turns_up(start_server, sandbox):
+    server = add_log_disk(start_server(kind="ferrokeeper", start=False)).start()
     server.session().create("/saved")
     server.stop()
     server.start()
     create_nodes(server)
     server.kill()
-    log, state = server.data / "ferrokeeper/log", server.data / "ferrokeeper/state"
-    unmounted = log.rename(sandbox.path / "unmounted")
-    tool(sandbox, "salvage", server.config)
-    for old, place in ((unmounted, log), (quarantine(server) / "damaged/ferrokeeper/state", state)):
-        shutil.rmtree(place)
-        old.rename(place)
+    unmount_log_disk(server)
+    assert "recovered" in tool(sandbox, "recover", "--yes", server.config).stdout
+    mount_log_disk(server)
+    for name in ("version-2", "ferrokeeper/state"):
+        shutil.rmtree(server.data / name)
+    (quarantine(server) / "damaged/version-2").rename(server.data / "version-2")
     server.start()
     assert_nodes([server], NODES | {"saved"})
 

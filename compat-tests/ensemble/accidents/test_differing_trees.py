@@ -38,13 +38,12 @@ def falsify(member):
     assert files
     for file in files:
         file.write_bytes(file.read_bytes().replace(RIGHT, ODD))
-    # With the record of an import, the member would take a snapshot at once.
-    record, last_repair = member.data / "ferrokeeper/state/identity", member.data / "ferrokeeper/last-repair"
+    # Without its identity, the member would take a snapshot at once.
+    record, last_repair = member.data / "version-2/ferrokeeper.identity", member.data / "ferrokeeper/last-repair"
     kept = {file: file.read_bytes() for file in (record, last_repair) if file.exists()}
     member.wipe()
     shutil.copytree(exported, member.data, dirs_exist_ok=True)
-    subprocess.run([FERROKEEPER, "import", member.config], capture_output=True, check=True)
-    record.unlink()
+    last_repair.parent.mkdir(exist_ok=True)
     for file, content in kept.items():
         file.write_bytes(content)
 
@@ -118,6 +117,8 @@ def test_followers_of_a_java_leader_raise_an_alarm_and_keep_the_quorum(start_ens
     followers = ensemble.followers()
     for member in followers:
         falsify(member)
+        # After a snapshot, which may be fuzzy, the first mismatches are ignored. The second start loads RocksDB.
+        member.start().stop()
         member.start()
     assert ensemble.leader().kind == "java"
     ensemble.leader().session().create("/later")

@@ -76,9 +76,9 @@ def test_foreign_volume_replaces_nothing_and_the_advice_brings_the_member_back(s
     assert top_of(leader) == top_of(follower) == {"ours"}
     assert stranger.mode() is None
 
-    assert "run `ferrokeeper reset zoo.cfg`" in advice
+    assert "`ferrokeeper recover zoo.cfg --empty`" in advice
     stranger.stop()
-    (stranger.data / "ferrokeeper").rename(stranger.directory / "aside")
+    ferrokeeper("recover", stranger.config, "--empty", "--yes")
     start(ensemble, stranger)
     assert top_of(stranger) == {"ours"}
     eventually("the alarms to end", lambda: not any("foreign_member" in member.alarms() for member in ensemble))

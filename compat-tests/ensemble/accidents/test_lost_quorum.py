@@ -177,7 +177,7 @@ def test_refusals(sandbox):
     ensemble[2].stop()
     assert "server 1 may be ahead" in refusal(sandbox, ensemble[2], "--keep", "1,2")
     assert "must name this server" in refusal(sandbox, ensemble[2], "--keep", "1")
-    identity = ensemble[2].data / "ferrokeeper/state/identity"
+    identity = ensemble[2].data / "version-2/ferrokeeper.identity"
     before = identity.read_bytes()
     for answer in ("", "no\n"):
         assert "nothing was changed" in refusal(sandbox, ensemble[2], answer=answer)
@@ -203,7 +203,8 @@ def test_old_members_form_no_quorum_while_they_hear_of_a_recovery(sandbox):
     survivor.kill()
     create(ensemble, "/lost")
     ensemble.kill()
-    disk = shutil.move(replaced.data / "ferrokeeper", sandbox.path / "old-disk")
+    disk = replaced.data.rename(sandbox.path / "old-disk")
+    replaced.write_myid()
     recover(survivor)
     wait_znodes([survivor.spawn(), replaced.spawn()], "kept")
     create(ensemble, "/new")
@@ -214,8 +215,8 @@ def test_old_members_form_no_quorum_while_they_hear_of_a_recovery(sandbox):
 
     # The two old members are a majority, but hear from the recovered member.
     replaced.kill()
-    replaced.wipe()
-    shutil.move(disk, replaced.data / "ferrokeeper")
+    shutil.rmtree(replaced.data)
+    disk.rename(replaced.data)
     assert "server 1 has continued" in replaced.spawn().wait_alarm("foreign_data")
     assert (old.mode(), replaced.mode()) == (None, None)
 
@@ -280,7 +281,7 @@ def test_survivor_that_is_ahead_does_not_join_a_recovery_that_has_not_served(san
 def test_backup_that_is_newer_than_the_only_survivor_is_not_discarded(sandbox):
     ensemble = start(sandbox)
     lagging, restored, empty = ensemble
-    record = lagging.data / "ferrokeeper/state/identity"
+    record = lagging.data / "version-2/ferrokeeper.identity"
     eventually("the survivor to know the others", lambda: "had-data=1,2,3" in record.read_text())
     lagging.kill()
     ensemble.wait_serving(restored, empty)

@@ -13,7 +13,7 @@ THREE = ["ferrokeeper"] * 3
 
 
 def wait_stored(member, line):
-    record = member.data / "ferrokeeper/state/identity"
+    record = member.data / "version-2/ferrokeeper.identity"
     eventually(f"{line} in {record}", lambda: record.exists() and line in record.read_text().splitlines())
 
 

@@ -270,7 +270,7 @@ def test_restored_member_does_not_replace_newer_data(sandbox, ensemble):
     for member in ensemble:
         member.stop()
     for member in ensemble:
-        shutil.rmtree(member.data / "ferrokeeper")
+        member.wipe()
         succeeds(sandbox, "restore", directory, member.config)
         time.sleep(1.1)  # The epoch after a restore grows with the clock: the third member gets the highest.
 

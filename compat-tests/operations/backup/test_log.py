@@ -2,12 +2,13 @@
 
 import json
 import re
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from harness.project import FERROKEEPER
-from harness.server import Server
+from harness.server import Server, ferrokeeper
 from harness.session import set_body
 from harness.wire import SET
 
@@ -18,19 +19,22 @@ class History(NamedTuple):
     server: Server
     sessions: list  # two ids, as `log` prints them
     first_zxid: int
+    backup: Path  # begun before the writes
 
 
 @pytest.fixture(scope="module")
 def history(module_sandbox):
     server = module_sandbox.server({"maxSessionTimeout": 600_000}, "ferrokeeper")
     one, other = server.connect(600_000), server.connect(600_000)
+    backup = module_sandbox.path / "backup"
+    ferrokeeper("backup", server.config, backup)
     one.create("/a", b"secret")
     first_zxid = one.last_zxid
     other.create("/a/b")
     other.create("/ab")
     one.call(SET, set_body("/a", b"hidden", -1))
     one.call(SET, set_body("/a", b"hidden", 77))
-    return History(server, [hex(each.session.id % (1 << 64)) for each in (one, other)], first_zxid)
+    return History(server, [hex(each.session.id % (1 << 64)) for each in (one, other)], first_zxid, backup)
 
 
 def log(sandbox, source, *options):
@@ -59,8 +63,8 @@ def test_text_output_omits_the_data(sandbox, history):
 
 
 def test_reads_a_backup(sandbox, history):
-    sandbox.run([FERROKEEPER, "backup", history.server.config, "backup"])
-    assert log(sandbox, "backup", "--path", "/ab").count("\n") == 1
+    ferrokeeper("backup", history.server.config, history.backup)
+    assert log(sandbox, history.backup, "--path", "/ab").count("\n") == 1
 
 
 def test_names_the_client_address_and_user(sandbox):

@@ -14,18 +14,14 @@ def block_on(file):
 
 
 def test_slow_tools_report_progress(sandbox, start_server):
-    exported, imported, frozen = (start_server({}, "ferrokeeper", start=start) for start in (True, False, True))
+    exported, frozen = start_server({}, "ferrokeeper"), start_server({}, "ferrokeeper")
     exported.connect().create("/a")
     exported.stop()
-    imported.configure()
-    ferrokeeper("export", exported.config, imported.data)
     ferrokeeper("backup", exported.config, sandbox.path / "backup")
-    block_on(*imported.data.glob("version-2/snapshot.*"))
     block_on(*sandbox.path.glob("backup/version-2/snapshot.*"))
-    block_on(exported.data / "ferrokeeper/state/acceptedEpoch")
+    block_on(exported.data / "version-2/acceptedEpoch")
     frozen.pause()
     commands = {
-        "import": [imported.config],
         "export": [exported.config, "java"],
         "restore": ["backup", "--verify"],
         "backup": ["--server", frozen.connect_string, "remote"],

@@ -116,7 +116,7 @@ def test_another_servers_backup_is_refused(sandbox, server, start_server):
 
 def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start_server):
     back_up(server, sandbox.path / "backup")
-    # The log of an imported server begins after the snapshot.
+    # A server that starts on an export has no log before the snapshot.
     busy, other = start_server(SETTINGS, "ferrokeeper"), start_server(SETTINGS, "ferrokeeper", start=False)
     connection = busy.connect(SESSION_MS)
     for number in range(30):
@@ -124,7 +124,6 @@ def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start
     busy.stop()
     other.configure()
     ferrokeeper("export", busy.config, other.data)
-    ferrokeeper("import", other.config)
     assert "the backup is of ensemble" in refusal(sandbox, other.start())
 
 

@@ -85,7 +85,7 @@ MISTAKES = {
     "status nope.cfg": "nope.cfg: there is no such file\n",
     "status --server a:1 b:1": "name either SERVER or --server, not both\n",
     "backup nope.cfg to": "nope.cfg file is missing\n",
-    "import nope.cfg": "nope.cfg file is missing\n",
+    "recover nope.cfg": "nope.cfg file is missing\n",
 }
 
 

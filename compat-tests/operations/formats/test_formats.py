@@ -2,10 +2,13 @@
 
 Never replace an archive. When the format changes, add one:
 
-    RECORD=format-2 compat-tests/run operations/formats -k record
+    RECORD=format-3 compat-tests/run operations/formats -k record
 
 An archive has a standalone server and an ensemble of three, and the tree of each. All servers were killed, so each has
 a checkpoint and a log. The followers got their data as a snapshot.
+
+Format 1, with the log in RocksDB, is the exception: a server refuses that format. backup-1.tar.gz is a backup that
+the last version with format 1 made of the standalone server.
 """
 
 import json
@@ -22,11 +25,14 @@ from harness.session import set_body
 from harness.wire import CREATE, OPEN_ACL, SET, blob, text
 
 HERE = Path(__file__).parent
-ARCHIVES = sorted(HERE.glob("*.tar.gz"))
+FORMAT_1 = HERE / "format-1.tar.gz"
+ARCHIVES = sorted(set(HERE.glob("format-*.tar.gz")) - {FORMAT_1})
 # The session of the ephemeral znode outlives the test.
 SESSION_MS = 3_600_000
 SETTINGS = {"maxSessionTimeout": SESSION_MS, "extendedTypesEnabled": "true"}
 CREATE_CONTAINER, CREATE_TTL = 19, 21
+# In the log of a server that cannot use its RocksDB.
+REBUILDS = "loading the tree from version-2"
 
 
 def tree_of(server):
@@ -40,15 +46,49 @@ def tree_of(server):
 
 @pytest.fixture(params=ARCHIVES, ids=lambda archive: archive.name)
 def recorded(request, sandbox):
+    return unpack(sandbox, request.param)
+
+
+def unpack(sandbox, archive):
     directory = sandbox.directory("recorded")
-    sandbox.run(["tar", "-xzf", request.param, "-C", directory, "--no-same-owner"])
+    sandbox.run(["tar", "-xzf", archive, "-C", directory, "--no-same-owner"])
     return directory
 
 
 def install(recorded, name, server):
+    (recorded / name).rename(server.data)
     server.configure()
-    server.data.mkdir(exist_ok=True)
-    (recorded / name).rename(server.data / "ferrokeeper")
+
+
+@pytest.mark.parametrize("name", ["standalone", "member1"])
+def test_format_1_is_refused_untouched(sandbox, name):
+    if name == "standalone":
+        server = sandbox.server(SETTINGS, "ferrokeeper", start=False)
+    else:
+        server = sandbox.ensemble(["ferrokeeper"] * 3, settings=SETTINGS, start=False)[1]
+    server.data.mkdir()
+    server.configure()
+    (unpack(sandbox, FORMAT_1) / name).rename(server.data / "ferrokeeper")
+
+    def contents():
+        return {path: path.is_file() and path.read_bytes() for path in server.data.rglob("*")}
+
+    before = contents()
+    assert server.spawn().wait_exit() == 3
+    assert "export zoo.cfg" in server.log()
+    assert contents() == before
+
+
+def test_backup_of_format_1_is_restored(sandbox):
+    server = sandbox.server(SETTINGS, "ferrokeeper", start=False)
+    server.configure()
+    ferrokeeper("restore", unpack(sandbox, HERE / "backup-1.tar.gz"), server.config)
+    restored = tree_of(server.start())
+    expected = json.loads((unpack(sandbox, FORMAT_1) / "standalone.json").read_text())
+    # A restore ends the sessions.
+    assert restored.keys() == expected.keys() - {"/before/ephemeral", "/after/ephemeral"}
+    for path in ("/before/data", "/before/acl", "/after/data", "/after/ttl"):
+        assert restored[path] == expected[path]
 
 
 def test_standalone_server_opens_old_data(sandbox, recorded):
@@ -56,6 +96,7 @@ def test_standalone_server_opens_old_data(sandbox, recorded):
     install(recorded, "standalone", server)
     assert "/after/data" in ferrokeeper("log", server.config)
     assert tree_of(server.start()) == json.loads((recorded / "standalone.json").read_text())
+    assert REBUILDS not in server.log()
     server.connect().create("/new")
 
 
@@ -69,6 +110,7 @@ def test_ensemble_opens_old_data(sandbox, recorded):
         assert tree_of(member) == json.loads((recorded / "ensemble.json").read_text())
         # A member that cannot read its data would take the leader's.
         assert "the leader sends SNAP" not in member.log()
+        assert REBUILDS not in member.log()
     ensemble[1].connect().create("/new")
 
 
@@ -123,4 +165,4 @@ if "RECORD" in os.environ:
             for name in ("standalone.json", "ensemble.json"):
                 archive.add(sandbox.path / name, name)
             for name, owner in {"standalone": server, **{f"member{m.sid}": m for m in ensemble}}.items():
-                archive.add(owner.data / "ferrokeeper", name, filter=needed)
+                archive.add(owner.data, name, filter=needed)

@@ -1,28 +1,37 @@
-"""`import` and `export` carry a data directory from Java to Ferrokeeper and back.
+"""Either server starts on the other's files.
 
 Every znode keeps its data, ACL and stat, sessions survive, and each server accepts the digests in the other's log.
 """
 
-import contextlib
-import hashlib
+import socket
 import struct
 from pathlib import Path
 
 import pytest
 
-from harness import java
+from harness import java, trees
 from harness.java_files import write_java_files, znode
-from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
-from harness.waiting import eventually
-from harness.wire import CREATE, DELETE, OPEN_ACL, blob, text
+from harness.session import multi_body
+from harness.wire import CREATE, DELETE, MULTI, OPEN_ACL, blob, create_body, text
+from operations.java_files.files import (
+    LONG_SESSIONS,
+    SESSION_MS,
+    checksums,
+    create,
+    logs,
+    refusal,
+    served,
+    snapshots,
+    start_as,
+)
 
 pytestmark = pytest.mark.java
 
-SETTINGS = {
+CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE, TRY_REMOVE = 501, 502, 503, 505
+SETTINGS = LONG_SESSIONS | {
     "extendedTypesEnabled": "true",
     "snapCount": 200,  # Snapshots are taken under load, and so are fuzzy.
-    "maxSessionTimeout": 3_600_000,
 }
 
 
@@ -46,75 +55,113 @@ class Client:
         return lines
 
 
-def test_import_export_and_import_again(sandbox, start_server, subtests):
+def test_every_kind_of_znode_there_and_back(sandbox, start_server):
     client = Client(sandbox)
-
-    @contextlib.contextmanager
-    def running(server, kind):
-        """Ends with SIGKILL, so that the server writes nothing on shutdown."""
-        server.kind = kind
-        server.start()
-        if kind == "ferrokeeper":
-            server.wait_log("a copy of version-2 is no backup")
-        yield
-        with subtests.test(f"{server.directory.name}, run {server.runs}: {kind} finds no digest mismatch"):
-            assert server.mntr()["digest_mismatches_count"] == "0"
-        # The last transaction may have started a snapshot, and `import` warns about a truncated one.
-        eventually("Java's snapshot to end", lambda: "Snapshot Thread" not in thread_names(server))
+    server = start_server(SETTINGS, "java")
+    for kind in ("ferrokeeper", "java"):
+        client.fill(server, f"of-{server.kind}")
+        tree = client.dump(server)
         server.kill()
-
-    original = start_server(SETTINGS, start=False)
-    with running(original, "java"):
-        client.fill(original, "one")
-        tree = client.dump(original)
-    java_files = checksums(original.data / "version-2")
-
-    with subtests.test("import has no warnings, and leaves Java's files unchanged"):
-        ferrokeeper("import", original.config)
-        assert checksums(original.data / "version-2") == java_files
-    with subtests.test("import refuses to overwrite data"):
-        assert sandbox.run([FERROKEEPER, "import", original.config], check=False).returncode != 0
-    with running(original, "ferrokeeper"), subtests.test("the imported tree equals Java's"):
-        assert client.dump(original) == tree
-    with running(original, "ferrokeeper"):
-        client.fill(original, "two")
-        tree = client.dump(original)
-
-    with subtests.test("the server keeps Java's files"):
-        assert checksums(*original.data.glob("version-2.until-*")) == java_files
-
-    exported = start_server(SETTINGS, start=False)
-    ferrokeeper("export", original.config, exported.data)
-    with running(exported, "java"), subtests.test("the exported tree equals Ferrokeeper's"):
-        assert client.dump(exported) == tree
-    with running(exported, "java"):
-        client.fill(exported, "three")
-        tree = client.dump(exported)
-
-    ferrokeeper("import", exported.config)
-    with running(exported, "ferrokeeper"), subtests.test("a directory with files of both servers is imported"):
-        assert client.dump(exported) == tree
+        if kind == "java":
+            exported = start_server(SETTINGS, "java", start=False)
+            ferrokeeper("export", server.config, exported.data)
+            assert client.dump(exported.start()) == tree
+        assert client.dump(start_as(server, kind)) == tree
+        assert server.mntr()["digest_mismatches_count"] == "0"
 
 
-def test_import_is_refused_while_java_runs(sandbox, start_server):
-    server = start_server({}, "java")
+@pytest.mark.parametrize("compression", ["gz", "snappy"])
+def test_there_and_back_with_compressed_snapshots(start_server, compression):
+    server = start_server({"snapshot.compression.method": compression}, "java")
+    create(server, "first")
+    server.stop()
+    create(server.start(), "second")
+    server.stop()
+    assert snapshots(server)[-1].suffix == f".{compression}"
+    logs(server)[0].unlink()  # Only the compressed snapshot has the first write.
+    create(start_as(server, "ferrokeeper"), "third")
+    for kind in ("java", "ferrokeeper"):
+        server.stop()
+        assert served(start_as(server, kind)) == {"first", "second", "third"}
 
-    def refusal():
-        done = sandbox.run([FERROKEEPER, "import", server.config], check=False)
-        assert done.returncode != 0
-        return done.stderr
 
-    # Java opens a log only at the first write.
-    assert f"port {server.port} is in use" in refusal()
-    client = server.connect()
-    client.create("/before")
-    assert f"process {server.process.pid} is writing" in refusal()
-    client.create("/after")
-
+def test_java_replays_the_writes_of_clickhouse_extensions(start_server):
+    server = start_server(LONG_SESSIONS, "ferrokeeper")
+    create(server, "a", "a/b", "a/b/c", "x", "x/y", "tried", "kept")
+    connection = server.connect(SESSION_MS)
+    assert connection.read("/keeper/feature_flags")
+    with_number = lambda path, number: text(path) + struct.pack(">i", number)
+    parts = [
+        (CHECK_NOT_EXISTS, with_number("/missing", -1)),
+        (CREATE_IF_NOT_EXISTS, create_body("/kept", b"ignored", 0)),
+        (CREATE_IF_NOT_EXISTS, create_body("/of-multi", b"of-multi", 0)),
+        (TRY_REMOVE, with_number("/missing", -1)),
+        (REMOVE_RECURSIVE, with_number("/x", 100)),
+    ]
+    for request in [
+        (CREATE_IF_NOT_EXISTS, create_body("/new", b"new", 0)),
+        (CREATE_IF_NOT_EXISTS, create_body("/new", b"ignored", 0)),
+        (REMOVE_RECURSIVE, with_number("/a", 100)),
+        (TRY_REMOVE, with_number("/tried", -1)),
+        (TRY_REMOVE, with_number("/tried", -1)),
+        (MULTI, multi_body(parts)),
+    ]:
+        assert connection.call(*request)[0] == 0
+    tree = trees.dump(server.connect(SESSION_MS))
     server.kill()
-    ferrokeeper("import", server.config)
-    server.kind = "ferrokeeper"
-    assert server.start().connect().children("/") == ["after", "before", "zookeeper"]
+    assert [file.name for file in snapshots(server)] == ["snapshot.0"]
+
+    assert served(start_as(server, "java")) == {"kept", "new", "of-multi"}
+    assert trees.dump(server.connect()) == tree
+    assert server.mntr()["digest_mismatches_count"] == "0"
+
+
+def test_failed_starts_leave_the_files_to_java(start_server):
+    server = start_server({}, "java")
+    create(server, "before")
+    files = checksums(server.data / "version-2")
+    # With another port, only the open log shows that Java runs.
+    rival = start_server({"dataDir": server.data}, "ferrokeeper", start=False)
+    assert "Two servers on one directory" in refusal(rival)
+    assert checksums(server.data / "version-2") == files
+    create(server, "after")
+    server.kill()
+
+    rival = start_server({"dataDir": server.data}, "ferrokeeper", start=False, admin=True)
+    with socket.create_server(("127.0.0.1", rival.admin_port)):
+        assert rival.spawn().wait_exit() != 0
+    assert served(server.start()) == {"before", "after"}
+
+
+def test_java_starts_on_a_restored_backup(sandbox, start_server):
+    source = start_server({}, "ferrokeeper")
+    create(source, "saved")
+    source.stop()
+    ferrokeeper("backup", source.config, sandbox.path / "backup")
+    server = start_server({}, "java", start=False)
+    server.configure()
+    ferrokeeper("restore", sandbox.path / "backup", server.config)
+    create(server.start(), "later")
+    server.kill()
+    assert served(start_as(server, "ferrokeeper")) == {"saved", "later"}
+
+
+def test_whole_ensemble_switches_at_once(start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3)
+    names = set()
+    # The member that stays with Ferrokeeper must accept the two that return.
+    for kinds in (["java"] * 2, ["ferrokeeper"] * 3):
+        name = f"before-{kinds[0]}"
+        names.add(name)
+        create(ensemble.leader(), name)
+        for member in ensemble:
+            member.stop()
+        for member, kind in zip(ensemble, kinds):
+            member.kind = kind
+            member.spawn()
+        ensemble.wait_serving()
+        assert all(served(member) == names for member in ensemble.running())
+    assert not any("data_may_be_lost" in member.alarms() for member in ensemble)
 
 
 def test_subtree_that_was_recreated_during_a_snapshot_has_its_new_data(start_server):
@@ -131,20 +178,3 @@ def test_subtree_that_was_recreated_during_a_snapshot_has_its_new_data(start_ser
 
     client = server.start().connect()
     assert [(data, stat.czxid) for data, stat in map(client.read, paths)] == [(b"new", 5), (b"new", 6), (b"new", 7)]
-
-
-def checksums(directory):
-    """By file name."""
-    found = {}
-    for path in directory.iterdir():
-        with open(path, "rb") as file:
-            found[path.name] = hashlib.file_digest(file, "sha256").hexdigest()
-    return found
-
-
-def thread_names(server):
-    names = set()
-    for task in Path(f"/proc/{server.process.pid}/task").iterdir():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just exited.
-            names.add((task / "comm").read_text().strip())
-    return names

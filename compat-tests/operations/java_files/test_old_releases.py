@@ -1,26 +1,24 @@
 """The server takes turns with ZooKeeper 3.4 to 3.7 on the same files."""
 
 import struct
+from signal import SIGKILL, SIGTERM
 
 import pytest
 
 from harness import java
 from harness.ensemble import Ensemble, Member
-from harness.server import ferrokeeper
 from harness.session import EPHEMERAL, GET_ACL, SEQUENTIAL, multi_body, set_body
 from harness.waiting import PATIENCE
 from harness.wire import DELETE, SET, create_body, text
+from operations.java_files.files import LONG_SESSIONS, SESSION_MS, start_as
 
 pytestmark = pytest.mark.java
 
 # The only create that 3.4 knows.
 CREATE, MULTI = 1, 14
-# No session expires during a test.
-SESSION_MS = 3_600_000
-SETTINGS = {"maxSessionTimeout": SESSION_MS}
 
 
-def fill(server):
+def fill(server, top="/app"):
     """Writes some 250 transactions of all kinds, and leaves a session with an ephemeral znode open."""
     session, brief = server.session(SESSION_MS), server.session(SESSION_MS)
     session.read_timeout_s = brief.read_timeout_s = PATIENCE
@@ -28,18 +26,18 @@ def fill(server):
     def create(by, path, flags=0):
         assert by.write(CREATE, create_body(path, path.encode(), flags))[0] == 0
 
-    create(session, "/app")
+    create(session, top)
     for i in range(80):
-        create(session, f"/app/n{i}")
-        session.set(f"/app/n{i}", bytes(i))
-        create(session, "/app/n1/s-" if i else "/app/s-", SEQUENTIAL)
-    session.delete("/app/n2")
-    session.delete("/app/missing")  # logged as an error
-    parts = [(CREATE, create_body("/app/m", b"1", 0)), (SET, set_body("/app/m", b"2", 0))]
-    session.write(MULTI, multi_body([*parts, (DELETE, text("/app/n3") + struct.pack(">i", -1))]))
-    create(brief, "/app/brief", EPHEMERAL)
+        create(session, f"{top}/n{i}")
+        session.set(f"{top}/n{i}", bytes(i))
+        create(session, f"{top}/n1/s-" if i else f"{top}/s-", SEQUENTIAL)
+    session.delete(f"{top}/n2")
+    session.delete(f"{top}/missing")  # logged as an error
+    parts = [(CREATE, create_body(f"{top}/m", b"1", 0)), (SET, set_body(f"{top}/m", b"2", 0))]
+    session.write(MULTI, multi_body([*parts, (DELETE, text(f"{top}/n3") + struct.pack(">i", -1))]))
+    create(brief, f"{top}/brief", EPHEMERAL)
     brief.close()
-    create(session, "/app/ephemeral", EPHEMERAL)
+    create(session, f"{top}/ephemeral", EPHEMERAL)
     return session
 
 
@@ -52,13 +50,20 @@ def dump(session, path="/app"):
 
 
 @pytest.mark.parametrize(
-    ("version", "snap_count"),
+    ("version", "snap_count", "how"),
     # 3.4 writes no snapshot at its first start, so a young server has only a log.
-    [("3.4.14", 100_000), ("3.4.14", 100), ("3.5.10", 100), ("3.6.4", 100), ("3.7.2", 100)],
+    [
+        ("3.4.14", 100_000, SIGKILL),
+        ("3.4.14", 100, SIGTERM),
+        ("3.4.14", 100, SIGKILL),
+        ("3.5.10", 100, SIGKILL),
+        ("3.6.4", 100, SIGKILL),
+        ("3.7.2", 100, SIGKILL),
+    ],
 )
-def test_standalone_server_keeps_tree_and_sessions(start_server, version, snap_count):
+def test_standalone_server_keeps_tree_and_sessions(start_server, version, snap_count, how):
     jars = java.release_classpath("zookeeper", version)
-    server = start_server(SETTINGS | {"snapCount": snap_count}, "java", classpath=jars)
+    server = start_server(LONG_SESSIONS | {"snapCount": snap_count}, "java", classpath=jars)
     session = fill(server)
     tree = dump(session)
     assert "/app/m" in tree
@@ -70,14 +75,22 @@ def test_standalone_server_keeps_tree_and_sessions(start_server, version, snap_c
     session.close()
     session = server.session(SESSION_MS)
     assert session.exists("/app/ephemeral") is None
-    session.set("/app", b"later")
+    # 3.4 can neither serve nor replay a create2, whichever server has logged the transaction.
+    if not version.startswith("3.4"):
+        session.create("/app/create2")
+    later = fill(server, "/app/later")
     tree = dump(session)
 
+    server.stop(how)
+    start_as(server, "java")
+    assert dump(session) == tree
+    later.lose()
+    later.close()
+    tree = dump(session)
+    assert "/app/later/ephemeral" not in tree
+
     server.kill()
-    server.kind = "java"
-    assert server.spawn().wait_exit() != 0
-    ferrokeeper("export", server.config)
-    server.start()
+    start_as(server, "ferrokeeper")
     assert dump(session) == tree
 
 
@@ -98,7 +111,7 @@ class OldEnsemble(Ensemble):
 
 def test_stopped_ensemble_keeps_tree_and_sessions(start_ensemble):
     jars = java.release_classpath("zookeeper", "3.4.14")
-    ensemble = start_ensemble(["java"] * 3, settings=SETTINGS, cls=OldEnsemble, classpath=jars)
+    ensemble = start_ensemble(["java"] * 3, settings=LONG_SESSIONS, cls=OldEnsemble, classpath=jars)
     session = fill(ensemble.leader())
     tree = dump(session)
     ensemble.kill()
@@ -109,4 +122,15 @@ def test_stopped_ensemble_keeps_tree_and_sessions(start_ensemble):
     ensemble.wait_serving()
     assert dump(session) == tree
     for member in ensemble:
+        assert dump(member.session()) == tree
+
+    fill(ensemble.leader(), "/app/later")
+    session.sync()
+    tree = dump(session)
+    ensemble.kill()
+    for member in list(ensemble)[:2]:
+        member.kind = "java"
+        member.spawn()
+    ensemble.wait_serving()
+    for member in ensemble.running():
         assert dump(member.session()) == tree

@@ -1,15 +1,19 @@
 """The servers of one implementation, and what an operator can do to their processes and volumes."""
 
 import contextlib
+import os
 import re
 import shutil
+import time
 
 from harness.ensemble import Ensemble, Member
 from harness.project import FERROKEEPER
 from harness.server import Server
 from harness.waiting import eventually
+from operations.java_files.files import has_snapshot_after, take_snapshot
 
 BATCH_ZNODES = 10
+DAY_S = 86_400
 # Java's default would make every log file, and every copy of one, 64 MiB long.
 SETTINGS = {"preAllocSize": 64}
 NAMED_COMMAND = re.compile(r"`ferrokeeper ([^`]*zoo\.cfg[^`]*)`")
@@ -65,17 +69,23 @@ class Deployment:
     def machines(self, count, **options):
         return self.sandbox.ensemble([self.kind] * count, settings=SETTINGS, start=False, cls=Machines, **options)
 
-    def install(self, count=3, log_volumes=False, **options):
-        """Starts the servers, writes the batch "before", and returns the servers. One server is standalone."""
+    def prepare(self, count=3, log_volumes=False, settings=None, **options):
+        """Configures the servers, and returns them. One server is standalone."""
         self.ensemble = self.machines(count, **options)
+        self.ensemble.settings |= settings or {}
         for member in self.ensemble:
             if log_volumes:
                 member.add_log_volume()
             if count == 1:
                 member.configure_standalone()
+        return list(self.ensemble)
+
+    def install(self, count=3, **options):
+        """Prepares and starts the servers, writes the batch "before", and returns the servers."""
+        members = self.prepare(count, **options)
         self.start()
         self.write("before")
-        return list(self.ensemble)
+        return members
 
     # -- processes --
 
@@ -103,7 +113,7 @@ class Deployment:
         arguments = command.split()
         if "recover" in arguments:
             arguments.append("--yes")
-        self.sandbox.run([FERROKEEPER, *arguments], cwd=member.directory)
+        return self.sandbox.run([FERROKEEPER, *arguments], cwd=member.directory).stdout
 
     def stop(self, *members):
         members = members or self.ensemble.running()
@@ -146,8 +156,14 @@ class Deployment:
     def save_trees(self):
         """Has all members write their trees to dataDir, at one zxid. Needs the AdminServer."""
         for member in self.ensemble:
-            member.wait_serving()
-            assert member.http("GET", "/commands/snapshot?streaming=false", None, {"Authorization": "ip"}).status == 200
+            take_snapshot(member.wait_serving())
+
+    def write_until_snapshots(self):
+        """Writes until each member has a new snapshot. Needs a small snapCount."""
+        zxid = self.ensemble.wait_equal_zxid()
+        with self.client() as client:
+            for member in self.ensemble:
+                eventually("a snapshot", lambda: client.set("/", b"") and has_snapshot_after(member, zxid))
 
     def observe(self):
         """Checks that every running member takes a write, and records the znodes that all of them have intact."""
@@ -163,7 +179,20 @@ def batch(label):
     return {f"{label}-{number}" for number in range(BATCH_ZNODES)}
 
 
-def put_back(copy, volume):
-    if volume.exists():
-        shutil.rmtree(volume)
-    shutil.copytree(copy, volume)
+def age(volume):
+    """Makes all files ten days old."""
+    then = time.time() - 10 * DAY_S
+    for path in volume.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            os.utime(path, (then, then))
+
+
+def purge_by_age(volume, pattern):
+    """Like `find VOLUME -type f -name PATTERN ! -name myid -mtime +7 -delete`. Returns the names of the deleted files."""
+    deleted = set()
+    for path in volume.rglob(pattern):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_file() and path.name != "myid" and path.stat().st_mtime < time.time() - 7 * DAY_S:
+                path.unlink()
+                deleted.add(path.name)
+    return deleted

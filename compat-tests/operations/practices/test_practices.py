@@ -4,6 +4,7 @@ Each row is played with Java and with Ferrokeeper. Both must serve in the end, a
 Java has. Where a row says `start_as_advised`, Ferrokeeper may first need the one command that its own message names.
 """
 
+import os
 import re
 import shutil
 import socket
@@ -12,10 +13,13 @@ import struct
 import pytest
 
 from harness import java
+from harness.java_files import write_java_files, znode
+from harness.needs import UNSHARE_MOUNTS
 from harness.waiting import PATIENCE, eventually
-from harness.wire import CREATE, NODE_EXISTS, blob, create_body, text
+from harness.wire import CREATE, NODE_EXISTS, OPEN_ACL, blob, create_body, text
 from operations.handbook.pages import HANDBOOK
-from operations.practices.deployment import Deployment, batch, put_back
+from operations.java_files.files import chop_log, put_back
+from operations.practices.deployment import Deployment, age, batch, purge_by_age
 
 PRACTICES = {}
 
@@ -129,6 +133,66 @@ def copy_between_writes(volume, copy, client):
     return copy
 
 
+@practice("Restore a nightly copy of `version-2`")
+def version_2_from_a_copy(site):
+    [server] = site.install(1)
+    files = server.data / "version-2"
+    hot = site.copy(files)
+    site.stop()
+    cold = site.copy(files)
+    site.start()
+    for copy in (cold, hot):
+        delete_batch(site, "before")
+        site.stop()
+        put_back(copy, files)
+        site.start()
+        site.observe()
+
+
+def delete_batch(site, label):
+    """Returns the last zxid at which the batch was complete."""
+    with site.client() as client:
+        zxid = client.set("/", b"").mzxid
+        for name in batch(label):
+            assert client.delete(f"/{name}") == 0
+    return zxid
+
+
+@practice("Restore a mirror that `rsync` has kept without `--delete`", EVERYTHING)
+def from_a_mirror_with_old_files(site):
+    [server] = site.prepare(1)
+    write_java_files(server.data, 0, [], creates("before"))
+    mirror = site.copy(server.data)
+    for label in ("between", "after"):
+        site.start()
+        site.write(label)
+        shutil.copytree(site.disk_snapshot(server), mirror, dirs_exist_ok=True)
+        site.stop()
+    put_back(mirror, server.data)
+    site.start()
+
+
+def creates(label):
+    """A batch, as the first transactions of Java's log."""
+    return [
+        (CREATE, text(f"/{name}") + text(name) + OPEN_ACL + struct.pack(">?i", False, cversion))
+        for cversion, name in enumerate(sorted(batch(label)), 1)
+    ]
+
+
+@practice("Undo a wrong delete without a backup")
+def wrong_delete_undone(site):
+    [server] = site.install(1, settings={"autopurge.snapRetainCount": 30, "autopurge.purgeInterval": 24})
+    zxid = delete_batch(site, "before")
+    site.stop()
+    if site.is_java:
+        chop_log(site.sandbox, server, zxid)
+    site.start()
+    if not site.is_java:
+        server.write("dump.jsonl", site.run(server, f"tree dump / --from zoo.cfg --zxid {zxid:#x}"))
+        site.run(server, f"tree load dump.jsonl --server {server.connect_string}")
+
+
 @practice("Restore a copy under another user and path", marks=pytest.mark.mounts)
 def another_user_and_path(site):
     [server] = site.install(1)
@@ -175,6 +239,82 @@ def wait_for_alarm(site, member):
     """Reads the log, because the alarm ends when the real member of that id speaks."""
     if not site.is_java:
         member.wait_log("foreign_member")
+
+
+# -- cron jobs --
+
+
+@practice("Delete all old files in `dataDir` by age", EVERYTHING)
+def all_files_purged_by_age(site):
+    members = site.install(settings={"snapCount": 20})
+    if not site.is_java:
+        site.restart()  # Puts the tree into RocksDB's tables.
+    for member in members:
+        age(member.data)
+    site.write("after")
+    site.write_until_snapshots()
+    for member in members:
+        assert "currentEpoch" in purge_by_age(member.data, "*")
+    site.restart()
+
+
+@practice("Delete old `snapshot.*` and `log.*` by age, and go back to Java after a crash", EVERYTHING)
+def snapshots_purged_by_age(site):
+    [server] = site.install(1, settings={"snapCount": 20})
+    age(server.data)
+    site.write("after")
+    site.write_until_snapshots()
+    assert "snapshot.0" in purge_by_age(server.data, "snapshot.*")
+    purge_by_age(server.data, "log.*")
+    server.kill()
+    server.kind = "java"
+    site.start()
+
+
+@practice("Delete old `*.log` files in the data directories", EVERYTHING)
+def text_logs_purged(site):
+    [server] = site.install(1, log_volumes=True, admin=not site.is_java)
+    (server.logs / "zookeeper.log").touch()
+    age(server.data)
+    age(server.logs)
+    assert purge_by_age(server.logs, "*.log") == {"zookeeper.log"}
+    purge_by_age(server.data, "*.log")
+    site.write("after")
+    if not site.is_java:
+        site.save_trees()
+    site.observe()
+    assert server.stop() == 0 or site.is_java
+    site.start()
+
+
+# -- Java's files --
+
+
+@practice("Start on Java's files when the disk has room for only two more snapshots", marks=pytest.mark.mounts)
+def tight_disk(site):
+    [server] = site.prepare(1)
+    original = site.sandbox.directory("original")
+    large = [znode("/large"), *(znode(f"/large/{number}", os.urandom(100_000)) for number in range(400))]
+    write_java_files(original, 1, large, creates("before"))
+    server.data.mkdir()
+    # The tree takes 38 MiB, and 85 MiB stay free.
+    fill = 'mount -t tmpfs -o size=512m none "$0"; cp -r "$1"/. "$0"; fallocate -l 388M "$0/other"; shift; exec "$@"'
+    server.wrapper = [*UNSHARE_MOUNTS, "sh", "-ec", fill, server.data, original]
+    site.start()
+    with site.client() as client:
+        assert client.exists("/large").children == 400
+
+
+@practice("Start on the logs of a 3.4 ensemble that has no snapshot yet")
+def logs_without_a_snapshot(site):
+    epoch = 2
+    *quorum, _ = site.prepare(settings={"snapshot.trust.empty": "true"})
+    for member in quorum:
+        write_java_files(member.data, epoch << 32, [], creates("before"))
+        (member.data / f"version-2/snapshot.{epoch << 32:x}").unlink()
+        for name in ("acceptedEpoch", "currentEpoch"):
+            (member.data / "version-2" / name).write_text(str(epoch))
+    site.start(*quorum)
 
 
 # -- volumes --
@@ -232,7 +372,7 @@ def log_volume_added(site):
     server.kill()
     server.add_log_volume()
     server.configure_standalone()
-    # Java does not start until its logs are moved.
+    # Neither server starts until the logs are moved.
     for log in list(server.data.glob("version-2/log.*")):
         (server.logs / "version-2").mkdir(exist_ok=True)
         shutil.move(log, server.logs / "version-2")

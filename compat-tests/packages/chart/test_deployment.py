@@ -248,7 +248,7 @@ def test_syncs_as_under_argo_cd(release, subtests):
     with subtests.test("Bitnami's values"):
         assert "maxClientCnxns=77" in first.four_letter("conf")
         assert "server.9 is ignored" in first.log()
-        assert (release.kubelet.volumes / "data-log-zk-0/ferrokeeper").is_dir()
+        assert any(release.kubelet.volumes.glob("data-log-zk-0/version-2/log.*"))
 
     with subtests.test("the backup brings a subtree back"):
         first.exec("zkCli.sh", "create", "/kafka", "kept")

@@ -182,7 +182,7 @@ def fill_with_java(docker, data, logs):
     return stat
 
 
-def assert_imports_once(docker, container, stat):
+def assert_continues_from_java(docker, container, stat):
     zk = container.client()
     assert sorted(map(int, zk.get_children("/from-java"))) == list(range(50))
     assert zk.exists("/from-java") == stat
@@ -190,7 +190,7 @@ def assert_imports_once(docker, container, stat):
     zk.stop()
     docker("restart", container)
     zk = container.client()
-    assert zk.exists("/from-java/new"), "the restart imported Java's data again"
+    assert zk.exists("/from-java/new"), "the restart went back to Java's last write"
     zk.stop()
 
 
@@ -200,7 +200,7 @@ def test_volumes_of_the_official_image(sandbox, docker, image):
     data, logs = sandbox.directory("data"), sandbox.directory("logs")
     stat = fill_with_java(docker, data, logs)
     container = docker.start(image, f"--volume={data}:/data", f"--volume={logs}:/datalog")
-    assert_imports_once(docker, container, stat)
+    assert_continues_from_java(docker, container, stat)
 
 
 @pytest.mark.java
@@ -231,7 +231,7 @@ def test_volume_and_variables_of_bitnami(sandbox, docker, image):
         "ZOO_CFG_DigestAuthenticationProvider_superDigest": SUPER_DIGEST,
     }
     container = docker.start(image, mount, f"--volume={limit}:/limit:ro", env=variables)
-    assert_imports_once(docker, container, stat)
+    assert_continues_from_java(docker, container, stat)
     assert set(container.config()) == {
         "4lw.commands.whitelist=srvr, mntr",
         "admin.enableServer=true",
@@ -283,7 +283,7 @@ def test_volumes_and_variables_of_confluent(sandbox, docker, image):
     }
     mounts = [f"--volume={data}:/var/lib/zookeeper/data", f"--volume={logs}:/var/lib/zookeeper/log"]
     container = docker.start(image, *mounts, env=variables)
-    assert_imports_once(docker, container, stat)
+    assert_continues_from_java(docker, container, stat)
     assert container.four_letter("ruok") == "imok"
     assert set(container.config()) == {
         "admin.enableServer=true",
@@ -322,7 +322,7 @@ def test_data_decides_the_directories(sandbox, docker, image, data_dir, log_dir,
     if "3.4" in data_dir:
         (data / "version-2/snapshot.0").unlink()  # That release writes no snapshot at its first start.
     mounts = {f"--volume={data}:{data_dir}", f"--volume={logs}:{log_dir or data_dir}"}
-    assert_imports_once(docker, docker.start(image, *mounts, env=variables), stat)
+    assert_continues_from_java(docker, docker.start(image, *mounts, env=variables), stat)
 
 
 def test_new_server_on_the_volume_of_3_4_leaves_its_data_to_java(sandbox, docker, image):
@@ -330,9 +330,8 @@ def test_new_server_on_the_volume_of_3_4_leaves_its_data_to_java(sandbox, docker
     container = docker.start(image, f"--volume={data}:/opt/zookeeper-3.4.13/data")
     eventually("the server to serve", lambda: container.succeeds("zkCli.sh", "create", "/new-znode"))
     assert "admin.serverAddress=127.0.0.1" in container.exec("cat", "/conf/zoo.cfg")
-    docker("stop", "--time=300", container)
-    (snapshot,) = data.glob("version-2/snapshot.*")
-    assert b"/new-znode" in snapshot.read_bytes()
+    assert (data / "version-2/snapshot.0").exists()
+    assert any(b"/new-znode" in log.read_bytes() for log in data.glob("version-2/log.*"))
 
 
 # Like Altinity's manifests for ClickHouse, this command replaces the entry point.
@@ -362,9 +361,9 @@ def test_own_command_with_a_volume_at_var_lib_zookeeper(sandbox, docker, image):
 
     container = docker.start(f"{image}-plain", *options, command=["-c", OWN_COMMAND])
     container.wait_probe("./bin/zkCli.sh ls /")
-    assert_imports_once(docker, container, stat)
+    assert_continues_from_java(docker, container, stat)
     docker("stop", container)
-    assert container.state()["ExitCode"] == 0, "only a clean stop leaves the data for Java"
+    assert container.state()["ExitCode"] == 0
 
 
 def test_zoo_cfg_that_misses_the_data_prevents_the_start(sandbox, docker, image):

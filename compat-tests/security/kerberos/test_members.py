@@ -105,8 +105,6 @@ def test_java_ensemble_is_rolled_over(new_ensemble):
     for sid in (2, 3, 1):
         ensemble[sid].stop()
         ensemble.wait_serving()
-        # For the import, which gets no flags.
-        ensemble[sid].settings["java.security.auth.login.config"] = ensemble[sid].directory / "jaas.conf"
         ensemble[sid].replace("ferrokeeper", keep_data=True)
         ensemble[sid].spawn()
         settle(f"replaced{sid}")

@@ -3,16 +3,11 @@
 
 use crate::Config;
 use crate::keys::{JAVA_FILES, RESPONSE_CACHE, THROTTLE_SHUTDOWN, Verdict};
-use crate::settings::{COUNT, INT, LONG, POSITIVE, Reader, Setting};
+use crate::settings::{KILOBYTES, POSITIVE, Reader, Setting};
 
 /// Checks that the values are valid for Java.
 pub(super) fn check_values(r: &mut Reader<'_>) {
-    const KILOBYTES: &str = "a number of kilobytes";
     r.int("preAllocSize", 65_536, POSITIVE, KILOBYTES);
-    r.int("snapCount", 100_000, INT, COUNT);
-    r.int("snapSizeLimitInKb", 4_194_304, LONG, KILOBYTES);
-    r.int("txnLogSizeLimitInKb", -1, LONG, KILOBYTES);
-    r.boolean("snapshot.trust.empty", true);
     r.boolean("serializeLastProcessedZxid.enabled", true);
     r.count("maxResponseCacheSize", 0);
     r.count("maxGetChildrenResponseCacheSize", 0);

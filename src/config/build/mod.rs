@@ -343,6 +343,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         batch_txns_max: r.positive("maxBatchSize", 1000),
         fsync_warning_threshold_ms: long_ms("fsync.warningthresholdms", 1000, r),
         slow_request_threshold_ms: r.positive_ms("slowRequest.thresholdMs", 250),
+        files: operation::files(r),
         log_retention_ms: operation::log_retention_ms(r),
         retained_txns_min: r.int("commitLogCount", 500, INT, COUNT).max(500) as u32,
         tree_digest_enabled: r.boolean("digest.enabled", true),

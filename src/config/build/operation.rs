@@ -4,8 +4,8 @@
 //! `MetricsProviderBootstrap`.
 
 use crate::diagnostics::Level;
-use crate::settings::{COUNT, INT, Reader};
-use crate::{Admin, FourLetterWhitelist, ListenAddress, Metrics, MetricsProvider, values};
+use crate::settings::{COUNT, INT, KILOBYTES, LONG, Reader};
+use crate::{Admin, Files, FourLetterWhitelist, ListenAddress, Metrics, MetricsProvider, values};
 
 const FOUR_LETTER_WORDS: &[&str] = &[
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
@@ -41,19 +41,27 @@ pub(super) fn four_letter_whitelist(
     whitelist
 }
 
-pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
+pub(super) fn files(r: &mut Reader<'_>) -> Files {
     let key = "autopurge.snapRetainCount";
-    match r.int(key, 3, INT, COUNT) {
-        count @ ..3 => r.warn(key, format!("Invalid {key}: {count}. Defaulting to 3")),
-        3 => r
-            .diagnostics
-            .general(Level::Info, format!("{key} set to 3")),
-        _ => {
-            let why =
-                "only the current state and its transaction log are kept; use backups to keep more";
-            r.warn(key, format!("{key} has no effect: {why}"));
-        }
+    let count = r.int(key, 3, INT, COUNT);
+    if count < 3 {
+        r.warn(key, format!("Invalid {key}: {count}. Defaulting to 3"));
+    } else {
+        r.diagnostics
+            .general(Level::Info, format!("{key} set to {count}"));
     }
+    let enabled = |limit: i64| u64::try_from(limit).ok().filter(|limit| *limit > 0);
+    let bytes = |kilobytes: i64| enabled(kilobytes.saturating_mul(1024));
+    Files {
+        retained_snapshots: count.max(3) as usize,
+        snapshot_txns: enabled(r.int("snapCount", -1, INT, COUNT)),
+        snapshot_log_bytes: bytes(r.int("snapSizeLimitInKb", -1, LONG, KILOBYTES)),
+        log_file_bytes: bytes(r.int("txnLogSizeLimitInKb", -1, LONG, KILOBYTES)),
+        trusts_missing_snapshot: r.boolean("snapshot.trust.empty", false),
+    }
+}
+
+pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
     let expected = "a number of hours, or a number with one of the units ms s m h d";
     let (key, parse) = ("autopurge.purgeInterval", values::hours_or_duration_ms);
     let interval_ms = r.parsed(key, 0, expected, parse);
@@ -66,7 +74,7 @@ pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
         None => (
             Some(0),
             format!(
-                "{key} is not set: the transaction log is purged once the data tree is saved; 0 keeps the log while \
+                "{key} is not set: only the newest snapshots and their logs are kept; 0 keeps all files while \
                  there is disk space"
             ),
         ),

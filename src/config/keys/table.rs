@@ -69,8 +69,7 @@ const fn prop(name: &'static str) -> Key {
     Key::new(name, Property::Prefixed)
 }
 
-pub(crate) const JAVA_FILES: &str =
-    "logs and snapshots use this server's own format, and are written and purged automatically";
+pub(crate) const JAVA_FILES: &str = "logs are preallocated automatically, and snapshots are written uncompressed and with their last zxid";
 pub(crate) const THROTTLE_SHUTDOWN: &str =
     "throttled requests get no response when the server stops";
 pub(crate) const RESPONSE_CACHE: &str = "reads are served from memory, without a response cache";
@@ -101,8 +100,12 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("flushDelay"),
         prop("maxWriteQueuePollTime").default_is("flushDelay / 3"),
         prop("maxBatchSize"),
-        direct("autopurge.purgeInterval").default_is("until the tree is saved"),
+        direct("autopurge.purgeInterval").default_is("until the next snapshot"),
         direct("autopurge.snapRetainCount"),
+        prop("snapCount").default_is("none"),
+        prop("snapSizeLimitInKb").default_is("none"),
+        prop("txnLogSizeLimitInKb").default_is("65536"),
+        prop("snapshot.trust.empty"),
         prop("commitLogCount"),
         prop("datadir.autocreate"),
         prop("db.autocreate"),
@@ -342,11 +345,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
     ]),
     ("Settings without effect", &[
         prop("preAllocSize").only_checked(JAVA_FILES),
-        prop("snapCount").only_checked(JAVA_FILES),
-        prop("snapSizeLimitInKb").only_checked(JAVA_FILES),
-        prop("txnLogSizeLimitInKb").only_checked(JAVA_FILES),
         prop("snapshot.compression.method").only_checked(JAVA_FILES),
-        prop("snapshot.trust.empty").only_checked(JAVA_FILES),
         prop("serializeLastProcessedZxid.enabled").only_checked(JAVA_FILES),
         prop("snapshotSizeFactor").ignored_by_members("0.33",
             "this server decides automatically whether a learner gets transactions or a snapshot"),

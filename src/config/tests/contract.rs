@@ -32,13 +32,8 @@ struct Row {
 
 /// Keys that work in Java but only give a warning here, and why.
 const DIFFERENT: &str = "
-    preAllocSize: there are no log files of Java's form
-    snapCount: checkpoints pace themselves
-    snapSizeLimitInKb: checkpoints pace themselves
-    autopurge.snapRetainCount: there are no snapshot files of Java's form
-    txnLogSizeLimitInKb: the log has no files that are rolled
-    snapshot.compression.method: there are no snapshot files of Java's form
-    snapshot.trust.empty: an import says what it found
+    preAllocSize: the log sizes its own preallocation
+    snapshot.compression.method: compressed snapshots are read, but not written
     serializeLastProcessedZxid.enabled: snapshots always have it
     snapshotSizeFactor: the server itself decides what a learner gets
     observerMaster.sizeLimit: what is not in memory comes from the log

@@ -80,16 +80,16 @@ fn port_0_means_any_free_port() {
 
 #[test]
 fn one_warning_per_unsupported_feature() {
-    let loaded = read("snapCount=5\ntxnLogSizeLimitInKb=7");
+    let loaded = read("preAllocSize=5\nsnapshot.compression.method=gz");
     let all = warnings(&loaded);
     assert_eq!(all.len(), 1, "{all:?}");
     assert!(
         all[0].starts_with(
-            "./zoo.cfg:3: snapCount, txnLogSizeLimitInKb (./zoo.cfg:4) have no effect: "
+            "./zoo.cfg:3: preAllocSize, snapshot.compression.method (./zoo.cfg:4) have no effect: "
         ),
         "{all:?}"
     );
-    assert!(only_warning("snapCount=1000").contains(": snapCount has no effect"));
+    assert!(only_warning("preAllocSize=1000").contains(": preAllocSize has no effect"));
 }
 
 #[test]

@@ -194,6 +194,30 @@ fn values_reach_their_fields() {
 }
 
 #[test]
+fn file_limits_apply_only_if_set_and_positive() {
+    let unset = crate::Files {
+        retained_snapshots: 3,
+        snapshot_txns: None,
+        snapshot_log_bytes: None,
+        log_file_bytes: None,
+        trusts_missing_snapshot: false,
+    };
+    assert_eq!(read("").0.files, unset);
+    let disabled = "autopurge.snapRetainCount=1\nsnapSizeLimitInKb=0\ntxnLogSizeLimitInKb=-1";
+    assert_eq!(read(disabled).0.files, unset);
+    let text = "autopurge.snapRetainCount=5\nsnapCount=7\nsnapSizeLimitInKb=2\ntxnLogSizeLimitInKb=1\n\
+                snapshot.trust.empty=true";
+    let set = crate::Files {
+        retained_snapshots: 5,
+        snapshot_txns: Some(7),
+        snapshot_log_bytes: Some(2048),
+        log_file_bytes: Some(1024),
+        trusts_missing_snapshot: true,
+    };
+    assert_eq!(read(text).0.files, set);
+}
+
+#[test]
 fn autopurge_is_on_unless_it_is_set_to_0() {
     assert_eq!(read("").0.log_retention_ms, Some(0));
     assert_eq!(read("autopurge.purgeInterval=0").0.log_retention_ms, None);

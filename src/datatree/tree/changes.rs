@@ -102,7 +102,6 @@ pub struct Image {
     pub sessions: Vec<(SessionId, Option<i32>)>,
     nodes: NodeList,
     taken: usize,
-    returned: usize,
     generation: usize,
 }
 
@@ -125,7 +124,7 @@ impl Tree {
     }
 
     /// Begins an image of everything that changed since the previous image. Before the next one begins, the image must
-    /// be fully consumed by [`Tree::take_nodes`] or fully returned by [`Tree::give_up`].
+    /// be fully consumed by [`Tree::take_nodes`].
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
@@ -153,7 +152,6 @@ impl Tree {
                 .collect(),
             nodes: std::mem::take(&mut changes.nodes),
             taken: 0,
-            returned: 0,
             generation,
         }
     }
@@ -207,33 +205,22 @@ impl Tree {
         more
     }
 
-    /// Aborts an image incrementally: marks up to `count` of its nodes dirty again, for the next image. After the last
-    /// node, also returns the image's removals, sessions and ACLs to the tree, and returns `false`.
-    pub fn give_up(&mut self, image: &mut Image, count: usize) -> bool {
-        let next = image.nodes.piece(image.returned, count);
-        for &id in next {
-            let node = self.slab.get(id);
-            if node.is_live() {
-                node.set_taken(image.generation);
+    /// Marks everything dirty, for an empty store, in steps of `count` slots from the slot `from`. Returns where the next
+    /// step begins, or `None` after the last one.
+    pub fn mark_all(&mut self, from: u32, count: u32) -> Option<u32> {
+        let end = self.slab.slot_count().min(from.saturating_add(count));
+        for id in (from..end).map(NodeId) {
+            if self.slab.get(id).is_live() {
                 self.mark(id);
             }
         }
-        image.returned += next.len();
-        if image.returned < image.nodes.len() {
-            return true;
+        if end < self.slab.slot_count() {
+            return Some(end);
         }
-        let changes = &mut self.changes;
-        *changes.saved.get_mut() = Vec::new();
-        *changes.image_bytes.get_mut() = 0;
-        for path in image.removed.drain(..) {
-            changes.remove(path);
-        }
-        let sessions = image.sessions.drain(..).map(|(id, _)| id);
-        changes.sessions.extend(sessions);
-        let acls = image.acls.drain(..).map(|(id, _)| id);
+        let acls = Vec::from_iter(self.acl_lists().map(|(id, _)| id));
         self.acls.dirty.extend(acls);
-        *changes.in_progress.get_mut() = false;
-        false
+        self.changes.sessions.extend(self.sessions.keys());
+        None
     }
 
     /// Marks a node dirty. Call before modifying the node.
@@ -304,7 +291,6 @@ mod tests {
         image: Image,
         nodes: Vec<(String, Content)>,
         expected: Store,
-        is_given_up: bool,
     }
 
     impl ImageInProgress {
@@ -313,7 +299,6 @@ mod tests {
                 expected: live(tree),
                 image: tree.begin_image(),
                 nodes: Vec::new(),
-                is_given_up: false,
             }
         }
 
@@ -328,11 +313,7 @@ mod tests {
             })
         }
 
-        fn end(mut self, tree: &mut Tree, store: &mut Store) {
-            if self.is_given_up {
-                while tree.give_up(&mut self.image, 3) {}
-                return;
-            }
+        fn end(mut self, tree: &Tree, store: &mut Store) {
             while self.take(tree, 3) {}
             for path in &self.image.removed {
                 store.remove(&**path);
@@ -363,7 +344,7 @@ mod tests {
     fn node_created_and_deleted_between_images_is_never_stored() {
         let mut tree = Tree::new(true);
         let mut store = Store::new();
-        ImageInProgress::begin(&mut tree).end(&mut tree, &mut store);
+        ImageInProgress::begin(&mut tree).end(&tree, &mut store);
         create(&mut tree, "/a", 1);
         let id = tree.find("/a").unwrap();
         tree.delete(id, 2);
@@ -372,6 +353,20 @@ mod tests {
         image.take(&tree, usize::MAX);
         let paths: Vec<_> = image.nodes.iter().map(|(path, _)| &**path).collect();
         assert_eq!(paths, ["/"]);
+    }
+
+    #[test]
+    fn mark_all_includes_sessions_and_acls_and_skips_freed_chunks() {
+        let mut tree = Tree::new(true);
+        tree.add_session(SessionId(7), 4000);
+        (0..9000).for_each(|n| create(&mut tree, &format!("/{n}"), 1));
+        (0..8999).for_each(|n| tree.delete(tree.find(&format!("/{n}")).unwrap(), 2));
+        ImageInProgress::begin(&mut tree).end(&tree, &mut Store::new());
+        assert_eq!(tree.mark_all(0, u32::MAX), None);
+        let whole = ImageInProgress::begin(&mut tree);
+        assert_eq!(whole.image.sessions, [(SessionId(7), Some(4000))]);
+        assert_eq!(whole.image.acls.len(), 1, "of the config znode");
+        whole.end(&tree, &mut Store::new());
     }
 
     #[test]
@@ -405,7 +400,8 @@ mod tests {
         Delete(u8),
         Begin,
         Take(usize),
-        GiveUp(usize),
+        /// Empties the store, and marks the next slots.
+        Mark(u32),
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -415,7 +411,7 @@ mod tests {
             3 => (0..30u8).prop_map(Step::Delete),
             1 => Just(Step::Begin),
             2 => (0..5usize).prop_map(Step::Take),
-            1 => (1..5usize).prop_map(Step::GiveUp),
+            1 => (1..9u32).prop_map(Step::Mark),
         ]
     }
 
@@ -433,7 +429,9 @@ mod tests {
             let mut tree = Tree::new(true);
             let mut store = Store::new();
             let mut in_progress: Option<ImageInProgress> = None;
-            for (zxid, step) in steps.into_iter().enumerate() {
+            let mut unmarked = None;
+            let steps = steps.into_iter().chain([Step::Begin, Step::Begin]);
+            for (zxid, step) in steps.enumerate() {
                 let zxid = zxid as i64 + 1;
                 match step {
                     Step::Create(n) => create(&mut tree, &path(n), zxid),
@@ -447,27 +445,29 @@ mod tests {
                     },
                     Step::Begin => {
                         if let Some(last) = in_progress.take() {
-                            last.end(&mut tree, &mut store);
+                            last.end(&tree, &mut store);
+                        }
+                        while let Some(from) = unmarked {
+                            unmarked = tree.mark_all(from, 1000);
                         }
                         in_progress = Some(ImageInProgress::begin(&mut tree));
                     }
                     Step::Take(count) => if let Some(mut image) = in_progress.take() {
-                        if image.is_given_up || image.take(&tree, count) {
+                        if image.take(&tree, count) {
                             in_progress = Some(image);
                         } else {
-                            image.end(&mut tree, &mut store);
+                            image.end(&tree, &mut store);
                         }
                     },
-                    Step::GiveUp(count) => if let Some(mut image) = in_progress.take() {
-                        image.is_given_up = true;
-                        in_progress = tree.give_up(&mut image.image, count).then_some(image);
-                    },
+                    Step::Mark(count) => {
+                        if let Some(last) = in_progress.take() {
+                            last.end(&tree, &mut store);
+                        }
+                        store.clear();
+                        unmarked = tree.mark_all(unmarked.unwrap_or(0), count);
+                    }
                 }
             }
-            if let Some(last) = in_progress.take() {
-                last.end(&mut tree, &mut store);
-            }
-            ImageInProgress::begin(&mut tree).end(&mut tree, &mut store);
         }
     }
 }

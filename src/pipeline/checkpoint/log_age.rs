@@ -17,13 +17,13 @@ impl Ages {
 
     /// Returns the zxid up to which the log is older than `age`. `last` is the log's current last zxid. `by_time`
     /// computes the result from the timestamps in the log.
-    pub(crate) fn outdated<E>(
+    pub(crate) fn outdated(
         &mut self,
         age: Duration,
         last: i64,
         now: Instant,
-        by_time: impl FnOnce() -> Result<i64, E>,
-    ) -> Result<i64, E> {
+        by_time: impl FnOnce() -> i64,
+    ) -> i64 {
         // The log may have been truncated or replaced.
         self.0.retain(|(_, zxid)| *zxid <= last);
         let newest = self.0.back();
@@ -35,8 +35,8 @@ impl Ages {
             self.0.pop_front();
         }
         match self.0.front() {
-            Some(first) if is_old(first) => Ok(first.1),
-            first => Ok(by_time()?.min(first.map_or(0, |first| first.1))),
+            Some(first) if is_old(first) => first.1,
+            first => by_time().min(first.map_or(0, |first| first.1)),
         }
     }
 }
@@ -53,20 +53,17 @@ mod tests {
         let mut ages = Ages::new(100, begin);
         let mut outdated = |minutes: u64, last, by_time: i64| {
             let now = begin + Duration::from_secs(60 * minutes);
-            ages.outdated(AGE, last, now, || Ok::<_, ()>(by_time))
+            ages.outdated(AGE, last, now, || by_time)
         };
-        assert_eq!(outdated(0, 100, 40), Ok(40), "from before the start");
+        assert_eq!(outdated(0, 100, 40), 40, "from before the start");
         for minutes in 1..120 {
             let wrong = i64::MAX;
-            assert_eq!(outdated(minutes, 100 + minutes as i64, wrong), Ok(100));
+            assert_eq!(outdated(minutes, 100 + minutes as i64, wrong), 100);
         }
         for minutes in 120..1000 {
             let old = outdated(minutes, 100 + minutes as i64, i64::MAX);
             let exact = 100 + minutes as i64 - 120;
-            assert!(
-                old.is_ok_and(|old| (exact - 2..=exact).contains(&old)),
-                "{minutes}: {old:?}"
-            );
+            assert!((exact - 2..=exact).contains(&old), "{minutes}: {old:?}");
         }
     }
 
@@ -76,10 +73,10 @@ mod tests {
         let mut ages = Ages::new(0, begin);
         for seconds in 0..20_000 {
             let now = begin + Duration::from_secs(seconds);
-            let _ = ages.outdated(AGE, seconds as i64, now, || Ok::<_, ()>(0));
+            ages.outdated(AGE, seconds as i64, now, || 0);
         }
         assert!(ages.0.len() <= NOTED_MAX as usize + 2, "{}", ages.0.len());
         let now = begin + Duration::from_secs(20_000);
-        assert_eq!(ages.outdated(AGE, 5, now, || Ok::<_, ()>(3)), Ok(3));
+        assert_eq!(ages.outdated(AGE, 5, now, || 3), 3);
     }
 }

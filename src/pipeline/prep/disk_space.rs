@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Write};
-use storage::Headroom;
+use storage::{Headroom, LogHandle};
 
 /// Maximum age of a free-space reading, since other processes write to the disk too.
 const POLL_US: u64 = 100_000;
@@ -23,6 +23,9 @@ pub struct DiskSpace {
     reserved: AtomicI64,
     poll_below: AtomicI64,
     poll_at_us: AtomicU64,
+    /// The size of the tree at the last poll, and when the checkpoint thread last reserved space for a snapshot.
+    tree_bytes: AtomicU64,
+    reserved_tree_bytes: AtomicU64,
     on_log_disk: Shortage,
     /// Used only if the state is on a separate disk.
     on_state_disk: Shortage,
@@ -45,6 +48,8 @@ impl Default for DiskSpace {
             reserved: AtomicI64::new(0),
             poll_below: AtomicI64::new(i64::MAX),
             poll_at_us: AtomicU64::new(0),
+            tree_bytes: AtomicU64::new(0),
+            reserved_tree_bytes: AtomicU64::new(u64::MAX),
             on_log_disk: Shortage::default(),
             on_state_disk: Shortage::default(),
         }
@@ -96,11 +101,6 @@ impl DiskSpace {
         of_log.or(holds(&self.on_state_disk).then_some("dataDir"))
     }
 
-    /// Whether the log's disk is low on space, in which case purging the log helps.
-    pub(crate) fn is_log_disk_low(&self) -> bool {
-        self.on_log_disk.is_low()
-    }
-
     /// Whether even the reserve is used up.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.left() < 0
@@ -141,6 +141,24 @@ impl DiskSpace {
             || self.left() < self.poll_below.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn set_reserved_tree(&self, bytes: u64) {
+        self.reserved_tree_bytes.store(bytes, Ordering::Relaxed);
+        self.tree_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Reads the free space. The checkpoint thread may be busy for seconds, and the tree must not outgrow the space for
+    /// its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked.
+    pub(crate) fn poll(&self, now_us: u64, log: &LogHandle, tree_bytes: Option<u64>) {
+        let tree_bytes = tree_bytes.unwrap_or_else(|| self.tree_bytes.load(Ordering::Relaxed));
+        self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
+        let grown = tree_bytes.saturating_sub(self.reserved_tree_bytes.load(Ordering::Relaxed));
+        match log.state_disk_headroom() {
+            None => self.note(now_us, log.left().reserving(grown), None),
+            // Twice: see `Files::set_tree_bytes`.
+            Some(other) => self.note(now_us, log.left(), Some(other.reserving(2 * grown))),
+        }
+    }
+
     /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a separate one. A full
     /// state disk never blocks deletes: they stay in the log until their checkpoint fits.
     pub(crate) fn note(&self, now_us: u64, left: Headroom, for_state: Option<Headroom>) {
@@ -177,18 +195,18 @@ impl DiskSpace {
     }
 }
 
-/// The remaining bytes and the reserve, both excluding the space set aside for compaction. Margins are multiples of
+/// The remaining bytes and the reserve, both excluding the space set aside for a snapshot. Margins are multiples of
 /// this reserve, so they do not grow with the tree.
-fn without_compaction(left: Headroom) -> (i64, i64) {
+fn without_snapshot(left: Headroom) -> (i64, i64) {
     (
-        left.bytes - left.for_compaction,
-        left.reserved - left.for_compaction,
+        left.bytes - left.for_snapshot,
+        left.reserved - left.for_snapshot,
     )
 }
 
 /// How many bytes may be written before the next poll.
 fn poll_step(left: Headroom) -> i64 {
-    let (bytes, reserved) = without_compaction(left);
+    let (bytes, reserved) = without_snapshot(left);
     bytes.max(reserved) / POLL_PART
 }
 
@@ -199,7 +217,7 @@ impl Shortage {
 
     /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
     fn note(&self, now_us: u64, left: Headroom, dir: &str) -> bool {
-        let (bytes, reserved) = without_compaction(left);
+        let (bytes, reserved) = without_snapshot(left);
         self.note_scarcity(bytes, reserved);
         if bytes < reserved {
             self.refused_at_us.store(now_us, Ordering::Relaxed);
@@ -236,21 +254,21 @@ mod tests {
     const LEFT: Headroom = Headroom {
         bytes: 1 << 20,
         reserved: 1 << 16,
-        for_compaction: 0,
+        for_snapshot: 0,
     };
 
     #[test]
-    fn large_compaction_reserve_does_not_delay_recovery() {
+    fn large_snapshot_reserve_does_not_delay_recovery() {
         let space = DiskSpace::default();
-        let for_compaction = 1 << 30;
-        let reserved = LEFT.reserved + for_compaction;
+        let for_snapshot = 1 << 30;
+        let reserved = LEFT.reserved + for_snapshot;
         let is_low = |bytes| {
             space.note(
                 0,
                 Headroom {
                     bytes,
                     reserved,
-                    for_compaction,
+                    for_snapshot,
                 },
                 None,
             );

@@ -19,6 +19,7 @@ use base::locks::{Condvar, Mutex, MutexGuard, Rank};
 use proto::Txn;
 use storage::{Log, StorageError};
 
+use crate::checkpoint::stored_bytes;
 use crate::client_log::Outage;
 use crate::commit::CommitProcessor;
 use crate::context::Context;
@@ -170,9 +171,9 @@ impl SyncProcessor {
 
     /// Polls the free disk space. The caller must be the only user of the log.
     pub fn poll_free_space(&self, log: &Log) {
-        let (now_us, log) = (self.now_us(), log.handle());
+        let tree_bytes = self.context.tree.try_read().map(|tree| stored_bytes(&tree));
         let disk_space = &self.prep.disk_space;
-        disk_space.note(now_us, log.left(), log.state_disk_headroom());
+        disk_space.poll(self.now_us(), &log.handle(), tree_bytes);
     }
 
     /// Call about once a second, to cover periods without writes.

@@ -1,6 +1,5 @@
 //! Which thread writes and which applies, with a real log.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::child_process::in_mount_namespace;
@@ -8,27 +7,20 @@ use base::ids::{Epoch, Zxid};
 use proto::Txn;
 use proto::client::MultiHeader;
 use storage::testing::SmallDisk;
-use storage::{CheckpointBatch, Headroom, Log, StorageConfig};
+use storage::{Headroom, Log, StorageConfig};
 
 use super::member::Server;
 use super::*;
-use crate::checkpoint::recovery::Restoring;
 
-fn log(dir: &std::path::Path) -> (Log, storage::State) {
-    let config = StorageConfig {
-        warm_log: false,
-        log_file_bytes: 1 << 20,
-        ..StorageConfig::new(dir)
-    };
-    storage::open(&config, &mut Restoring::new(true, false))
-        .unwrap()
-        .split()
+pub(super) fn stores(dir: &std::path::Path) -> (Log, storage::State) {
+    let (store, _) = storage::open(&StorageConfig::new(dir)).unwrap();
+    (store.log, store.state)
 }
 
 /// Runs the sync thread for the duration of `work`. Returns the zxids in the log afterwards.
 fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _state) = log(dir.path());
+    let (log, _state) = stores(dir.path());
     let handle = log.handle();
     std::thread::scope(|scope| {
         scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
@@ -166,7 +158,7 @@ fn stop_drains_accepted_writes() {
     let peer = rig.connected();
     let before = rig.pipeline.tree().last_zxid().0;
     let dir = tempfile::tempdir().unwrap();
-    let (mut log, _state) = log(dir.path());
+    let (mut log, _state) = stores(dir.path());
     // The rig's session was never logged, so add a placeholder for the log to continue from.
     log.append(before, &group_of(before, 0)).unwrap();
     let burst: Vec<u8> = (0..1000).flat_map(|x| create(x, "/n-", 2)).collect();
@@ -181,7 +173,7 @@ fn stop_drains_accepted_writes() {
 fn queued_jobs_do_not_run_after_log_error() {
     let rig = Rig::new();
     let dir = tempfile::tempdir().unwrap();
-    let (log, _state) = log(dir.path());
+    let (log, _state) = stores(dir.path());
     let mut held = Some(log);
     let place = dir.path().to_owned();
     let fails = move |_: &mut Log| Err(storage::StorageError::Poisoned { place });
@@ -269,29 +261,6 @@ fn open_group_counts_against_free_space() {
         .filter(|(_, code)| *code == OK)
         .count();
     assert!((20..100).contains(&taken), "{taken}");
-}
-
-/// Lagging members need the log, but on a full disk no write can succeed.
-#[test]
-fn full_disk_purges_log_needed_by_other_members() {
-    let mut server = Server::leader();
-    server.told.needs_log.store(true, Ordering::Relaxed);
-    let log = server.log.as_mut().unwrap();
-    for zxid in [1, 2] {
-        log.append(zxid, &group_of(zxid, 1 << 20)).unwrap();
-    }
-    let handle = log.handle();
-    handle.flush();
-    server.state.write(CheckpointBatch::new(2)).unwrap();
-    for (left, purged) in [(1000, 0), (999, 2)] {
-        leave(&server.rig, left);
-        server
-            .pipeline()
-            .checkpointer(&server.state, &handle)
-            .free_space()
-            .unwrap();
-        assert_eq!(handle.purged_zxid(), purged, "{left}");
-    }
 }
 
 #[test]

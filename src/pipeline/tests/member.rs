@@ -6,10 +6,9 @@ use base::ids::{Epoch, LinkId, Zxid};
 use proto::Txn;
 use proto::client::SyncRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
-use storage::{Log, Purge, StorageConfig};
+use storage::{Log, Purge};
 
 use super::*;
-use crate::checkpoint::recovery::Restoring;
 use crate::commit::Quorum;
 use crate::forward::Forward;
 use crate::prep::LogJob;
@@ -84,7 +83,6 @@ pub(super) struct Server {
     pub(super) upstream: Arc<Upstream>,
     pub(super) log: Option<Log>,
     pub(super) state: storage::State,
-    pub(super) places: storage::StoreDirs,
     _dir: Option<tempfile::TempDir>,
 }
 
@@ -103,13 +101,7 @@ impl Server {
     }
 
     pub(super) fn at(dir: &std::path::Path, settings: Settings) -> Server {
-        let config = StorageConfig {
-            warm_log: false,
-            log_file_bytes: 1 << 20,
-            ..StorageConfig::new(dir)
-        };
-        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-        let (log, state, places) = (store.log, store.state, store.places);
+        let (log, state) = disk::stores(dir);
         let rig = Rig::of(settings);
         let told = Arc::<MockQuorum>::default();
         let upstream = Arc::<Upstream>::default();
@@ -121,7 +113,6 @@ impl Server {
             upstream,
             log: Some(log),
             state,
-            places,
             _dir: None,
         }
     }

@@ -4,6 +4,7 @@
 
 mod admin;
 mod audit;
+mod checkpoints;
 mod commit;
 mod disk;
 mod events;
@@ -22,6 +23,7 @@ mod read_only;
 mod resend;
 mod roles;
 mod slow_clients;
+mod snapshots;
 mod xid64;
 
 use std::cell::RefCell;

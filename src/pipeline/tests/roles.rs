@@ -6,14 +6,11 @@ use base::child_process::in_mount_namespace;
 use base::ids::{Epoch, LinkId, Zxid};
 use datatree::tree::stored::StoredNode;
 use datatree::tree::{Kind, NewNode};
-use storage::StorageConfig;
 use storage::testing::SmallDisk;
 
-use super::disk::{Stop, opened, wait_until};
+use super::disk::{Stop, opened, stores, wait_until};
 use super::member::{LINK, Server, client_of, create_as, error_of};
 use super::*;
-use crate::checkpoint::recovery::Restoring;
-use crate::checkpoint::write_aside;
 use crate::role::Role;
 
 #[test]
@@ -49,13 +46,7 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
 #[test]
 fn containers_are_not_removed_during_restore() {
     let dir = tempfile::tempdir().unwrap();
-    let config = StorageConfig {
-        warm_log: false,
-        log_file_bytes: 1 << 20,
-        ..StorageConfig::new(dir.path())
-    };
-    let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-    let (log, state, places) = (store.log, store.state, store.places);
+    let (log, state) = stores(dir.path());
     let rig = Rig::new();
     let mut other = Tree::new(true);
     let acl = other.open_acl();
@@ -82,8 +73,7 @@ fn containers_are_not_removed_during_restore() {
             tell.send(pipeline.remove_outdated("/container")).unwrap();
             Ok(())
         }));
-        let state = Arc::new(state);
-        rig.pipeline.restore(other, zxid, places, state).unwrap();
+        rig.pipeline.restore(other, Arc::new(state)).unwrap();
         assert!(!told.recv().unwrap(), "there is nobody to ask");
         assert_eq!(rig.pipeline.role(), Role::Standalone);
         let peer = opened(&rig);
@@ -98,13 +88,7 @@ fn containers_are_not_removed_during_restore() {
 #[test]
 fn restoring_older_tree_advances_zxid_and_closes_sessions() {
     let dir = tempfile::tempdir().unwrap();
-    let config = StorageConfig {
-        warm_log: false,
-        log_file_bytes: 1 << 20,
-        ..StorageConfig::new(dir.path())
-    };
-    let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-    let (log, state, places) = (store.log, Arc::new(store.state), store.places);
+    let (log, state) = stores(dir.path());
     let rig = Rig::new();
     let (mut earlier, at) = (Tree::new(true), Zxid(1));
     earlier.add_session(SessionId(7), 4000);
@@ -129,7 +113,7 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
             }));
             Ok(())
         }));
-        rig.pipeline.restore(earlier, at, places, state).unwrap();
+        rig.pipeline.restore(earlier, Arc::new(state)).unwrap();
         restored.send(()).unwrap();
         assert!(finds.recv().unwrap() > seen);
         let tree = rig.pipeline.tree();
@@ -143,12 +127,7 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
 fn restore_without_disk_space_changes_nothing() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(30);
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(disk.dir.path())
-        };
-        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-        let (log, state, places) = (store.log, Arc::new(store.state), store.places);
+        let (log, state) = stores(disk.dir.path());
         let rig = Rig::new();
         let mut other = Tree::new(true);
         let data = vec![1; 1 << 20];
@@ -164,7 +143,7 @@ fn restore_without_disk_space_changes_nothing() {
             let _stop = Stop(&rig.pipeline);
             rig.pipeline.sync.await_disk();
             let peer = opened(&rig);
-            let refused = rig.pipeline.restore(other, Zxid(1000), places, state);
+            let refused = rig.pipeline.restore(other, Arc::new(state));
             assert!(refused.unwrap_err().contains("no space"));
             rig.send(&peer, &create(1, "/a", 0));
             wait_until(|| rig.answers(&peer) == [(1, OK)]);
@@ -201,7 +180,7 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
     let mut other = Tree::new(true);
     other.set_last_zxid(next);
     let mut log = learner.log.take().unwrap();
-    let install = write_aside(&other, next, &learner.places).unwrap();
+    let install = learner.state.files().stage(&other).unwrap();
     let (pipeline, state) = (learner.pipeline(), &learner.state);
     std::thread::scope(|scope| {
         // The applying thread needs this lock between two chunks.
@@ -369,16 +348,12 @@ fn a_read_at_a_learner_waits_for_writes_of_the_last_connection() {
 #[test]
 fn failed_install_does_not_resume_serving() {
     let dir = tempfile::tempdir().unwrap();
-    let config = StorageConfig {
-        warm_log: false,
-        log_file_bytes: 1 << 20,
-        ..StorageConfig::new(dir.path())
-    };
-    let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-    let (log, state, dirs) = (store.log, Arc::new(store.state), store.places);
+    let (log, state) = stores(dir.path());
     let rig = Rig::new();
-    // The switch replaces this file, which fails if a directory has its name.
-    let generation = dir.path().join("ferrokeeper/state/generation");
+    // The switch creates this file, which fails if a directory has its name.
+    let snapshot = dir.path().join("version-2/snapshot.1");
+    let mut other = Tree::new(true);
+    other.set_last_zxid(Zxid(1));
     std::thread::scope(|scope| {
         let sync_thread = scope.spawn(|| rig.pipeline.sync.run(log).map(drop));
         let _stop = Stop(&rig.pipeline);
@@ -387,12 +362,12 @@ fn failed_install_does_not_resume_serving() {
         rig.pipeline.sync.log_job(Box::new(move |_| {
             started.send(()).unwrap();
             wait_until(|| !pipeline.prep.queue().sealed.is_empty());
-            std::fs::create_dir(generation).unwrap();
+            std::fs::create_dir(snapshot).unwrap();
             Ok(())
         }));
         has_started.recv().unwrap();
-        let restored = rig.pipeline.restore(Tree::new(true), Zxid(1), dirs, state);
-        assert!(restored.unwrap_err().contains("generation"));
+        let restored = rig.pipeline.restore(other, Arc::new(state));
+        assert!(restored.unwrap_err().contains("Is a directory"));
         assert!(sync_thread.join().unwrap().is_err());
     });
     assert!(!rig.pipeline.context.serves_clients());

@@ -16,7 +16,7 @@ use epochs::SharedEpochs;
 use pipeline::Pipeline;
 use proto::additions::identity::MemberRecord;
 pub use start::{forget_initialize, start_standalone};
-use storage::{Epochs, Log, LogHandle, State, StorageError, StoreDirs};
+use storage::{Epochs, Files, Log, LogHandle, State, StorageError};
 use zab::{Peer, Write};
 
 const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \
@@ -28,7 +28,7 @@ const LOST_DATA: &str = "this member has lost its data, or has only an older cop
 pub struct Stores {
     pub log: LogHandle,
     pub state: Arc<State>,
-    pub places: StoreDirs,
+    pub files: Files,
     pub epochs: Epochs,
     /// See [`storage::Opened`].
     pub ran_out_of_space: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Records {
     pipeline: Arc<Pipeline>,
     pub log: LogHandle,
     pub state: Arc<State>,
-    pub places: StoreDirs,
+    pub files: Files,
     pub epochs: SharedEpochs,
     /// `None` if reconfiguration is disabled, because then only the operator's file exists.
     config_files: Option<Mutex<ConfigFiles>>,
@@ -140,13 +140,14 @@ impl Records {
 
     /// The text of the alarm `lost_data`, if the cause is damage.
     fn damage_advice(&self) -> Option<String> {
-        let damage = self.places.damage()?;
+        let damage = self.files.damage()?;
         Some(format!(
             "{damage}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
              If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \
-             voter has intact data, stop all members, run `ferrokeeper salvage zoo.cfg` on each, and start them. If \
+             voter has intact data, stop all members, run `ferrokeeper recover zoo.cfg` on each, and start them. If \
              the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \
-             data instead. See `ferrokeeper help recovery corrupted-data`"
+             data instead. To start over without data, add --empty to `recover` on all members. \
+             See `ferrokeeper help recovery corrupted-data`"
         ))
     }
 }

@@ -32,7 +32,7 @@ impl Records {
             pipeline: pipeline.clone(),
             log: stores.log,
             state: stores.state,
-            places: stores.places,
+            files: stores.files,
             epochs: SharedEpochs::new(stores.epochs),
             config_files: config_files.map(Mutex::new),
         };
@@ -71,12 +71,7 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
 
 /// The zxid ranges in the log.
 fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
-    // This scan is the first to read the part of the log that precedes the state.
-    let runs = log.runs().inspect_err(|error| {
-        if error.damage().is_some() {
-            storage::fatal(error);
-        }
-    })?;
+    let runs = log.runs();
     let zxids = runs.runs.into_iter();
     let zxids = zxids.map(|(first, last)| (Zxid(first), Zxid(last)));
     LogShape::read(Zxid(runs.base), zxids)
@@ -201,7 +196,7 @@ mod tests {
         std::fs::write(&marker, "").unwrap();
         assert!(!lost(false, &empty));
         assert!(!marker.exists(), "it is of one start, whatever is there");
-        std::fs::remove_file(dir.path().join("currentEpoch")).unwrap();
+        std::fs::remove_file(dir.path().join("version-2/currentEpoch")).unwrap();
         assert!(lost(false, &empty), "unless all is gone again");
     }
 

@@ -77,7 +77,7 @@ fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
             format!(
                 "this server has the data of ensemble {own}, and these voters have other data: {}. This server stays \
                  out and keeps its data. Check the addresses and the data directories. If the other voters have the \
-                 right data, stop this server, run `ferrokeeper reset zoo.cfg`, and \
+                 right data, stop this server, run `ferrokeeper recover zoo.cfg --empty`, and \
                  start the server again. If this server has the right data, keep that data: see `ferrokeeper help \
                  recovery`",
                 servers.join(", ")

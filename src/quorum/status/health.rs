@@ -109,7 +109,7 @@ impl QuorumPeer {
         HistoryReport {
             is_serving: peer.serving().is_some(),
             is_unused: unused_at >= Some(peer.log().last()),
-            is_damaged: self.records.places.damage().is_some(),
+            is_damaged: self.records.files.damage().is_some(),
             accepted_epoch: peer.accepted_epoch(),
             current_epoch: peer.current_epoch(),
             last: peer.log().last(),

@@ -1,7 +1,7 @@
 //! A learner's synchronisation. `streams` is the sender's side; this file receives a snapshot in place of the tree.
 //!
 //! Memory may not suffice for two trees, so the old tree is freed before the new one is built. The stores on disk are
-//! untouched until the snapshot is complete, and then replaced in one durable step. If the transfer fails, or the state
+//! untouched until the snapshot is complete, and then replaced. If the transfer fails, or the state
 //! machine finds that the log suffices, the old tree is loaded from the stores again, as after a restart.
 //!
 //! All three steps are jobs of the log writer, which orders them with each other and with the state machine's writes.
@@ -19,7 +19,7 @@ use bytes::{Buf, BytesMut};
 use config::Config;
 use datatree::tree::Tree;
 use pipeline::Pipeline;
-use pipeline::checkpoint::{Checkpointer, write_aside};
+use pipeline::checkpoint::Checkpointer;
 use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::{Limits, SnapshotReader};
@@ -69,7 +69,7 @@ impl Synchroniser {
     /// Whether the DIFF for a learner at `zxid` would be too large. A Java learner holds the whole DIFF in memory.
     #[cold]
     pub(crate) fn is_far_behind(&self, zxid: Zxid) -> bool {
-        self.records.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.records.state.tree_bytes())
+        self.records.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.records.files.tree_bytes())
     }
 
     /// Reads the SNAP packet, if the leader's `packets` end with one.
@@ -137,7 +137,7 @@ impl Synchroniser {
         zxid: Zxid,
         verdict: impl FnOnce() -> TreeVerdict,
     ) -> Result<(), StorageError> {
-        let Records { epochs, places, .. } = &*self.records;
+        let Records { epochs, files, .. } = &*self.records;
         let snapshot = self.take();
         let snapshot = snapshot.expect("a snapshot is installed only after it was received");
         epochs.write(|epochs| epochs.set_fuzzy(true))?;
@@ -145,10 +145,11 @@ impl Synchroniser {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
         })?;
-        let install = write_aside(&snapshot.tree, zxid, places)?;
+        files.clear_out_of_space();
+        let install = files.stage(&snapshot.tree)?;
         let diverged = self.record_divergence(verdict())?;
         self.keep_replaced_data(&install, diverged)?;
-        let damage = places.damage();
+        let damage = files.damage();
         let is_newer = zxid.0 > log.last_zxid();
         self.checkpointer().install(snapshot.tree, install, log)?;
         if let Some(damage) = damage {

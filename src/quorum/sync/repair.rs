@@ -35,19 +35,19 @@ impl Synchroniser {
     }
 
     pub(super) fn record_repair(&self, why: &str) -> Result<(), StorageError> {
-        self.records.places.repairs().record(why)?;
+        self.records.files.repairs().record(why)?;
         self.publish_repairs();
         Ok(())
     }
 
     /// Whether the last repair is at least an hour old.
     pub(crate) fn may_repair(&self) -> bool {
-        self.records.places.repairs().wait().is_zero()
+        self.records.files.repairs().wait().is_zero()
     }
 
     /// Sets the counter and the alarm from the durable record.
     pub(crate) fn publish_repairs(&self) {
-        let Some(last) = self.records.places.repairs().last() else {
+        let Some(last) = self.records.files.repairs().last() else {
             return;
         };
         let repairs = &self.pipeline.stats.repairs;
@@ -69,8 +69,8 @@ impl Synchroniser {
         install: &Install,
         diverged: Option<String>,
     ) -> Result<(), StorageError> {
-        let Records { epochs, places, .. } = &*self.records;
-        if places.damage().is_some() {
+        let Records { epochs, files, .. } = &*self.records;
+        if files.damage().is_some() {
             return epochs.write(|epochs| install.replace_damaged(epochs));
         }
         let committed = self.pipeline.tree().applied_zxid();
@@ -82,7 +82,7 @@ impl Synchroniser {
             Some(true) => return Ok(()),
             Some(false) => "lacks",
             // A mere possibility arises on ordinary days, and must not fill the disk with copies.
-            None if places.has_copy(Reason::Replaced) => return Ok(()),
+            None if files.has_copy(Reason::Replaced) => return Ok(()),
             None => "may lack",
         };
         let why = format!(

@@ -143,12 +143,9 @@ fn put_filled(
     )))
 }
 
-/// Closing the link does not help against damage: the learner would ask for the same transactions again.
+/// The checkpoint thread withdraws a damaged part of the log, so the learner will get a snapshot instead.
 fn read_failed(error: StorageError) -> io::Error {
-    if error.damage().is_some() {
-        storage::fatal(&error);
-    }
-    io::Error::other(error)
+    io::Error::other(error.damage().unwrap_or_else(|| error.to_string()))
 }
 
 /// Wraps a stream, and calls `done` after the last chunk is generated.
@@ -240,7 +237,6 @@ impl Chunks for Snapshot {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use base::ids::Epoch;
-    use pipeline::checkpoint::recovery::Restoring;
     use storage::{Storage, StorageConfig, group};
 
     use super::*;
@@ -249,12 +245,8 @@ mod tests {
     #[test]
     fn stubs_wait_for_the_log_and_fail_without_their_transaction() {
         let dir = tempfile::tempdir().unwrap();
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(dir.path())
-        };
-        let opened = storage::open(&config, &mut Restoring::new(true, false));
-        let mut log = opened.unwrap().log;
+        let config = StorageConfig::new(dir.path());
+        let mut log = storage::open(&config).unwrap().0.log;
         let handle = log.handle();
         let mut append = |zxid: i64| {
             let mut bytes = Vec::new();
@@ -293,16 +285,16 @@ mod tests {
     fn a_history_is_sent_whole_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
         let config = StorageConfig::new(dir.path());
-        let mut restoring = Restoring::new(true, false);
-        let opened = storage::open(&config, &mut restoring).unwrap();
+        let (opened, mut tree) = storage::open(&config).unwrap();
         let Storage {
             mut log,
             state,
-            places,
+            files,
             ..
         } = opened;
         let (purged, next) = (Zxid::new(Epoch(1), 7), Zxid::new(Epoch(2), 1));
-        let install = places.begin_install(purged.0).unwrap();
+        tree.set_last_zxid(purged);
+        let install = files.stage(&tree).unwrap();
         install.switch(&mut log, &state).unwrap();
         let mut bytes = Vec::new();
         group::push(&mut bytes, &txn(next.0));

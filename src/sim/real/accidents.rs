@@ -1,6 +1,6 @@
-//! Accidents that cost a server its data: a wiped disk, an old copy, flipped bytes, the data of another ensemble or of
-//! a recovered clone, and a lost quorum that an operator recovers. The ordinary checkers stay in force, so no
-//! acknowledged write may be lost and no two trees may differ.
+//! Accidents that cost a server its data: a wiped disk, an old copy, flipped bytes, deleted files, the data of another
+//! ensemble or of a recovered clone, and a lost quorum that an operator recovers. The ordinary checkers stay in force, so
+//! no acknowledged write may be lost and no two trees may differ.
 //!
 //! An accident happens only while all other servers have their data. The protocol simulator combines accidents.
 
@@ -24,8 +24,11 @@ pub(crate) enum Data {
     Own,
     /// The data was lost. The loss is over when the server serves a tree with this zxid.
     Lost(Zxid),
-    /// Bytes were flipped. The server may find them at any later time.
+    /// Bytes were flipped, or files are missing. The server may notice at any later time.
     Damaged,
+    /// Files were deleted under the running process. The operator stops the process at this time, which must leave intact
+    /// files.
+    Deleted(Time),
     /// A script makes the data foreign, by a write or a recovery. The path is that of a copy of the server's data.
     Away(SideWorkload, PathBuf),
     /// The data is not the ensemble's. At this time the operator brings the copy back, or empties the directory.
@@ -37,6 +40,11 @@ pub(crate) enum Data {
 }
 
 impl Data {
+    /// Whether an accident has hit single files.
+    pub(crate) fn is_harmed(&self) -> bool {
+        matches!(self, Data::Damaged | Data::Deleted(_))
+    }
+
     /// Whether the server's history is not the ensemble's.
     pub(crate) fn is_foreign(&self) -> bool {
         matches!(self, Data::Away(..) | Data::Foreign(..))
@@ -53,6 +61,10 @@ impl World {
             let node = &mut self.nodes[at];
             self.nodes[at].data = match std::mem::take(&mut node.data) {
                 Data::Lost(zxid) if node.serves() && node.applied >= zxid => Data::Own,
+                Data::Deleted(due) if due <= self.now && self.phase == Phase::Faults => {
+                    node.stop = None;
+                    Data::Deleted(threads::NEVER)
+                }
                 Data::Recovered if node.serves() => Data::Own,
                 Data::Away(script, own) if script.is_finished() => {
                     let has_written = matches!(script.join(), Ok(Ok(())));
@@ -77,11 +89,13 @@ impl World {
         Ok(())
     }
 
-    /// A self-repair would hide a bug that leaves bad files behind after a crash.
-    pub(super) fn check_repairs(&self, at: usize) -> Verdict {
-        let node = &self.nodes[at];
-        if directories::was_repaired(&node.dir) && !matches!(node.data, Data::Damaged) {
-            return violated(NAME, format!("server {} repairs intact files", at + 1));
+    /// A self-repair, a rollback or a rewritten file would hide a bug that leaves bad files behind.
+    pub(super) fn check_is_harmed(&self, at: usize, reaction: &str) -> Verdict {
+        if !self.nodes[at].data.is_harmed() {
+            return violated(
+                NAME,
+                format!("server {} {reaction} without an accident", at + 1),
+            );
         }
         Ok(())
     }
@@ -95,7 +109,7 @@ impl World {
     }
 
     fn record(&self, at: usize) -> MemberRecord {
-        let epochs = storage::Epochs::open(&directories::state(&self.nodes[at].dir));
+        let epochs = storage::Epochs::open(&self.nodes[at].dir.join("data"));
         epochs.map_or_else(|_| MemberRecord::default(), |e| e.record().clone())
     }
 
@@ -106,7 +120,7 @@ impl World {
             && !self.scenario.reconfigures
             && nodes.all(|(at, node)| match node.data {
                 Data::Own => true,
-                Data::Lost(_) | Data::Damaged => at == victim,
+                Data::Lost(_) | Data::Damaged | Data::Deleted(_) => at == victim,
                 _ => false,
             })
     }
@@ -192,6 +206,23 @@ impl World {
         reached("accident: flipped bytes");
         directories::flip_bytes(&self.nodes[victim].dir, &mut self.rng);
         self.nodes[victim].data = Data::Damaged;
+    }
+
+    pub(super) fn delete_files(&mut self, victim: usize) {
+        let node = &self.nodes[victim];
+        let runs = node.serves() && node.stop.is_some();
+        if !runs || !self.has_spare_copies(victim) || !self.all_know_their_ensemble() {
+            return;
+        }
+        reached("accident: deleted files");
+        match self.rng.below(6) {
+            0 => directories::remove(&node.dir, directories::VERSION_2),
+            1 => directories::remove(&node.dir, directories::FERROKEEPER),
+            2 if self.is_missed_if_empty(victim) => directories::remove_data(&node.dir),
+            _ => directories::remove_one_file(&node.dir, &mut self.rng),
+        }
+        let stops_at = self.within(0, 4000);
+        self.nodes[victim].data = Data::Deleted(stops_at);
     }
 
     /// Runs the victim by itself: standalone on its own data, or as a new ensemble of one.

@@ -9,16 +9,22 @@ use std::sync::LazyLock;
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
+use storage::disk_space;
 use storage::view::View;
-use storage::{StorageConfig, disk_space};
 
+use super::servers;
 use super::system::media;
 
 /// A container may have less shared memory than a few worlds need.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
 /// The operator creates this file to declare that a server without data is new.
-const INITIALIZE: &str = "data/initialize";
-const STORES: &str = "data/ferrokeeper";
+const INITIALIZE: &str = "initialize";
+/// A line of `zoo.cfg`, which [`prepare`] completes.
+pub(crate) const SEPARATE_LOG_DIR: &str = "dataLogDir=";
+/// Parts of a server's directory. Those in `log` exist only with [`SEPARATE_LOG_DIR`].
+pub(crate) const VERSION_2: &[&str] = &["data/version-2", "log/version-2"];
+pub(crate) const FERROKEEPER: &[&str] = &["data/ferrokeeper", "log/ferrokeeper"];
+pub(crate) const ROCKSDB: &[&str] = &["data/ferrokeeper/state/db"];
 
 /// The directory of the world that runs in this process. The first call must come from outside a world.
 pub(crate) fn of_world(process: u32) -> PathBuf {
@@ -36,6 +42,10 @@ pub(crate) fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
     let data = dir.join("data");
     fs::create_dir_all(&data).expect("there is space for a directory");
     write(&data.join("myid"), &id.to_string());
+    let zoo_cfg = zoo_cfg.replace(
+        SEPARATE_LOG_DIR,
+        &format!("{SEPARATE_LOG_DIR}{}/log", dir.display()),
+    );
     let text = format!("dataDir={}\n{zoo_cfg}", data.display());
     write(&dir.join("zoo.cfg"), &text);
 }
@@ -47,49 +57,63 @@ fn write(path: &Path, text: &str) {
 }
 
 /// No power failure undoes what the operator or an accident has done.
-fn sync(path: &Path) {
+pub(crate) fn sync(path: &Path) {
     let synced = File::open(path).and_then(|file| file.sync_all());
     synced.expect("only a server's syncs fail");
 }
 
 pub(crate) fn mark_new(dir: &Path) {
-    write(&dir.join(INITIALIZE), "");
-}
-
-/// The directory with the epochs and the member's record.
-pub(crate) fn state(dir: &Path) -> PathBuf {
-    dir.join(STORES).join("state")
+    let config = servers::load(dir).expect("the configuration is valid");
+    fs::create_dir_all(&config.data_log_dir).expect("there is space for a directory");
+    sync(dir);
+    write(&config.data_log_dir.join(INITIALIZE), "");
 }
 
 /// How far the history of a stopped server reaches.
 pub(crate) fn history(dir: &Path) -> Zxid {
-    let view = View::open(&StorageConfig::new(dir.join("data"))).expect("a copy can be read");
+    let config = servers::load(dir).expect("the configuration is valid");
+    let view = View::open(&server::storage_config(&config)).expect("a copy can be read");
     let current = Epoch(view.epochs.current().unwrap_or(0));
     Zxid(view.log.last_zxid()).max(Zxid::new(current, 0))
 }
 
 pub(crate) fn was_repaired(dir: &Path) -> bool {
-    let traces = ["interim-state", "last-repair"];
-    traces
-        .iter()
-        .any(|name| dir.join(STORES).join(name).exists())
+    let has = |name| {
+        FERROKEEPER
+            .iter()
+            .any(|part| dir.join(part).join(name).exists())
+    };
+    has("interim") || has("last-repair")
 }
 
 /// Leaves `myid` and the configuration, as an operator does who moves the data away.
 pub(crate) fn remove_data(dir: &Path) {
-    let stores = dir.join(STORES);
-    if stores.exists() {
-        fs::remove_dir_all(stores).expect("the server is stopped");
-        sync(&dir.join("data"));
+    remove(dir, VERSION_2);
+    remove(dir, FERROKEEPER);
+}
+
+pub(crate) fn remove(dir: &Path, parts: &[&str]) {
+    for part in parts.iter().filter(|part| dir.join(part).exists()) {
+        trace!("{part} is deleted");
+        let path = dir.join(part);
+        fs::remove_dir_all(&path).expect("no other thread runs");
+        sync(path.parent().expect("a part is in a directory"));
     }
+}
+
+pub(crate) fn remove_one_file(dir: &Path, rng: &mut Rng) {
+    let path = pick_file(dir, rng);
+    trace!(
+        "{} is deleted",
+        path.strip_prefix(dir).unwrap_or(&path).display()
+    );
+    fs::remove_file(&path).expect("no other thread runs");
+    sync(path.parent().expect("a file is in a directory"));
 }
 
 /// Changes a few adjacent bytes in one of the server's files.
 pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
-    let mut files = Vec::new();
-    list_files(&dir.join(STORES), &mut files).expect("no other thread runs");
-    files.sort();
-    let path = rng.pick(&files);
+    let path = &pick_file(dir, rng);
     let mut bytes = fs::read(path).expect("no other thread runs");
     // The end of a preallocated file is unused.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
@@ -97,8 +121,8 @@ pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
     let to = bytes.len().min(from + *rng.pick(&[1, 1, 8, 512]));
     for byte in &mut bytes[from..to] {
         let flipped = *byte ^ rng.between(1, 255) as u8;
-        // Another digit there looks like a newer format or another server's store, which a server must not repair.
-        let is_plausible = path.ends_with("FORMAT") && flipped.is_ascii_hexdigit();
+        // Another digit there looks like another format, which a server must not repair.
+        let is_plausible = path.ends_with("FORMAT") && flipped.is_ascii_digit();
         *byte = if is_plausible { !*byte } else { flipped };
     }
     let name = path.strip_prefix(dir).unwrap_or(path).display();
@@ -107,6 +131,32 @@ pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
     file.and_then(|file| file.write_all_at(&bytes[from..to], from as u64))
         .expect("no other thread runs");
     sync(path);
+}
+
+/// Prefers `version-2`, and there the newest log.
+fn pick_file(dir: &Path, rng: &mut Rng) -> PathBuf {
+    let mut files = files_in(dir, VERSION_2);
+    let is_log = |path: &&PathBuf| path.file_stem().is_some_and(|stem| stem == "log");
+    if let Some(newest) = files.iter().rfind(is_log).filter(|_| rng.chance(250)) {
+        return newest.clone();
+    }
+    if rng.chance(600) {
+        files.extend(files_in(dir, FERROKEEPER));
+    }
+    rng.pick(&files).clone()
+}
+
+fn files_in(dir: &Path, parts: &[&str]) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for part in parts
+        .iter()
+        .map(|part| dir.join(part))
+        .filter(|part| part.exists())
+    {
+        list_files(&part, &mut files).expect("no other thread runs");
+    }
+    files.sort();
+    files
 }
 
 /// Lists the files that have content.
@@ -130,7 +180,7 @@ pub(crate) fn next(dir: &Path) -> PathBuf {
     dir.with_file_name((number + 1).to_string())
 }
 
-/// Copies a process's files for the next process.
+/// Copies a process's files for the next process, as an operator would.
 pub(crate) fn copy(dir: &Path) -> PathBuf {
     let next = next(dir);
     copy_to(dir, &next);
@@ -138,14 +188,20 @@ pub(crate) fn copy(dir: &Path) -> PathBuf {
 }
 
 pub(crate) fn copy_to(dir: &Path, next: &Path) {
-    media::all().copy(dir, next).expect("no other thread runs");
+    media::all()
+        .copy(dir, next, &[])
+        .expect("no other thread runs");
     move_paths(dir, next);
 }
 
-/// Like [`copy`], but unsynced writes may be lost.
-pub(crate) fn copy_after_power_failure(dir: &Path, rng: &mut Rng) -> PathBuf {
+/// Hands a dead process's files to the next process. After a power failure, unsynced writes may be lost.
+pub(crate) fn hand_over(dir: &Path, power_failure: Option<&mut Rng>) -> PathBuf {
     let next = next(dir);
-    let copied = media::all().copy_after_power_failure(dir, &next, rng);
+    let moved = files_in(dir, VERSION_2);
+    let copied = match power_failure {
+        Some(rng) => media::all().copy_after_power_failure(dir, &next, &moved, rng),
+        None => media::all().copy(dir, &next, &moved),
+    };
     copied.expect("no other thread runs");
     move_paths(dir, &next);
     next

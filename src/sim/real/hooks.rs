@@ -17,7 +17,14 @@ use super::system::threads;
 /// An event on a server's thread.
 pub(super) enum Event {
     Started(Arc<Pipeline>),
-    Applies { after: Zxid, txn: Bytes },
+    Applies {
+        after: Zxid,
+        txn: Bytes,
+    },
+    /// The server has raised the alarm `files_lost`.
+    LostFiles,
+    /// The server starts from files that it takes for an earlier copy.
+    RollsBack,
     Ended(End),
 }
 
@@ -129,6 +136,11 @@ impl base::hooks::Simulator for Hooks {
     }
 
     fn reached(&self, name: &'static str) {
+        match name {
+            "files lost" => report(|| Event::LostFiles),
+            "rollback" => report(|| Event::RollsBack),
+            _ => {}
+        }
         if REACHED.lock().insert(name) {
             trace!("first to reach: {name}");
         }

@@ -83,6 +83,7 @@ impl World {
         match fault {
             Fault::Kill | Fault::KillLeader => self.kill(victim),
             Fault::KillAll => all.for_each(|node| self.kill(node)),
+            Fault::PowerFailure => all.for_each(|node| self.kill_with_power_failures(node, 1000)),
             Fault::KillAtSync => {
                 let sync_faults = [SyncFault::KilledBeforeSync, SyncFault::KilledAfterSync];
                 let sync_fault = (self.rng.below(30), *self.rng.pick(&sync_faults));
@@ -152,6 +153,7 @@ impl World {
             }
             Fault::Wipe => self.wipe(victim),
             Fault::FlipBytes => self.flip_bytes(victim),
+            Fault::DeleteFiles => self.delete_files(victim),
             Fault::ForeignData => self.send_away(victim),
             Fault::RecoveredClone => self.clone_and_recover(victim),
             Fault::LostQuorum => self.lose_quorum(),

@@ -5,7 +5,7 @@ use base::injected_bug::InjectedBug;
 use base::rng::Rng;
 
 use super::sessions::{DISTURBANCES, Disturbance};
-use super::{MS, Time};
+use super::{MS, Time, directories};
 use crate::checkers::holders;
 use crate::workload::Behaviour;
 
@@ -61,6 +61,8 @@ const KINDS: &[(u64, Kind)] = &[
 pub(crate) enum Fault {
     Kill,
     KillAll,
+    /// All machines lose power at once, so only what was synced is certain to survive.
+    PowerFailure,
     /// The server is killed before or after one of its next fsyncs.
     KillAtSync,
     /// The operator stops and restarts the server.
@@ -98,6 +100,8 @@ pub(crate) enum Fault {
     KillAllAndWipe,
     /// Bytes change in one of the server's files.
     FlipBytes,
+    /// Files are deleted under the running server.
+    DeleteFiles,
     /// The server takes writes by itself, and returns with that data.
     ForeignData,
     /// A recovered copy of the server's data starts at the server's address.
@@ -138,6 +142,7 @@ const ALL: Faults = &[
 const KILLS: Faults = &[
     (4, Fault::Kill),
     (4, Fault::KillAll),
+    (3, Fault::PowerFailure),
     (8, Fault::KillAtSync),
     (2, Fault::FailingDisk),
     (1, Fault::Wipe),
@@ -148,6 +153,7 @@ const ACCIDENTS: Faults = &[
     (3, Fault::Wipe),
     (4, Fault::LagThenWipe),
     (5, Fault::FlipBytes),
+    (5, Fault::DeleteFiles),
     (5, Fault::ForeignData),
     (4, Fault::RecoveredClone),
     (5, Fault::LostQuorum),
@@ -194,9 +200,13 @@ pub(crate) struct Scenario {
     pub disk_delay: (Time, Time),
     /// See `hooks::scaled`.
     pub shrinks_by: usize,
-    /// The probability per step, per mille, that a server is asked for a checkpoint, after which the server purges its
-    /// log.
+    /// The probability per step, per mille, that a server is asked for a checkpoint.
     pub checkpoints: u64,
+    /// `snapCount`. After each snapshot a server purges its files.
+    snapshot_txns: Option<u64>,
+    /// The probability, per mille, that a stopped server loses its RocksDB, and so starts from a fuzzy snapshot.
+    pub state_losses: u64,
+    has_log_dir: bool,
     /// See `threads::may_preempt`.
     pub preemptions: u64,
     /// How many times longer than its estimated cost a request takes. On a slow CPU the small simulated workloads fill
@@ -251,6 +261,7 @@ impl Scenario {
         // Separate generators, so that these choices do not affect the rest of the seed's world.
         let mut of_accidents = rng.clone().fork();
         let mut of_elections = of_accidents.clone().fork();
+        let mut of_files = of_elections.clone().fork().fork();
         let has_accidents = has_faults && !is_standalone && of_accidents.chance(250);
         let faults = [ALL, ALL, KILLS, NETWORK, JOINS][rng.index(5)];
         let faults = if has_accidents { ACCIDENTS } else { faults };
@@ -312,6 +323,17 @@ impl Scenario {
                 _ => *rng.weighted(&[(1, 1), (4, 256)]),
             },
             checkpoints: if is_busy { 4 } else { 1 },
+            snapshot_txns: match kind {
+                Kind::SmallDisk => None,
+                _ if is_busy || kind == Kind::Backups => Some(10),
+                _ => *of_files.pick(&[Some(4), Some(10), Some(40), None]),
+            },
+            state_losses: if has_faults {
+                *of_files.pick(&[0, 200, 700])
+            } else {
+                0
+            },
+            has_log_dir: of_files.chance(300),
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
             has_late_member: has_accidents && of_accidents.chance(600),
@@ -375,6 +397,7 @@ impl Scenario {
             (self.cpu_slowdown, self.preemptions) = (1, self.preemptions.min(5));
             // A survivor that needs a snapshot, or whose observer master fails, may close connections.
             (self.shrinks_by, self.checkpoints, self.observer_masters) = (1, 0, false);
+            self.snapshot_txns = None;
         }
     }
 
@@ -432,6 +455,12 @@ impl Scenario {
         }
         if self.kind == Kind::Backups {
             text += "autopurge.purgeInterval=1\n";
+        }
+        if let Some(txns) = self.snapshot_txns {
+            text += &format!("snapCount={txns}\n");
+        }
+        if self.has_log_dir {
+            text += &format!("{}\n", directories::SEPARATE_LOG_DIR);
         }
         text + &self.options.join("\n") + "\n"
     }
@@ -498,7 +527,7 @@ impl Scenario {
             Bug::SpaceCheckedRarely | Bug::SessionsNeedSpace | Bug::NoBallast => {
                 is(Kind::SmallDisk)
             }
-            Bug::HalfMadeStoreRefused => self.has(Fault::KillAtSync),
+            Bug::LogNotSynced | Bug::DirectoryNotSynced => is(Kind::Faults) && self.faults == KILLS,
             Bug::IdleConnectionsKeepSlots => is_ensemble && self.has(Fault::ElectionPortFlood),
             Bug::CounterMayNotWrap => self.first_zxid > Zxid::ZERO,
             _ => is(Kind::Faults) && is_ensemble,

@@ -76,7 +76,7 @@ impl World {
             directories::mark_new(&dir);
         }
         if self.scenario.first_zxid > Zxid::ZERO {
-            import_empty_tree(&dir, self.scenario.first_zxid);
+            write_empty_tree(&dir, self.scenario.first_zxid);
         }
         disks::of(at).delay = self.scenario.disk_delay;
         let mut starts_at = self.rng.below(100) * MS;
@@ -115,14 +115,25 @@ impl World {
             match event {
                 Event::Started(own) => {
                     self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own)));
-                    self.check_repairs(at)?;
+                    if directories::was_repaired(&self.nodes[at].dir) {
+                        self.check_is_harmed(at, "repairs itself")?;
+                    }
                 }
+                Event::LostFiles => self.check_is_harmed(at, "reports lost files")?,
+                Event::RollsBack => self.check_is_harmed(at, "rolls back")?,
                 Event::Applies { after, txn } => self.applies(at, after, &txn)?,
                 Event::Ended(End::Failed(why)) if !self.may_fail(at, &why) => {
                     return violated("process", format!("server {} ended: {why}", at + 1));
                 }
+                // Only a power failure during a sync can tear a voter's log.
+                Event::Ended(End::Killed) => self.kill_with_power_failures(at, 650),
                 Event::Ended(end) => {
                     trace!("server {} ends: {end:?}", at + 1);
+                    let data = &mut self.nodes[at].data;
+                    if let (End::Stopped, Data::Deleted(_)) = (end, &data) {
+                        base::hooks::reached("accident: deleted files, then a clean stop");
+                        *data = Data::Own;
+                    }
                     self.kill(at);
                 }
             }
@@ -150,7 +161,7 @@ impl World {
 
     /// A server may exit on a failed disk. A running server that finds damage restarts to repair itself.
     fn may_fail(&self, at: usize, why: &str) -> bool {
-        let is_damaged = matches!(self.nodes[at].data, Data::Damaged);
+        let is_damaged = self.nodes[at].data.is_harmed();
         disks::of(at).has_failed || (is_damaged && why.contains("is damaged"))
     }
 
@@ -188,8 +199,12 @@ impl World {
 
     /// Kills the server's process immediately. Sometimes the whole machine loses power as well.
     pub(super) fn kill(&mut self, at: usize) {
+        self.kill_with_power_failures(at, 300);
+    }
+
+    pub(super) fn kill_with_power_failures(&mut self, at: usize, per_mille: u64) {
         if self.nodes[at].starts_at.is_none() {
-            let power_fails = self.rng.chance(300);
+            let power_fails = self.rng.chance(per_mille);
             self.end_process(at, power_fails);
         }
     }
@@ -205,12 +220,26 @@ impl World {
         let node = &mut self.nodes[at];
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
+        let may_be_torn = power_fails || node.pipeline.is_none();
         (node.pipeline, node.compared, node.snapshots) = (None, Zxid::ZERO, 0);
-        node.dir = if power_fails {
-            directories::copy_after_power_failure(&node.dir, &mut Rng::new(self.now + at as u64))
-        } else {
-            directories::copy(&node.dir)
-        };
+        let mut rng = Rng::new(self.now + at as u64);
+        node.dir = directories::hand_over(&node.dir, power_fails.then_some(&mut rng));
+        if matches!(node.data, Data::Deleted(_)) {
+            node.data = Data::Damaged;
+        }
+        if rng.chance(self.scenario.state_losses) {
+            base::hooks::reached("accident: lost state");
+            // Only the ack mark tells a torn log from a damaged one.
+            let keeps_marks = may_be_torn || node.data.is_harmed() || rng.chance(700);
+            directories::remove(
+                &node.dir,
+                if keeps_marks {
+                    directories::ROCKSDB
+                } else {
+                    directories::FERROKEEPER
+                },
+            );
+        }
         node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
         if self.scenario.is_standalone && self.scenario.kind == Kind::Faults && self.rng.chance(200)
         {
@@ -221,11 +250,12 @@ impl World {
     }
 }
 
-/// Imports an empty tree at `zxid`, as if from a Java server with a long history.
-fn import_empty_tree(dir: &Path, zxid: Zxid) {
+/// Writes an empty tree at `zxid`, as if from a Java server with a long history.
+fn write_empty_tree(dir: &Path, zxid: Zxid) {
     let config = load(dir).expect("the configuration is valid");
     let mut tree = Tree::new(true);
     tree.set_last_zxid(zxid);
     storage::java::write_snapshot(&config.data_dir, &tree).expect("there is space for it");
-    tools::migrate::import(&config).expect("an empty tree can be imported");
+    storage::java::version_dir(&config.data_log_dir).expect("there is space for it");
+    directories::sync(dir);
 }

@@ -1,25 +1,61 @@
-//! Tests for reading Java's logs, and logs that this server wrote in the same format.
+//! Tests for reading Java's files, intact and damaged, and for writing the same format.
 
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::io::Write;
 
 use base::ids::Zxid;
 use datatree::ops::{self, Unwatched};
 use datatree::tree::Tree;
-use proto::OpCode;
-use proto::txn::TxnHeader;
 
-use super::log::HEADER;
 use super::*;
-use crate::snapshot::Limits;
-use crate::testing::{directory, golden, log_after};
+use crate::testing::{directory, golden, golden_txns, log_after};
+use crate::tests::{E1, E2, Server, delete, entry, flip, overwrite, shorten, tree_of, txn};
+use crate::view::View;
 
 const FIRST: i64 = 0x5_0000_0001;
 const LAST: i64 = 0x5_0000_0017;
-const LIMITS: Limits = Limits {
-    field_bytes_max: 1 << 20,
-};
+
+/// Writes a log as Java does, without a link.
+pub(crate) fn write_log(server: &Server, zxids: &[i64]) -> PathBuf {
+    let mut log = LogWriter::create(&server.config.data_log_dir, zxids[0]).unwrap();
+    for zxid in zxids {
+        log.append(&txn(*zxid, 10)).unwrap();
+    }
+    log.finish().unwrap();
+    server.file(&format!("log.{:x}", zxids[0]))
+}
+
+/// Writes a snapshot that is named after `begun`, which may be before the tree's zxid.
+fn add_snapshot(server: &Server, begun: i64, tree: &Tree) -> PathBuf {
+    let path = server.file(&format!("snapshot.{begun:x}"));
+    fs::rename(
+        write_snapshot(&server.config.data_dir, tree).unwrap(),
+        &path,
+    )
+    .unwrap();
+    path
+}
+
+fn golden_tree(up_to: i64) -> Tree {
+    let mut tree = Tree::new(true);
+    for (_, txn) in golden_txns().iter().filter(|(zxid, _)| *zxid <= up_to) {
+        ops::apply(&mut tree, txn, &mut Unwatched).unwrap();
+    }
+    tree
+}
+
+fn server_with(name: &str, bytes: &[u8]) -> Server {
+    let mut server = Server::new();
+    server.config.extended_types = true;
+    fs::write(
+        version_dir(&server.config.data_dir).unwrap().join(name),
+        bytes,
+    )
+    .unwrap();
+    server
+}
 
 fn zxids(dir: &Path, zxid: i64) -> Result<Vec<i64>, JavaError> {
     Ok(log_after(dir, zxid)?.into_iter().map(|(z, _)| z).collect())
@@ -39,57 +75,6 @@ fn log_of(numbers: std::ops::RangeInclusive<i64>, tail: &[u8]) -> Vec<u8> {
     let mut bytes = fs::read(dir.path().join("version-2/log.500000001")).unwrap();
     bytes.extend_from_slice(tail);
     bytes
-}
-
-#[test]
-fn replaying_java_log_matches_java_snapshot() {
-    let dir = directory(&[
-        ("log.500000001", &golden("log ")),
-        ("snapshot.500000017", &golden("snapshot ")),
-        ("acceptedEpoch", b"6"),
-        ("currentEpoch", b"5"),
-    ]);
-    let mut tree = Tree::new(true);
-    for (_, txn) in log_after(dir.path(), FIRST - 1).unwrap() {
-        ops::apply(&mut tree, &txn, &mut Unwatched).unwrap();
-    }
-    // Every transaction has the digest that Java computed.
-    assert_eq!(tree.digest().unwrap().mismatches(), 0);
-    let java = read(dir.path(), dir.path(), LIMITS, || Tree::bare(true)).unwrap();
-    assert_eq!(java.zxid, Zxid(LAST));
-    assert_eq!(
-        (java.accepted_epoch, java.current_epoch),
-        (Some(6), Some(5))
-    );
-    assert_eq!(java.snapshot.tree.digest_sum(), tree.digest_sum());
-    assert_eq!(java.snapshot.tree.node_count(), tree.node_count());
-    for (id, node) in tree.all() {
-        let path = tree.path_of(id);
-        let other = java.snapshot.tree.get(&path).unwrap();
-        assert_eq!(java.snapshot.tree.stat(other), tree.stat(node), "{path}");
-        assert_eq!(other.data(), node.data(), "{path}");
-        assert_eq!(java.snapshot.tree.acl(other), tree.acl(node), "{path}");
-    }
-}
-
-#[test]
-fn written_files_match_java_format() {
-    assert_eq!(log_of(1..=23, b""), golden("log "));
-    let source = directory(&[("snapshot.500000017", &golden("snapshot "))]);
-    let tree = || Tree::bare(true);
-    let java = read(source.path(), source.path(), LIMITS, tree).unwrap();
-    let target = tempfile::tempdir().unwrap();
-    let path = write_snapshot(target.path(), &java.snapshot.tree).unwrap();
-    assert!(path.ends_with("version-2/snapshot.500000017"));
-    write_epochs(target.path(), Some(6), None).unwrap();
-    let again = read(target.path(), target.path(), LIMITS, tree).unwrap();
-    assert_eq!(again.snapshot.digest, java.snapshot.digest);
-    assert_eq!((again.accepted_epoch, again.current_epoch), (Some(6), None));
-    // A directory that holds files already is refused.
-    assert!(matches!(
-        write_snapshot(target.path(), &java.snapshot.tree),
-        Err(JavaError::NotEmpty { .. })
-    ));
 }
 
 #[test]
@@ -119,119 +104,6 @@ fn consecutive_logs_are_read_in_order() {
     }
 }
 
-fn write_log(dir: &Path, zxids: &[i64]) {
-    let mut log = LogWriter::create(dir, zxids[0]).unwrap();
-    for zxid in zxids {
-        let header = TxnHeader {
-            client_id: 1,
-            cxid: 1,
-            zxid: *zxid,
-            time: 1,
-            op: OpCode::ERROR,
-        };
-        log.append(&jute::to_vec(&header).unwrap()).unwrap();
-    }
-    log.finish().unwrap();
-}
-
-/// A standalone server does not start a new epoch when its zxid counter overflows.
-#[test]
-fn log_continues_past_counter_overflow() {
-    let dir = tempfile::tempdir().unwrap();
-    let all: Vec<i64> = (0xffff_fffe..0x1_0000_0003).collect();
-    write_log(dir.path(), &all);
-    assert_eq!(zxids(dir.path(), all[0] - 1).unwrap(), all);
-}
-
-/// Servers before 3.5 write their first snapshot late.
-#[test]
-fn a_log_from_the_beginning_needs_no_snapshot() {
-    for (first, is_whole) in [
-        (1, true),
-        (2, false),
-        (0x1_0000_0001, true),
-        (0x2_0000_0001, false),
-    ] {
-        let dir = tempfile::tempdir().unwrap();
-        write_log(dir.path(), &[first, first + 1]);
-        match read(dir.path(), dir.path(), LIMITS, || Tree::bare(true)) {
-            Ok(mut java) => {
-                assert!(is_whole, "0x{first:x}");
-                assert_eq!(java.zxid, Zxid(0));
-                assert_eq!(
-                    java.snapshot.tree.node_count(),
-                    Tree::new(true).node_count()
-                );
-                assert_eq!(java.log.next().unwrap().unwrap().0, first);
-            }
-            Err(error) => assert!(!is_whole, "{error}"),
-        }
-    }
-}
-
-/// The log of an ensemble that started as a standalone server lacks the standalone server's data.
-#[test]
-fn ensemble_log_with_unreadable_snapshot_is_incomplete() {
-    for (first, is_whole) in [(1, true), (0x1_0000_0001, false)] {
-        let dir = tempfile::tempdir().unwrap();
-        write_log(dir.path(), &[first, first + 1]);
-        let snapshot = dir.path().join(format!("version-2/snapshot.{first:x}.gz"));
-        std::fs::write(snapshot, "compressed").unwrap();
-        let java = read(dir.path(), dir.path(), LIMITS, || Tree::bare(true));
-        assert_eq!(java.is_ok(), is_whole, "0x{first:x}");
-    }
-}
-
-#[test]
-fn the_end_of_the_last_log_is_known() {
-    let whole = golden("log ");
-    let end = whole.len() as u64;
-    let files = |last: &[u8]| directory(&[("log.500000001", &whole), ("log.500000018", last)]);
-    for (last, name, offset) in [
-        (&b""[..], "log.500000018", 0),
-        (b"ZKLG\0\0", "log.500000018", 6),
-        (&HEADER, "log.500000018", 16),
-    ] {
-        let dir = files(last);
-        let mut log = LogFiles::after(&dir.path().join(VERSION_DIR), LAST - 1, 1 << 20).unwrap();
-        while log.next().unwrap().is_some() {}
-        let (path, found) = log.end().unwrap();
-        assert!(path.ends_with(name), "{}", path.display());
-        assert_eq!(*found, LogEnd::new(offset, &[]));
-    }
-    let dir = directory(&[("log.500000001", &[&whole[..], &[0; 50]].concat())]);
-    let mut log = LogFiles::after(&dir.path().join(VERSION_DIR), 0, 1 << 20).unwrap();
-    while log.next().unwrap().is_some() {}
-    assert_eq!(*log.end().unwrap().1, LogEnd::new(end, &[]));
-}
-
-/// As after a power failure, when parts of the last writes reached the disk in arbitrary order.
-#[test]
-fn torn_tail_is_not_mistaken_for_new_writes() {
-    let whole = golden("log ");
-    let (sum, len, nothing) = ([0, 0, 0, 0, 9, 9, 9, 9], [0, 0, 0, 80], [0; 99]);
-    for tail in [
-        &[&sum[..], &nothing].concat()[..],
-        &[&sum[..], &len, &nothing, &sum, &len, &[7; 50], &nothing].concat(),
-        &[&sum[..], &len, &[7; 50]].concat(),
-        &sum[..6],
-    ] {
-        let dir = directory(&[("log.500000001", &[&whole, tail].concat())]);
-        let mut taken = ImportedFiles::list(dir.path(), dir.path());
-        let mut log = LogFiles::after(&dir.path().join(VERSION_DIR), FIRST - 1, 1 << 20).unwrap();
-        while log.next().unwrap().is_some() {}
-        taken.ends(log.end().unwrap());
-        assert_eq!(taken.is_outdated([dir.path(); 2]), None, "{tail:?}");
-        fs::create_dir(dir.path().join("ferrokeeper")).unwrap();
-        taken.write(dir.path()).unwrap();
-        assert_eq!(ImportedFiles::read(dir.path()).unwrap(), taken);
-        let more = log_of(1..=1, b"")[HEADER.len()..].to_vec();
-        let longer = [&whole[..], &more].concat();
-        fs::write(dir.path().join("version-2/log.500000001"), longer).unwrap();
-        assert!(taken.is_outdated([dir.path(); 2]).is_some(), "{tail:?}");
-    }
-}
-
 #[test]
 fn missing_transactions_are_detected() {
     let whole = golden("log ");
@@ -242,10 +114,7 @@ fn missing_transactions_are_detected() {
             ("log.50000000b", &log_of(11..=23, b"")),
         ]);
         let error = zxids(dir.path(), FIRST - 1).unwrap_err();
-        match what {
-            "gap" => assert!(matches!(error, JavaError::Gap { .. }), "{error}"),
-            _ => assert!(error.to_string().contains("torn"), "{error}"),
-        }
+        assert!(matches!(error, JavaError::Gap { .. }), "{what}: {error}");
         // A reader that starts after the gap succeeds.
         assert_eq!(zxids(dir.path(), 0x5_0000_000a).unwrap().len(), 13);
     }
@@ -275,43 +144,208 @@ fn missing_transactions_are_detected() {
 }
 
 #[test]
-fn newest_complete_snapshot_is_used() {
-    let good = golden("snapshot ");
-    let dir = directory(&[
-        ("snapshot.500000017", &good),
-        ("snapshot.500000020", &good[..good.len() / 2]),
-        ("snapshot.500000021.tmp", b""),
-    ]);
-    let bare = || Tree::bare(true);
-    let java = read(dir.path(), dir.path(), LIMITS, bare).unwrap();
-    assert_eq!(java.zxid, Zxid(LAST));
-    let (unreadable, path) = java.unreadable[0].clone();
-    assert_eq!(unreadable, Zxid(0x5_0000_0020));
-    assert!(path.ends_with("snapshot.500000020"));
-    let logs = directory(&[("log.500000001", &golden("log "))]);
-    let none = read(logs.path(), logs.path(), LIMITS, bare).err().unwrap();
-    assert!(matches!(none, JavaError::NoSnapshot { .. }));
-    let empty = tempfile::tempdir().unwrap();
-    let none = read(empty.path(), empty.path(), LIMITS, bare)
-        .err()
-        .unwrap();
-    assert!(matches!(none, JavaError::Nothing { .. }));
+fn replaying_java_log_matches_java_snapshot_in_any_compression() {
+    let tree = golden_tree(LAST);
+    // Every transaction has the digest that Java computed.
+    assert_eq!(tree.digest().unwrap().mismatches(), 0);
+    let plain = golden("snapshot ");
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(&plain).unwrap();
+    let mut snappy = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
+    for chunk in plain.chunks(500) {
+        let block = snap::raw::Encoder::new().compress_vec(chunk).unwrap();
+        snappy.extend((block.len() as u32).to_be_bytes());
+        snappy.extend(block);
+    }
+    for (suffix, bytes) in [
+        ("", plain),
+        (".gz", gzip.finish().unwrap()),
+        (".snappy", snappy),
+    ] {
+        let name = format!("snapshot.500000017{suffix}");
+        let (_, java) = crate::open(&server_with(&name, &bytes).config).unwrap();
+        assert_eq!(
+            (java.applied_zxid(), java.node_count()),
+            (Zxid(LAST), tree.node_count())
+        );
+        for (id, node) in tree.all() {
+            let path = tree.path_of(id);
+            let other = java.get(&path).unwrap();
+            assert_eq!(java.stat(other), tree.stat(node), "{path}");
+            assert_eq!(other.data(), node.data(), "{path}");
+            assert_eq!(java.acl(other), tree.acl(node), "{path}");
+        }
+        server_with(&name, &bytes[..bytes.len() / 2]).assert_damaged("no snapshot");
+    }
 }
 
 #[test]
-fn log_in_wrong_directory_is_an_error() {
-    let (snapshot, log) = (golden("snapshot "), golden("log "));
-    let both = directory(&[("snapshot.500000010", &snapshot), ("log.500000001", &log)]);
-    let elsewhere = directory(&[]);
-    let refusal = |data: &Path, logs: &Path| {
-        let refused = read(data, logs, LIMITS, || Tree::bare(true)).err();
-        refused.unwrap().to_string()
-    };
-    let java = "directory has log files. Check if dataLogDir and dataDir configuration is correct.";
-    assert!(refusal(both.path(), elsewhere.path()).contains(java));
-    let swapped = refusal(elsewhere.path(), both.path());
+fn written_logs_match_java_format() {
+    let java = golden("log ");
+    assert_eq!(log_of(1..=23, b""), java);
+    let server = Server::new();
+    check_unused(&server.config.data_dir).unwrap();
+    let mut group = Vec::new();
+    for (_, txn) in golden_txns() {
+        crate::group::push(&mut group, &txn);
+    }
+    server.open().log.append(LAST, &group).unwrap();
+    let mut own = fs::read(server.file("log.500000001")).unwrap();
+    own[8..16].fill(0);
     assert!(
-        swapped.starts_with("Log directory has snapshot files."),
-        "{swapped}"
+        own.strip_prefix(&java[..])
+            .unwrap()
+            .iter()
+            .all(|byte| *byte == 0)
     );
+    check_unused(&server.config.data_dir).unwrap_err();
+}
+
+#[test]
+fn log_makes_any_fuzzy_snapshot_exact() {
+    let trees = Vec::from_iter((FIRST..=LAST).map(golden_tree));
+    let tree = |zxid: i64| &trees[(zxid.min(LAST) - FIRST) as usize];
+    let server = server_with("log.500000001", &golden("log "));
+    for begun in FIRST..=LAST {
+        for ended in [begun, begun + 4, LAST] {
+            add_snapshot(&server, begun, tree(ended));
+            let view = View::open(&server.config).unwrap();
+            let mut found = view.tree().unwrap();
+            assert_eq!(
+                found.digest_sum(),
+                tree(ended).digest_sum(),
+                "{begun:x} {ended:x}"
+            );
+            crate::replay(&mut found, &view.log, Zxid(LAST)).unwrap();
+            assert_eq!(found.digest_sum(), tree(LAST).digest_sum());
+            assert_eq!(found.digest().unwrap().mismatches(), 0);
+        }
+    }
+}
+
+#[test]
+fn fuzzy_snapshot_without_log_advances_zxid() {
+    let server = Server::new();
+    add_snapshot(&server, 1, &tree_of(1..=3));
+    for _ in 0..2 {
+        let (storage, tree) = crate::open(&server.config).unwrap();
+        assert_eq!(
+            [
+                tree.applied_zxid().0,
+                storage.log.last_zxid(),
+                storage.opened.last_zxid
+            ],
+            [3; 3]
+        );
+    }
+    assert_eq!(server.history(), [1, 2, 3]);
+}
+
+/// A standalone server does not start a new epoch when its zxid counter overflows.
+#[test]
+fn log_continues_past_counter_overflow_and_duplicates() {
+    let server = Server::new();
+    add_snapshot(&server, E1 - 2, &tree_of([E1 - 2]));
+    write_log(&server, &[E1 - 1, E1, E1, E1 + 1]);
+    assert_eq!(server.history(), Vec::from_iter(E1 - 2..=E1 + 1));
+}
+
+/// Servers before 3.5 write their first snapshot late.
+#[test]
+fn a_log_from_the_beginning_needs_no_snapshot() {
+    for (first, is_trusted, is_whole) in [
+        (1, false, true),
+        (2, true, false),
+        (E1 + 1, false, true),
+        (E2 + 1, false, false),
+        (E2 + 1, true, true),
+    ] {
+        let mut server = Server::new();
+        server.config.trusts_missing_snapshot = is_trusted;
+        write_log(&server, &[first, first + 1]);
+        if is_whole {
+            assert_eq!(server.history(), [first, first + 1]);
+            assert_eq!(snapshots(&server.config.data_dir).unwrap().len(), 1);
+        } else {
+            server.assert_damaged("snapshot.trust.empty");
+        }
+    }
+}
+
+/// The log of an ensemble that started as a standalone server lacks the standalone server's data.
+#[test]
+fn ensemble_log_with_unreadable_snapshot_is_incomplete() {
+    let [standalone, member] = [1, E1 + 1].map(|first| {
+        let server = server_with(&format!("snapshot.{first:x}.gz"), &[7; 99]);
+        write_log(&server, &[first, first + 1]);
+        server
+    });
+    assert_eq!(standalone.history(), [1, 2]);
+    member.assert_damaged("no snapshot");
+}
+
+/// A snapshot that the log does not reach came from a leader. The log continues with that leader's first transaction.
+#[test]
+fn fallback_to_older_snapshot_requires_complete_log() {
+    for damage in [flip, shorten] {
+        let server = Server::new();
+        add_snapshot(&server, 1, &tree_of([1]));
+        write_log(&server, &[2, 3, E1 + 1]);
+        for zxid in [9, E1 + 1] {
+            damage(&add_snapshot(&server, zxid, &tree_of([zxid])), 100);
+            server.assert_damaged("transactions");
+            assert!(crate::tree_at(&server.config, Zxid(E1 + 1)).is_err());
+            assert_eq!(View::salvage(&server.config).unwrap().log.last_zxid(), 3);
+        }
+        delete(&server.file("snapshot.9"));
+        assert_eq!(server.history(), [1, 2, 3, E1 + 1]);
+    }
+}
+
+#[test]
+fn last_log_without_an_entry_is_removed() {
+    for len in [0, 6, 16, 30] {
+        let server = Server::new();
+        write_log(&server, &[1]);
+        let last = write_log(&server, &[2]);
+        shorten(&last, len);
+        assert_eq!(server.history(), [1], "{len}");
+        assert!(!last.exists());
+    }
+}
+
+#[test]
+fn damage_in_the_last_log_is_not_taken_for_its_end() {
+    let last_byte = 12 + txn(2, 10).len() as u64;
+    // The last two make the length hide the rest of the log.
+    for (at, bytes) in [
+        (0, &[0; 12][..]),
+        (last_byte, &[0]),
+        (9, &[1]),
+        (10, &[0xe7; 30]),
+    ] {
+        let server = Server::new();
+        let log = write_log(&server, &[1, 2, 3, 4]);
+        let offset = entry(&log, 2).offset;
+        overwrite(&log, offset + at, bytes);
+        server.assert_damaged(&format!("at byte {offset}"));
+        // A killed server leaves only zeros after its last write.
+        overwrite(&log, offset + at, &[0; 1000]);
+        assert_eq!(server.history(), [1]);
+    }
+}
+
+#[test]
+fn corruption_is_detected_without_zxid_gap() {
+    let server = Server::new();
+    let log = write_log(&server, &[1, 2, 3]);
+    let offset = entry(&log, 2).offset;
+    overwrite(&log, offset, &[0; 12]);
+    let next = write_log(&server, &[E1 + 1]);
+    server.assert_damaged(&format!("at byte {offset}"));
+    shorten(&next, 16);
+    server.assert_damaged(&format!("at byte {offset}"));
+    // A Java server that was started on the corrupt log has logged the missing transactions again.
+    write_log(&server, &[2]);
+    assert_eq!(server.history(), [1, 2]);
 }

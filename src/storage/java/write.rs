@@ -1,4 +1,4 @@
-//! Writes a data directory that a Java server can start from. All writes are durable on return.
+//! Writes the files of a backup or an export. All writes are durable on return.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use base::atomic_file;
 use datatree::tree::Tree;
 
-use super::log::{END_OF_ENTRY, HEADER};
-use super::{EPOCH_FILES, JavaError, VERSION_DIR, io, numbered};
+use super::log_file::{put_entry, put_header};
+use super::{EPOCH_FILES, JavaError, VERSION_DIR, files, io};
 use crate::snapshot::SnapshotWriter;
 
 const PIECE: usize = 1 << 20;
@@ -25,21 +25,11 @@ pub fn version_dir(base: &Path) -> Result<PathBuf, JavaError> {
 
 /// Fails if snapshots or logs already exist: a Java server would treat the old and new files as one history.
 pub fn check_unused(base: &Path) -> Result<(), JavaError> {
-    let dir = base.join(VERSION_DIR);
-    check_empty(&dir, "snapshot")?;
-    check_empty(&dir, "log")
-}
-
-fn check_empty(dir: &Path, prefix: &str) -> Result<(), JavaError> {
-    match numbered(dir, prefix)?.pop() {
+    match files(base).pop() {
         None => Ok(()),
-        Some((_, path)) => Err(JavaError::NotEmpty {
-            dir: dir.to_path_buf(),
-            name: path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into(),
+        Some(name) => Err(JavaError::NotEmpty {
+            dir: base.to_path_buf(),
+            name,
         }),
     }
 }
@@ -47,18 +37,11 @@ fn check_empty(dir: &Path, prefix: &str) -> Result<(), JavaError> {
 /// Writes the tree as `snapshot.<zxid>`. The tree must not change during the write.
 pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError> {
     let dir = version_dir(data_dir)?;
-    check_empty(&dir, "snapshot")?;
-    let mut writer = SnapshotWriter::file(tree);
-    let path = dir.join(format!("snapshot.{:x}", writer.zxid().0));
+    let path = dir.join(format!("snapshot.{:x}", tree.applied_zxid().0));
     let beside = path.with_extension("tmp");
     let mut file = File::create(&beside).map_err(io("creating", &beside))?;
-    let mut buffer = Vec::with_capacity(2 * PIECE);
-    let mut more = true;
-    while more {
-        buffer.clear();
-        more = writer.fill(tree, PIECE, &mut buffer);
-        file.write_all(&buffer).map_err(io("writing", &beside))?;
-    }
+    SnapshotWriter::whole_file(tree, |bytes| file.write_all(bytes))
+        .map_err(io("writing", &beside))?;
     file.sync_all().map_err(io("syncing", &beside))?;
     fs::rename(&beside, &path)
         .and_then(|()| atomic_file::sync_parent(&path))
@@ -102,25 +85,22 @@ pub struct LogWriter {
 impl LogWriter {
     pub fn create(log_dir: &Path, first_zxid: i64) -> Result<LogWriter, JavaError> {
         let dir = version_dir(log_dir)?;
-        check_empty(&dir, "log")?;
         let path = dir.join(format!("log.{first_zxid:x}"));
-        let file = File::create(&path).map_err(io("creating", &path))?;
+        let file = File::create_new(&path).map_err(io("creating", &path))?;
         let mut file = BufWriter::with_capacity(PIECE, file);
-        file.write_all(&HEADER).map_err(io("writing", &path))?;
+        let mut header = Vec::new();
+        put_header(&mut header, None);
+        file.write_all(&header).map_err(io("writing", &path))?;
         Ok(LogWriter { path, file })
     }
 
     /// Appends a transaction in the format of this server's log: header, record, digest.
     pub fn append(&mut self, txn: &[u8]) -> Result<(), JavaError> {
-        let len = i32::try_from(txn.len()).unwrap_or(i32::MAX);
-        let sum = i64::from(adler2::adler32_slice(txn));
-        let pieces: [&[u8]; 4] = [&sum.to_be_bytes(), &len.to_be_bytes(), txn, &[END_OF_ENTRY]];
-        for piece in pieces {
-            self.file
-                .write_all(piece)
-                .map_err(io("writing", &self.path))?;
-        }
-        Ok(())
+        let mut entry = Vec::new();
+        put_entry(&mut entry, txn);
+        self.file
+            .write_all(&entry)
+            .map_err(io("writing", &self.path))
     }
 
     pub fn finish(self) -> Result<(), JavaError> {

@@ -14,7 +14,7 @@
 //! named after the zxid at which writing began, but may include later transactions. Those are replayed on top of the
 //! snapshot, which is idempotent. Corresponds to Java's `FileSnap`, `SerializeUtils` and `SnapStream`.
 //!
-//! Unlike the rest of storage, this module depends on the tree. It does not open files or sockets.
+//! This module does not open files or sockets.
 
 mod reader;
 mod state;

@@ -117,8 +117,4 @@ impl<W: Write> Restore for StateWriter<W> {
     fn marker(&mut self, zxid: i64) {
         self.zxid = zxid;
     }
-
-    fn txn(&mut self, zxid: i64, _bytes: &[u8]) -> Result<(), String> {
-        Err(format!("0x{zxid:x} is newer than the state's checkpoint"))
-    }
 }

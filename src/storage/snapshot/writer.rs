@@ -56,6 +56,20 @@ impl SnapshotWriter {
         Self::new(tree, Form::File)
     }
 
+    /// Passes a whole file to `write`, in pieces.
+    pub(crate) fn whole_file<E>(
+        tree: &Tree,
+        mut write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut writer = SnapshotWriter::file(tree);
+        let mut piece = Vec::new();
+        while writer.fill(tree, 1 << 20, &mut piece) {
+            write(&piece)?;
+            piece.clear();
+        }
+        write(&piece)
+    }
+
     fn new(tree: &Tree, form: Form) -> SnapshotWriter {
         let sessions = tree.sessions().map(|(id, timeout_ms)| SessionRecord {
             id: id.0,
@@ -165,7 +179,7 @@ impl SnapshotWriter {
                 self.seal(summed, out);
                 // Without a digest, omit the last zxid too: Java's reader would mistake it for the digest.
                 if let Some(sum) = tree.digest_sum() {
-                    let zxid = tree.last_zxid().0;
+                    let zxid = tree.applied_zxid().0;
                     // If the tree is not consistent at a single zxid, no reader could reproduce the digest, because
                     // nodes newer than the snapshot's zxid were skipped above.
                     let is_exact = tree.exact_from().0 <= zxid;

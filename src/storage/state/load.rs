@@ -20,16 +20,16 @@ use crate::{PROGRESS_INTERVAL, Restore, record};
 const BATCH_BYTES: usize = 256 << 10;
 const QUEUED_BATCHES_MAX: usize = 4;
 
-/// Passes the contents to `into`, ending with the marker. Returns the number of bytes read.
+/// Passes the contents to `into`, ending with the marker.
 pub(super) fn restore(
     (db, dir): (&DB, &Path),
     marker: i64,
     into: &mut dyn Restore,
-) -> Result<u64, StorageError> {
+) -> Result<(), StorageError> {
     let report = |nodes, percent| tracing::info!("reading the state: {nodes} znodes, {percent} %");
-    let bytes = restore_entries((db, dir), into, PROGRESS_INTERVAL, report)?;
+    restore_entries((db, dir), into, PROGRESS_INTERVAL, report)?;
     into.marker(marker);
-    Ok(bytes)
+    Ok(())
 }
 
 /// Calls `report` once per `interval`, with the nodes so far and the percentage of the state.
@@ -38,7 +38,7 @@ fn restore_entries(
     into: &mut dyn Restore,
     interval: Duration,
     mut report: impl FnMut(u64, u64),
-) -> Result<u64, StorageError> {
+) -> Result<(), StorageError> {
     std::thread::scope(|scope| {
         // An early return drops the receiver, which ends the reader.
         let (sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
@@ -46,14 +46,14 @@ fn restore_entries(
             .name("state-reader".to_owned())
             .spawn_scoped(scope, move || read_ahead(db, &sender))
             .map_err(|e| StorageError::io("starting a thread to read", dir, e))?;
-        let (mut bytes, mut nodes, mut reported) = (0, 0, Instant::now());
+        let mut nodes = 0;
+        let mut reported = Instant::now();
         for batch in batches {
             let batch = batch.map_err(|e| failed("reading the state", dir, &e))?;
             for (key, value) in batch.entries() {
                 restore_entry(dir, key, value, into)?;
                 nodes += u64::from(key.starts_with(&[NODE]));
             }
-            bytes += batch.bytes.len() as u64;
             if reported.elapsed() >= interval
                 && let Some((key, _)) = batch.entries().last()
             {
@@ -61,7 +61,7 @@ fn restore_entries(
                 report(nodes, percent_before(db, key));
             }
         }
-        Ok(bytes)
+        Ok(())
     })
 }
 
@@ -185,19 +185,11 @@ mod tests {
         }
 
         fn marker(&mut self, _: i64) {}
-
-        fn txn(&mut self, _: i64, _: &[u8]) -> Result<(), String> {
-            Ok(())
-        }
     }
 
     /// A state of more batches than the queue holds, in which every node is stored twice.
     fn filled(dir: &Path) -> Storage {
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(dir)
-        };
-        let storage = crate::open(&config, &mut Accept(0)).unwrap();
+        let (storage, _) = crate::open(&StorageConfig::new(dir)).unwrap();
         let node = StoredNode {
             data: Some(&[7; 1000]),
             ..StoredNode::default()
@@ -217,7 +209,7 @@ mod tests {
         let store = storage.state.store.read();
         let mut reports = Vec::new();
         let report = |nodes, percent| reports.push((nodes, percent));
-        let state = (&store.db, dir.path());
+        let state = (store.db.get().unwrap(), dir.path());
         restore_entries(state, &mut Accept(NODES), Duration::ZERO, report).unwrap();
         assert!(reports.len() > 2 * QUEUED_BATCHES_MAX, "{reports:?}");
         assert_eq!(reports.last().unwrap().0, NODES);
@@ -230,7 +222,9 @@ mod tests {
     #[test]
     fn refused_node_ends_the_reader() {
         let dir = tempfile::tempdir().unwrap();
-        let error = filled(dir.path()).state.restore(&mut Accept(1));
+        drop(filled(dir.path()));
+        let view = crate::StateView::open(&StorageConfig::new(dir.path())).unwrap();
+        let error = view.restore(&mut Accept(1));
         assert!(error.unwrap_err().to_string().contains("/0001 is refused"));
     }
 }

@@ -1,14 +1,16 @@
-//! Test helpers: a simple reference model of the tree, and crash images of a live store.
+//! Test helpers. Each transaction creates one znode, so a tree shows which transactions it reflects.
 
 #![allow(clippy::unwrap_used)]
 
 mod crash;
 mod damage;
 mod directories;
+mod files;
 mod full_disk;
 mod install;
 mod log;
 mod repair;
+mod rollback;
 mod salvage;
 mod state;
 #[cfg(target_arch = "x86_64")]
@@ -16,215 +18,343 @@ mod steps;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use datatree::auth::AclEntry;
+use datatree::ops::{self, Unwatched};
+use datatree::tree::acl::to_wire;
+use proto::OpCode;
+use proto::txn::{CreateTxn, TxnHeader};
 
 use super::*;
+use crate::java::log_file::{Entry, LogFile};
+use crate::snapshot::SnapshotWriter;
 
-/// The content of a store, as maps. A transaction sets or deletes one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Model {
-    nodes: BTreeMap<String, (i64, Option<Vec<u8>>)>,
-    sessions: BTreeMap<i64, i32>,
-    acls: BTreeMap<u32, Vec<u8>>,
-    zxid: i64,
+/// The zxids before the first transactions of three epochs.
+pub(crate) const E1: i64 = 1 << 32;
+pub(crate) const E2: i64 = 2 << 32;
+const E3: i64 = 3 << 32;
+
+/// The directories of one server.
+pub(crate) struct Server {
+    pub config: StorageConfig,
+    root: tempfile::TempDir,
 }
 
-/// Records the `Restore` callbacks from `open`, to check what was replayed and in which order.
-#[derive(Debug, Default)]
-struct Restored {
-    twin: Model,
-    marker: Option<i64>,
-    replayed: Vec<i64>,
-}
-
-impl Restore for Restored {
-    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String> {
-        assert!(self.twin.nodes.is_empty() && self.twin.sessions.is_empty());
-        self.twin.acls.insert(id, bytes.to_vec());
-        Ok(())
-    }
-
-    fn session(&mut self, id: i64, timeout_ms: i32) {
-        assert!(self.twin.nodes.is_empty());
-        self.twin.sessions.insert(id, timeout_ms);
-    }
-
-    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
-        if let Some((parent, _)) = path.rsplit_once('/')
-            && !parent.is_empty()
-            && !self.twin.nodes.contains_key(parent)
-        {
-            return Err(format!("{path} came before its parent"));
-        }
-        let value = (node.stat.mzxid, node.data.map(<[u8]>::to_vec));
-        self.twin.nodes.insert(path.to_owned(), value);
-        Ok(())
-    }
-
-    fn marker(&mut self, zxid: i64) {
-        self.marker = Some(zxid);
-        self.twin.zxid = zxid;
-    }
-
-    fn txn(&mut self, zxid: i64, bytes: &[u8]) -> Result<(), String> {
-        assert!(self.marker.is_some() && zxid > self.twin.zxid);
-        self.replayed.push(zxid);
-        self.twin.apply(bytes);
-        Ok(())
-    }
-}
-
-impl Model {
-    /// Applies a transaction and returns the path that it changed.
-    fn apply(&mut self, txn: &[u8]) -> String {
-        self.zxid = group::zxid_of(txn).unwrap();
-        let (&len, rest) = txn[32..].split_first().unwrap();
-        let (path, value) = rest.split_at(len as usize);
-        let path = String::from_utf8(path.to_vec()).unwrap();
-        match value.split_first() {
-            Some((1, data)) => {
-                let data = (self.zxid, Some(data.to_vec()));
-                self.nodes.insert(path.clone(), data);
-            }
-            _ => drop(self.nodes.remove(&path)),
-        }
-        path
-    }
-
-    /// Adds a node's current value, or its deletion, to a checkpoint batch.
-    fn put_into(&self, path: &str, batch: &mut CheckpointBatch) {
-        match self.nodes.get(path) {
-            Some((mzxid, data)) => {
-                let (mzxid, data) = (*mzxid, data.as_deref());
-                let node = StoredNode {
-                    stat: proto::StatPersisted {
-                        mzxid,
-                        ..Default::default()
-                    },
-                    data,
-                    ..StoredNode::default()
-                };
-                batch.put_node(path, &node);
-            }
-            None => batch.delete_node(path),
+impl Server {
+    /// A standalone server with one directory. If possible the files are in memory, where a sync costs nothing.
+    pub(crate) fn new() -> Server {
+        let memory = Path::new("/dev/shm");
+        let root = match disk_space(memory) {
+            Some((left, _)) if left >= 4 << 30 => tempfile::tempdir_in(memory).unwrap(),
+            _ => tempfile::tempdir().unwrap(),
+        };
+        Server {
+            config: StorageConfig::new(root.path().join("data")),
+            root,
         }
     }
-}
 
-/// A transaction that sets `path`, or deletes it for `None`.
-fn txn(zxid: i64, path: &str, data: Option<&[u8]>) -> Vec<u8> {
-    let mut bytes = vec![0; 32];
-    bytes[12..20].copy_from_slice(&zxid.to_be_bytes());
-    bytes.push(path.len() as u8);
-    bytes.extend_from_slice(path.as_bytes());
-    bytes.push(u8::from(data.is_some()));
-    bytes.extend_from_slice(data.unwrap_or_default());
-    bytes
-}
-
-/// Appends a group of one transaction for each zxid.
-fn append(log: &mut Log, zxids: std::ops::RangeInclusive<i64>, len: usize) {
-    let mut bytes = Vec::new();
-    let last = *zxids.end();
-    for zxid in zxids {
-        let data = vec![zxid as u8; len];
-        group::push(&mut bytes, &txn(zxid, &format!("/n{zxid}"), Some(&data)));
+    fn with_log_dir() -> Server {
+        let mut server = Server::new();
+        server.config.data_log_dir = server.root.path().join("log");
+        server
     }
-    log.append(last, &bytes).unwrap();
-}
 
-/// Uses small log files, so that tests produce several of them.
-fn config(dir: &Path) -> StorageConfig {
-    StorageConfig {
-        log_file_bytes: 256 << 10,
-        warm_log: false,
-        ..StorageConfig::new(dir)
-    }
-}
-
-fn open_at(dir: &Path) -> Result<(Storage, Restored), StorageError> {
-    let mut restored = Restored::default();
-    let storage = open(&config(dir), &mut restored)?;
-    Ok((storage, restored))
-}
-
-/// Opens `dir`, which must fail, and returns the error.
-fn refusal(dir: &Path) -> StorageError {
-    match open_at(dir) {
-        Ok((storage, _)) => panic!("opened at zxid {:x}", storage.log.last_zxid()),
-        Err(error) => error,
-    }
-}
-
-/// Copies a live store's files as a crash would leave them at one instant (the page cache survives a SIGKILL). RocksDB
-/// creates and deletes files during the copy, so the copy is retried until no file has changed.
-fn crash_image(dir: &Path) -> tempfile::TempDir {
-    loop {
-        let before = lengths(dir);
-        let image = tempfile::tempdir().unwrap();
-        copy_tree(dir, image.path());
-        if lengths(dir) == before {
-            return image;
+    /// A stopped server with one log file for each list.
+    fn with_logs(files: &[&[i64]]) -> Server {
+        let server = Server::new();
+        for file in files {
+            server.open().append(file.iter().copied());
         }
+        server
     }
-}
 
-/// Every file under `dir` with its length.
-fn lengths(dir: &Path) -> Vec<(PathBuf, u64)> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            found.extend(lengths(&path));
-        } else if let Ok(data) = fs::metadata(&path) {
-            found.push((path, data.len()));
-        }
+    pub(crate) fn open(&self) -> Storage {
+        open(&self.config).unwrap().0
     }
-    found.sort();
-    found
-}
 
-fn copy_tree(from: &Path, to: &Path) {
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            fs::create_dir(&target).unwrap();
-            copy_tree(&entry.path(), &target);
-        } else if entry.file_name() != "ballast" {
-            // RocksDB deletes files in the background.
-            match fs::copy(entry.path(), &target) {
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-                result => drop(result.unwrap()),
-            }
-        }
+    /// Starts and stops the server, which must find no rollback. Returns what the tree reflects.
+    #[track_caller]
+    pub(crate) fn history(&self) -> Vec<i64> {
+        let (storage, tree) = open(&self.config).unwrap();
+        assert_eq!(storage.opened.rolled_back_from, None);
+        history(&tree)
     }
-}
 
-fn log_db(dir: &Path) -> PathBuf {
-    dir.join("ferrokeeper/log/db")
-}
+    #[track_caller]
+    fn refusal(&self) -> StorageError {
+        open(&self.config)
+            .map(|(storage, _)| storage.opened)
+            .unwrap_err()
+    }
 
-fn state_db(dir: &Path) -> PathBuf {
-    dir.join("ferrokeeper/state/db")
-}
+    /// A start must report damage with these words, and change no data.
+    #[track_caller]
+    pub(crate) fn assert_damaged(&self, words: &str) {
+        let before = self.contents();
+        let error = self.refusal();
+        assert!(
+            error.damage().is_some_and(|why| why.contains(words)),
+            "{error}"
+        );
+        assert!(
+            self.contents() == before,
+            "a refused start has changed files"
+        );
+    }
 
-/// The files in `dir` whose names start or end with `pattern`, sorted by name.
-fn files(dir: &Path, pattern: &str) -> Vec<PathBuf> {
-    let mut found: Vec<_> = fs::read_dir(dir)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| {
-            let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            name.ends_with(pattern) || name.starts_with(pattern)
+    /// A file in `version-2`.
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        let Layout { data, log } = Layout::of(&self.config);
+        let dir = if name.starts_with("log.") { log } else { data };
+        dir.files.join(name)
+    }
+
+    /// A file in the directory `ferrokeeper` of dataDir.
+    fn own(&self, name: &str) -> PathBuf {
+        self.config.data_dir.join("ferrokeeper").join(name)
+    }
+
+    /// The logs and snapshots in dataDir.
+    fn listing(&self) -> String {
+        java::files(&self.config.data_dir)
+            .join(" ")
+            .replace("version-2/", "")
+    }
+
+    fn state_file(&self, part: &str) -> PathBuf {
+        let mut files = walk(&self.own("state/db")).into_iter();
+        files
+            .find(|path| path.file_name().unwrap().to_str().unwrap().contains(part))
+            .unwrap()
+    }
+
+    /// All files but the locks.
+    fn contents(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        let files = walk(self.root.path())
+            .into_iter()
+            .filter(|path| !path.ends_with("LOCK"));
+        files
+            .map(|path| (path.clone(), fs::read(path).unwrap()))
+            .collect()
+    }
+
+    /// What can be read from a copy in the quarantine.
+    fn quarantined(&self, name: &str) -> Vec<i64> {
+        salvaged(&StorageConfig {
+            data_log_dir: quarantine::dir(&self.config.data_log_dir).join(name),
+            ..StorageConfig::new(quarantine::dir(&self.config.data_dir).join(name))
         })
-        .collect();
-    found.sort();
-    found
+    }
 }
 
-fn flip(path: &Path, at: usize) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[at] ^= 0x10;
-    fs::write(path, bytes).unwrap();
+/// The steps of the pipeline.
+impl Storage {
+    /// Appends one group.
+    fn append(&mut self, zxids: impl IntoIterator<Item = i64>) {
+        self.append_sized(zxids, 10).unwrap();
+    }
+
+    fn append_sized(
+        &mut self,
+        zxids: impl IntoIterator<Item = i64>,
+        bytes: usize,
+    ) -> Result<Duration, StorageError> {
+        let mut group = Vec::new();
+        let mut last = 0;
+        for zxid in zxids {
+            group::push(&mut group, &txn(zxid, bytes));
+            last = zxid;
+        }
+        self.log.append(last, &group)
+    }
+
+    fn read_from(&self, zxid: i64) -> Result<Vec<i64>, StorageError> {
+        drain(self.log.handle().read_from(zxid))
+    }
+
+    fn tree_at(&self, zxid: i64) -> Tree {
+        tree_at(&self.files.0.config, Zxid(zxid)).unwrap()
+    }
+
+    /// Only before the first install.
+    fn checkpoint(&self, zxid: i64) {
+        assert!(self.state.write(batch_of(&self.tree_at(zxid))).unwrap());
+    }
+
+    fn staged(&self, tree: &Tree) -> StagedSnapshot {
+        let mut staged = self.files.begin_snapshot().unwrap();
+        SnapshotWriter::whole_file(tree, |bytes| staged.write(bytes)).unwrap();
+        staged
+    }
+
+    /// Adds a snapshot that was begun at one zxid, and shows all changes up to another.
+    fn snapshot(&self, begun: i64, ended: i64) {
+        let staged = self.staged(&self.tree_at(ended));
+        self.files
+            .add_snapshot(staged, Zxid(begun), self.generation())
+            .unwrap();
+    }
+
+    fn purge(&self, oldest_kept: i64) {
+        self.files
+            .purge(Zxid(oldest_kept), self.generation())
+            .unwrap();
+    }
+
+    fn install(&mut self, zxids: impl IntoIterator<Item = i64>) {
+        let install = self.files.stage(&tree_of(zxids)).unwrap();
+        install.replace_damaged(&mut self.epochs).unwrap();
+        install.switch(&mut self.log, &self.state).unwrap();
+    }
+
+    fn join_epoch(&mut self, epoch: i64) {
+        self.epochs.set_accepted(epoch).unwrap();
+        self.epochs.set_current(epoch).unwrap();
+        let record = MemberRecord::decode("identity=ab\nconfirmed=true\nhad-data=1,2\n");
+        self.epochs.set_record(record.unwrap()).unwrap();
+    }
+
+    fn generation(&self) -> u64 {
+        self.log.handle().generation()
+    }
+}
+
+/// Creates a znode with this much data. The time equals the zxid.
+pub(crate) fn txn(zxid: i64, bytes: usize) -> Vec<u8> {
+    let header = TxnHeader {
+        client_id: 1,
+        cxid: 1,
+        zxid,
+        time: zxid,
+        op: OpCode::CREATE,
+    };
+    let path = format!("/n{zxid:x}");
+    let data = vec![7; bytes];
+    let anyone = AclEntry::world(31);
+    let record = CreateTxn {
+        path: path.as_str().into(),
+        data: data[..].into(),
+        acl: Some(vec![to_wire(&anyone)]),
+        ephemeral: false,
+        parent_c_version: -1,
+    };
+    jute::to_vec(&(header, record)).unwrap()
+}
+
+pub(crate) fn tree_of(zxids: impl IntoIterator<Item = i64>) -> Tree {
+    let mut tree = Tree::new(false);
+    for zxid in zxids {
+        ops::apply(&mut tree, &txn(zxid, 10), &mut Unwatched).unwrap();
+    }
+    tree
+}
+
+/// The transactions that a tree reflects.
+fn history(tree: &Tree) -> Vec<i64> {
+    let created = tree.all().map(|(_, node)| node.stat_fields().czxid);
+    let mut zxids = Vec::from_iter(created.filter(|zxid| *zxid > 0));
+    zxids.sort_unstable();
+    zxids
+}
+
+fn batch_of(tree: &Tree) -> CheckpointBatch {
+    let mut batch = CheckpointBatch::new(tree.applied_zxid().0);
+    for (id, list) in tree.acl_lists() {
+        batch.put_acl(
+            id,
+            &jute::to_vec(&Vec::from_iter(list.iter().map(to_wire))).unwrap(),
+        );
+    }
+    for (id, node) in tree.all() {
+        batch.put_node(&tree.path_of(id), &StoredNode::of(node));
+    }
+    batch
+}
+
+fn drain(mut reader: LogReader<'_>) -> Result<Vec<i64>, StorageError> {
+    let mut zxids = Vec::new();
+    while let Some((zxid, txn)) = reader.next()? {
+        assert_eq!(group::zxid_of(txn), Some(zxid));
+        zxids.push(zxid);
+    }
+    Ok(zxids)
+}
+
+fn viewed(view: &View) -> Vec<i64> {
+    let mut tree = view.tree().unwrap();
+    replay(&mut tree, &view.log, Zxid(i64::MAX)).unwrap();
+    assert_eq!(tree.applied_zxid().0, view.log.last_zxid());
+    history(&tree)
+}
+
+fn salvaged(config: &StorageConfig) -> Vec<i64> {
+    viewed(&View::salvage(config).unwrap())
+}
+
+pub(crate) fn entry(log: &Path, zxid: i64) -> Entry {
+    let mut file = LogFile::open(log, 1 << 20).unwrap();
+    std::iter::from_fn(|| file.next().unwrap())
+        .find(|entry| entry.zxid.0 == zxid)
+        .unwrap()
+}
+
+/// All files below a directory.
+fn walk(dir: &Path) -> Vec<PathBuf> {
+    let paths = layout::list(dir).unwrap().into_iter();
+    paths
+        .flat_map(|path| {
+            if path.is_dir() {
+                walk(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
+}
+
+fn copy_dir(from: &Path, to: &Path) {
+    for file in walk(from) {
+        let target = to.join(file.strip_prefix(from).unwrap());
+        fs::create_dir_all(target.parent().unwrap()).unwrap();
+        fs::copy(file, target).unwrap();
+    }
+}
+
+#[track_caller]
+pub(crate) fn delete(path: &Path) {
+    assert!(path.exists(), "{}", path.display());
+    layout::remove(path).unwrap();
+}
+
+pub(crate) fn overwrite(path: &Path, offset: u64, bytes: &[u8]) {
+    File::options()
+        .write(true)
+        .open(path)
+        .unwrap()
+        .write_all_at(bytes, offset)
+        .unwrap();
+}
+
+pub(crate) fn shorten(path: &Path, len: u64) {
+    File::options()
+        .write(true)
+        .open(path)
+        .unwrap()
+        .set_len(len)
+        .unwrap();
+}
+
+pub(crate) fn flip(path: &Path, offset: u64) {
+    overwrite(
+        path,
+        offset,
+        &[fs::read(path).unwrap()[offset as usize] ^ 0x10],
+    );
+}
+
+fn flip_entry(log: &Path, zxid: i64) {
+    flip(log, entry(log, zxid).offset + 20);
 }

@@ -23,34 +23,68 @@ enum Fault {
     Error(i32),
 }
 
-/// The child's workload. Prints each acknowledged zxid.
-fn live(dir: &Path) -> Result<(), StorageError> {
-    for _ in 0..2 {
-        let mut storage = open(&config(dir), &mut Restored::default())?;
-        for _ in 0..3 {
-            let last = storage.log.last_zxid();
-            let mut bytes = Vec::new();
-            let path = format!("/n{}", last + 1);
-            group::push(&mut bytes, &txn(last + 1, &path, Some(b"data")));
-            storage.log.append(last + 1, &bytes)?;
-            println!("ack {}", last + 1);
-        }
-        let zxid = storage.log.last_zxid();
-        let mut batch = CheckpointBatch::new(zxid);
-        for n in 1..=zxid {
-            let node = StoredNode {
-                stat: proto::StatPersisted {
-                    mzxid: n,
-                    ..Default::default()
-                },
-                data: Some(b"data"),
-                ..StoredNode::default()
-            };
-            batch.put_node(&format!("/n{n}"), &node);
-        }
-        storage.state.write(batch)?;
+struct Step {
+    run: fn(&mut Storage),
+    /// The history afterwards.
+    leaves: &'static [i64],
+    /// If the step is interrupted, any prefix of the previous history with this many transactions may remain.
+    keeps: usize,
+}
+
+const fn step(run: fn(&mut Storage), leaves: &'static [i64]) -> Step {
+    Step {
+        run,
+        leaves,
+        keeps: usize::MAX,
     }
-    Ok(())
+}
+
+/// The child's workload: the steps after each of two starts.
+const STARTS: [&[Step]; 2] = [
+    &[
+        step(|s| s.append([1]), &[1]),
+        step(|s| s.append([2]), &[1, 2]),
+        step(|s| s.snapshot(1, 2), &[1, 2]),
+        step(|s| s.append([3]), &[1, 2, 3]),
+        step(|s| s.snapshot(3, 3), &[1, 2, 3]),
+        step(|s| s.purge(3), &[1, 2, 3]),
+        step(|s| s.checkpoint(3), &[1, 2, 3]),
+    ],
+    &[
+        step(|s| s.append([4]), &[1, 2, 3, 4]),
+        step(|s| s.append([5]), &[1, 2, 3, 4, 5]),
+        step(|s| s.append([E1 + 1]), &[1, 2, 3, 4, 5, E1 + 1]),
+        Step {
+            keeps: 4,
+            ..step(|s| s.log.truncate(4).unwrap(), &[1, 2, 3, 4])
+        },
+        // A snapshot that is newer than all files.
+        step(|s| s.install([7]), &[7]),
+        step(|s| s.append([8]), &[7, 8]),
+        step(|s| s.append([E2 + 1]), &[7, 8, E2 + 1]),
+        // One that the old log must not continue.
+        Step {
+            keeps: 0,
+            ..step(|s| s.install([6, 8]), &[6, 8])
+        },
+        step(|s| s.append([9]), &[6, 8, 9]),
+    ],
+];
+const DONE: &str = "a step is done";
+
+/// Ends with the first error.
+fn live(dir: &Path) {
+    let config = StorageConfig {
+        data_log_dir: dir.join("log"),
+        ..StorageConfig::new(dir.join("data"))
+    };
+    for steps in STARTS {
+        let (mut storage, _) = open(&config).unwrap();
+        for step in steps {
+            (step.run)(&mut storage);
+            println!("{DONE}");
+        }
+    }
 }
 
 /// Runs the child and injects `fault` at call number `at`. Returns the child's output and whether that call was
@@ -59,6 +93,7 @@ fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
     let mut output = tempfile::tempfile().unwrap();
     let mut command = child_process::command(dir);
     command
+        .env("RUST_BACKTRACE", "0")
         .stdout(Stdio::from(output.try_clone().unwrap()))
         .stderr(Stdio::null());
     // SAFETY: a plain system call between fork and exec.
@@ -105,7 +140,7 @@ fn trace(process: Pid, at: usize, fault: Fault) -> bool {
                     failing = None;
                     now.rax = -i64::from(code) as u64;
                     let _ = ptrace::setregs(thread, now);
-                } else if now.rax as i64 == BEFORE_A_CALL && changes_a_file(&now) {
+                } else if now.rax as i64 == BEFORE_A_CALL && changes_a_file(&now, fault) {
                     calls += 1;
                     match fault {
                         Fault::Kill if calls == at + 1 => kill(process, Signal::SIGKILL).unwrap(),
@@ -133,14 +168,16 @@ fn trace(process: Pid, at: usize, fault: Fault) -> bool {
 /// The value of the result register at system call entry.
 const BEFORE_A_CALL: i64 = -(libc::ENOSYS as i64);
 
-fn changes_a_file(now: &libc::user_regs_struct) -> bool {
+fn changes_a_file(now: &libc::user_regs_struct, fault: Fault) -> bool {
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
     match now.orig_rax as libc::c_long {
         // Ignore writes to stdout and stderr.
         libc::SYS_write | libc::SYS_pwrite64 | libc::SYS_writev => now.rdi > 2,
         libc::SYS_open => creates(now.rsi),
         libc::SYS_openat => creates(now.rdx),
-        libc::SYS_fsync | libc::SYS_fdatasync | libc::SYS_ftruncate | libc::SYS_fallocate => true,
+        // A kill leaves the same files before and after a sync.
+        libc::SYS_fsync | libc::SYS_fdatasync => matches!(fault, Fault::Error(_)),
+        libc::SYS_ftruncate | libc::SYS_fallocate => true,
         libc::SYS_rename | libc::SYS_renameat | libc::SYS_renameat2 => true,
         libc::SYS_mkdir | libc::SYS_mkdirat | libc::SYS_rmdir => true,
         libc::SYS_link | libc::SYS_linkat | libc::SYS_unlink | libc::SYS_unlinkat => true,
@@ -148,52 +185,34 @@ fn changes_a_file(now: &libc::user_regs_struct) -> bool {
     }
 }
 
-/// Killing a process loses nothing in the page cache, so these tests need no real disk. Their thousands of syncs would
-/// slow down all other tests.
-fn directory_in_memory() -> tempfile::TempDir {
-    let memory = Path::new("/dev/shm");
-    match crate::disk_space(memory) {
-        Some((left, _)) if left >= 4 << 30 => tempfile::tempdir_in(memory),
-        _ => tempfile::tempdir(),
-    }
-    .unwrap()
-}
-
-/// Injects the fault at each call in turn, and checks each time that the store reopens.
+/// Injects the fault at each call in turn, and checks each time what a start finds.
 fn every_step(fault: impl Fn(usize) -> Fault) {
     if let Some(dir) = child_process::directory() {
-        if let Err(error) = live(&dir) {
-            println!("ends: {error}");
-        }
-        return;
+        return live(&dir);
     }
-    let mut failures = Vec::new();
+    let steps = Vec::from_iter(STARTS.into_iter().flatten());
     for at in 0.. {
-        let dir = directory_in_memory();
-        let (output, reached) = run(dir.path(), at, fault(at));
-        let mut acknowledged = output.lines().filter_map(|line| line.split_once("ack "));
-        let acknowledged = acknowledged
-            .next_back()
-            .map_or(0, |(_, zxid)| zxid.parse().unwrap());
-        let (storage, restored) = match open_at(dir.path()) {
-            Ok(opened) => opened,
-            Err(error) => {
-                failures.push(format!("call {at}, {:?}: {error}\n{output}", fault(at)));
-                continue;
-            }
+        let server = Server::with_log_dir();
+        let (output, reached) = run(server.root.path(), at, fault(at));
+        let (done, left) = steps.split_at(output.matches(DONE).count());
+        println!("call {at}, {:?}, after {} steps", fault(at), done.len());
+        let before = done.last().map_or(&[][..], |step| step.leaves);
+        let found = server.history();
+        let explains = |step: &&Step| {
+            found == step.leaves || (before.starts_with(&found) && found.len() >= step.keeps)
         };
-        let last = storage.log.last_zxid();
-        let found = format!("call {at}, {:?}: {last}, {output}", fault(at));
-        // One more transaction may have reached the disk without its acknowledgement.
-        assert!((acknowledged..=acknowledged + 1).contains(&last), "{found}");
-        assert_eq!(restored.twin.nodes.len() as i64, last, "{found}");
+        assert!(
+            found == before || left.first().is_some_and(explains),
+            "{found:x?}"
+        );
+        server.open().append([E3 + 1]);
+        delete(&server.own(""));
+        assert_eq!(server.history(), [found, vec![E3 + 1]].concat());
         if !reached {
-            assert_eq!(last, 6, "{found}");
-            assert!(at > 50, "{found}");
+            assert!(left.is_empty() && at > 100, "{output}");
             break;
         }
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

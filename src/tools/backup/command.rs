@@ -12,9 +12,9 @@ use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
 use crate::arguments::Environment;
+use crate::data::QuarantineArgs;
 use crate::error::{Error, Result};
 use crate::remote::RemoteArgs;
-use crate::salvage::QuarantineArgs;
 use crate::{text, time};
 
 const EXAMPLES: &str = "\

@@ -9,15 +9,15 @@ use base::timestamp::wall_ms;
 use client::four_letter;
 use config::Config;
 use pipeline::checkpoint::stored_bytes;
+use server::storage_config;
 use storage::view::View;
-use storage::{check_no_newer_java_data, java};
+use storage::{StorageConfig, java};
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use super::{count_after, logged_ms};
+use crate::data::{check_and_warn, first_tree};
 use crate::error::{Result, bail};
-use crate::migrate::{limits, storage_config};
-use crate::progress::Progress;
-use crate::salvage::{check_and_warn, first_tree};
+use crate::progress::{Progress, note};
 
 pub(super) struct LocalServer<'a> {
     config: &'a Config,
@@ -33,9 +33,11 @@ impl LocalServer<'_> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let (asked_ms, served) = (wall_ms(), served(config));
-        let view = View::open_or_salvage(&storage_config(config))?;
-        // Otherwise stale data would be recorded as complete up to the present.
-        check_no_newer_java_data(&storage_config(config))?;
+        let view = View::open_or_salvage(&StorageConfig {
+            // For comparing histories.
+            has_digest: true,
+            ..storage_config(config)
+        })?;
         check_and_warn(config, &view)?;
         if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
             bail!(
@@ -88,35 +90,46 @@ impl Source for LocalServer<'_> {
             identity: self.view.identity(),
             is_member: config.is_distributed(),
             extended_types: config.extended_types_enabled,
-            limits: limits(config),
         })
     }
 
     fn has_log_after(&self, zxid: i64) -> Result<bool> {
-        // A view is only known to be free of gaps after its marker.
-        let log = &self.view.log;
-        Ok(log.purged_zxid() <= zxid && log.hole_after(zxid)?.is_none())
+        Ok(self.view.log.purged_zxid() <= zxid)
     }
 
     fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
         let Some(mut reader) = self.view.log.read_after(after) else {
             return Ok(false);
         };
-        while let Some((zxid, txn)) = reader.next()?
-            && zxid <= up_to
-        {
-            each(zxid, txn)?;
+        let mut last = after;
+        while last < up_to {
+            match reader.next() {
+                Ok(Some((zxid, txn))) if zxid <= up_to => {
+                    each(zxid, txn)?;
+                    last = zxid;
+                }
+                Ok(_) => break,
+                // A view is only known to be intact after its marker. A new snapshot makes up for the rest.
+                Err(error) => {
+                    let damage = error.damage().filter(|_| last < self.view.marker());
+                    note(format!("warning: {}", damage.ok_or(error)?));
+                    return Ok(false);
+                }
+            }
         }
         Ok(true)
     }
 
     fn digest(&self) -> Result<Option<(Zxid, u64)>> {
-        let tree = first_tree(self.config, &self.view, true)?;
+        let tree = first_tree(&self.view)?;
         Ok(tree.digest_sum().map(|sum| (tree.last_zxid(), sum)))
     }
 
     fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
-        let tree = first_tree(self.config, &self.view, self.config.tree_digest_enabled)?;
+        let mut tree = first_tree(&self.view)?;
+        if !self.config.tree_digest_enabled {
+            tree = tree.without_digest();
+        }
         let zxid = tree.last_zxid();
         if !has(zxid) {
             let _progress = Progress::new("writing the snapshot", 0);

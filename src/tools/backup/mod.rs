@@ -9,6 +9,7 @@ pub(crate) mod command;
 mod local;
 mod manifest;
 mod remote;
+pub(crate) mod replay;
 pub mod restore;
 mod retention;
 mod source;
@@ -25,12 +26,13 @@ use local::LocalServer;
 use manifest::{Base, Manifest, SealedFile, Segment};
 use proto::additions::identity::EnsembleId;
 use proto::txn::TxnHeader;
+use replay::apply;
+use restore::Target;
 use source::{Extent, Source};
 use storage::LogHandle;
-use storage::java::{self, LogWriter};
+use storage::java::LogWriter;
 
 use crate::error::{Error, Result, bail, in_file};
-use crate::migrate::{Replay, apply};
 use crate::progress::{Progress, note};
 use crate::staging::Staging;
 use crate::text::count;
@@ -244,8 +246,7 @@ pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64> {
     Ok(count)
 }
 
-/// Rejects a server's data directory as a target. The server would mistake backup files there for those of a Java
-/// server that ran later, and would refuse to start.
+/// Rejects a server's data directory as a target. The server would take the backup's files for its own.
 fn check_place(dir: &Path) -> Result<()> {
     let stores = dir.join("ferrokeeper");
     if stores.join("state").exists() || stores.join("log").exists() {
@@ -305,27 +306,35 @@ fn check_same_history(
     if had > 0 && had == extent.purged && leads_to_another_tree(source, extent, dir, had)? {
         bail!("the tree at zxid 0x{had:x} is not the one in the backup: {OTHER}");
     }
-    // Only the identity is left to compare. Otherwise the history decides, which may continue under a new identity.
-    if had < extent.purged
-        && let Some((ours, theirs)) = read_identity(dir)?.zip(extent.identity)
-        && ours != theirs
-    {
-        bail!("the backup is of ensemble {ours}, and this server belongs to {theirs}: {OTHER}");
+    // For when only the identity is left to compare. A history may continue under a new identity.
+    let check_identity = || match read_identity(dir)?.zip(extent.identity) {
+        Some((ours, theirs)) if ours != theirs => {
+            bail!("the backup is of ensemble {ours}, and this server belongs to {theirs}: {OTHER}")
+        }
+        _ => Ok(()),
+    };
+    if had < extent.purged {
+        return check_identity();
     }
-    if had <= extent.purged {
+    if had == extent.purged {
         return Ok(());
     }
     // If the backup ends with a snapshot, only the zxid can be compared.
     let last = manifest.segments.iter().find(|segment| segment.last == had);
     let mut is_same = false;
+    let mut is_compared = false;
     let is_readable = source.read_log(had - 1, had + 1, &mut |zxid, txn| {
+        is_compared = true;
         is_same |= zxid == had && last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
         // A leader's snapshot from the start of its epoch corresponds to no transaction. This member has the same
         // epoch.
         is_same |= zxid == had + 1 && Zxid(had).counter() == 0 && last.is_none();
         Ok(())
     })?;
-    if is_readable && !is_same {
+    if !is_readable && !is_compared {
+        return check_identity();
+    }
+    if !is_same {
         bail!("transaction 0x{had:x} is not the one in the backup: {OTHER}");
     }
     Ok(())
@@ -350,21 +359,12 @@ fn leads_to_another_tree(
         return Ok(false);
     };
     // Old files may have been moved to an archive.
-    let Some(mut tree) = backed_up_tree(extent, dir, had) else {
+    let bare = Tree::bare(extent.extended_types);
+    let Ok(mut tree) = restore::in_memory(dir, Target::Zxid(had), bare) else {
         return Ok(false);
     };
     let is_complete = source.read_log(had, at.0, &mut |zxid, txn| apply(&mut tree, zxid, txn))?;
     Ok(is_complete && tree.digest_sum() != Some(sum))
-}
-
-/// The tree as of transaction `had`, or `None` if the files in `dir` do not reach that zxid.
-fn backed_up_tree(extent: Extent, dir: &Path, had: i64) -> Option<Tree> {
-    let bare = || Tree::bare(extent.extended_types);
-    let mut replay = Replay::new(java::read(dir, dir, extent.limits, bare).ok()?, None);
-    while replay.last.0 < had {
-        replay.step().ok()??;
-    }
-    (replay.last.0 == had).then_some(replay.java.snapshot.tree)
 }
 
 /// The transaction's timestamp, or 0 if the transaction is no longer in the log.
@@ -394,38 +394,26 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use base::child_process::in_mount_namespace;
     use base::timestamp::wall_ms;
-    use config::SystemProperties;
     use datatree::tree::stored::StoredNode;
-    use pipeline::checkpoint::recovery::Restoring;
-    use pipeline::checkpoint::write_aside;
     use proto::additions::identity::{MemberRecord, StandaloneRun};
+    use server::storage_config;
     use storage::testing::SmallDisk;
     use storage::testing::golden_txns;
     use storage::view::View;
-    use storage::{CheckpointBatch, group};
+    use storage::{CheckpointBatch, java};
 
     use super::restore::{Target, restore};
     use super::source::{EachTxn, Snapshot};
     use super::*;
-    use crate::migrate::storage_config;
     use crate::staging::STAGING;
+    use crate::testing::{append, config, installed, open, start};
 
     /// The data of a stopped server with these transactions.
     fn server(dir: &Path, txns: &[(i64, Vec<u8>)]) -> Config {
-        let file = dir.join("zoo.cfg");
-        let text = format!("dataDir={}\nclientPort=1\n", dir.display());
-        fs::write(&file, text).unwrap();
-        let config = Config::load(&file, &SystemProperties::default()).unwrap().0;
-        let mut nothing = Restoring::new(false, false);
-        let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
-        let mut last = 0;
-        for (zxid, txn) in txns {
-            let mut bytes = Vec::new();
-            group::push(&mut bytes, txn);
-            store.log.append(*zxid, &bytes).unwrap();
-            last = *zxid;
-        }
-        let mut state = CheckpointBatch::new(last);
+        let config = config(dir);
+        append(&config, txns);
+        let store = open(&config);
+        let mut state = CheckpointBatch::new(store.log.last_zxid());
         state.put_node("/", &StoredNode::default());
         state.put_session(7, 4000);
         store.state.write(state).unwrap();
@@ -446,24 +434,6 @@ mod tests {
 
         let taken = take(&server(dirs[3].path(), &txns[..8]), to, false).unwrap();
         assert_eq!((taken.base, taken.txns), (None, 3));
-    }
-
-    /// The data of a server that installed a snapshot of `txns[..installed]` and logged the rest.
-    fn installed(dir: &Path, txns: &[(i64, Vec<u8>)], installed: usize) -> Config {
-        let config = server(dir, &txns[..1]);
-        let mut tree = Tree::new(config.extended_types_enabled);
-        for (zxid, txn) in &txns[..installed] {
-            apply(&mut tree, *zxid, txn).unwrap();
-        }
-        let mut store = open(&config);
-        let mut install = write_aside(&tree, tree.last_zxid(), &store.places).unwrap();
-        for (zxid, txn) in &txns[installed..] {
-            let mut bytes = Vec::new();
-            group::push(&mut bytes, txn);
-            install.append(*zxid, &bytes).unwrap();
-        }
-        install.switch(&mut store.log, &store.state).unwrap();
-        config
     }
 
     #[test]
@@ -527,13 +497,7 @@ mod tests {
             let mut config = server(&dir, &txns[..committed]);
             let members = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
             config.membership = members.parse().unwrap();
-            let mut nothing = Restoring::new(false, false);
-            let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
-            for (zxid, txn) in &txns[committed..logged] {
-                let mut bytes = Vec::new();
-                group::push(&mut bytes, txn);
-                store.log.append(*zxid, &bytes).unwrap();
-            }
+            append(&config, &txns[committed..logged]);
             config
         };
         let taken = take(&member(5, 9), to, false).unwrap();
@@ -550,8 +514,7 @@ mod tests {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
             let config = server(disk.dir.path(), &golden_txns()[..5]);
-            let mut nothing = Restoring::new(false, false);
-            let store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+            let store = open(&config);
             let mut state = CheckpointBatch::new(store.log.last_zxid());
             for n in 0..60_000 {
                 state.put_node(&format!("/{n}"), &StoredNode::default());
@@ -565,21 +528,6 @@ mod tests {
             disk.leave_all();
             take(&config, &to, false).unwrap();
         });
-    }
-
-    #[test]
-    fn backup_is_refused_after_later_java_writes() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let config = server(dir.path(), &golden_txns()[..5]);
-        let files = java::version_dir(dir.path()).unwrap();
-        fs::write(files.join("log.1"), b"").unwrap();
-        let imported = java::ImportedFiles::list(dir.path(), dir.path());
-        imported.write(dir.path()).unwrap();
-        take(&config, to.path(), false).unwrap();
-
-        fs::write(files.join("log.6"), b"").unwrap();
-        let refused = take(&config, to.path(), false).unwrap_err().to_string();
-        assert!(refused.contains("version-2/log.6"), "{refused}");
     }
 
     /// A leader's fuzzy snapshot may contain half of a multi.
@@ -600,15 +548,8 @@ mod tests {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let txns = golden_txns();
         let config = server(dir.path(), &txns[..5]);
-        let mut nothing = Restoring::new(false, false);
-        let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
-        for (zxid, txn) in &txns[5..9] {
-            let mut bytes = Vec::new();
-            group::push(&mut bytes, txn);
-            store.log.append(*zxid, &bytes).unwrap();
-        }
-        store.epochs.set_exact_from(txns[6].0).unwrap();
-        drop(store);
+        append(&config, &txns[5..9]);
+        open(&config).epochs.set_exact_from(txns[6].0).unwrap();
         let taken = take(&config, to.path(), false).unwrap();
         assert_eq!(taken.base.unwrap().0, Zxid(txns[6].0));
         assert_eq!(taken.last, Zxid(txns[8].0));
@@ -621,7 +562,7 @@ mod tests {
         let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
         for is_restored in [true, false] {
             epochs.set_restored(is_restored).unwrap();
-            let exported = crate::migrate::export(&config, to.path(), to.path());
+            let exported = crate::export::export(&config, to.path());
             assert_eq!(exported.is_err(), is_restored);
         }
     }
@@ -634,9 +575,7 @@ mod tests {
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
         (config.data_dir, config.data_log_dir) = (new.path().into(), new.path().into());
         restore(&config, to.path(), Target::End).unwrap();
-        let mut restoring = Restoring::new(true, false);
-        storage::open(&storage_config(&config), &mut restoring).unwrap();
-        let longest = restoring.finish().sessions().map(|(_, ms)| ms).max();
+        let longest = start(&config).1.sessions().map(|(_, ms)| ms).max();
         assert_eq!(longest, Some(datatree::session::RESTORED_TIMEOUT_MS));
     }
 
@@ -660,14 +599,34 @@ mod tests {
                 data.display()
             );
             fs::write(&file, text).unwrap();
-            let config = Config::load(&file, &SystemProperties::default()).unwrap().0;
+            let config = Config::load(&file, &config::SystemProperties::default())
+                .unwrap()
+                .0;
             assert_eq!(restore(&config, to, target).unwrap().last, Zxid(last));
-            let mut restoring = Restoring::new(true, false);
-            storage::open(&server::storage_config(&config), &mut restoring).unwrap();
-            let tree = restoring.finish();
+            let (_, tree) = start(&config);
             assert_eq!(tree.session_count(), 0);
             assert!(tree.last_zxid().epoch() > Zxid(txns[8].0).epoch());
         }
+    }
+
+    #[test]
+    fn restore_needs_an_empty_server_and_can_be_repeated_after_a_refusal() {
+        let [from, to, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        take(&installed(from.path(), &golden_txns(), 4), to.path(), false).unwrap();
+        let mut config = config(new.path());
+        let refusal = |config: &Config| {
+            restore(config, to.path(), Target::End)
+                .unwrap_err()
+                .to_string()
+        };
+        config.extended_types_enabled = false;
+        assert!(refusal(&config).contains("extendedTypesEnabled=true"));
+        config.extended_types_enabled = true;
+        assert_eq!(
+            restore(&config, to.path(), Target::End).unwrap().mismatches,
+            0
+        );
+        assert!(refusal(&config).contains("recover zoo.cfg --empty"));
     }
 
     #[test]
@@ -677,8 +636,7 @@ mod tests {
         let refused = take(&config, &dir.path().join("."), false).unwrap_err();
         assert!(refused.to_string().contains("own data"), "{refused}");
         take(&config, &dir.path().join("backup"), false).unwrap();
-        let config = server::storage_config(&config);
-        storage::open(&config, &mut Restoring::new(false, false)).unwrap();
+        open(&config);
     }
 
     #[test]
@@ -759,19 +717,20 @@ mod tests {
         take(&config, to.path(), false).unwrap();
     }
 
-    fn open(config: &Config) -> storage::Storage {
-        storage::open(&storage_config(config), &mut Restoring::new(false, false)).unwrap()
-    }
-
     #[test]
     fn log_gap_forces_new_snapshot() {
-        let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
-        let (to, txns) = (dirs[0].path(), golden_txns());
-        take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
-        let later = server(dirs[2].path(), &txns[..9]);
-        open(&later).log.handle().lose(txns[6].0);
-        let taken = take(&later, to, false).unwrap();
-        assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+        let txns = golden_txns();
+        // The backup's last transaction, the next one, or a later one.
+        for lost in 4..=6 {
+            let [to, old, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+            take(&server(old.path(), &txns[..5]), to.path(), false).unwrap();
+            server(new.path(), &txns[..lost]);
+            server(new.path(), &txns[lost..7]);
+            let later = server(new.path(), &txns[7..9]);
+            fs::remove_file(files(new.path()).join(format!("log.{:x}", txns[lost].0))).unwrap();
+            let taken = take(&later, to.path(), false).unwrap();
+            assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+        }
     }
 
     /// A server that purges its log up to `.1` while the first transactions are being copied.

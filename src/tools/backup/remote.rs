@@ -17,7 +17,6 @@ use proto::txn::TxnHeader;
 use serde::Deserialize;
 use storage::group::Txns;
 use storage::java;
-use storage::snapshot::Limits;
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use crate::error::{Error, Result, in_file};
@@ -147,9 +146,6 @@ impl Source for RemoteServer {
             identity: (position.identity != 0).then_some(EnsembleId(position.identity as u64)),
             is_member: position.is_member,
             extended_types: position.extended_types,
-            limits: Limits {
-                field_bytes_max: position.field_bytes_max as usize,
-            },
         })
     }
 

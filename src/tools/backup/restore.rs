@@ -10,17 +10,20 @@ use clap::Args;
 use config::Config;
 use datatree::tree::Tree;
 use proto::txn::TxnHeader;
-use storage::java::{self, JavaData, LogFiles};
+use server::storage_config;
+use storage::java::{self, LogFiles};
 use storage::snapshot::Limits;
-use storage::{Importing, StorageError};
+use storage::{Storage, StorageConfig, StorageError};
 
 use super::manifest::{Base, Manifest, SealedFile, Segment};
+use super::replay::{Summary, replay};
 use crate::arguments::Environment;
+use crate::chown::chown_guards;
+use crate::data::FOREIGN_LIMITS;
 use crate::error::{Error, Result, bail};
-use crate::migrate::{self, FOREIGN_LIMITS, Migrated, Purpose, Replay};
 use crate::output::print_line;
 use crate::progress::Progress;
-use crate::{arguments, time};
+use crate::{arguments, install, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct RestoreArgs {
@@ -75,6 +78,8 @@ impl Target {
 struct Plan<'a> {
     base: &'a Base,
     segments: Vec<&'a Segment>,
+    /// The target, or for a time the last transaction that may be the target.
+    up_to: Zxid,
 }
 
 fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
@@ -104,7 +109,11 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
             base.zxid
         )
     })?;
-    Ok(Plan { base, segments })
+    Ok(Plan {
+        base,
+        segments,
+        up_to: Zxid(up_to),
+    })
 }
 
 /// The error message for a target outside the backup, with the range that is available.
@@ -164,57 +173,77 @@ fn times(manifest: &Manifest) -> String {
 }
 
 /// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
-pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated> {
+pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let manifest = read(dir)?;
     let plan = plan(&manifest, target)?;
-    let _chown_guards = migrate::chown_guards(config);
-    let _lock = Importing::lock(&config.data_dir)?;
-    let (limits, bare) = (migrate::limits(config), migrate::bare_tree(config));
-    let purpose = Purpose::Restore(Zxid(manifest.last_zxid()));
-    migrate::install(config, purpose, || plan.open(dir, target, limits, bare))
+    let _chown_guards = chown_guards(config);
+    let store = open_empty(config)?;
+    let mut bare = Tree::bare(config.extended_types_enabled);
+    if !config.tree_digest_enabled {
+        bare = bare.without_digest();
+    }
+    let (tree, summary) = plan.load(dir, target, storage_config(config).limits, bare)?;
+    install::restored(config, store, tree, Zxid(manifest.last_zxid()))?;
+    Ok(summary)
+}
+
+fn open_empty(config: &Config) -> Result<Storage> {
+    let storage = StorageConfig {
+        autocreate: true,
+        ..storage_config(config)
+    };
+    let found = match storage::open(&storage) {
+        Ok((store, _)) if store.log.last_zxid() == 0 => return Ok(store),
+        Ok((store, _)) => format!("up to zxid {}", Zxid(store.log.last_zxid())),
+        Err(error) => error.damage().ok_or(error)?,
+    };
+    bail!(
+        "{} already holds this server's data ({found}). To replace that data, first run `ferrokeeper recover zoo.cfg \
+         --empty`, which keeps the old files",
+        config.data_dir.display()
+    )
 }
 
 /// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.
-pub(crate) fn in_memory(dir: &Path, target: Target) -> Result<(Tree, Zxid)> {
+pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> {
     let manifest = read(dir)?;
-    let progress = Progress::new("reading the backup", 0);
-    let bare = Tree::bare(false).without_digest();
-    let mut replay = plan(&manifest, target)?.open(dir, target, FOREIGN_LIMITS, bare)?;
-    replay.up_to.get_or_insert(Zxid(manifest.last_zxid()));
-    while replay.step()?.is_some() {
-        progress.add(1);
-    }
-    replay.check_complete()?;
-    if replay.is_fuzzy() {
-        let (first, exact) = (replay.java.zxid, replay.tree().exact_from());
-        bail!(
-            "the snapshot at zxid {first} is fuzzy: it can only be read as of zxid {exact} or later"
-        );
-    }
-    Ok((replay.java.snapshot.tree, replay.last))
+    Ok(plan(&manifest, target)?
+        .load(dir, target, FOREIGN_LIMITS, bare)?
+        .0)
 }
 
 impl Plan<'_> {
-    /// Verifies the files, and loads the snapshot into `bare`.
-    fn open(&self, dir: &Path, target: Target, limits: Limits, bare: Tree) -> Result<Replay> {
+    /// Verifies the files, and loads them into `bare`.
+    fn load(
+        &self,
+        dir: &Path,
+        target: Target,
+        limits: Limits,
+        bare: Tree,
+    ) -> Result<(Tree, Summary)> {
+        let _progress = Progress::new("reading the backup", 0);
         let logs = self.segments.iter().map(|segment| &segment.file);
         let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
         let zxid = Zxid(self.base.zxid);
         let log = || LogFiles::of(paths[1..].to_vec(), zxid.0, limits.field_bytes_max);
         let up_to = match target {
-            Target::End => None,
-            Target::Zxid(zxid) => Some(Zxid(zxid)),
-            Target::Time(ms) => Some(last_by(log(), zxid, ms)?),
+            Target::End | Target::Zxid(_) => self.up_to,
+            Target::Time(ms) => last_by(log(), zxid, ms)?,
         };
-        let java = JavaData {
-            snapshot: java::read_snapshot(&paths[0], zxid, limits, bare)?,
-            zxid,
-            unreadable: Vec::new(),
-            log: log(),
-            accepted_epoch: None,
-            current_epoch: None,
-        };
-        Ok(Replay::new(java, up_to))
+        let snapshot = java::read_snapshot(&paths[0], zxid, limits, bare)?;
+        let (tree, summary) = replay(snapshot, log(), up_to)?;
+        let exact = tree.exact_from();
+        if up_to < exact {
+            if target != Target::End {
+                bail!(
+                    "the snapshot at zxid {zxid} is fuzzy: it can only be restored to zxid {exact} or later"
+                );
+            }
+            tracing::warn!(
+                "the snapshot shows changes up to zxid {exact}, but the log ends at {up_to}: some may be missing"
+            );
+        }
+        Ok((tree, summary))
     }
 }
 

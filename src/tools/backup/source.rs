@@ -4,7 +4,6 @@ use std::path::Path;
 
 use base::ids::Zxid;
 use proto::additions::identity::EnsembleId;
-use storage::snapshot::Limits;
 
 use crate::error::Result;
 
@@ -15,10 +14,10 @@ pub(super) trait Source {
     /// What the server has now. A remote server moves on between two calls.
     fn extent(&self) -> Result<Extent>;
 
-    /// Whether the log has every transaction after `zxid`.
+    /// Whether the log reaches back to `zxid`.
     fn has_log_after(&self, zxid: i64) -> Result<bool>;
 
-    /// Passes on the transactions after `after`, up to `up_to`. Returns false if the server purged some of them first.
+    /// Passes on the transactions after `after`, up to `up_to`. Returns false if the server no longer has them all.
     fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool>;
 
     /// The digest of the tree at some zxid that the log reaches, if the server has one.
@@ -48,7 +47,6 @@ pub(super) struct Extent {
     pub identity: Option<EnsembleId>,
     pub is_member: bool,
     pub extended_types: bool,
-    pub limits: Limits,
 }
 
 pub(super) struct Snapshot {

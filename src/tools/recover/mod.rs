@@ -3,8 +3,9 @@
 //! The whole log is kept, because its uncommitted end may have been acknowledged. The command only changes the member's
 //! record (`zab::recovery`), the epochs and, for `--keep`, the list of members. The next start does the rest. On a
 //! second survivor the same command joins the recovered ensemble. Every step can be repeated after a crash.
-//! Damaged stores are salvaged first.
+//! Damaged files are salvaged first. `ferrokeeper recover`, in `files`, does only that.
 
+pub(crate) mod files;
 mod members;
 mod verdict;
 
@@ -21,6 +22,7 @@ use config::Config;
 use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
+use server::storage_config;
 use storage::view::View;
 use storage::{Locks, StorageError};
 use verdict::{Response, Survey};
@@ -28,10 +30,10 @@ use zab::quorum::Quorum;
 
 use crate::arguments::Environment;
 use crate::backup::{count_after, logged_ms};
-use crate::chown::ChownGuard;
+use crate::chown::{ChownGuard, chown_guards};
+use crate::data::{self, QuarantineArgs, no_data};
 use crate::error::{Error, Result, bail};
-use crate::migrate::{chown_guards, storage_config, unseen_epoch};
-use crate::salvage::{self, QuarantineArgs, no_data};
+use crate::install::{self, unseen_epoch};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct RecoverArgs {
@@ -73,17 +75,23 @@ pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<
     };
     write!(out, "{}", plan.proposal).map_err(Error::failed)?;
     if !arguments.yes {
-        write!(out, "Type yes to go on: ").map_err(Error::failed)?;
-        out.flush().map_err(Error::failed)?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        if answer.trim() != "yes" {
-            bail!("not confirmed: nothing was changed");
-        }
+        confirm()?;
     }
     plan.execute()?;
     let next = "now start this server, and go on with `ferrokeeper help recovery lost-quorum`";
     writeln!(out, "recovered: {next}")?;
+    Ok(())
+}
+
+fn confirm() -> Result<()> {
+    let mut out = io::stdout();
+    write!(out, "Type yes to go on: ").map_err(Error::failed)?;
+    out.flush().map_err(Error::failed)?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    if answer.trim() != "yes" {
+        bail!("not confirmed: nothing was changed");
+    }
     Ok(())
 }
 
@@ -94,7 +102,7 @@ pub struct Plan<'a> {
     view: View,
     locks: Locks,
     /// Dropped after the stores, which create files until they are closed.
-    _chown_guards: [Option<ChownGuard>; 2],
+    _chown_guards: Vec<ChownGuard>,
 }
 
 /// `Display` tells the operator what the recovery does.
@@ -113,7 +121,7 @@ struct Proposal {
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
     let id = check_member(&options.copy.select(config))?;
     let chown_guards = chown_guards(config);
-    let (view, locks) = salvage::open_stopped(&options.copy.select(config))?;
+    let (view, locks) = data::open_stopped(&options.copy.select(config))?;
     Ok(Plan {
         config,
         proposal: propose(config, id, options, &view)?,
@@ -133,7 +141,7 @@ fn preview(config: &Config, options: &Options) -> Result<String> {
 impl Plan<'_> {
     pub fn execute(self) -> Result<()> {
         drop(self.locks);
-        let mut store = salvage::install_salvaged(self.config, &self.view)?;
+        let mut store = install::salvaged(self.config, &self.view)?;
         let (survey, epochs) = (&self.proposal.survey, &mut store.epochs);
         let mut kept = self.proposal.kept;
         if let Some((_, identity)) = self.proposal.joins {
@@ -162,19 +170,18 @@ fn check_member(config: &Config) -> Result<ServerId> {
     let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
         bail!(
             "this is a standalone server, which needs no quorum: start the server. If its files are damaged, run \
-             `ferrokeeper salvage zoo.cfg`"
+             `ferrokeeper recover zoo.cfg`"
         );
     };
     if !storage::is_any_there(&storage_config(config)) {
         return Err(no_data(&config.data_dir));
     }
-    storage::check_no_newer_java_data(&storage_config(config))?;
     Ok(ServerId(id))
 }
 
 fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Result<Proposal> {
     if view.salvaged.is_some() {
-        salvage::check_and_warn(config, view)?;
+        data::check_and_warn(config, view)?;
     }
     let View { log, epochs, .. } = view;
     let last = Zxid(log.last_zxid());
@@ -203,8 +210,8 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         if report.record.is_recovering && last > report.last && !options.force {
             bail!(
                 "{survey}refused: server {other} was recovered but has not served yet, and this server is ahead. To \
-                 keep this server's data, stop server {other}, run `ferrokeeper reset` there, and repeat this command with \
-                 --force. To give up this server's data, use --force while server {other} runs"
+                 keep this server's data, stop server {other}, run `ferrokeeper recover zoo.cfg --empty` there, and \
+                 repeat this command with --force. To give up this server's data, use --force while server {other} runs"
             );
         }
         // With reconfiguration, the recovered members send their list.

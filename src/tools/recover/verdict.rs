@@ -89,7 +89,7 @@ impl Survey {
             if stays(id) {
                 return Some(format!(
                     "server {id} is serving another ensemble, to which clients have written. To replace that data by \
-                     this server's, stop the members of that ensemble and run `ferrokeeper reset` on each"
+                     this server's, stop the members of that ensemble and run `ferrokeeper recover zoo.cfg --empty` on each"
                 ));
             }
         }

@@ -12,11 +12,11 @@ use proto::{Acl, Stat};
 use super::{Warnings, incomplete, live};
 use crate::arguments::Environment;
 use crate::backup::restore::{self, Target};
+use crate::data::{self, QuarantineArgs};
 use crate::error::{Error, Result, bail};
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
-use crate::salvage::{self, QuarantineArgs};
-use crate::time;
+use crate::{history, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct SourceArgs {
@@ -27,10 +27,10 @@ pub struct SourceArgs {
     /// the whole tree
     #[arg(long, value_name = "DIR|FILE")]
     from: Option<PathBuf>,
-    /// Read the backup as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, as of its end
+    /// Read the backup or the files as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, the end
     #[arg(long, value_parser = time::parse, requires = "from", conflicts_with = "zxid")]
     time: Option<i64>,
-    /// Read the backup as of this transaction, and including it: 0x100000007
+    /// Read the backup or the files as of this transaction, and including it: 0x100000007
     #[arg(long, value_parser = crate::arguments::zxid, requires = "from")]
     zxid: Option<i64>,
     #[command(flatten)]
@@ -41,20 +41,19 @@ pub struct SourceArgs {
 
 impl SourceArgs {
     pub(super) fn open(&self, environment: &Environment) -> Result<Source> {
+        let target = Target::of(self.zxid, self.time);
         let origin = match &self.from {
             Some(file) if file.is_file() => {
-                if self.zxid.or(self.time).is_some() {
-                    return Err(Error::wrong("--zxid and --time need a backup"));
-                }
-                read_stores(&self.copy.select(&environment.load(file)?))?
+                let config = self.copy.select(&environment.load(file)?);
+                Origin::InMemory(Box::new(read_files(&config, target)?))
             }
             _ if self.copy.quarantine.is_some() => {
                 return Err(Error::wrong("--quarantine needs --from zoo.cfg"));
             }
             None => Origin::Server(self.remote.open(environment)?.session()?),
             Some(dir) => {
-                let (tree, zxid) = restore::in_memory(dir, Target::of(self.zxid, self.time))?;
-                Origin::InMemory(Box::new(tree), zxid)
+                let bare = Tree::bare(false).without_digest();
+                Origin::InMemory(Box::new(restore::in_memory(dir, target, bare)?))
             }
         };
         Ok(Source {
@@ -64,10 +63,14 @@ impl SourceArgs {
     }
 }
 
-fn read_stores(config: &Config) -> Result<Origin> {
-    let view = salvage::open(config)?;
-    let tree = salvage::last_tree(config, &view)?;
-    Ok(Origin::InMemory(Box::new(tree), Zxid(view.log.last_zxid())))
+fn read_files(config: &Config, target: Target) -> Result<Tree> {
+    let zxid = match target {
+        Target::End => return data::last_tree(&data::open(config)?),
+        Target::Zxid(zxid) => Zxid(zxid),
+        Target::Time(ms) => history::zxid_at(config, ms)?,
+    };
+    let _progress = Progress::new("reading the tree", 0);
+    Ok(storage::tree_at(&server::storage_config(config), zxid)?)
 }
 
 pub(super) struct Source {
@@ -77,7 +80,7 @@ pub(super) struct Source {
 
 enum Origin {
     Server(Client),
-    InMemory(Box<Tree>, Zxid),
+    InMemory(Box<Tree>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,9 +123,9 @@ pub(super) fn check_complete(unreadable: u64) -> Result<()> {
 impl Source {
     /// The zxid at which the stream is exact. A server's tree may change during the walk.
     pub(crate) fn zxid(&self) -> Option<Zxid> {
-        match self.origin {
+        match &self.origin {
             Origin::Server(_) => None,
-            Origin::InMemory(_, zxid) => Some(zxid),
+            Origin::InMemory(tree) => Some(tree.applied_zxid()),
         }
     }
 
@@ -144,15 +147,15 @@ impl Source {
         };
         match &self.origin {
             Origin::Server(client) => live::walk(client, &self.top, scope, &mut visit)?,
-            Origin::InMemory(tree, _) => walk_tree(tree, &self.top, scope, &mut visit)?,
+            Origin::InMemory(tree) => walk_tree(tree, &self.top, scope, &mut visit)?,
         }
         let top = &self.top;
         match self.zxid() {
             _ if exists => Ok(unreadable.count),
             None => bail!("{top} does not exist"),
             Some(zxid) => bail!(
-                "{top} does not exist in the backup at zxid {zxid}. Choose another --time or --zxid: \
-                 `ferrokeeper log DIR --path {top}` shows when the znode was created and deleted"
+                "{top} does not exist in the backup or the files at zxid {zxid}. Choose another --time or --zxid: \
+                 `ferrokeeper log DIR|FILE --path {top}` shows when the znode was created and deleted"
             ),
         }
     }

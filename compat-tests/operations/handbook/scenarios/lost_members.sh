@@ -5,7 +5,7 @@ follow recovery lost-member
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3
-rm -r zk{2,3}/data/ferrokeeper
+rm -r zk{2,3}/data/{ferrokeeper,version-2}
 follow recovery lost-quorum
 expect_value /app data zk1 zk2 zk3
 

@@ -7,7 +7,6 @@ follow backups back-up-an-ensemble
 cli zk1 create -p /kafka/brokers/1 broker
 # The time has whole seconds.
 sleep 1
-# shellcheck disable=SC2034 # The procedure reads the variable.
 when=$(date +%FT%T)
 sleep 1
 cli zk1 deleteall /kafka
@@ -16,6 +15,10 @@ settle zk1 zk2 zk3
 follow recovery restore-a-subtree
 expect_value /kafka/brokers/1 broker zk1
 expect_value /solr new zk1
+# Only now does the backup learn of the subtree.
+settle zk1 zk2 zk3
+ferrokeeper backup /var/backups/ferrokeeper
+ferrokeeper tree dump /kafka --from /var/backups/ferrokeeper --time "$when" | grep /kafka/brokers/1
 
 cli zk1 create -p /app/queue/large
 head -c 800000 /dev/zero | cli zk1 set -f - /app/queue/large

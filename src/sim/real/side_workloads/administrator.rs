@@ -4,9 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use base::timestamp::wall_ms;
-use pipeline::checkpoint::recovery::Restoring;
 use proto::{ErrorCode, OpCode};
-use storage::StorageConfig;
 use tools::backup::restore::{Target, restore};
 use tools::{backup, recover};
 
@@ -45,9 +43,7 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     // The backup of a member may end just before the last recorded point in time.
     let (moment, count) = *context.rng.pick(&moments[..moments.len() - 1]);
     restore(&new, &backup, moment)?;
-    let mut restoring = Restoring::new(true, true);
-    storage::open(&StorageConfig::new(&new.data_dir), &mut restoring)?;
-    let tree = restoring.finish();
+    let (_, tree) = storage::open(&server::storage_config(&new))?;
     let restored = tree.get(PATH).and_then(|node| node.data()?.first());
     ensure(
         restored == Some(&count),

@@ -3,6 +3,9 @@
 //! A sync of a file stores its bytes, and a sync of a directory stores its names. Nothing else is certain to survive:
 //! unsynced sectors reach the medium in any order or not at all, and unsynced creations, renames and deletions may be
 //! undone. A sector is never torn, but a file may end at any unsynced byte.
+//!
+//! Directories are independent of each other, which is harsher than a journal: until both directories are synced, a file
+//! that has moved between them may have both names, or neither. All names of a file have the same bytes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -78,11 +81,19 @@ impl Media {
     }
 
     /// Copies a directory as a killed process leaves it. What is unsynced in the original is unsynced in the copy.
-    pub(crate) fn copy(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+    ///
+    /// The files in `moved` leave the original and keep their inodes, by which a server tells its files from copies.
+    pub(crate) fn copy(&mut self, from: &Path, to: &Path, moved: &[PathBuf]) -> io::Result<()> {
         let mut current = BTreeMap::new();
         let root = self.read_all(from, &mut current)?;
         let mut paths = BTreeMap::new();
-        write_all(root, to, &mut |id| current[&id].clone(), &mut paths)?;
+        write_all(
+            root,
+            to,
+            &mut |id| current[&id].clone(),
+            &self.by_id(moved)?,
+            &mut paths,
+        )?;
         let mut copies = BTreeMap::new();
         for (id, path) in paths {
             copies.insert(id, self.id(&path)?);
@@ -93,26 +104,27 @@ impl Media {
         Ok(())
     }
 
-    /// Copies a directory as a power failure leaves it.
+    /// Like [`Media::copy`], but as a power failure leaves the directory.
     pub(crate) fn copy_after_power_failure(
         &mut self,
         from: &Path,
         to: &Path,
+        moved: &[PathBuf],
         rng: &mut Rng,
     ) -> io::Result<()> {
         let mut current = BTreeMap::new();
         let root = self.read_all(from, &mut current)?;
-        // One choice for all directories, because a journal keeps a rename atomic.
-        let keeps_names = rng.chance(500);
+        let moved = self.by_id(moved)?;
+        let keeps_names = *rng.pick(&[0, 500, 1000]);
         let mut surviving = |id: Id| match (&self.synced[id.0], current.get(&id)) {
             (Content::File(synced), Some(Content::File(current))) => {
                 Content::File(synced.torn(current, rng))
             }
-            (Content::Directory(_), Some(current)) if keeps_names => current.clone(),
+            (Content::Directory(_), Some(current)) if rng.chance(keeps_names) => current.clone(),
             (synced, _) => synced.clone(),
         };
         let mut paths = BTreeMap::new();
-        write_all(root, to, &mut surviving, &mut paths)?;
+        write_all(root, to, &mut surviving, &moved, &mut paths)?;
         for path in paths.values() {
             let sync = self.begin_sync(path)?;
             self.complete(sync);
@@ -176,6 +188,13 @@ impl Media {
         Ok(id)
     }
 
+    fn by_id(&mut self, paths: &[PathBuf]) -> io::Result<BTreeMap<Id, PathBuf>> {
+        paths
+            .iter()
+            .map(|path| Ok((self.id(path)?, path.clone())))
+            .collect()
+    }
+
     fn add(&mut self, content: Content) -> Id {
         self.synced.push(content);
         Id(self.synced.len() - 1)
@@ -208,15 +227,21 @@ fn write_all(
     id: Id,
     to: &Path,
     content: &mut impl FnMut(Id) -> Content,
+    moved: &BTreeMap<Id, PathBuf>,
     paths: &mut BTreeMap<Id, PathBuf>,
 ) -> io::Result<()> {
     match (content(id), paths.insert(id, to.to_owned())) {
         (Content::File(_), Some(first)) => fs::hard_link(first, to),
-        (Content::File(image), None) => image.write(to),
+        (Content::File(image), None) => {
+            if let Some(original) = moved.get(&id) {
+                fs::rename(original, to)?;
+            }
+            image.write(to)
+        }
         (Content::Directory(entries), _) => {
             fs::create_dir_all(to)?;
             for (name, entry) in entries {
-                write_all(entry, &to.join(name), content, paths)?;
+                write_all(entry, &to.join(name), content, moved, paths)?;
             }
             Ok(())
         }
@@ -288,7 +313,7 @@ mod tests {
         let outcome = |seed| {
             let to = tempfile::tempdir().unwrap();
             media
-                .copy_after_power_failure(dir, to.path(), &mut Rng::new(seed))
+                .copy_after_power_failure(dir, to.path(), &[], &mut Rng::new(seed))
                 .unwrap();
             match fs::read_to_string(to.path().join("a")) {
                 Ok(text) => text.chars().step_by(SECTOR_BYTES).collect(),
@@ -336,6 +361,37 @@ mod tests {
     }
 
     #[test]
+    fn rename_across_directories_needs_a_sync_of_the_target() {
+        let mut media = Media::default();
+        let dir = durable(&mut media, "o");
+        let source = dir.path().join("staged");
+        fs::create_dir(&source).unwrap();
+        fs::write(source.join("a"), "n").unwrap();
+        sync(&mut media, &source.join("a"));
+        fs::rename(source.join("a"), dir.path().join("a")).unwrap();
+        sync(&mut media, &source);
+        assert_eq!(outcomes(&mut media, dir.path()), ["n", "o"]);
+        sync(&mut media, dir.path());
+        assert_eq!(outcomes(&mut media, dir.path()), ["n"]);
+    }
+
+    #[test]
+    fn moved_file_keeps_its_inode_links_and_unsynced_bytes() {
+        let mut media = Media::default();
+        let first = durable(&mut media, "o");
+        let file = first.path().join("a");
+        let inode = file.metadata().unwrap().ino();
+        fs::hard_link(&file, first.path().join("link")).unwrap();
+        fs::write(&file, "n").unwrap();
+        let second = tempfile::tempdir().unwrap();
+        media.copy(first.path(), second.path(), &[file]).unwrap();
+        assert_eq!(second.path().join("a").metadata().unwrap().ino(), inode);
+        assert_eq!(outcomes(&mut media, second.path()), ["n", "o"]);
+        sync(&mut media, &second.path().join("link"));
+        assert_eq!(outcomes(&mut media, second.path()), ["n"]);
+    }
+
+    #[test]
     fn rename_stays_unsynced_across_a_restart() {
         let mut media = Media::default();
         let first = durable(&mut media, "o");
@@ -344,7 +400,7 @@ mod tests {
         sync(&mut media, &beside);
         fs::rename(beside, first.path().join("a")).unwrap();
         let second = tempfile::tempdir().unwrap();
-        media.copy(first.path(), second.path()).unwrap();
+        media.copy(first.path(), second.path(), &[]).unwrap();
         assert_eq!(outcomes(&mut media, second.path()), ["n", "o"]);
         sync(&mut media, second.path());
         assert_eq!(outcomes(&mut media, second.path()), ["n"]);

@@ -1,0 +1,349 @@
+//! A running server's `version-2`: adds snapshots, purges old files, and notices files that vanish.
+//!
+//! A background thread calls these methods while the log writer may install a snapshot. So each step that changes files
+//! takes the [`LogHandle::generation`] in which the step was planned, and does nothing if that generation has ended.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use base::atomic_file;
+use base::ids::Zxid;
+use base::locks::{Mutex, Rank};
+
+use crate::disk_budget::{self, DiskBudget};
+use crate::layout::{Layout, Locks};
+use crate::log::LostFile;
+use crate::quarantine::{self, Reason};
+use crate::repair::Repairs;
+use crate::small_files::SmallFiles;
+use crate::{Epochs, LogHandle, StorageConfig, StorageError, java};
+
+/// A snapshot is synced in steps, because one large sync would delay the log's syncs.
+const SYNC_BYTES: u64 = 2 << 20;
+/// However full the disk is, less than this does not justify a snapshot.
+const FREED_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Clone)]
+pub struct Files(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub config: StorageConfig,
+    pub layout: Layout,
+    pub log: LogHandle,
+    /// The newest snapshot, unless that has vanished. The lock is held while files are changed.
+    pub snapshot: Mutex<Option<Zxid>>,
+    pub damage: Mutex<Option<String>>,
+    small: SmallFiles,
+    repairs: Repairs,
+    /// The budget of dataDir, unless the log is on the same disk.
+    other_disk: Option<DiskBudget>,
+    tree_bytes: AtomicU64,
+    /// On `other_disk`: how much larger the tree is than the newest snapshot.
+    grown_bytes: AtomicU64,
+    /// What the next snapshot has yet to write.
+    reserved_bytes: AtomicU64,
+    locks: Arc<Locks>,
+}
+
+impl Files {
+    pub(crate) fn new(
+        config: &StorageConfig,
+        log: LogHandle,
+        epochs: &Epochs,
+        locks: Arc<Locks>,
+    ) -> Result<Files, StorageError> {
+        let layout = Layout::of(config);
+        let snapshot = java::snapshots(&config.data_dir)?.pop();
+        let is_one_disk = disk_budget::is_same_disk(&layout.data.own, &layout.log.own);
+        Ok(Files(Arc::new(Shared {
+            config: config.clone(),
+            log,
+            snapshot: Rank::Store.mutex(snapshot.map(|(zxid, _)| zxid)),
+            damage: Mutex::default(),
+            small: epochs.files().clone(),
+            repairs: Repairs::read(&layout.data.own),
+            other_disk: (!is_one_disk).then(|| DiskBudget::of(&layout.data.own)),
+            tree_bytes: AtomicU64::new(0),
+            grown_bytes: AtomicU64::new(0),
+            reserved_bytes: AtomicU64::new(0),
+            layout,
+            locks,
+        })))
+    }
+
+    pub fn repairs(&self) -> &Repairs {
+        &self.0.repairs
+    }
+
+    /// Whether the quarantine has a copy for this reason.
+    pub fn has_copy(&self, reason: Reason) -> bool {
+        reason.dir(&self.0.config.data_dir).exists()
+    }
+
+    /// What is wrong with the server's files, while an interim log stands in for them.
+    pub fn damage(&self) -> Option<String> {
+        self.0.damage.lock().clone()
+    }
+
+    /// `None` if Java could not start from the files, so that a snapshot is urgent.
+    pub fn newest_snapshot(&self) -> Option<Zxid> {
+        *self.0.snapshot.lock()
+    }
+
+    /// Oldest first.
+    pub fn snapshots(&self) -> Result<Vec<Zxid>, StorageError> {
+        let found = java::snapshots(&self.0.config.data_dir)?;
+        Ok(found.into_iter().map(|(zxid, _)| zxid).collect())
+    }
+
+    /// Begins a snapshot of the live tree, and a new file of the log.
+    pub fn begin_snapshot(&self) -> Result<StagedSnapshot, StorageError> {
+        if !self.data_disk().has_space_for(self.tree_bytes()) {
+            return Err(StorageError::NoSpace {
+                place: self.0.layout.data.files.clone(),
+                why: format!("a snapshot needs {} MiB", self.tree_bytes() >> 20),
+            });
+        }
+        self.0.log.end_file()?;
+        StagedSnapshot::create(self, "next-snapshot.tmp")
+    }
+
+    /// Gives a complete snapshot its name. The log must have all transactions that the snapshot reflects.
+    pub fn add_snapshot(
+        &self,
+        staged: StagedSnapshot,
+        zxid: Zxid,
+        generation: u64,
+    ) -> Result<(), StorageError> {
+        self.0.log.sync()?;
+        self.change(generation, |newest| {
+            staged.publish(zxid)?;
+            *newest = Some(zxid);
+            Ok(())
+        })
+    }
+
+    /// Deletes the snapshots before `oldest_kept`, and their logs.
+    pub fn purge(&self, oldest_kept: Zxid, generation: u64) -> Result<(), StorageError> {
+        let Shared { config, log, .. } = &*self.0;
+        self.change(generation, |_| {
+            log.forget(oldest_kept);
+            java::purge(&config.data_dir, &config.data_log_dir, oldest_kept)?;
+            Ok(())
+        })
+    }
+
+    /// Writes the small files and the newest log again if they have vanished. Returns what had vanished.
+    pub fn restore(&self) -> Result<Vec<&'static str>, StorageError> {
+        let Shared { config, layout, .. } = &*self.0;
+        let failed = |e| StorageError::io("rewriting files", &config.data_dir, e);
+        let mut newest = self.0.snapshot.lock();
+        for dir in [&layout.data, &layout.log] {
+            dir.create().map_err(failed)?;
+            dir.restrict();
+            self.0.locks.renew(dir);
+        }
+        let mut vanished = Vec::new();
+        let snapshots = self.snapshots()?;
+        if newest.take_if(|zxid| !snapshots.contains(zxid)).is_some() {
+            vanished.push("the newest snapshot");
+        }
+        if self.0.log.restore_files()? {
+            vanished.push("the newest log");
+        }
+        vanished.extend(self.0.small.restore().map_err(failed)?);
+        layout.mark_used().map_err(failed)?;
+        Ok(vanished)
+    }
+
+    /// Reads the newest snapshot and the log up to `up_to`, which a start from the state skips, for as long as `goes_on`
+    /// agrees. Returns whether they are known to be intact. A finding makes a snapshot urgent.
+    pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
+        let Shared { config, log, .. } = &*self.0;
+        let generation = log.generation();
+        let (Some(mut last), None) = (self.newest_snapshot(), log.lost_file()?) else {
+            return Ok(false);
+        };
+        if java::has_broken_seal(&self.snapshot_path(last), &goes_on) {
+            self.change(generation, |newest| {
+                *newest = None;
+                Ok(())
+            })?;
+            return Ok(false);
+        }
+        let mut files = java::logs_after(&config.data_log_dir, last.0, config.limits)?;
+        while last < up_to && goes_on() {
+            let Ok(Some((_, entry))) = files.next_entry() else {
+                self.change(generation, |_| {
+                    log.note_unreadable(last.next());
+                    Ok(())
+                })?;
+                return Ok(false);
+            };
+            last = entry.zxid;
+        }
+        Ok(goes_on() && self.snapshots()?.last().copied() == self.newest_snapshot())
+    }
+
+    /// Gives up a file of the log that no start needs any more. Java may still read that file, and fail, so the file
+    /// goes into the quarantine.
+    pub fn give_up(&self, lost: &LostFile, generation: u64) -> Result<(), StorageError> {
+        let Shared { config, log, .. } = &*self.0;
+        self.change(generation, |_| {
+            log.forget_lost(lost);
+            if !lost.path.is_file() {
+                return Ok(());
+            }
+            let moved = quarantine::move_file(&config.data_log_dir, &lost.path);
+            moved.map_err(|e| StorageError::io("quarantining", &lost.path, e))
+        })
+    }
+
+    fn snapshot_path(&self, zxid: Zxid) -> PathBuf {
+        self.0
+            .layout
+            .data
+            .files
+            .join(format!("snapshot.{:x}", zxid.0))
+    }
+
+    fn change(
+        &self,
+        generation: u64,
+        step: impl FnOnce(&mut Option<Zxid>) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let mut newest = self.0.snapshot.lock();
+        if self.0.log.generation() != generation {
+            return Ok(());
+        }
+        step(&mut newest)
+    }
+}
+
+/// Disk space. Only a snapshot lets the log be purged, so writes must leave space for the next one.
+impl Files {
+    /// Reserves space for a snapshot of a tree of about this size. Call a few times per second.
+    pub fn set_tree_bytes(&self, bytes: u64) {
+        self.0.tree_bytes.store(bytes, Ordering::Relaxed);
+        // The snapshot after the next must fit too. On the log's disk, the purged log makes up for the tree's growth.
+        if self.0.other_disk.is_some() {
+            let newest = self.newest_snapshot().map(|zxid| self.snapshot_path(zxid));
+            let grown = bytes.saturating_sub(disk_budget::bytes_of(newest));
+            self.0.grown_bytes.store(grown, Ordering::Relaxed);
+        }
+        self.reserve(bytes);
+    }
+
+    pub fn tree_bytes(&self) -> u64 {
+        self.0.tree_bytes.load(Ordering::Relaxed)
+    }
+
+    /// How much can be written to dataDir before writes are rejected.
+    pub fn spare_bytes(&self) -> u64 {
+        let reserved = self.0.reserved_bytes.load(Ordering::Relaxed);
+        self.data_disk().left(reserved).spare_bytes()
+    }
+
+    /// Whether the files that the snapshot `newest` does not need take more space than is spare.
+    pub fn is_history_too_large(&self, newest: Zxid) -> Result<bool, StorageError> {
+        let Shared { config, log, .. } = &*self.0;
+        let history = java::obsolete(&config.data_dir, &config.data_log_dir, newest)?;
+        let [snapshots, logs] = history.map(disk_budget::bytes_of);
+        Ok(match self.0.other_disk {
+            None => snapshots + logs > self.spare_bytes(),
+            Some(_) => snapshots > self.spare_bytes() || logs > log.left().spare_bytes(),
+        })
+    }
+
+    /// Whether a snapshot would free more space than is spare: the `log_bytes` since the snapshot `newest`, or what the
+    /// tree has shrunk by.
+    pub fn needs_snapshot_for_space(&self, newest: Zxid, log_bytes: u64) -> bool {
+        let snapshot_bytes = disk_budget::bytes_of([self.snapshot_path(newest)]);
+        let shrunk_bytes = snapshot_bytes.saturating_sub(self.tree_bytes());
+        log_bytes >= self.0.log.left().spare_bytes().max(FREED_BYTES_MIN)
+            || shrunk_bytes >= self.spare_bytes().max(FREED_BYTES_MIN)
+    }
+
+    /// Creates the ballast files on both disks if they are missing and there is space.
+    pub fn ensure_ballast(&self) {
+        let reserved = self.0.reserved_bytes.load(Ordering::Relaxed);
+        self.data_disk().ensure_ballast(reserved);
+        if self.0.other_disk.is_some() {
+            self.0.log.budget().ensure_ballast(0);
+            // Refreshes the cached headroom.
+            self.0.log.reserve(reserved, self.0.other_disk.as_ref());
+        }
+    }
+
+    pub(crate) fn data_disk(&self) -> &DiskBudget {
+        self.0.other_disk.as_ref().unwrap_or(self.0.log.budget())
+    }
+
+    fn reserve(&self, bytes: u64) {
+        let bytes = bytes + self.0.grown_bytes.load(Ordering::Relaxed);
+        self.0.reserved_bytes.store(bytes, Ordering::Relaxed);
+        self.0.log.reserve(bytes, self.0.other_disk.as_ref());
+    }
+}
+
+/// A snapshot under a name that no server reads. Removed on drop.
+pub struct StagedSnapshot {
+    files: Files,
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+}
+
+impl StagedSnapshot {
+    pub(crate) fn create(files: &Files, name: &str) -> Result<StagedSnapshot, StorageError> {
+        let dir = &files.0.layout.data;
+        let created = dir.create_staged(name);
+        let (path, file) =
+            created.map_err(|e| StorageError::io("creating a snapshot", &dir.own, e))?;
+        Ok(StagedSnapshot {
+            files: files.clone(),
+            path,
+            file,
+            bytes: 0,
+        })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        let steps = self.bytes / SYNC_BYTES;
+        self.bytes += bytes.len() as u64;
+        self.files
+            .reserve(self.files.tree_bytes().saturating_sub(self.bytes));
+        self.file.write_all(bytes).map_err(|e| self.failed(e))?;
+        if self.bytes / SYNC_BYTES > steps {
+            self.file.sync_data().map_err(|e| self.failed(e))?;
+        }
+        Ok(())
+    }
+
+    /// Durable on return.
+    pub(crate) fn publish(self, zxid: Zxid) -> Result<PathBuf, StorageError> {
+        let dir = &self.files.0.layout.data;
+        let path = self.files.snapshot_path(zxid);
+        self.file
+            .sync_all()
+            .and_then(|()| dir.create())
+            .and_then(|()| fs::rename(&self.path, &path))
+            .and_then(|()| atomic_file::sync_parent(&path))
+            .map_err(|e| self.failed(e))?;
+        Ok(path)
+    }
+
+    fn failed(&self, error: io::Error) -> StorageError {
+        StorageError::io("writing a snapshot", &self.path, error)
+    }
+}
+
+impl Drop for StagedSnapshot {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the file.
+        let _ = fs::remove_file(&self.path);
+    }
+}

@@ -1,0 +1,129 @@
+//! Lists and purges the files in `version-2`. The functions take a dataDir or a dataLogDir.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use base::ids::Zxid;
+
+use super::{JavaError, VERSION_DIR, io};
+
+/// Files with the zxids in their names, oldest first.
+pub(crate) type Numbered = Vec<(Zxid, PathBuf)>;
+
+pub(crate) fn logs(log_dir: &Path) -> Result<Numbered, JavaError> {
+    numbered(log_dir, "log.", &[""])
+}
+
+/// Includes those that Java has not finished.
+pub(crate) fn all_snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
+    numbered(data_dir, "snapshot.", &["", ".gz", ".snappy"])
+}
+
+/// The snapshots that look complete, oldest first.
+pub fn snapshots(data_dir: &Path) -> Result<Vec<(Zxid, PathBuf)>, JavaError> {
+    let mut found = all_snapshots(data_dir)?;
+    found.retain(|(_, path)| {
+        let is_compressed = path.extension().is_some_and(|e| e == "gz" || e == "snappy");
+        match last_bytes(path) {
+            Ok(end) => is_compressed || end.ends_with(b"\0\0\0\x01/"),
+            // A reader reports other errors.
+            Err(e) => e.kind() != ErrorKind::UnexpectedEof,
+        }
+    });
+    Ok(found)
+}
+
+/// Identifies a snapshot by its end, where the checksums are.
+pub(crate) fn snapshot_checksum(path: &Path) -> Option<u64> {
+    Some(crc32fast::hash(&last_bytes(path).ok()?).into())
+}
+
+fn last_bytes(path: &Path) -> std::io::Result<[u8; 64]> {
+    let file = File::open(path)?;
+    let mut bytes = [0; 64];
+    let offset = file.metadata()?.len().saturating_sub(bytes.len() as u64);
+    file.read_exact_at(&mut bytes, offset)?;
+    Ok(bytes)
+}
+
+/// Other suffixes are ignored: such files may be manual copies, possibly of a different history.
+fn numbered(base: &Path, prefix: &str, suffixes: &[&str]) -> Result<Numbered, JavaError> {
+    let zxid_of = |path: &Path| {
+        let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;
+        let (hex, suffix) = name.split_at(name.find('.').unwrap_or(name.len()));
+        let zxid = i64::from_str_radix(hex, 16).ok()?;
+        (suffixes.contains(&suffix) && (0..i64::MAX).contains(&zxid)).then_some(Zxid(zxid))
+    };
+    let dir = base.join(VERSION_DIR);
+    let paths = crate::layout::list(&dir).map_err(io("listing", &dir))?;
+    let found = paths
+        .into_iter()
+        .filter_map(|path| Some((zxid_of(&path)?, path)));
+    let mut found = Vec::from_iter(found);
+    found.sort();
+    Ok(found)
+}
+
+/// The names of the logs and snapshots, relative to `base`.
+pub fn files(base: &Path) -> Vec<String> {
+    let all = [logs(base), all_snapshots(base)]
+        .into_iter()
+        .flatten()
+        .flatten();
+    all.filter_map(|(_, path)| Some(format!("{VERSION_DIR}/{}", path.file_name()?.display())))
+        .collect()
+}
+
+/// The snapshots, and the logs, that a start from the snapshot `oldest_kept` does not need.
+pub(crate) fn obsolete(
+    data_dir: &Path,
+    log_dir: &Path,
+    oldest_kept: Zxid,
+) -> Result<[Vec<PathBuf>; 2], JavaError> {
+    let mut snapshots = all_snapshots(data_dir)?;
+    snapshots.retain(|(zxid, _)| *zxid < oldest_kept);
+    let mut logs = logs(log_dir)?;
+    logs.retain(|(first, _)| *first <= oldest_kept);
+    logs.pop();
+    Ok([snapshots, logs].map(|files| files.into_iter().map(|(_, path)| path).collect()))
+}
+
+/// Deletes and returns the files that precede the snapshot `oldest_kept`. Corresponds to Java's `PurgeTxnLog`.
+pub fn purge(
+    data_dir: &Path,
+    log_dir: &Path,
+    oldest_kept: Zxid,
+) -> Result<Vec<PathBuf>, JavaError> {
+    let paths = obsolete(data_dir, log_dir, oldest_kept)?.concat();
+    for path in &paths {
+        crate::layout::remove(path).map_err(io("removing", path))?;
+    }
+    Ok(paths)
+}
+
+/// The PID of a process that has one of Java's files open for writing, among the processes this user can inspect.
+pub fn writer(dir: &Path) -> Option<String> {
+    let dir = dir.join(VERSION_DIR).canonicalize().ok()?;
+    let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
+    let writes = |fd: fs::DirEntry| {
+        // The permissions of a descriptor's symlink reflect the mode the file was opened with.
+        let may_write = fd
+            .metadata()
+            .is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
+        // In another container, the same path names another file.
+        let is_here = |file: PathBuf| file.starts_with(&dir) && inode(&file) == inode(&fd.path());
+        may_write && fs::read_link(fd.path()).is_ok_and(is_here)
+    };
+    let entries = fs::read_dir("/proc").ok()?.flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut processes = names.filter(|name| name.parse::<u32>().is_ok());
+    // A child that another thread is spawning briefly holds copies of this process's descriptors.
+    let parent = format!("\nPPid:\t{}\n", std::process::id());
+    processes.find(|process| {
+        let status = || fs::read_to_string(format!("/proc/{process}/status"));
+        fs::read_dir(format!("/proc/{process}/fd")).is_ok_and(|fds| fds.flatten().any(writes))
+            && status().is_ok_and(|status| !status.contains(&parent))
+    })
+}

@@ -1,0 +1,170 @@
+//! Builds a tree from the state or from a snapshot, and replays the log.
+
+use std::time::Instant;
+
+use base::ids::{Epoch, SessionId, Zxid};
+use datatree::ops::{self, Unwatched};
+use datatree::tree::Tree;
+use datatree::tree::acl::{AclList, from_wire};
+use datatree::tree::stored::{SortedRestore, StoredNode};
+use proto::Acl;
+
+use crate::java::log_file::LogFile;
+use crate::java::{self, JavaError};
+use crate::layout::Layout;
+use crate::{LogHandle, PROGRESS_INTERVAL, Restore, StorageConfig, StorageError};
+
+/// Builds a tree from the records of the state.
+pub(crate) struct Restoring {
+    pub tree: Tree,
+    /// Present from the first node until the marker.
+    nodes: Option<SortedRestore>,
+}
+
+impl Restoring {
+    pub(crate) fn new(config: &StorageConfig) -> Restoring {
+        Restoring {
+            tree: config.tree(Tree::bare),
+            nodes: None,
+        }
+    }
+}
+
+impl Restore for Restoring {
+    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String> {
+        let list: Vec<Acl<'_>> = jute::from_slice(bytes).map_err(|e| format!("ACL {id}: {e}"))?;
+        self.tree
+            .restore_acl(id, list.iter().map(from_wire).collect::<AclList>());
+        Ok(())
+    }
+
+    fn session(&mut self, id: i64, timeout_ms: i32) {
+        self.tree.restore_session(SessionId(id), timeout_ms);
+    }
+
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
+        let nodes = self.nodes.get_or_insert_default();
+        nodes.node(&mut self.tree, path, node)
+    }
+
+    fn marker(&mut self, zxid: i64) {
+        if let Some(nodes) = self.nodes.take() {
+            nodes.finish(&mut self.tree);
+        }
+        self.tree.restored(Zxid(zxid));
+        ops::rebuild_quota_index(&mut self.tree);
+    }
+}
+
+/// Applies the log after the tree, up to `up_to` or the log's end. Returns the number of transactions.
+pub fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<u64, StorageError> {
+    let first = tree.applied_zxid();
+    let mut reader = log
+        .read_after(first.0)
+        .ok_or_else(|| StorageError::Restore {
+            place: "the log".into(),
+            why: format!("the transactions after {first} are missing"),
+        })?;
+    let mut replayed = 0;
+    let mut reported = Instant::now();
+    while tree.applied_zxid() < up_to
+        && let Some((zxid, txn)) = reader.next()?
+        && zxid <= up_to.0
+    {
+        apply(tree, txn)?;
+        replayed += 1;
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
+            let end = log.last_zxid();
+            tracing::info!(
+                "replaying the log: {replayed} transactions, at zxid 0x{zxid:x} of 0x{end:x}"
+            );
+        }
+    }
+    Ok(replayed)
+}
+
+fn apply(tree: &mut Tree, txn: &[u8]) -> Result<(), StorageError> {
+    match ops::apply(tree, txn, &mut Unwatched) {
+        Ok(_) => Ok(()),
+        Err(e) => Err(StorageError::Restore {
+            place: "the log".into(),
+            why: format!("the transaction after {}: {e}", tree.applied_zxid()),
+        }),
+    }
+}
+
+/// The tree as of exactly `zxid`, from the snapshots and logs that are retained. The server may be running.
+pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
+    let is_fuzzy = crate::Epochs::salvage(&config.data_dir)?.is_fuzzy_at(zxid.0);
+    let why = match from_files(config, zxid, |tree| tree.exact_from() <= zxid)? {
+        Some(_) if is_fuzzy => "the snapshot from the leader shows later changes".to_owned(),
+        Some(tree) if tree.applied_zxid() == zxid => return Ok(tree),
+        Some(tree) => format!("the last transaction before it is {}", tree.applied_zxid()),
+        None => match java::snapshots(&config.data_dir)?.first() {
+            Some((oldest, _)) => format!("the oldest snapshot was begun at zxid {oldest}"),
+            None => "there is no snapshot".to_owned(),
+        },
+    };
+    let dir = Layout::of(config).data.files;
+    Err(StorageError::NotRetained { dir, zxid, why })
+}
+
+/// Like [`tree_at`], but the tree may be fuzzy, and missing files are damage.
+pub(crate) fn rebuild(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
+    let tree = from_files(config, zxid, |_| true)?;
+    tree.filter(|tree| tree.applied_zxid() == zxid)
+        .ok_or_else(|| {
+            let why = format!("no snapshot can be read from which the log leads to zxid {zxid}");
+            StorageError::damaged("the data", &Layout::of(config).data.files, why)
+        })
+}
+
+/// Loads the newest snapshot that can be read and `fits`, and replays the log files up to `zxid`.
+fn from_files(
+    config: &StorageConfig,
+    zxid: Zxid,
+    fits: impl Fn(&Tree) -> bool,
+) -> Result<Option<Tree>, StorageError> {
+    let mut snapshots = java::snapshots(&config.data_dir)?;
+    snapshots.retain(|(begun, _)| *begun <= zxid);
+    let mut tree = loop {
+        let Some((begun, path)) = snapshots.pop() else {
+            if !begins_empty(config)? {
+                return Ok(None);
+            }
+            break config.tree(Tree::new);
+        };
+        match java::read_snapshot(&path, begun, config.limits, config.tree(Tree::bare)) {
+            Ok(snapshot) if fits(&snapshot.tree) => break snapshot.tree,
+            Ok(_) => {}
+            Err(error @ JavaError::Snapshot { .. }) => {
+                tracing::warn!("{error}; trying the previous snapshot")
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    let mut log = java::logs_after(&config.data_log_dir, tree.applied_zxid().0, config.limits)?
+        .passing_snapshots(&config.data_dir)?;
+    while tree.applied_zxid() < zxid
+        && let Some((file, entry)) = log.next_entry()?
+        && entry.zxid <= zxid
+    {
+        apply(&mut tree, file.txn(entry))?;
+    }
+    Ok(Some(tree))
+}
+
+/// Whether the log begins with an empty tree. Servers before 3.5 write their first snapshot only after 100,000
+/// transactions. An ensemble that started as a standalone server has data in the snapshots that predates the first epoch.
+pub(crate) fn begins_empty(config: &StorageConfig) -> Result<bool, StorageError> {
+    let snapshots = java::all_snapshots(&config.data_dir)?;
+    let Some((first, path)) = java::logs(&config.data_log_dir)?.into_iter().next() else {
+        return Ok(snapshots.iter().all(|(zxid, _)| *zxid == Zxid::ZERO));
+    };
+    if let Some(link) = LogFile::open(&path, 0)?.link {
+        return Ok(link == Zxid::ZERO);
+    }
+    let is_first_epoch = first.epoch() == Epoch(1) || config.trusts_missing_snapshot;
+    Ok(first == Zxid(1) || (first.counter() == 1 && is_first_epoch && snapshots.is_empty()))
+}

@@ -1,0 +1,157 @@
+//! Which file holds which transactions, and roughly where.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::ids::Zxid;
+use proto::txn::TxnHeader;
+
+use crate::StorageConfig;
+use crate::java::log_file::{HEADER_BYTES, LogFile};
+use crate::java::{self, JavaError, LogFiles};
+
+/// A reader skips about this much before the first transaction that it wants.
+pub(super) const INDEX_BYTES: u64 = 64 << 10;
+
+/// The part of the log that has no gap.
+#[derive(Default)]
+pub(crate) struct Table {
+    /// The log has every transaction after this zxid.
+    pub base: Zxid,
+    pub(super) segments: Vec<Segment>,
+    /// The last segment's file stays open, so that its content survives a deletion.
+    pub(super) newest: Option<Arc<File>>,
+}
+
+/// The transactions of one epoch in one file. Only Java's files have several segments.
+pub(super) struct Segment {
+    pub path: PathBuf,
+    pub first: Zxid,
+    pub last: Zxid,
+    /// The time of the first transaction.
+    pub began_ms: i64,
+    /// The offset after the last entry.
+    pub end: u64,
+    /// The offsets of the first entry and of some others.
+    pub index: BTreeMap<Zxid, u64>,
+}
+
+impl Segment {
+    pub(super) fn new(path: &Path, first: Zxid, txn: &[u8], offset: u64) -> Segment {
+        Segment {
+            path: path.to_path_buf(),
+            first,
+            last: first,
+            began_ms: TxnHeader::time_of(txn).unwrap_or(0),
+            end: offset,
+            index: BTreeMap::from([(first, offset)]),
+        }
+    }
+
+    /// Adds the entries up to `last`, which ends at the offset `end`.
+    pub(super) fn extend(&mut self, last: Zxid, end: u64) {
+        if end / INDEX_BYTES > self.end / INDEX_BYTES {
+            self.index.insert(last.next(), end);
+        }
+        self.last = last;
+        self.end = end;
+    }
+
+    /// The last indexed entry that is not after `zxid`.
+    pub(super) fn floor(&self, zxid: Zxid) -> (Zxid, u64) {
+        let mut earlier = self.index.range(..=zxid.max(self.first));
+        let (zxid, offset) = earlier.next_back().expect("the first entry is indexed");
+        (*zxid, *offset)
+    }
+
+    /// Interpolates between the indexed entries.
+    pub(super) fn bytes_from(&self, zxid: Zxid) -> u64 {
+        let zxid = zxid.max(self.first);
+        let (low, start) = self.floor(zxid);
+        let next = self.index.range(zxid.next()..).next();
+        let (high, end) = next.map_or((self.last.next(), self.end), |(zxid, at)| (*zxid, *at));
+        let entry_bytes = end.saturating_sub(start) / high.0.abs_diff(low.0);
+        self.end
+            .saturating_sub(start + entry_bytes * zxid.0.abs_diff(low.0))
+    }
+}
+
+impl Table {
+    pub(crate) fn after(base: Zxid) -> Table {
+        Table {
+            base,
+            ..Table::default()
+        }
+    }
+
+    pub(crate) fn last(&self) -> Zxid {
+        self.segments.last().map_or(self.base, |last| last.last)
+    }
+
+    /// The index of the first segment that does not end before `zxid`.
+    pub(super) fn position(&self, zxid: Zxid) -> usize {
+        self.segments.partition_point(|segment| segment.last < zxid)
+    }
+
+    pub(super) fn segments_from(&self, zxid: Zxid) -> &[Segment] {
+        &self.segments[self.position(zxid)..]
+    }
+
+    /// Adds all entries of `files`, or those before an error.
+    pub(crate) fn scan(&mut self, files: &mut LogFiles) -> Result<(), JavaError> {
+        while let Some((file, entry)) = files.next_entry()? {
+            let continued = self.segments.last_mut().filter(|last| {
+                last.path.as_os_str() == file.path && last.last.epoch() == entry.zxid.epoch()
+            });
+            if let Some(segment) = continued {
+                segment.extend(entry.zxid, entry.end);
+            } else {
+                let mut segment =
+                    Segment::new(&file.path, entry.zxid, file.txn(entry), entry.offset);
+                segment.extend(entry.zxid, entry.end);
+                self.segments.push(segment);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the files before those that were scanned, as far as their links reach. Only their first entries are read.
+    /// Java's files are left out, because a snapshot from a leader leaves a gap in them (ZOOKEEPER-2846).
+    pub(crate) fn add_earlier_files(&mut self, config: &StorageConfig) -> Result<(), JavaError> {
+        let Some(scanned) = self.segments.first_mut() else {
+            return Ok(());
+        };
+        let Some((link, whole)) = unscanned(&scanned.path, scanned.first, config) else {
+            return Ok(());
+        };
+        scanned.first = whole.first;
+        scanned.began_ms = whole.began_ms;
+        scanned.index.extend(whole.index);
+        self.base = link;
+        let logs = java::logs(&config.data_log_dir)?;
+        for (_, path) in logs.iter().rev().filter(|(first, _)| *first < whole.first) {
+            let Some((link, segment)) = unscanned(path, self.base, config) else {
+                break;
+            };
+            self.base = link;
+            self.segments.insert(0, segment);
+        }
+        Ok(())
+    }
+}
+
+/// The link and the segment of a file of ours that is expected to end with `last`.
+fn unscanned(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, Segment)> {
+    let mut file = LogFile::open(path, config.limits.field_bytes_max).ok()?;
+    let link = file.link?;
+    let first = file.next().ok()??;
+    let segment = Segment {
+        last,
+        end: path.metadata().ok()?.len(),
+        ..Segment::new(path, first.zxid, file.txn(first), HEADER_BYTES)
+    };
+    let fits = first.zxid.follows(link) && first.zxid.epoch() == last.epoch() && first.zxid <= last;
+    fits.then_some((link, segment))
+}

@@ -1,0 +1,238 @@
+//! Changes the log's files.
+//!
+//! A sync is slow if the file has grown, so small groups overwrite zeros that an earlier append has written. Large groups
+//! extend the file, and so reach the disk once. A file gets its name when its first group is durable, because Java does
+//! not start beside a file without a header. Files are never reused: a hard link may be somebody's backup.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::ids::{Epoch, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
+use base::{atomic_file, hooks};
+
+use super::table::{Segment, Table};
+use crate::group::Txns;
+use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
+use crate::layout::Directory;
+use crate::mark::{AckMark, FileId};
+use crate::{epochs, quarantine};
+
+const BLOCK_BYTES: usize = 4 << 10;
+const ZEROED_BYTES: usize = 256 << 10;
+/// From this size on, writing a group's blocks twice costs more than the sync of a file that has grown.
+const LARGE_GROUP_BYTES: usize = 32 << 10;
+/// A larger group is written in parts, which fit in the CPU's cache.
+const BUFFER_BYTES: usize = 256 << 10;
+const NEXT_FILE: &str = "next-log.tmp";
+
+pub(super) struct Writer {
+    pub dir: Directory,
+    /// Where the epoch files are.
+    data_dir: Directory,
+    pub mark: AckMark,
+    file_bytes: u64,
+    /// `None` if the next append begins a file.
+    active: Option<ActiveFile>,
+    buffer: Vec<u8>,
+}
+
+struct ActiveFile {
+    file: Arc<File>,
+    epoch: Epoch,
+    /// The offset after the last entry. Zeros follow, up to `len`.
+    end: u64,
+    len: u64,
+    is_synced: bool,
+}
+
+impl Writer {
+    pub(super) fn new(
+        dir: Directory,
+        data_dir: Directory,
+        mark: AckMark,
+        file_bytes: u64,
+    ) -> Writer {
+        Writer {
+            dir,
+            data_dir,
+            mark,
+            file_bytes,
+            active: None,
+            buffer: Vec::new(),
+        }
+    }
+
+    /// Appends a valid group. Each epoch begins a file.
+    pub(super) fn append(
+        &mut self,
+        group: &[u8],
+        syncs: bool,
+        table: &Mutex<Table>,
+    ) -> io::Result<()> {
+        let mut txns = Txns::new(group);
+        while let Ok(Some((first, txn))) = txns.clone().next() {
+            let first = Zxid(first);
+            match &mut self.active {
+                Some(active) if active.epoch == first.epoch() && active.end < self.file_bytes => {
+                    let last = active.write(&mut txns, &mut self.buffer)?;
+                    if syncs && !is_enabled(InjectedBug::LogNotSynced) {
+                        active.sync()?;
+                    }
+                    let mut table = table.lock();
+                    let segment = table
+                        .segments
+                        .last_mut()
+                        .expect("the last segment is never purged");
+                    segment.extend(last, active.end);
+                }
+                _ => {
+                    let path = self.dir.files.join(format!("log.{:x}", first.0));
+                    let segment = Segment::new(&path, first, txn, HEADER_BYTES);
+                    self.begin_file(segment, &mut txns, table)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_file(
+        &mut self,
+        mut segment: Segment,
+        txns: &mut Txns<'_>,
+        table: &Mutex<Table>,
+    ) -> io::Result<()> {
+        self.end_file()?;
+        let link = table.lock().last();
+        let epoch = segment.first.epoch();
+        if epoch != link.epoch() {
+            epochs::announce(&self.data_dir, epoch)?;
+        }
+        let (staged, file) = self.dir.create_staged(NEXT_FILE)?;
+        let mut active = ActiveFile {
+            file: Arc::new(file),
+            epoch,
+            end: 0,
+            len: 0,
+            is_synced: false,
+        };
+        put_header(&mut self.buffer, Some(link));
+        let last = active.write(txns, &mut self.buffer)?;
+        active.sync()?;
+        self.mark.add_file(FileId::of(&active.file.metadata()?));
+        Self::publish(&staged, &segment.path)?;
+        segment.extend(last, active.end);
+        let mut table = table.lock();
+        table.segments.push(segment);
+        table.newest = Some(Arc::clone(&active.file));
+        self.active = Some(active);
+        Ok(())
+    }
+
+    fn publish(staged: &Path, path: &Path) -> io::Result<()> {
+        fs::rename(staged, path)?;
+        if is_enabled(InjectedBug::DirectoryNotSynced) {
+            return Ok(());
+        }
+        atomic_file::sync_parent(path)
+    }
+
+    /// Makes all appends durable. The next append begins a file.
+    pub(super) fn end_file(&mut self) -> io::Result<()> {
+        self.active
+            .take()
+            .map_or(Ok(()), |mut active| active.sync())
+    }
+
+    /// Writes a deleted file again from its descriptor, up to the offset `end`.
+    pub(super) fn rewrite(
+        &mut self,
+        mut deleted: &File,
+        end: u64,
+        path: &Path,
+    ) -> io::Result<File> {
+        let (staged, mut file) = self.dir.create_staged(NEXT_FILE)?;
+        deleted.rewind()?;
+        io::copy(&mut deleted.take(end), &mut file)?;
+        cut(&staged, end)?;
+        if path.exists() {
+            tracing::error!(
+                "{} was replaced, and goes into the quarantine: stop the server before you restore files",
+                path.display()
+            );
+            quarantine::move_file(&self.dir.files.with_file_name(""), path)?;
+        }
+        Self::publish(&staged, path)?;
+        self.mark.replace_file(FileId::of(&file.metadata()?))?;
+        self.mark.restore(&self.dir)?;
+        Ok(file)
+    }
+
+    /// Removes the entries from the offset `end` of the first file on. A crash leaves a prefix of the log.
+    pub(super) fn truncate(paths: &[PathBuf], end: u64) -> io::Result<()> {
+        for path in paths[1..].iter().rev() {
+            atomic_file::remove(path)?;
+        }
+        cut(&paths[0], end)
+    }
+}
+
+/// Durably replaces everything from the offset `end` on with padding. Removes a file that has no entry left.
+pub(crate) fn cut(path: &Path, end: u64) -> io::Result<()> {
+    if end <= HEADER_BYTES {
+        return atomic_file::remove(path);
+    }
+    let file = File::options().write(true).open(path)?;
+    file.set_len(end)?;
+    file.set_len(end + ENTRY_HEAD_BYTES as u64)?;
+    file.sync_all()
+}
+
+impl ActiveFile {
+    /// Writes `buffer` and then the transactions of this file's epoch. Returns the last zxid.
+    fn write(&mut self, txns: &mut Txns<'_>, buffer: &mut Vec<u8>) -> io::Result<Zxid> {
+        let start = self.end;
+        let mut last = Zxid::ZERO;
+        let mut ahead = txns.clone();
+        self.is_synced = false;
+        while let Ok(Some((zxid, txn))) = ahead.next()
+            && Zxid(zxid).epoch() == self.epoch
+        {
+            if buffer.len() >= BUFFER_BYTES {
+                self.file.write_all_at(buffer, self.end)?;
+                self.end += buffer.len() as u64;
+                buffer.clear();
+            }
+            put_entry(buffer, txn);
+            last = Zxid(zxid);
+            txns.clone_from(&ahead);
+        }
+        let end = self.end + buffer.len() as u64;
+        let padded = end + ENTRY_HEAD_BYTES as u64;
+        if padded > self.len {
+            let step = if start > 0 && end - start < LARGE_GROUP_BYTES as u64 {
+                hooks::scaled(ZEROED_BYTES).max(BLOCK_BYTES)
+            } else {
+                BLOCK_BYTES
+            };
+            self.len = padded.next_multiple_of(step as u64);
+            buffer.resize((self.len - self.end) as usize, 0);
+        }
+        self.file.write_all_at(buffer, self.end)?;
+        self.end = end;
+        buffer.clear();
+        Ok(last)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        if !self.is_synced {
+            self.file.sync_data()?;
+            self.is_synced = true;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Somebody else has worked on `version-2`: Java, one of its tools, or an operator with a copy.
+
+use super::*;
+use crate::java::tests::write_log;
+
+fn replace_files(server: &Server, copy: &Server) {
+    delete(&server.file(""));
+    fs::rename(copy.file(""), server.file("")).unwrap();
+}
+
+/// Starts the server, and returns the zxid that was rolled back.
+fn rollback(server: &Server) -> Option<i64> {
+    server.open().opened.rolled_back_from.map(|zxid| zxid.0)
+}
+
+#[test]
+fn older_copy_wins_and_a_later_state_is_quarantined() {
+    for marker in [1, 3] {
+        let server = Server::with_logs(&[&[1, 2, 3, 4]]);
+        server.open().checkpoint(marker);
+        replace_files(&server, &Server::with_logs(&[&[1, 2]]));
+        assert_eq!(rollback(&server), Some(4));
+        assert_eq!(server.history(), [1, 2]);
+        if marker == 3 {
+            assert_eq!(server.quarantined("rolled-back"), [1, 2, 3]);
+        } else {
+            assert_eq!(server.open().state.durable_zxid(), 1);
+            assert!(!server.own("quarantine").exists());
+        }
+    }
+}
+
+#[test]
+fn state_of_another_history_is_not_served() {
+    let server = Server::with_logs(&[&[1, 2]]);
+    server.open().checkpoint(2);
+    let other = Server::new();
+    let mut storage = other.open();
+    storage.append([1]);
+    storage.append_sized([2, 3], 1).unwrap();
+    drop(storage);
+    replace_files(&server, &other);
+    let (storage, tree) = open(&server.config).unwrap();
+    assert_eq!(tree.get("/n2").unwrap().data(), Some(&[7][..]));
+    assert_eq!(storage.opened.rolled_back_from, Some(Zxid(2)));
+    assert_eq!(server.quarantined("rolled-back"), [1, 2]);
+}
+
+#[test]
+fn state_of_another_snapshot_with_the_same_zxid_is_not_served() {
+    let server = Server::new();
+    server.open().install([1, 5]);
+    server.open().checkpoint(5);
+    assert!(!server.open().state.is_empty());
+    java::write_snapshot(&server.config.data_dir, &tree_of([2, 5])).unwrap();
+    assert_eq!(server.history(), [2, 5]);
+}
+
+#[test]
+fn log_that_is_cut_at_an_entry_is_a_rollback_unless_a_leader_has_told_java_to() {
+    for has_java_run in [false, true] {
+        let mut server = Server::with_logs(&[&[1, 2, 3]]);
+        server.config.replay = Replay::None;
+        server.open().join_epoch(1);
+        server
+            .open()
+            .epochs
+            .note_committed(if has_java_run { 2 } else { 3 });
+        let log = server.file("log.1");
+        shorten(&log, entry(&log, 2).end);
+        if has_java_run {
+            java::write_epochs(&server.config.data_dir, Some(2), None).unwrap();
+        }
+        assert_eq!(rollback(&server), (!has_java_run).then_some(3));
+        let storage = server.open();
+        assert_eq!(storage.read_from(0).unwrap(), [1, 2]);
+        assert_eq!(storage.epochs.record().is_imported, !has_java_run);
+        assert_eq!(storage.epochs.committed(), has_java_run.then_some(2));
+    }
+}
+
+#[test]
+fn log_of_java_continues_the_state_but_a_snapshot_supersedes_the_state() {
+    let server = Server::with_logs(&[&[1, 2]]);
+    server.open().checkpoint(2);
+    write_log(&server, &[3]);
+    assert_eq!(server.history(), [1, 2, 3]);
+    assert_eq!(server.open().state.durable_zxid(), 2);
+    // A leader's snapshot leaves a gap in Java's log, which no learner may be sent across.
+    java::write_snapshot(&server.config.data_dir, &tree_of(1..=4)).unwrap();
+    write_log(&server, &[E1 + 1]);
+    assert_eq!(server.history(), [1, 2, 3, 4, E1 + 1]);
+    for _ in 0..2 {
+        let storage = server.open();
+        assert!(storage.log.handle().read_after(3).is_none());
+        storage.checkpoint(E1 + 1);
+    }
+}
+
+#[test]
+fn member_keeps_its_vote_without_ferrokeeper_and_after_java() {
+    let mut server = Server::with_logs(&[&[E1 + 1]]);
+    server.config.replay = Replay::None;
+    server.open().join_epoch(1);
+    let record = || server.open().epochs.record().clone();
+    let before = record();
+    delete(&server.own(""));
+    assert_eq!(record(), before);
+    java::write_epochs(&server.config.data_dir, Some(2), Some(2)).unwrap();
+    assert!(!record().identity.unwrap().is_confirmed && !record().is_imported);
+    assert!(!server.open().epochs.has_java_run());
+    delete(&server.file("ferrokeeper.identity"));
+    assert!(record().is_imported);
+}

@@ -1,0 +1,112 @@
+//! How the tools read a server's files, which may be in use, damaged or quarantined.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use base::ids::Zxid;
+use clap::Args;
+use config::Config;
+use datatree::tree::Tree;
+use server::storage_config;
+use storage::snapshot::Limits;
+use storage::view::View;
+use storage::{Locks, java, quarantine};
+
+use crate::error::{Error, Result, bail};
+use crate::progress::Progress;
+
+/// For another server's files, whose own limit is unknown.
+pub(crate) const FOREIGN_LIMITS: Limits = Limits {
+    field_bytes_max: 1 << 30,
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub struct QuarantineArgs {
+    /// Read this quarantined copy instead of the server's data, for example damaged or replaced-1
+    #[arg(long, value_name = "NAME")]
+    pub(crate) quarantine: Option<String>,
+}
+
+impl QuarantineArgs {
+    /// `config`, with the directories that are to be read.
+    pub fn select(&self, config: &Config) -> Config {
+        let mut config = config.clone();
+        if let Some(name) = &self.quarantine {
+            for dir in [&mut config.data_dir, &mut config.data_log_dir] {
+                *dir = quarantine::dir(dir).join(name);
+            }
+        }
+        config
+    }
+}
+
+/// Reads the files of a server that may be running.
+pub(crate) fn open(config: &Config) -> Result<View> {
+    let view = View::open_or_salvage(&storage_config(config))?;
+    check_and_warn(config, &view)?;
+    Ok(view)
+}
+
+/// Reads the files of a stopped server, which cannot start until the locks are dropped.
+pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
+    let _progress = Progress::new("checking the files", 0);
+    let storage = storage_config(config);
+    if !storage::is_any_there(&storage) {
+        return Err(no_data(&config.data_dir));
+    }
+    let locks = lock(config)?;
+    Ok((View::salvage(&storage)?, locks))
+}
+
+/// Fails if a server uses the files. A Java server takes no lock, and is recognised by its open log.
+pub(crate) fn lock(config: &Config) -> Result<Locks> {
+    let locks = Locks::take(&storage_config(config))?;
+    if base::hooks::shares_process() {
+        return Ok(locks);
+    }
+    for dir in [&config.data_log_dir, &config.data_dir] {
+        if let Some(pid) = java::writer(dir) {
+            let dir = dir.display();
+            bail!("process {pid} is writing to {dir}. Stop the Java server, and try again");
+        }
+    }
+    Ok(locks)
+}
+
+/// Warns what salvaged data may lack. Fails if the stores are empty because the data was lost.
+pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
+    if let Some(salvaged) = &view.salvaged {
+        let _ = writeln!(io::stderr(), "warning: {salvaged}");
+    }
+    if view.log.last_zxid() == 0 && view.epochs.record().has_lost_data {
+        return Err(no_data(&config.data_dir));
+    }
+    Ok(())
+}
+
+pub(crate) fn no_data(data_dir: &Path) -> Error {
+    let (dir, copies) = (data_dir.display(), quarantine::dir(data_dir));
+    let mut text = format!(
+        "this server has no data in {dir} that can be read. Use another member, or restore a backup. To start \
+         here without data, run `ferrokeeper recover zoo.cfg --empty`"
+    );
+    if copies.exists() {
+        let copies = copies.display();
+        text += &format!(". To read a copy in {copies}, add --quarantine NAME");
+    }
+    Error::failed(text)
+}
+
+/// The earliest non-fuzzy tree of the view.
+pub(crate) fn first_tree(view: &View) -> Result<Tree> {
+    let _progress = Progress::new("reading the tree", 0);
+    Ok(view.tree()?)
+}
+
+/// The tree at the end of the log, committed or not.
+pub(crate) fn last_tree(view: &View) -> Result<Tree> {
+    let mut tree = first_tree(view)?;
+    let _progress = Progress::new("replaying transactions", 0);
+    storage::replay(&mut tree, &view.log, Zxid(view.log.last_zxid()))?;
+    Ok(tree)
+}

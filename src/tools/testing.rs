@@ -1,0 +1,65 @@
+//! The files of stopped servers, for tests.
+
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+use std::path::Path;
+
+use base::ids::Zxid;
+use config::{Config, SystemProperties};
+use datatree::ops::{self, Unwatched};
+use datatree::tree::Tree;
+use storage::{Storage, group};
+
+pub(crate) type Txns = [(i64, Vec<u8>)];
+
+pub(crate) fn config(dir: &Path) -> Config {
+    let file = dir.join("zoo.cfg");
+    let text = format!(
+        "dataDir={}\nclientPort=1\nextendedTypesEnabled=true\n",
+        dir.display()
+    );
+    fs::write(&file, text).unwrap();
+    Config::load(&file, &SystemProperties::default()).unwrap().0
+}
+
+pub(crate) fn start(config: &Config) -> (Storage, Tree) {
+    storage::open(&server::storage_config(config)).unwrap()
+}
+
+pub(crate) fn open(config: &Config) -> Storage {
+    start(config).0
+}
+
+pub(crate) fn tree_of(txns: &Txns) -> Tree {
+    let mut tree = Tree::new(true);
+    for (_, txn) in txns {
+        ops::apply(&mut tree, txn, &mut Unwatched).unwrap();
+    }
+    tree
+}
+
+/// Writes a new log file.
+pub(crate) fn append(config: &Config, txns: &Txns) {
+    let mut store = open(config);
+    for (zxid, txn) in txns {
+        let mut bytes = Vec::new();
+        group::push(&mut bytes, txn);
+        store.log.append(*zxid, &bytes).unwrap();
+    }
+}
+
+/// The data of a server that installed a snapshot of `txns[..installed]` and logged the rest.
+pub(crate) fn installed(dir: &Path, txns: &Txns, installed: usize) -> Config {
+    let config = config(dir);
+    storage::java::write_snapshot(dir, &tree_of(&txns[..installed])).unwrap();
+    append(&config, &txns[installed..]);
+    config
+}
+
+pub(crate) fn renumbered(txn: &[u8], zxid: Zxid) -> (i64, Vec<u8>) {
+    (
+        zxid.0,
+        [&txn[..12], &zxid.0.to_be_bytes(), &txn[20..]].concat(),
+    )
+}
