@@ -76,6 +76,9 @@ impl Backup {
                 Err(io::ErrorKind::StorageFull.into())
             };
         }
+        if self.pipeline.prep.disk_space.is_low() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.pipeline.checkpoints.request_snapshot();
         let zxid = wait_for(|| {
             self.state
@@ -92,7 +95,7 @@ impl Backup {
         })
     }
 
-    /// Writes the snapshot from a point-in-time view of the on-disk stores, while the tree keeps changing.
+    /// Writes the snapshot from a point-in-time view of the state, while the tree keeps changing.
     fn write_file(&self) -> io::Result<Taken> {
         let bytes = stored_bytes(&self.pipeline.tree());
         if self.state.files().spare_bytes() <= bytes {

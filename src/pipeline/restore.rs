@@ -13,6 +13,7 @@ use datatree::tree::Tree;
 use storage::{Log, State, StorageError};
 
 use crate::checkpoint::recovery::{check_types, remove_orphans};
+use crate::checkpoint::stored_bytes;
 use crate::role::Role;
 use crate::{NewRole, Pipeline};
 
@@ -32,7 +33,7 @@ impl Pipeline {
         }
         check_types(&new)?;
         remove_orphans(&mut new);
-        if state.files().spare_bytes() <= new.data_bytes() {
+        if state.files().spare_bytes() <= stored_bytes(&new) {
             return Err(
                 "the disk has no space for the restored data beside the current data".to_owned(),
             );

@@ -22,7 +22,7 @@ const SWEEP: Duration = Duration::from_secs(1);
 /// How often a member stores the positions of the voters, if they have changed. That takes two fsyncs.
 const POSITIONS_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How long a leader rejects writes on a nearly full disk before stepping down. A checkpoint may free space in the
+/// How long a leader rejects writes on a nearly full disk before stepping down. A snapshot may free space in the
 /// meantime.
 const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
 

@@ -78,7 +78,6 @@ pub fn run_until<Stop: Future<Output = ()>>(
 fn serve<Stop: Future<Output = ()>>(
     config: &Config,
     systemd: Notifier,
-
     listen_for_stop: impl FnOnce(Arc<Certificates>) -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
     raise_descriptor_limit();

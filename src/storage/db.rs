@@ -29,7 +29,7 @@ pub(super) fn options() -> Options {
 
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
-    // Checkpoints ingest tables directly, so only small writes go through a memtable.
+    // Checkpoints ingest tables directly, so the memtable stays empty.
     options.set_write_buffer_size(64 << 10);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_compaction_style(DBCompactionStyle::Universal);

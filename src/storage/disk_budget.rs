@@ -103,7 +103,7 @@ impl DiskBudget {
     }
 
     /// Deletes the ballast if a start needs the space.
-    pub(super) fn begin(&self) {
+    pub(super) fn free_space_for_start(&self) {
         let path = self.ballast();
         let free = free_bytes(&self.dir).unwrap_or(u64::MAX);
         if free >= 2 * self.kept() || !path.exists() {

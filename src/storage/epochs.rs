@@ -227,7 +227,7 @@ impl Epochs {
         self.is_fuzzy
     }
 
-    /// Whether a state at this marker is fuzzy. Until the next checkpoint, the state is the snapshot as received.
+    /// Whether a tree that is loaded at this zxid is fuzzy, because the tree came from a leader's snapshot.
     pub fn is_fuzzy_at(&self, marker: i64) -> bool {
         self.is_fuzzy || self.exact_from > Some(marker)
     }
@@ -245,8 +245,7 @@ impl Epochs {
         self.exact_from
     }
 
-    /// Records that the tree is consistent from `zxid` on. Durable on return, because the state on disk stays fuzzy
-    /// until the next checkpoint.
+    /// Records that the tree is consistent from `zxid` on. Durable on return, because the snapshot on disk stays fuzzy.
     pub fn set_exact_from(&mut self, zxid: i64) -> Result<(), StorageError> {
         // A later commit mark belongs to the history that the snapshot replaced. The leader may reuse that zxid for a
         // proposal.

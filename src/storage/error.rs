@@ -130,7 +130,7 @@ pub enum StorageError {
     },
 }
 
-/// What to do about a damaged log or state.
+/// What to do about damaged files.
 const ADVICE: &str = "Check the disk, and that the volumes of dataDir and dataLogDir are mounted. If you have changed \
     dataLogDir, move the logs in `version-2` from the old one to the new one. Otherwise `ferrokeeper recover zoo.cfg` \
     shows what can be read, and offers to continue from there. See `ferrokeeper help recovery corrupted-data`.";
@@ -202,7 +202,7 @@ impl StorageError {
     pub(super) fn io(doing: &'static str, place: &Path, source: std::io::Error) -> Self {
         let place = place.to_path_buf();
         match source.kind() {
-            ErrorKind::StorageFull => {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                 let why = format!("{doing}: {source}");
                 Self::NoSpace { place, why }
             }
@@ -220,18 +220,12 @@ impl StorageError {
     }
 
     /// Classifies an error from the state by its message, because RocksDB does not expose errno.
-    pub(super) fn store(
-        doing: &'static str,
-        what: &'static str,
-        place: &Path,
-        corrupt: bool,
-        why: String,
-    ) -> Self {
+    pub(super) fn of_state(doing: &'static str, place: &Path, corrupt: bool, why: String) -> Self {
         let place = place.to_path_buf();
         if corrupt && !NOT_DAMAGE.iter().any(|cause| why.contains(cause)) {
-            return Self::Damaged { what, place, why };
+            return Self::damaged("the state", &place, why);
         }
-        if why.contains("No space left") {
+        if why.contains("No space left") || why.contains("Disk quota exceeded") {
             return Self::NoSpace { place, why };
         }
         Self::Io { doing, place, why }

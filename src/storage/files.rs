@@ -176,7 +176,12 @@ impl Files {
         }
         let mut files = java::logs_after(&config.data_log_dir, last.0, config.limits)?;
         while last < up_to && goes_on() {
-            let Ok(Some((_, entry))) = files.next_entry() else {
+            let next = files.next_entry();
+            if matches!(&next, Err(java::JavaError::Io { source, .. }) if source.raw_os_error() == Some(libc::EMFILE))
+            {
+                return Ok(false);
+            }
+            let Ok(Some((_, entry))) = next else {
                 self.change(generation, |_| {
                     log.note_unreadable(last.next());
                     Ok(())
@@ -319,6 +324,7 @@ impl StagedSnapshot {
         self.file.write_all(bytes).map_err(|e| self.failed(e))?;
         if self.bytes / SYNC_BYTES > steps {
             self.file.sync_data().map_err(|e| self.failed(e))?;
+            crate::memory::evict(&self.file, self.bytes);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Storage: makes the tree and its history durable.
 //!
-//! The in-memory tree is the primary copy. **`version-2` is always true**: it has a **snapshot** and the **log** of every
+//! The in-memory tree is the primary copy. **`version-2` is authoritative**: it has a **snapshot** and the **log** of every
 //! acknowledged transaction since, in ZooKeeper's format, so Java can start from there at any time. The **state** in
 //! RocksDB holds the tree as of one exact transaction, the **marker**, and is updated by background checkpoints. An
 //! ordinary start loads the state, then replays the log after the marker. Invariants:
@@ -167,9 +167,6 @@ pub struct Storage {
 /// What opening the stores has found, for logging, alarms and metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Opened {
-    /// See [`View::marker`].
-    pub marker: i64,
-    pub last_zxid: i64,
     pub replayed: u64,
     pub took: Duration,
     /// The server previously stopped because the leader sent more than the disk could hold. See
@@ -204,8 +201,6 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         hooks::reached("start from a fuzzy snapshot");
     }
     let opened = Opened {
-        marker: marker.0,
-        last_zxid: last.0,
         replayed: view.log.txns_after(marker) - view.log.txns_after(tree.applied_zxid()),
         took: began.elapsed(),
         ran_out_of_space: view.log.budget().ran_out_of_space(),
@@ -234,7 +229,6 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         );
         // Clients have seen these changes, so the zxid must not go backwards.
         tree.set_last_zxid(exact);
-        storage.opened.last_zxid = exact.0;
         storage.files.stage(&tree)?.add()?;
         storage.state.discard()?;
         storage.log.restart_after(exact, &layout, || Ok(()))?;
@@ -251,7 +245,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     layout::remove(&repair::interim_dir(&view.config))?;
     for dir in [&layout.log, &layout.data] {
         dir.remove_staged()?;
-        DiskBudget::of(&dir.own).begin();
+        DiskBudget::of(&dir.own).free_space_for_start();
         dir.create()?;
         dir.restrict();
         File::open(&dir.files)?.sync_all()?;

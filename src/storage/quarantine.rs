@@ -3,6 +3,7 @@
 //! ```text
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason version-2/ ferrokeeper/state/db/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    version-2/
+//! <dataLogDir>/ferrokeeper/quarantine/logs/        version-2/ with single files that a running server gave up
 //! ```
 //! A copy has the layout of a data directory. It consists of hard links, and is durable before any original is removed.
 //! Earlier copies, except of a diverged tree, are renamed to `<reason>-1` and so on, and only the operator deletes them.
@@ -123,10 +124,14 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
 
 /// Moves one damaged file of the log.
 pub(crate) fn move_file(log_dir: &Path, file: &Path) -> io::Result<()> {
-    link_all(
-        &[file.to_path_buf()],
-        &dir(log_dir).join("logs").join(java::VERSION_DIR),
-    )?;
+    let copy = |name: &str| dir(log_dir).join(name).join(java::VERSION_DIR);
+    let mut target = copy("logs");
+    let mut number = 0;
+    while target.join(file.file_name().unwrap_or_default()).exists() {
+        number += 1;
+        target = copy(&format!("logs-{number}"));
+    }
+    link_all(&[file.to_path_buf()], &target)?;
     atomic_file::remove(file)
 }
 

@@ -7,7 +7,7 @@
 //!
 //! Keys are paths, so parents sort first and RocksDB's prefix compression applies. Universal compaction merges many
 //! tables at a time, so scattered changes in a large tree are rewritten a few times rather than once per level. One of
-//! the modules that use RocksDB directly. Corresponds to Java's `FileSnap`.
+//! the modules that use RocksDB directly. Java has no counterpart.
 //!
 //! `version-2` has all data without the state. So a state that is damaged, outdated or short of disk space is simply
 //! discarded, and a later checkpoint writes the whole tree.
@@ -128,7 +128,7 @@ impl State {
         &self.files
     }
 
-    /// If so, the next checkpoint must write the whole tree.
+    /// While the state is empty, the next checkpoint must write the whole tree.
     pub fn is_empty(&self) -> bool {
         self.marker.lock().is_none()
     }
@@ -153,12 +153,7 @@ impl State {
 
     /// Whether the next checkpoint should wait, because compaction is lagging.
     pub fn is_behind(&self) -> bool {
-        self.waiting_tables() > WAITING_TABLES_MAX
-    }
-
-    /// The number of level-0 tables, which overlap others and await compaction.
-    pub fn waiting_tables(&self) -> u64 {
-        self.property(&properties::num_files_at_level(0))
+        self.property(&properties::num_files_at_level(0)) > WAITING_TABLES_MAX
     }
 
     /// Whether the disk has spare space for a compaction, and for the state itself if that is empty.
@@ -484,5 +479,5 @@ fn damaged(place: &Path, why: String) -> StorageError {
 
 fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageError {
     let corrupt = error.kind() != ErrorKind::IOError || error.as_ref().contains("No such file");
-    StorageError::store(doing, "the state", dir, corrupt, error.to_string())
+    StorageError::of_state(doing, dir, corrupt, error.to_string())
 }

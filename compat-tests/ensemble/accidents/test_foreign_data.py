@@ -3,6 +3,7 @@
 import re
 import shutil
 
+from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.session import Session
 from harness.waiting import eventually
@@ -49,7 +50,7 @@ def run_standalone(member):
     member.configure()
 
 
-def test_foreign_volume_replaces_nothing_and_the_advice_brings_the_member_back(start_ensemble):
+def test_foreign_volume_replaces_nothing_and_the_advice_brings_the_member_back(start_ensemble, sandbox):
     other = start_ensemble(THREE)
     other.kill()
     start(other, *other)  # The epoch rises, so this history would win.
@@ -78,7 +79,7 @@ def test_foreign_volume_replaces_nothing_and_the_advice_brings_the_member_back(s
 
     assert "`ferrokeeper recover zoo.cfg --empty`" in advice
     stranger.stop()
-    ferrokeeper("recover", stranger.config, "--empty", "--yes")
+    sandbox.run([FERROKEEPER, "recover", stranger.config, "--empty", "--yes"])
     start(ensemble, stranger)
     assert top_of(stranger) == {"ours"}
     eventually("the alarms to end", lambda: not any("foreign_member" in member.alarms() for member in ensemble))

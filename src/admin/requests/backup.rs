@@ -2,7 +2,7 @@
 //! which the tool pulls one at a time. Java has no counterpart.
 //!
 //! The log is read without state, so a tool that dies pins nothing. A snapshot is the AdminServer's: an unlinked file,
-//! written from the stores while the tree keeps changing. There is at most one, and it ends with its connection.
+//! written from the state while the tree keeps changing. There is at most one, and it ends with its connection.
 
 use std::io;
 use std::os::unix::fs::FileExt;

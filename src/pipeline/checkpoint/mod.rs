@@ -41,7 +41,7 @@ const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
 /// With fewer transactions than this, the threshold is `FEW_TXNS_FACTOR` times the size of the tree, up to
 /// `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of large values. Large multis then replay longer.
 const FEW_TXNS: i64 = 10_000;
-const FEW_TXNS_FACTOR: u64 = 16;
+const FEW_TXNS_FACTOR: u64 = 32;
 const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
@@ -83,8 +83,7 @@ pub struct Checkpoints {
     stop: SyncSender<()>,
     /// Number of times the tree was replaced. Changes under the tree's lock.
     installs: AtomicU64,
-    /// A checkpoint was requested.
-    asked: AtomicBool,
+    wants_checkpoint: AtomicBool,
     wants_snapshot: AtomicBool,
     last: Mutex<Option<LastCheckpoint>>,
     stats: Arc<Stats>,
@@ -141,7 +140,7 @@ pub(super) fn channel(stats: Arc<Stats>) -> (Checkpoints, Pending) {
     let checkpoints = Checkpoints {
         stop,
         installs: AtomicU64::new(0),
-        asked: AtomicBool::new(false),
+        wants_checkpoint: AtomicBool::new(false),
         wants_snapshot: AtomicBool::new(false),
         last: Mutex::default(),
         stats,
@@ -177,7 +176,7 @@ impl Checkpoints {
 
     /// Requests a checkpoint soon that covers at least the current tree.
     pub fn request_checkpoint(&self) {
-        self.asked.store(true, Ordering::Release);
+        self.wants_checkpoint.store(true, Ordering::Release);
     }
 }
 
@@ -258,7 +257,8 @@ impl Checkpointer<'_> {
     }
 
     fn is_due(&self, due: &Due) -> bool {
-        if self.checkpoints.asked.swap(false, Ordering::AcqRel) || self.state.is_empty() {
+        let requested = &self.checkpoints.wants_checkpoint;
+        if requested.swap(false, Ordering::AcqRel) || self.state.is_empty() {
             return true;
         }
         let behind = self.state.log_bytes_behind();
@@ -272,7 +272,7 @@ impl Checkpointer<'_> {
         is_new && (behind >= log_bytes || due.by_age || holds_much) && !self.state.is_behind()
     }
 
-    /// On a disk that only has space for what Java would write.
+    /// Gives up the state, on a disk that only has space for `version-2`.
     fn run_without_state(&self) -> Result<(), StorageError> {
         if !self.state.is_empty() {
             tracing::warn!("{NO_SPACE_FOR_STATE}");
@@ -624,7 +624,7 @@ mod tests {
     #[test]
     fn few_large_transactions_postpone_a_checkpoint() {
         let mib = |txns| [1, 10, 100, 500].map(|tree| log_bytes_max(tree << 20, txns) >> 20);
-        assert_eq!(mib(100), [64, 160, 256, 500]);
+        assert_eq!(mib(100), [64, 256, 256, 500]);
         assert_eq!(mib(100_000), [64, 64, 100, 500]);
     }
 

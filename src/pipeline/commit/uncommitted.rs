@@ -86,7 +86,7 @@ impl Uncommitted {
             ..Group::default()
         };
         let reader = self.log.read_after(after.0);
-        let mut reader = reader.expect("only checkpointed entries are purged");
+        let mut reader = reader.expect("only applied entries are purged");
         while group.bytes.len() < hooks::scaled(READ_BYTES_MAX) {
             match reader.next()? {
                 Some((zxid, txn)) if zxid <= up_to.0 => {

@@ -18,7 +18,7 @@ use super::wait_queue::{Position, WaitQueue, wake};
 
 /// The limit on a server with plenty of memory. More would only add latency: this is tens of milliseconds of disk time.
 const BYTES_MAX: usize = 32 << 20;
-/// A transaction exists this many times: in its group, in the log's write batch, and in a memtable.
+/// Allows for the copies of a transaction: in its group, in the log's write buffer, and in the page cache.
 const COPIES: usize = 3;
 /// A write that costs at most this overtakes the queue.
 const SMALL_BYTES_MAX: usize = 16 << 10;

@@ -63,7 +63,7 @@ impl Synchroniser {
         }
     }
 
-    /// Decides whether the stores that the leader's snapshot replaces go into the quarantine.
+    /// Decides whether the files that the leader's snapshot replaces go into the quarantine.
     pub(super) fn keep_replaced_data(
         &self,
         install: &Install,
@@ -89,7 +89,7 @@ impl Synchroniser {
             "the leader {lacks} transactions that this member had committed, up to zxid {committed}"
         );
         install.keep_old(Reason::Replaced, &why)?;
-        // Beside Java and after an import, this member's idea of what was committed may be wrong.
+        // Beside Java and with imported data, this member's idea of what was committed may be wrong.
         let identity = epochs.read(|epochs| epochs.record().identity);
         if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
             let text = format!(

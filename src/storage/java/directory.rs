@@ -103,7 +103,7 @@ pub fn purge(
     Ok(paths)
 }
 
-/// The PID of a process that has one of Java's files open for writing, among the processes this user can inspect.
+/// The PID of a process that has a file in `version-2` open for writing, among the processes this user can inspect.
 pub fn writer(dir: &Path) -> Option<String> {
     let dir = dir.join(VERSION_DIR).canonicalize().ok()?;
     let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();

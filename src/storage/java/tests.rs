@@ -229,14 +229,7 @@ fn fuzzy_snapshot_without_log_advances_zxid() {
     add_snapshot(&server, 1, &tree_of(1..=3));
     for _ in 0..2 {
         let (storage, tree) = crate::open(&server.config).unwrap();
-        assert_eq!(
-            [
-                tree.applied_zxid().0,
-                storage.log.last_zxid(),
-                storage.opened.last_zxid
-            ],
-            [3; 3]
-        );
+        assert_eq!([tree.applied_zxid().0, storage.log.last_zxid()], [3; 2]);
     }
     assert_eq!(server.history(), [1, 2, 3]);
 }

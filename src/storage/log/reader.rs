@@ -1,8 +1,6 @@
 //! Reads the log one transaction at a time, starting at any zxid. A reader does not see later appends, and ends early
 //! if the log is truncated or replaced.
 
-use std::sync::atomic::Ordering;
-
 use base::ids::Zxid;
 
 use super::LogHandle;
@@ -91,8 +89,7 @@ impl LogReader<'_> {
         }
         if matches!(read, Err(StorageError::Damaged { .. })) && self.next.0 > self.log.purged_zxid()
         {
-            let unreadable = &self.log.shared.unreadable;
-            unreadable.fetch_max(self.next.0, Ordering::Relaxed);
+            self.log.note_unreadable(self.next);
         }
         read
     }

@@ -20,7 +20,7 @@ use crate::group::Txns;
 use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
 use crate::layout::Directory;
 use crate::mark::{AckMark, FileId};
-use crate::{epochs, quarantine};
+use crate::{epochs, memory, quarantine};
 
 const BLOCK_BYTES: usize = 4 << 10;
 const ZEROED_BYTES: usize = 256 << 10;
@@ -28,6 +28,8 @@ const ZEROED_BYTES: usize = 256 << 10;
 const LARGE_GROUP_BYTES: usize = 32 << 10;
 /// A larger group is written in parts, which fit in the CPU's cache.
 const BUFFER_BYTES: usize = 256 << 10;
+/// Large groups leave the page cache once this much follows them. Reusing their pages halves the cost of a write.
+const CACHED_BYTES: u64 = 2 << 20;
 const NEXT_FILE: &str = "next-log.tmp";
 
 pub(super) struct Writer {
@@ -212,9 +214,10 @@ impl ActiveFile {
             txns.clone_from(&ahead);
         }
         let end = self.end + buffer.len() as u64;
+        let is_large = end - start >= LARGE_GROUP_BYTES as u64;
         let padded = end + ENTRY_HEAD_BYTES as u64;
         if padded > self.len {
-            let step = if start > 0 && end - start < LARGE_GROUP_BYTES as u64 {
+            let step = if start > 0 && !is_large {
                 hooks::scaled(ZEROED_BYTES).max(BLOCK_BYTES)
             } else {
                 BLOCK_BYTES
@@ -225,6 +228,9 @@ impl ActiveFile {
         self.file.write_all_at(buffer, self.end)?;
         self.end = end;
         buffer.clear();
+        if is_large && end / CACHED_BYTES > start / CACHED_BYTES {
+            memory::evict(&self.file, start.saturating_sub(CACHED_BYTES));
+        }
         Ok(last)
     }
 

@@ -102,7 +102,7 @@ fn failure_of_the_machine_is_not_damage() {
     for cause in ["Too many open files", "Permission denied"] {
         let why = format!("Corruption: Can't access /000009.sst: IO error: {cause}");
         assert_eq!(
-            StorageError::store("opening", "the state", place, true, why).damage(),
+            StorageError::of_state("opening", place, true, why).damage(),
             None
         );
     }

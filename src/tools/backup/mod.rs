@@ -123,7 +123,7 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
     }
     let mut gap = false;
     if let Some(had) = had {
-        // The log comes first: a remote server takes a checkpoint for a snapshot, and may then purge its log.
+        // The log comes first: the server may purge its log while the snapshot is copied.
         gap = !(source.has_log_after(had)? && run.add_log(Staging::begin(dir)?, had)?);
     }
     let mut base = None;
