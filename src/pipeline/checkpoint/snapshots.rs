@@ -26,7 +26,7 @@ const REST_FACTOR: u32 = 9;
 const PIECE_BYTES: usize = 8 << 10;
 const WRITE_BYTES: usize = 256 << 10;
 /// In a simulation, writes go on for this long after each piece.
-const PIECE_TIME: Duration = Duration::from_micros(50);
+const PIECE_TIME: Duration = Duration::from_micros(5);
 /// How long transactions that were lost from the log may take to reach the tree.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
 

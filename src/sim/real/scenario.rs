@@ -200,10 +200,12 @@ pub(crate) struct Scenario {
     pub disk_delay: (Time, Time),
     /// See `hooks::scaled`.
     pub shrinks_by: usize,
-    /// The probability per step, per mille, that a server is asked for a checkpoint.
+    /// The probability per step, per mille, that a server is asked for a checkpoint, and likewise for a snapshot.
     pub checkpoints: u64,
     /// `snapCount`. After each snapshot a server purges its files.
     snapshot_txns: Option<u64>,
+    /// With one snapshot, as on a tight disk, purges follow the writes closely and overtake learners.
+    pub retained_snapshots: usize,
     /// The probability, per mille, that a stopped server loses its RocksDB, and so starts from a fuzzy snapshot.
     pub state_losses: u64,
     has_log_dir: bool,
@@ -334,6 +336,11 @@ impl Scenario {
                 0
             },
             has_log_dir: of_files.chance(300),
+            retained_snapshots: if is_busy {
+                1
+            } else {
+                *of_files.pick(&[1, 1, 3])
+            },
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
             has_late_member: has_accidents && of_accidents.chance(600),

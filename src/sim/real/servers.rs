@@ -146,11 +146,13 @@ impl World {
             let snapshots = node.pipeline.map_or(0, |own| own.checkpoints.installs());
             self.snapshots += snapshots.saturating_sub(node.snapshots);
             node.snapshots = snapshots;
-            if let Some(pipeline) = node
-                .pipeline
-                .filter(|_| self.rng.chance(self.scenario.checkpoints))
-            {
-                pipeline.checkpoints.request_checkpoint();
+            if let Some(pipeline) = node.pipeline {
+                if self.rng.chance(self.scenario.checkpoints) {
+                    pipeline.checkpoints.request_checkpoint();
+                }
+                if self.rng.chance(self.scenario.checkpoints) {
+                    pipeline.checkpoints.request_snapshot();
+                }
             }
             if node.starts_at.take_if(|due| *due <= self.now).is_some() {
                 self.start(at);
@@ -186,11 +188,13 @@ impl World {
         let stopped = move || Ok(async { _ = stopped.await });
         // Set here, because `zoo.cfg` does not accept limits this small.
         let memory_limit_bytes = Some(self.scenario.memory_limit_bytes);
+        let retained_snapshots = self.scenario.retained_snapshots;
         threads::spawn(Owner::Server(at), move || {
             let run = |config| server::run_until(&config, stopped).map_err(|e| e.to_string());
-            let limit = |config| Config {
-                memory_limit_bytes,
-                ..config
+            let limit = |mut config: Config| {
+                config.memory_limit_bytes = memory_limit_bytes;
+                config.files.retained_snapshots = retained_snapshots;
+                config
             };
             let ran = load(&dir).map(limit).and_then(run);
             hooks::end_process(ran.map_or_else(End::Failed, |()| End::Stopped));
