@@ -93,6 +93,11 @@ impl Files {
         *self.0.snapshot.lock()
     }
 
+    /// False while `version-2` is known to lack data, until a snapshot has made up for that.
+    pub fn is_complete(&self) -> bool {
+        self.newest_snapshot().is_some() && !self.0.log.has_lost_file()
+    }
+
     /// Oldest first.
     pub fn snapshots(&self) -> Result<Vec<Zxid>, StorageError> {
         let found = java::snapshots(&self.0.config.data_dir)?;
@@ -164,10 +169,11 @@ impl Files {
     pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
         let Shared { config, log, .. } = &*self.0;
         let generation = log.generation();
-        let (Some(mut last), None) = (self.newest_snapshot(), log.lost_file()?) else {
+        let Some(mut last) = self.newest_snapshot().filter(|_| self.is_complete()) else {
             return Ok(false);
         };
-        if java::has_broken_seal(&self.snapshot_path(last), &goes_on) {
+        let mut snapshots = java::snapshots(&config.data_dir)?.into_iter();
+        if snapshots.all(|(zxid, path)| zxid != last || java::has_broken_seal(&path, &goes_on)) {
             self.change(generation, |newest| {
                 *newest = None;
                 Ok(())
@@ -202,7 +208,8 @@ impl Files {
             if !lost.path.is_file() {
                 return Ok(());
             }
-            let moved = quarantine::move_file(&config.data_log_dir, &lost.path);
+            let moved = quarantine::keep_file(&config.data_log_dir, &lost.path)
+                .and_then(|()| atomic_file::remove(&lost.path));
             moved.map_err(|e| StorageError::io("quarantining", &lost.path, e))
         })
     }

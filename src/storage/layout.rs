@@ -90,6 +90,21 @@ impl Directory {
         create_dir(&self.own)
     }
 
+    /// Makes the directories and their entries durable. A killed server, or a script, may have created them without a sync.
+    pub(crate) fn sync_names(&self) -> io::Result<()> {
+        let sync = |dir: &Path| File::open(dir)?.sync_all();
+        sync(&self.files)?;
+        self.own.ancestors().take(2).try_for_each(sync)?;
+        // dataDir and its parent need not be readable, or on a file system that can sync.
+        for dir in self.files.ancestors().take(2) {
+            match atomic_file::sync_parent(dir) {
+                Err(e) if e.raw_os_error() == Some(nix::libc::EIO) => return Err(e),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Creates an empty file that can be renamed into `version-2`. If possible the file is outside, because `cp` and `tar`
     /// fail when a file vanishes.
     pub(crate) fn create_staged(&self, name: &str) -> io::Result<(PathBuf, File)> {

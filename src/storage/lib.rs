@@ -248,7 +248,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
         DiskBudget::of(&dir.own).free_space_for_start();
         dir.create()?;
         dir.restrict();
-        File::open(&dir.files)?.sync_all()?;
+        dir.sync_names()?;
     }
     for end in &view.ends {
         if matches!(end.tail, Tail::Cut | Tail::Zeros) && end.offset > HEADER_BYTES {

@@ -136,7 +136,12 @@ fn from_files(
             break config.tree(Tree::new);
         };
         match java::read_snapshot(&path, begun, config.limits, config.tree(Tree::bare)) {
-            Ok(snapshot) if fits(&snapshot.tree) => break snapshot.tree,
+            Ok(mut snapshot) if fits(&snapshot.tree) => {
+                if snapshot.digest.is_some() {
+                    snapshot.tree.shorten_digest_grace();
+                }
+                break snapshot.tree;
+            }
             Ok(_) => {}
             Err(error @ JavaError::Snapshot { .. }) => {
                 tracing::warn!("{error}; trying the previous snapshot")

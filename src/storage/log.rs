@@ -482,6 +482,10 @@ impl LogHandle {
         self.shared.unreadable.fetch_max(zxid.0, Ordering::Relaxed);
     }
 
+    pub(super) fn has_lost_file(&self) -> bool {
+        self.shared.unreadable.load(Ordering::Relaxed) != 0
+    }
+
     /// The newest file that a reader has failed on, or that is gone.
     pub fn lost_file(&self) -> Result<Option<LostFile>, StorageError> {
         let zxid = Zxid(self.shared.unreadable.load(Ordering::Relaxed));

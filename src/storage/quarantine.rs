@@ -122,8 +122,8 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     Ok(copy)
 }
 
-/// Moves one damaged file of the log.
-pub(crate) fn move_file(log_dir: &Path, file: &Path) -> io::Result<()> {
+/// Makes a copy of one damaged file of the log.
+pub(crate) fn keep_file(log_dir: &Path, file: &Path) -> io::Result<()> {
     let copy = |name: &str| dir(log_dir).join(name).join(java::VERSION_DIR);
     let mut target = copy("logs");
     let mut number = 0;
@@ -131,8 +131,7 @@ pub(crate) fn move_file(log_dir: &Path, file: &Path) -> io::Result<()> {
         number += 1;
         target = copy(&format!("logs-{number}"));
     }
-    link_all(&[file.to_path_buf()], &target)?;
-    atomic_file::remove(file)
+    link_all(&[file.to_path_buf()], &target)
 }
 
 fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {

@@ -32,6 +32,8 @@ use crate::{Files, LogHandle, Restore, StorageConfig, java, manifest, mark};
 
 /// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
+/// A smaller state is worth more as a second copy than as free space.
+const DELETED_BYTES_MIN: u64 = 1 << 20;
 
 /// The point of the history at which the state ends: an entry of the log, or else a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,9 +246,12 @@ impl State {
         *self.marker.lock() = None;
     }
 
-    /// The size of the files, also after [`State::close`].
-    pub fn disk_bytes(&self) -> u64 {
-        crate::disk_budget::bytes_of(layout::list(&self.dir).unwrap_or_default())
+    /// Whether deleting the files would free much space, and enough for a snapshot.
+    pub fn is_worth_deleting(&self) -> bool {
+        let bytes = crate::disk_budget::bytes_of(layout::list(&self.dir).unwrap_or_default());
+        let missing = self.files.tree_bytes().saturating_sub(bytes);
+        bytes >= DELETED_BYTES_MIN
+            && (missing == 0 || self.files.data_disk().has_space_for(missing))
     }
 
     /// Durably empties the state. No checkpoint of the current tree may be in progress.
@@ -275,7 +280,7 @@ impl State {
                 let snapshot = self.files.newest_snapshot().unwrap_or_default();
                 let tree =
                     crate::load::rebuild(config, snapshot.max(Zxid(self.log().purged_zxid())))?;
-                self.discard()?;
+                self.close();
                 tree
             }
         };

@@ -117,8 +117,6 @@ def test_followers_of_a_java_leader_raise_an_alarm_and_keep_the_quorum(start_ens
     followers = ensemble.followers()
     for member in followers:
         falsify(member)
-        # After a snapshot, which may be fuzzy, the first mismatches are ignored. The second start loads RocksDB.
-        member.start().stop()
         member.start()
     assert ensemble.leader().kind == "java"
     ensemble.leader().session().create("/later")

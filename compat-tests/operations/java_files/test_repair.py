@@ -268,3 +268,15 @@ def test_recover_takes_back_the_restore_of_an_old_copy(sandbox, server, recover)
     server.stop()
     recover("--quarantine", "rolled-back", "--yes")
     assert served(server.start()) == {"saved", "later"}
+
+
+def test_snapshot_that_a_start_has_skipped_is_replaced(sandbox):
+    server = sandbox.server({}, "ferrokeeper", admin=True)
+    create(server, "saved")
+    take_snapshot(server)
+    assert server.stop() == 0
+    newest = snapshots(server)[-1]
+    newest.write_bytes(newest.read_bytes().replace(b"saved", b"?aved"))
+    assert "saved" in served_from_version_2(server)
+    eventually("the alarm", lambda: "files_lost" in server.alarms())
+    eventually("an intact snapshot", lambda: b"saved" in snapshots(server)[-1].read_bytes())

@@ -178,6 +178,11 @@ impl Tree {
         self.digest_grace_until = self.digest_grace_until.min(until);
     }
 
+    /// Ends the grace period with the fuzzy range, for a snapshot that records where that range ends.
+    pub fn shorten_digest_grace(&mut self) {
+        self.digest_grace_until = self.exact_from.saturating_add(1);
+    }
+
     /// Whether a transaction after the snapshot has confirmed the tree's digest.
     pub fn is_digest_confirmed(&self) -> bool {
         self.digest_grace_until == 0

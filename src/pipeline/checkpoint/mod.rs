@@ -73,8 +73,6 @@ const CHANGES_PART: usize = 32;
 const WORK_AT_ONCE: Duration = Duration::from_millis(1);
 const RESTING_MAX: Duration = Duration::from_secs(20);
 
-/// A smaller state is worth more as a second copy than as free space.
-const DELETED_BYTES_MIN: u64 = 1 << 20;
 const NO_SPACE_FOR_STATE: &str = "giving up the state in RocksDB, for lack of disk space. A \
     start takes longer until dataDir has space again";
 
@@ -237,7 +235,7 @@ impl Checkpointer<'_> {
         let mut charge = self.memory.rocksdb.reserve(0);
         let mut is_last = false;
         self.reserve_snapshot();
-        if !self.state.is_empty() {
+        if files.damage().is_none() {
             files.verify(Zxid(self.state.durable_zxid()), || !pending.is_stopping())?;
         }
         let mut worker = Worker::new(self, pending, policy);
@@ -245,6 +243,10 @@ impl Checkpointer<'_> {
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
             is_last = pending.stops_within(LOOK);
             worker.round(is_last)?;
+        }
+        // The last checkpoint may have found damage.
+        if !files.is_complete() {
+            worker.round(true)?;
         }
         Ok(())
     }
@@ -278,7 +280,7 @@ impl Checkpointer<'_> {
             tracing::warn!("{NO_SPACE_FOR_STATE}");
             self.state.close();
         }
-        if self.state.disk_bytes() >= DELETED_BYTES_MIN {
+        if self.state.is_worth_deleting() {
             self.delete_spare_state()?;
         }
         let mut tree = self.tree.write();
@@ -297,6 +299,10 @@ impl Checkpointer<'_> {
         match (error.damage(), error) {
             (Some(damage), _) => self.report_lost(&damage),
             (None, StorageError::NoSpace { .. }) => tracing::warn!("{NO_SPACE_FOR_STATE}"),
+            // Memory may have the only complete copy.
+            (None, error) if !self.state.files().is_complete() => {
+                self.report_lost(&error.to_string())
+            }
             // The process stops, and the next one must not meet the same files.
             (None, error) => return self.delete_spare_state().and(Err(error)),
         }
@@ -484,7 +490,8 @@ impl<'a> Worker<'a> {
         }
         self.snapshots.advance(&mut self.batch)?;
         self.due.look(log);
-        if !state.fits() {
+        // A new state would replace the files of a closed one, which may be the only complete copy.
+        if !state.fits() || (state.is_empty() && !state.files().is_complete()) {
             checkpointer.run_without_state()?;
         } else if is_last || checkpointer.is_due(&self.due) {
             let was_empty = state.is_empty();

@@ -110,7 +110,12 @@ impl<'a> Snapshots<'a> {
     /// Purges the oldest snapshots with their logs, while they take more space than is spare.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
         let generation = self.checkpointer.log.generation();
-        let Some(newest) = self.files.newest_snapshot() else {
+        // A stop may have interrupted the check of that snapshot.
+        let Some(newest) = self
+            .files
+            .newest_snapshot()
+            .filter(|_| !self.pending.is_stopping())
+        else {
             return Ok(());
         };
         for oldest_kept in self.files.snapshots()? {

@@ -43,22 +43,27 @@ pub fn read_snapshot(
     }
 }
 
-/// Whether an uncompressed snapshot differs from its last seal. Builds no tree. False if `goes_on` ends the check.
+/// Whether a snapshot cannot be read, or differs from its last seal. Builds no tree. False if `goes_on` ends the check.
 pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> bool {
-    const SEAL_BYTES: u64 = 13;
-    let differs = |file: File| -> io::Result<bool> {
-        let mut sealed = (&file).take(file.metadata()?.len().saturating_sub(SEAL_BYTES));
+    const SEAL_BYTES: usize = 13;
+    let differs = |file: File| {
+        let mut decoder = Decoder::new(file, path);
         let mut sum = simd_adler32::Adler32::new();
+        let mut rest = Vec::new();
         while goes_on() {
-            let chunk = read_up_to(&mut sealed, 64 << 10)?;
+            let chunk = decoder.next()?;
             if chunk.is_empty() {
-                return Ok(read_up_to(&mut &file, 8)? != u64::from(sum.finish()).to_be_bytes());
+                return Ok(!rest.starts_with(&u64::from(sum.finish()).to_be_bytes()));
             }
-            sum.write(&chunk);
+            rest.extend(chunk);
+            sum.write(
+                rest.drain(..rest.len().saturating_sub(SEAL_BYTES))
+                    .as_slice(),
+            );
         }
         Ok(false)
     };
-    File::open(path).is_ok_and(|file| differs(file).unwrap_or(true))
+    File::open(path).and_then(differs).unwrap_or(true)
 }
 
 /// Reads a snapshot file in chunks, with the compression that its name shows. Corresponds to Java's `SnapStream`.

@@ -159,14 +159,18 @@ impl Writer {
     ) -> io::Result<File> {
         let (staged, mut file) = self.dir.create_staged(NEXT_FILE)?;
         deleted.rewind()?;
-        io::copy(&mut deleted.take(end), &mut file)?;
+        io::copy(&mut deleted.take(end), &mut file)
+            .inspect_err(|_| drop(fs::remove_file(&staged)))?;
         cut(&staged, end)?;
         if path.exists() {
             tracing::error!(
                 "{} was replaced, and goes into the quarantine: stop the server before you restore files",
                 path.display()
             );
-            quarantine::move_file(&self.dir.files.with_file_name(""), path)?;
+            // The acknowledged writes matter more than the operator's copy.
+            if let Err(e) = quarantine::keep_file(&self.dir.files.with_file_name(""), path) {
+                tracing::error!("cannot keep {}: {e}", path.display());
+            }
         }
         Self::publish(&staged, path)?;
         self.mark.replace_file(FileId::of(&file.metadata()?))?;

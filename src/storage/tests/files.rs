@@ -94,6 +94,36 @@ fn log_that_is_emptied_under_the_writer_is_given_up() {
 }
 
 #[test]
+fn compressed_snapshot_is_verified() {
+    for is_intact in [true, false] {
+        let server = Server::with_logs(&[&[1, 2]]);
+        server.open().checkpoint(2);
+        let mut bytes = std::fs::read(server.file("snapshot.0")).unwrap();
+        bytes[100] ^= u8::from(!is_intact);
+        let mut packed = flate2::read::GzEncoder::new(&bytes[..], Default::default());
+        let mut file = std::fs::File::create(server.file("snapshot.0.gz")).unwrap();
+        std::io::copy(&mut packed, &mut file).unwrap();
+        delete(&server.file("snapshot.0"));
+        assert_eq!(
+            server.open().files.verify(Zxid(2), || true).unwrap(),
+            is_intact
+        );
+    }
+}
+
+#[test]
+fn replaced_log_is_rewritten_although_the_quarantine_fails() {
+    let server = Server::with_logs(&[&[1, 2]]);
+    let storage = server.open();
+    delete(&server.file("log.1"));
+    std::fs::write(server.file("log.1"), "an older copy").unwrap();
+    std::fs::write(server.own("quarantine"), "").unwrap();
+    assert_eq!(storage.files.restore().unwrap(), ["the newest log"]);
+    drop(storage);
+    assert_eq!(server.history(), [1, 2]);
+}
+
+#[test]
 fn corrupt_snapshot_is_found_after_a_start_from_the_state() {
     let server = Server::with_logs(&[&[1, 2]]);
     server.open().checkpoint(2);
