@@ -9,6 +9,10 @@ fn count(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |count| count.parse().expect("a number of seeds"))
 }
 
+fn real_seeds() -> u64 {
+    count("SIM_REAL_SEEDS", 200)
+}
+
 const SEARCH: Search<'_> = Search {
     arguments: &[
         "--exact",
@@ -35,7 +39,7 @@ fn overflows_are_checked() {
 fn servers_as_they_ship_lose_nothing() {
     // Each world of real servers runs in a child process, which runs this test again.
     run_world_if_asked();
-    let seeds = count("SIM_REAL_SEEDS", 200);
+    let seeds = real_seeds();
     let found = SEARCH.run(0..seeds);
     assert_eq!(found.failures, []);
     assert!(found.stats.txns > 100 * seeds, "{}", found.stats);
@@ -91,7 +95,10 @@ fn injected_server_bugs_are_detected() {
         };
         assert!(!what.starts_with("signal"), "{bug:?}: {what}");
         println!("{bug:?}: seed {seed}");
-        assert_eq!(SEARCH.run(*seed..=*seed).failures, [], "without {bug:?}");
+        // Another test runs the first seeds without a bug.
+        if *seed >= real_seeds() {
+            assert_eq!(SEARCH.run(*seed..=*seed).failures, [], "without {bug:?}");
+        }
     }
     assert_eq!(unnoticed, []);
 }
