@@ -73,6 +73,11 @@ fn follower_on_a_narrow_link_outlasts_a_backlog_of_heartbeats() {
 }
 
 #[test]
+fn start_replays_only_what_is_durable() {
+    assert_eq!(SEARCH.run(57_000_488..=57_000_488).failures, []);
+}
+
+#[test]
 fn injected_server_bugs_are_detected() {
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,

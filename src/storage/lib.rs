@@ -192,15 +192,12 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         );
     }
     let (mut tree, is_stored) = view.load()?;
-    if config.replay == Replay::All {
-        replay(&mut tree, &view.log, Zxid(i64::MAX))?;
-    }
     let marker = Zxid(view.marker());
     let last = Zxid(view.log.last_zxid());
     if !is_stored && tree.exact_from() > marker {
         hooks::reached("start from a fuzzy snapshot");
     }
-    let opened = Opened {
+    let mut opened = Opened {
         replayed: view.log.txns_after(marker) - view.log.txns_after(tree.applied_zxid()),
         took: began.elapsed(),
         ran_out_of_space: view.log.budget().ran_out_of_space(),
@@ -209,6 +206,11 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
 
     let failed = |e| StorageError::io("preparing the files", &config.data_dir, e);
     prepare_files(&layout, &view).map_err(failed)?;
+    // Only now is the end of the log durable.
+    if config.replay == Replay::All {
+        opened.replayed += replay(&mut tree, &view.log, last)?;
+        opened.took = began.elapsed();
+    }
     update_record(&mut view)?;
     if !is_stored {
         state::remove(&layout.data)?;
