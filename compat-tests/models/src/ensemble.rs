@@ -1,9 +1,13 @@
-//! Three voters with elections, crashes, lost messages, accidents of volumes, early commits, and a write that is resent.
+//! Three voters with elections, crashes, lost messages, accidents of volumes, backlogs, early commits, and a write that
+//! is resent.
 //!
 //! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and calls the real rules:
 //! the quorum, the order of votes, who is stale, foreign or a successor, and where a log is cut. A message takes effect
 //! in one step or never. So an election with its discovery is one step, which a deposed leader need not hear of. The
 //! simulators interleave the packets within such steps.
+//!
+//! A commit counts as applied everywhere, whatever the disks hold. A follower's backlog is then a message in flight, and
+//! only the leader's backlog needs state.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, MemberRecord, Trailer};
@@ -43,8 +47,10 @@ enum Wrong {
     OldLinkNotDropped,
     FenceIgnored,
     OwnerIgnored,
+    LeaderCountsBacklog,
+    PositionsOfApplied,
     EarlyCommitBeforeDurable,
-    AppliedBeforeDurable,
+    EarlyCommitTakenForCommit,
     EarlyCommitsForgotten,
     SyncOmitsEarlyCommits,
     SyncWithoutPartner,
@@ -75,6 +81,8 @@ struct Bounds {
     /// A member finds its files damaged, and so knows of its loss.
     damages: u8,
     early_commits: u8,
+    /// A leader's disk stops writing.
+    stalls: u8,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -116,6 +124,8 @@ struct Leader {
     /// Lengths of the log. `None` before the acknowledgement of NEWLEADER, and before the leader serves.
     acked: [Option<usize>; 3],
     committed: Option<usize>,
+    /// While the disk stalls: how much of the log is durable.
+    stalled_at: Option<usize>,
     /// How far each follower has been sent early commits. 0 once `committed` has caught up.
     early: [usize; 3],
     /// Copies of the client's write that wait for prep.
@@ -153,13 +163,16 @@ enum Action {
     Replicate(usize),
     Propose(usize, Kind),
     Commit(usize),
-    /// The leader sends this follower COMMIT for the whole log.
+    /// This leader's disk stalls, or catches up.
+    Stall(usize),
+    Flush(usize),
+    /// The leader sends this follower EARLYCOMMIT.
     CommitEarly(usize),
     /// This follower applies its early commits, and responds to clients.
     Apply(usize),
     /// This follower gets the subject's position.
     Ping(usize),
-    /// The member crashes, or loses its links.
+    /// The member crashes and loses its backlog, or loses its links.
     Leave(usize),
     Swap(Volume),
     /// The subject is restored from a copy with this many transactions.
@@ -175,6 +188,14 @@ impl Member {
 
     fn zxid_at(&self, length: usize) -> Zxid {
         self.log[..length].last().map_or(Zxid::ZERO, |txn| txn.0)
+    }
+
+    /// The length of the log without the backlog.
+    fn durable(&self) -> usize {
+        match self.role {
+            Role::Leading(leader) => leader.stalled_at.unwrap_or(self.log.len()),
+            _ => self.log.len(),
+        }
     }
 
     fn history(&self) -> Zxid {
@@ -256,6 +277,15 @@ impl Ensemble {
 
     fn is(&self, wrong: Wrong) -> bool {
         self.wrong == Some(wrong)
+    }
+
+    /// How much of its log a member vouches for.
+    fn vouched(&self, member: &Member, with_backlog: Wrong) -> usize {
+        if self.is(with_backlog) {
+            member.log.len()
+        } else {
+            member.durable()
+        }
     }
 
     fn is_quorum(&self, has: impl Fn(usize) -> bool) -> bool {
@@ -420,7 +450,8 @@ impl Ensemble {
 
     fn commit(&self, state: &mut State, at: usize) -> Option<()> {
         let member = &mut state.members[at];
-        let (length, epoch) = (member.log.len(), member.current);
+        let length = self.vouched(member, Wrong::LeaderCountsBacklog);
+        let epoch = member.current;
         let leader = member.leader()?;
         let acked = |id: ServerId| {
             if id.0 as usize == at {
@@ -448,9 +479,9 @@ impl Ensemble {
     }
 
     /// Each of three voters forms a quorum with the leader.
-    fn commit_early(state: &mut State, at: usize) -> Option<()> {
+    fn commit_early(&self, state: &mut State, at: usize) -> Option<()> {
         let (of, leader) = state.leader_of(at)?;
-        let length = state.members[of].log.len();
+        let length = self.vouched(&state.members[of], Wrong::EarlyCommitBeforeDurable);
         require(length > leader.commit_sent(at)?)?;
         state.members[of].leader()?.early[at] = length;
         spend(&mut state.left.early_commits)
@@ -459,7 +490,7 @@ impl Ensemble {
     fn apply(&self, state: &mut State, at: usize) -> Option<()> {
         let (of, leader) = state.leader_of(at)?;
         let mut length = leader.early[at];
-        if !self.is(Wrong::AppliedBeforeDurable) {
+        if !self.is(Wrong::EarlyCommitTakenForCommit) {
             length = length.min(state.members[at].log.len());
         }
         require(length > leader.committed?)?;
@@ -495,13 +526,16 @@ impl Ensemble {
         }
     }
 
-    fn leave(&self, state: &mut State, at: usize) {
+    fn stall(state: &mut State, at: usize) -> Option<()> {
         let member = &mut state.members[at];
-        if self.is(Wrong::EarlyCommitBeforeDurable)
-            && let Some(committed) = member.leader().and_then(|leader| leader.committed)
-        {
-            member.log.truncate(committed);
-        }
+        member.leader()?.committed?;
+        member.leader()?.stalled_at = Some(member.durable());
+        spend(&mut state.left.stalls)
+    }
+
+    fn leave(state: &mut State, at: usize) {
+        let member = &mut state.members[at];
+        member.log.truncate(member.durable());
         state.set_role(at, Role::Looking);
     }
 
@@ -523,7 +557,7 @@ impl Ensemble {
             .filter(|_| state.members[at].role == Role::Following)?;
         let member = &state.members[of];
         let acked = if of == state.subject {
-            member.log.len()
+            self.vouched(member, Wrong::PositionsOfApplied)
         } else {
             leader.acked[state.subject]?
         };
@@ -640,7 +674,9 @@ impl Model for Ensemble {
                         actions.extend([CommitEarly(at), Apply(at)]);
                     }
                 }
-                Role::Leading(_) => {
+                Role::Leading(leader) => {
+                    actions.extend((state.left.stalls > 0).then_some(Stall(at)));
+                    actions.extend(leader.stalled_at.map(|_| Flush(at)));
                     actions.extend([Commit(at), Leave(at)]);
                     actions.extend(
                         [Kind::Other, Kind::Write, Kind::Fence].map(|kind| Propose(at, kind)),
@@ -667,10 +703,12 @@ impl Model for Ensemble {
             Action::Replicate(at) => self.replicate(&mut state, at)?,
             Action::Propose(at, kind) => self.propose(&mut state, at, kind)?,
             Action::Commit(at) => self.commit(&mut state, at)?,
-            Action::CommitEarly(at) => Self::commit_early(&mut state, at)?,
+            Action::Stall(at) => Self::stall(&mut state, at)?,
+            Action::Flush(at) => state.members[at].leader()?.stalled_at = None,
+            Action::CommitEarly(at) => self.commit_early(&mut state, at)?,
             Action::Apply(at) => self.apply(&mut state, at)?,
             Action::Ping(at) => self.ping(&mut state, at)?,
-            Action::Leave(at) => self.leave(&mut state, at),
+            Action::Leave(at) => Self::leave(&mut state, at),
             Action::Swap(Volume::Rewound) => {
                 self.swap(&mut state, Volume::Rewound, Vec::new(), 0)?
             }
@@ -751,6 +789,7 @@ const ONE_VOLUME: Bounds = Bounds {
     swaps: 1,
     damages: 0,
     early_commits: 0,
+    stalls: 0,
 };
 const TWO_VOLUMES: Bounds = Bounds {
     elections: 2,
@@ -767,6 +806,22 @@ const EARLY_COMMITS: Bounds = Bounds {
     early_commits: 2,
     ..ONE_VOLUME
 };
+const BACKLOGS: Bounds = Bounds {
+    elections: 1,
+    stalls: 1,
+    ..EARLY_COMMITS
+};
+
+#[test]
+fn promises_hold_when_members_apply_their_backlogs() {
+    crate::assert_holds("backlogs", Ensemble::new(BACKLOGS, None));
+    let resends = Bounds {
+        elections: 2,
+        swaps: 0,
+        ..BACKLOGS
+    };
+    crate::assert_holds("backlogs and resends", Ensemble::new(resends, None));
+}
 
 #[test]
 fn promises_hold_with_early_commits() {
@@ -811,8 +866,10 @@ fn each_wrong_rule_breaks_a_promise() {
         (Wrong::OldLinkNotDropped, RESENDS, AT_MOST_ONCE),
         (Wrong::FenceIgnored, RESENDS, AT_MOST_ONCE),
         (Wrong::OwnerIgnored, RESENDS, AT_MOST_ONCE),
-        (Wrong::EarlyCommitBeforeDurable, EARLY_COMMITS, ONE_COPY),
-        (Wrong::AppliedBeforeDurable, EARLY_COMMITS, ONE_COPY),
+        (Wrong::LeaderCountsBacklog, BACKLOGS, ONE_COPY),
+        (Wrong::PositionsOfApplied, BACKLOGS, MAJORITY_WORKS),
+        (Wrong::EarlyCommitBeforeDurable, BACKLOGS, ONE_COPY),
+        (Wrong::EarlyCommitTakenForCommit, EARLY_COMMITS, ONE_COPY),
         (Wrong::EarlyCommitsForgotten, EARLY_COMMITS, ONE_COPY),
         (Wrong::SyncOmitsEarlyCommits, EARLY_COMMITS, FRESH_SYNC),
         (Wrong::SyncWithoutPartner, EARLY_COMMITS, FRESH_SYNC),
