@@ -132,7 +132,7 @@ fn protocol_passes_with_reconfigs_under_faults() {
 
 /// Each injected protocol bug must be detected within this many seeds. The rarest, `EarlyCommitsForgotten`, needs a
 /// rejoin while no other follower acknowledges, and fails one seed in several hundred.
-const SEEDS_MAX: u64 = 3000;
+const SEEDS_MAX: u64 = 6000;
 
 #[test]
 fn injected_protocol_bugs_are_detected() {

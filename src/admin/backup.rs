@@ -184,7 +184,7 @@ impl Backup {
 }
 
 /// Polls until the checkpoint thread has done its work.
-fn wait_for<T>(poll: impl Fn() -> Option<T>) -> io::Result<T> {
+pub(crate) fn wait_for<T>(poll: impl Fn() -> Option<T>) -> io::Result<T> {
     let began = Instant::now();
     while began.elapsed() < CHECKPOINT_WAIT_MAX {
         if let Some(done) = poll() {

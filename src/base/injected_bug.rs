@@ -134,8 +134,6 @@ injected_bugs! {
         ParentMissesDelete,
         /// A follower writes the log on the link's task, and goes silent while the disk stalls.
         LinkWaitsForDisk,
-        /// A follower sends later commits to an observer before relaying the response to a sync.
-        ObserverSyncLate,
         /// A follower's ACK timeout starts before the proposal has reached the follower.
         LateFromProposal,
         /// A leader that stays leader does not check whether the quorum port changed.

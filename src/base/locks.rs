@@ -21,8 +21,6 @@ pub enum Rank {
     Monitor,
     /// Sync's log. The holder is the log writer.
     Log,
-    /// Sync's `proposing`, which keeps the proposals in order.
-    Proposing,
     /// The member's combining lock. The holder does the work that `zab` has left for after the core is released.
     Combiner,
     /// The member's core, around `zab::Peer`.
@@ -44,7 +42,7 @@ pub enum Rank {
     Links,
     /// The packets that one link has yet to send.
     SendQueue,
-    /// The state's RocksDB instance, which an install replaces.
+    /// The state's RocksDB instance.
     Store,
     /// Any other lock under which only leaves are taken.
     AboveLeaves,

@@ -1,4 +1,4 @@
-//! Transactions that are written, proposed and applied together.
+//! Transactions that are written, proposed or applied together.
 
 use crate::completion::Completion;
 use base::ids::{ConnId, Zxid};
@@ -9,14 +9,13 @@ use proto::Txn;
 use proto::quorum::SHARED_TXN_BYTES_MIN;
 use proto::txn::TxnHeader;
 
-/// The size at which a group from the leader is closed, and the limit on what is proposed while the log is stalled.
-/// Admission bounds the groups that are prepared here.
+/// The size at which a group of proposals is closed. Admission bounds the groups that are prepared here.
 pub(crate) const GROUP_BYTES_MAX: usize = 32 << 20;
 /// Limits on the number and the size of the groups that are kept for reuse.
-const SPARE_GROUPS_MAX: usize = 4;
+const SPARE_GROUPS_MAX: usize = 8;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
-/// Transactions that share one log write and one fsync.
+/// Consecutive transactions.
 #[derive(Default)]
 pub(crate) struct Group {
     /// The transactions, each with a four-byte length prefix.
@@ -66,17 +65,22 @@ impl Group {
         self.source = GroupSource::Nobody;
     }
 
-    /// Appends the next group, so that both are written together.
-    pub(crate) fn absorb(&mut self, next: Group) {
-        next.assert_follows(self.last);
+    /// The memory that the transactions take.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(self.txns.as_slice())
+    }
+
+    /// Appends the transactions of the next group, without their completions.
+    pub(crate) fn copy_from(&mut self, next: &Group) {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&next.bytes);
-        self.txns.extend(next.txns.into_iter().map(|txn| Queued {
+        self.txns.extend(next.txns.iter().map(|txn| Queued {
             start: txn.start + offset,
             end: txn.end + offset,
-            ..txn
+            completion: Completion::default(),
         }));
         self.last = next.last;
+        self.is_prepared = next.is_prepared;
     }
 
     /// Appends a transaction that was received from a leader or read from the log.

@@ -436,7 +436,7 @@ impl Pipeline {
 
     /// The memory budget, with all accounts up to date.
     pub fn sample_memory(&self) -> &MemoryBudget {
-        let outstanding_bytes = self.outstanding_bytes() + self.sync.received_bytes();
+        let outstanding_bytes = self.outstanding_bytes() + self.sync.backlog_bytes();
         self.memory_monitor.sample(&self.context, outstanding_bytes);
         &self.settings().memory
     }

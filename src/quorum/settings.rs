@@ -111,6 +111,7 @@ pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         counter_end: u32::MAX,
         reconfig_enabled: config.reconfig_enabled,
         serves_observers: ensemble.observer_master_port.is_some(),
+        early_commits: ensemble.early_commits,
         fences_sessions: ensemble.seamless_elections,
         committed: config.membership.clone(),
         last_seen: config.last_seen.clone(),

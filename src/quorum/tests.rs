@@ -855,14 +855,14 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     }
     packets.push(QuorumPacket::new(PacketKind::NEWLEADER, begin));
     let watch = async {
-        while sync.received_bytes() <= bytes_max {
+        while sync.backlog_bytes() <= bytes_max {
             tokio::task::yield_now().await;
         }
         // The link's task runs on this thread. Without backpressure, these yields would let the task read the rest.
         for _ in 0..2000 {
             tokio::task::yield_now().await;
         }
-        assert!(sync.received_bytes() < bytes_max + bytes_max / 2);
+        assert!(sync.backlog_bytes() < bytes_max + bytes_max / 2);
         drop(release);
     };
     tokio::join!(follower.say(&packets), watch);

@@ -129,7 +129,7 @@ impl Housekeeper {
         let applied = pipeline.tree().applied_zxid();
         let data_dir = self.data_dir.poll(applied, now);
         if let Some(member) = member {
-            member.report_data_dir(data_dir);
+            member.report_disks(data_dir);
             member.send_heartbeat_if_due();
             member.compare_trees();
         }

@@ -60,6 +60,7 @@ impl World {
             counter_end: scenario.counter_end,
             reconfig_enabled: scenario.reconfigures,
             serves_observers: false,
+            early_commits: scenario.early_commits,
             fences_sessions: true,
             committed,
             last_seen,

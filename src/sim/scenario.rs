@@ -50,6 +50,7 @@ pub(crate) struct Scenario {
     pub retain_max: usize,
     pub history_sent_max: u64,
     pub always_snapshot: bool,
+    pub early_commits: bool,
     /// The maximum number of concurrent learner syncs, by snapshot or by diff.
     pub syncs_max: u64,
     pub epoch_wait_ms_max: Option<u64>,
@@ -159,6 +160,7 @@ impl Scenario {
             accidents,
             counter_end,
             always_snapshot,
+            early_commits: seed.is_multiple_of(2),
             syncs_max,
             epoch_wait_ms_max: waits_less.then_some(epoch_wait_ms),
             voters,

@@ -1,7 +1,7 @@
 //! Tracks what is durable on this server's disk and which writes are in flight.
 //!
-//! Must not know why something is written. Roles consult it before they acknowledge anything. Nothing is delivered
-//! before it is locally durable (ZOOKEEPER-4646, 4785, 4882). Corresponds to Java's epoch files and
+//! Must not know why something is written. Roles consult it before they acknowledge anything. What is committed is
+//! delivered at once, even if it is not durable here (`peer::backlog`). Corresponds to Java's epoch files and
 //! `SyncRequestProcessor`, as the roles see them.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,9 +22,8 @@ pub(super) struct Disk {
     log: LogShape,
     /// The log is durable up to here.
     durable: Zxid,
-    /// The log is known to be committed up to here. An early commit counts only once it is durable here.
+    /// The log is known to be committed up to here, and has been delivered.
     committed: Zxid,
-    delivered: Zxid,
     /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and before any later zxid.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
@@ -64,7 +63,6 @@ impl Disk {
             log: durable.log,
             durable: last,
             committed: durable.delivered,
-            delivered: durable.delivered,
             upward: VecDeque::new(),
             may_have_lost_data: durable.may_have_lost_data || durable.record.has_lost_data,
             is_empty: durable.record.is_imported
@@ -157,10 +155,6 @@ impl Disk {
         self.committed
     }
 
-    pub(super) fn delivered(&self) -> Zxid {
-        self.delivered
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.is_empty
     }
@@ -181,7 +175,7 @@ impl Disk {
 
     /// Whether a learner at `zxid` is missing too many bytes for a DIFF, and a snapshot would advance it.
     pub(super) fn is_far_behind(&self, zxid: Zxid) -> bool {
-        Some(zxid) <= self.far_behind && zxid < self.delivered
+        Some(zxid) <= self.far_behind && zxid < self.committed
     }
 
     /// Whether this server wants a snapshot because the log is out of space: the leader's tree may be smaller.
@@ -203,13 +197,11 @@ impl Disk {
         self.pending.is_empty()
     }
 
-    /// Only what is both committed and durable is delivered, and both are part of the log. Checked after every step.
+    /// Checked after every step.
     pub(super) fn assert_order(&self) {
-        let (base, last) = (self.log.base(), self.log.last());
+        let last = self.log.last();
         assert!(
-            base <= self.delivered
-                && self.delivered <= self.committed.min(self.durable)
-                && self.committed.max(self.durable) <= last,
+            self.log.base() <= self.committed && self.committed.max(self.durable) <= last,
             "the log's positions are out of order: {self:?}"
         );
         assert!(
@@ -249,17 +241,15 @@ impl Disk {
             }
             Write::Truncate(zxid) => {
                 assert!(self.is_log_idle(), "truncation during an append");
-                assert!(*zxid >= self.delivered, "truncation of delivered entries");
+                assert!(*zxid >= self.committed, "truncation of delivered entries");
                 assert!(self.log.truncate(*zxid), "truncation to an unknown zxid");
                 self.durable = self.durable.min(*zxid);
-                self.committed = self.committed.min(*zxid);
             }
             Write::Snapshot { zxid, .. } => {
                 assert!(self.is_log_idle(), "snapshot during an append");
                 self.log = LogShape::starting_at(*zxid);
                 self.durable = *zxid;
                 self.committed = *zxid;
-                self.delivered = *zxid;
                 self.is_outgrown = false;
                 self.restored = None;
                 self.far_behind = None;
@@ -300,8 +290,8 @@ impl Disk {
         self.pending.retain(|pending| *pending != mark);
     }
 
-    /// Records a completed write, and delivers what has become deliverable.
-    pub(super) fn persisted(&mut self, mark: Mark, out: &mut Vec<Output>) {
+    /// Records a completed write.
+    pub(super) fn persisted(&mut self, mark: Mark) {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
             assert_eq!(Some(mark), expected, "disk writes complete in order");
@@ -320,54 +310,36 @@ impl Disk {
         }
         assert!(zxid > self.durable, "{zxid} was durable already");
         self.durable = zxid;
-        self.deliver(out);
     }
 
-    /// Advances the commit point to `zxid`. Lower values are ignored.
+    /// Advances the commit point to `zxid`, and delivers. Lower values are ignored.
     pub(super) fn commit(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
+        assert!(
+            zxid <= self.committed || self.log.contains(zxid),
+            "{zxid} is committed and not in the log"
+        );
+        while let Some((after, response)) = pop_if(&mut self.upward, |(after, _)| *after <= zxid) {
+            self.deliver(after, out);
+            assert_eq!(after, self.committed, "a delivery overtook a sync response");
+            out.push(response);
+        }
+        self.deliver(zxid, out);
+    }
+
+    fn deliver(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
         if zxid > self.committed {
-            assert!(
-                self.log.contains(zxid),
-                "{zxid} is committed and not in the log"
-            );
+            assert!(self.has_tree, "delivery of {zxid} without a tree");
             self.committed = zxid;
-            self.deliver(out);
+            out.push(Output::Deliver(zxid));
         }
     }
 
-    fn deliver(&mut self, out: &mut Vec<Output>) {
-        let to = self.committed.min(self.durable);
-        loop {
-            let next = self.upward.front().map(|(after, _)| *after);
-            let stop = next.map_or(to, |after| after.min(to));
-            if stop > self.delivered {
-                assert!(self.has_tree, "delivery of {stop} without a tree");
-                self.delivered = stop;
-                out.push(Output::Deliver(stop));
-            }
-            let delivered = self.delivered;
-            let is_due = |(after, _): &(Zxid, Output)| *after <= delivered;
-            match pop_if(&mut self.upward, is_due) {
-                Some((after, response)) => {
-                    assert_eq!(after, delivered, "a delivery overtook a sync response");
-                    out.push(response);
-                }
-                None => return,
-            }
-        }
-    }
-
-    /// Queues the response to a sync. It is emitted after everything committed so far and before any later commit: the
+    /// Emits the response to a sync after `zxid`, which may not be in the log yet, and before any later commit: the
     /// client may have pipelined more requests after the sync, and gets all responses in order.
-    pub(super) fn upward(&mut self, answer: Output, out: &mut Vec<Output>) {
-        self.upward_at(self.committed, answer, out);
-    }
-
-    /// The same at a later zxid, which may not be in the log yet.
     pub(super) fn upward_at(&mut self, zxid: Zxid, answer: Output, out: &mut Vec<Output>) {
         let at = self.upward.partition_point(|(after, _)| *after <= zxid);
         self.upward.insert(at, (zxid, answer));
-        self.deliver(out);
+        self.commit(self.committed, out);
     }
 
     /// Drops the queued sync responses when the role ends.
@@ -376,6 +348,6 @@ impl Disk {
     }
 
     pub(super) fn purge(&mut self, zxid: Zxid) {
-        self.log.purge(zxid.min(self.delivered));
+        self.log.purge(zxid.min(self.committed));
     }
 }

@@ -18,11 +18,17 @@ pub(super) struct Follower {
     epoch: Epoch,
     /// Proposals not yet acknowledged, in log order.
     unacked: VecDeque<Zxid>,
+    /// The leader has the log up to here on its disk, so this server's disk completes the quorum.
+    early_commit: Zxid,
 }
 
 impl Follower {
     pub(super) fn new(epoch: Epoch, unacked: VecDeque<Zxid>) -> Follower {
-        Follower { epoch, unacked }
+        Follower {
+            epoch,
+            unacked,
+            early_commit: Zxid::ZERO,
+        }
     }
 
     pub(super) fn epoch(&self) -> Epoch {
@@ -35,6 +41,7 @@ impl Follower {
         while let Some(zxid) = pop_if(&mut self.unacked, |zxid| *zxid <= durable) {
             ctx.send(link, simple(PacketKind::ACK, zxid));
         }
+        ctx.disk.commit(self.early_commit.min(durable), ctx.out);
     }
 
     pub(super) fn packet(
@@ -67,6 +74,10 @@ impl Follower {
                 if let Some(observers) = observers {
                     observers.forward(None, ctx);
                 }
+            }
+            PacketKind::EARLYCOMMIT if ctx.disk.log().contains(Zxid(packet.zxid)) => {
+                self.early_commit = Zxid(packet.zxid);
+                self.persisted(link, ctx);
             }
             PacketKind::COMMITANDACTIVATE => {
                 let zxid = Zxid(packet.zxid);

@@ -217,7 +217,7 @@ impl Leader {
     pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         self.forget(link);
         self.resolve_id_conflicts(ctx)?;
-        self.end(ctx)
+        self.end()
     }
 
     fn forget(&mut self, link: LinkId) {
@@ -347,7 +347,7 @@ impl Leader {
             _ => {}
         }
         self.advance(ctx);
-        self.end(ctx)
+        self.end()
     }
 
     fn enter(&mut self, phase: Phase, ctx: &Ctx<'_>) {
@@ -436,22 +436,18 @@ impl Leader {
             self.note_positions(ctx);
             self.ping(|_| true, ctx);
             self.check_quorum(ctx)?;
-            self.check_own_disk(ctx)?;
             self.check_overlap(ctx)?;
             self.ask_for_later_proposal(ctx.out);
             self.check_zxid_counter(ctx);
         }
         self.advance(ctx);
-        self.end(ctx)
+        self.end()
     }
 
-    /// Hands over to the successor once no learner is connected and everything committed is applied locally. The other
-    /// servers may have committed the reconfiguration before the transaction is durable here, and a local client that
-    /// sent the request must still get its response.
-    fn end(&self, ctx: &Ctx<'_>) -> Result<(), End> {
-        let is_done = self.links.is_empty() && ctx.disk.delivered() >= ctx.disk.committed();
+    /// Hands over to the successor once no learner is connected.
+    fn end(&self) -> Result<(), End> {
         match self.successor {
-            Some(designated) if is_done => Err(End::Designated(designated)),
+            Some(designated) if self.links.is_empty() => Err(End::Designated(designated)),
             _ => Ok(()),
         }
     }

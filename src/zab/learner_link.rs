@@ -224,7 +224,8 @@ impl LearnerLink {
     /// Whether this is a live follower that takes early commits, and forms a quorum with this server alone.
     pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
         let has_asked = |trailer: &Trailer| trailer.takes_early_commits;
-        self.is_live()
+        ctx.config.early_commits
+            && self.is_live()
             && self.trailer.as_ref().is_some_and(has_asked)
             && ctx
                 .configs

@@ -89,6 +89,8 @@ pub struct PeerConfig {
     pub reconfig_enabled: bool,
     /// Whether a follower accepts observers (`observerMasterPort`).
     pub serves_observers: bool,
+    /// A leader sends early commits, and a follower asks for them.
+    pub early_commits: bool,
     /// As leader, this server has a fence logged for each session that moves.
     pub fences_sessions: bool,
     pub committed: Membership,
@@ -175,6 +177,8 @@ pub enum Input {
     Persisted(Mark),
     /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
     OutOfSpace,
+    /// Periodically, while the appends that are not durable fill their memory budget.
+    BacklogFull,
     /// Periodically, in every role.
     DataDir(DataDirHealth),
     /// In any role: asks the leader to hand over, to this server or to any. The result is [`Output::HandOverRefused`]
@@ -241,7 +245,7 @@ pub enum Output {
     SendSnapshot(LinkId),
     /// Write this, in order, and report completion with [`Input::Persisted`].
     Persist(Write),
-    /// Apply the local log up to this zxid, which is committed and locally durable.
+    /// Apply the local log up to this zxid, which is committed. The appends may not have completed yet.
     Deliver(Zxid),
     /// A packet for the driver to handle.
     ///

@@ -10,13 +10,11 @@
 //! - NEWLEADER carries the committed configuration, not a proposed one.
 //! - There is no packet queue: transactions that are no longer in memory are read from the log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::quorum::{LearnerInfo, NO_ZXID, PacketKind, QuorumPacket};
 
-use super::pop_if;
 use crate::learner_link::{
     IdConflict, LearnerLink, Phase, check_versions, decided_id_conflicts, links_where, of_server,
     open_sync, syncs_under_way,
@@ -38,8 +36,6 @@ pub(super) struct ObserverMaster {
     told: Zxid,
     /// A committed reconfiguration that has not been forwarded yet, and its designated leader.
     activated: Option<(Zxid, ServerId)>,
-    /// Pending sync responses, in order: the zxid that each must follow, and the observer.
-    syncs: VecDeque<(Zxid, LinkId)>,
     /// When to check the observers next. Checks run twice per tick.
     next_pass: Timestamp,
     /// `None` until an observer is live, and if this server has no lease to pass on.
@@ -58,9 +54,8 @@ impl ObserverMaster {
             links: BTreeMap::new(),
             recent: Proposals::after(last),
             recent_after: last,
-            told: ctx.disk.committed().min(ctx.disk.durable()),
+            told: ctx.disk.committed(),
             activated: None,
-            syncs: VecDeque::new(),
             next_pass: ctx.now.after(ctx.config.tick_ms / 2),
             next_heartbeat: None,
             anonymous: 0,
@@ -83,8 +78,13 @@ impl ObserverMaster {
         syncs_under_way(&self.links, with_snapshot)
     }
 
-    pub(super) fn accepted(&mut self, link: LinkId, ctx: &Ctx<'_>) {
-        self.links.insert(link, LearnerLink::new(ctx.now));
+    pub(super) fn accepted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+        // Proposals from before the observer master started can only be read from the log.
+        if ctx.disk.durable() < self.recent_after {
+            ctx.out.push(Output::Close(link));
+        } else {
+            self.links.insert(link, LearnerLink::new(ctx.now));
+        }
     }
 
     pub(super) fn down(&mut self, link: LinkId) {
@@ -109,29 +109,15 @@ impl ObserverMaster {
         self.recent.acked_by_all(txn.zxid);
     }
 
-    /// Forwards the committed transactions that are available. Call after a commit or a completed log write.
+    /// Forwards the committed transactions. Call after a commit or a completed log write.
     /// `activated` is the zxid of a reconfiguration that was just committed, and its designated leader.
     pub(super) fn forward(&mut self, activated: Option<(Zxid, ServerId)>, ctx: &mut Ctx<'_>) {
         if let Some((at, _)) = activated {
             self.activated = activated;
             self.disconnect_stale_observers(at, ctx);
         }
-        let (committed, durable) = (ctx.disk.committed(), ctx.disk.durable());
-        // Proposals from before the observer master started can only be read from the log.
-        let available = if durable >= self.recent_after {
-            committed
-        } else {
-            committed.min(durable)
-        };
-        while let Some((after, _)) = self.syncs.front().copied()
-            && after < available
-            && !is_enabled(InjectedBug::ObserverSyncLate)
-        {
-            self.tell(after, ctx);
-            self.respond_to_syncs(ctx);
-        }
-        self.tell(available, ctx);
-        self.respond_to_syncs(ctx);
+        let durable = ctx.disk.durable();
+        self.tell(ctx);
         self.recent.commit(self.told);
         self.recent.forget(durable);
         self.recent_after = self.recent_after.max(self.told.min(durable));
@@ -149,11 +135,8 @@ impl ObserverMaster {
         }
     }
 
-    fn tell(&mut self, up_to: Zxid, ctx: &mut Ctx<'_>) {
-        assert!(
-            up_to <= ctx.disk.committed(),
-            "observers get only committed transactions"
-        );
+    fn tell(&mut self, ctx: &mut Ctx<'_>) {
+        let up_to = ctx.disk.committed();
         if up_to > self.told {
             for link in links_where(&self.links, LearnerLink::is_live) {
                 self.inform(link, self.told, up_to, ctx);
@@ -166,18 +149,9 @@ impl ObserverMaster {
     /// The leader responded to an observer's sync. The response is forwarded after everything committed so far and
     /// before any later commit: the observer may have pipelined more requests after the sync, and expects responses in
     /// order.
-    pub(super) fn answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        self.syncs.push_back((ctx.disk.committed(), link));
-        if !is_enabled(InjectedBug::ObserverSyncLate) {
-            self.respond_to_syncs(ctx);
-        }
-    }
-
-    fn respond_to_syncs(&mut self, ctx: &mut Ctx<'_>) {
-        while let Some((_, link)) = pop_if(&mut self.syncs, |(after, _)| *after <= self.told) {
-            if self.links.contains_key(&link) {
-                ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO));
-            }
+    pub(super) fn answered(&self, link: LinkId, ctx: &mut Ctx<'_>) {
+        if self.links.contains_key(&link) {
+            ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO));
         }
     }
 

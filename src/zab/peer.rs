@@ -3,6 +3,7 @@
 //! Must not know how a role works. Only this module ends a role and starts the next. In between it waits for all disk
 //! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
+mod backlog;
 mod foreign;
 mod hand_over;
 mod injected_bugs;
@@ -11,6 +12,7 @@ mod voters;
 
 use std::collections::BTreeMap;
 
+use backlog::Backlog;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::additions::identity::{Identity, MemberRecord};
@@ -39,6 +41,7 @@ use crate::{
 pub struct Peer {
     config: PeerConfig,
     disk: Disk,
+    backlog: Backlog,
     configs: Configs,
     election: Election,
     detector: FailureDetector,
@@ -133,6 +136,7 @@ impl Peer {
         Peer {
             config,
             disk,
+            backlog: Backlog::Empty,
             configs,
             election,
             detector: FailureDetector::new(now),
@@ -175,7 +179,9 @@ impl Peer {
     fn step_correctly(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
-        if let Err(end) = taken.and_then(|()| self.advance_hand_over(now, out)) {
+        let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
+        self.watch_backlog(now, self.sync_ms(), out);
+        if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             self.end_role(end, out);
         }
         self.settle(now, out);
@@ -246,6 +252,7 @@ impl Peer {
             Input::HandOver { to, ticket } => {
                 self.request_hand_over(now, to, Requester { link: None, ticket }, out);
             }
+            Input::BacklogFull => self.watch_backlog(now, backlog::FULL_MS_MAX, out),
             Input::DataDir(health) => self.check_data_dir(now, health, out),
             Input::Stopping => self.hand_over_before_stop(now, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {
@@ -296,7 +303,7 @@ impl Peer {
 
     fn persisted(&mut self, now: Timestamp, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
         let was_empty = self.disk.is_empty();
-        self.disk.persisted(mark, out);
+        self.disk.persisted(mark);
         self.spread_who_had_data(mark, was_empty, out);
         if let Mark::Snapshot(_) = mark {
             self.trees.tree_replaced();
@@ -699,7 +706,7 @@ impl Peer {
 
     /// The zxid of the last [`Output::Deliver`].
     pub fn delivered(&self) -> Zxid {
-        self.disk.delivered()
+        self.disk.committed()
     }
 
     /// False while the tree has made way for a snapshot. See [`Output::ReceiveSnapshot`].
@@ -781,7 +788,7 @@ fn candidacy(disk: &Disk) -> Candidacy {
     Candidacy {
         zxid: match disk.may_have_lost_data() {
             true => Vote::LOST_DATA,
-            false if is_enabled(InjectedBug::VoteByAppliedZxid) => disk.delivered(),
+            false if is_enabled(InjectedBug::VoteByAppliedZxid) => disk.committed(),
             false => disk.log().last(),
         },
         current_epoch: disk.current_epoch(),

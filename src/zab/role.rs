@@ -174,7 +174,12 @@ pub(super) fn handle_control_packet(
         PacketKind::REVALIDATE | PacketKind::SESSIONS => {
             ctx.out.push(Output::Forwarded(link, packet))
         }
-        PacketKind::SYNC => ctx.disk.upward(Output::Forwarded(link, packet), ctx.out),
+        PacketKind::SYNC => {
+            // The zxid is 0, except for a partner.
+            let after = ctx.disk.committed().max(Zxid(packet.zxid));
+            ctx.disk
+                .upward_at(after, Output::Forwarded(link, packet), ctx.out);
+        }
         PacketKind::NEWLEADER | PacketKind::UPTODATE => {
             return End::look(format!("{} while serving", packet.kind));
         }

@@ -165,6 +165,8 @@ fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
     let tree = data.pipeline.tree();
     let (applied, digest) = (tree.applied_zxid().0, tree.digest_sum());
     drop(tree);
+    // A member's tree may be ahead of its log.
+    crate::backup::wait_for(|| (log.last_zxid() >= applied).then_some(())).map_err(refused)?;
     Ok(Position {
         identity: identity.map_or(0, |id| id.0 as i64),
         purged: log.purged_zxid(),

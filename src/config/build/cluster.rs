@@ -38,6 +38,7 @@ pub(super) fn ensemble(
         init_limit_ticks,
         sync_limit_ticks,
         failure_timeout_ms: r.positive_ms("election.failureTimeoutMs", 500),
+        early_commits: r.boolean("earlyCommits", false),
         seamless_elections: r.boolean("election.seamless", true),
         connect_to_leader_limit_ticks: Some(connect_limit).filter(|ticks| *ticks > 0),
         role: role(server_id, membership, r),

@@ -162,6 +162,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
     ]),
     ("Elections", &[
         prop("election.failureTimeoutMs"),
+        prop("earlyCommits"),
         prop("election.seamless"),
         direct("electionAlg"),
         prop("electionPortBindRetry"),

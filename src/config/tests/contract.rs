@@ -239,6 +239,7 @@ fn contract_covers_the_key_table() {
             "clickhouse.extensions",
             "dynamicConfigFile",
             "election.failureTimeoutMs",
+            "earlyCommits",
             "election.seamless",
             "java.security.auth.login.config",
             "java.security.krb5.conf",

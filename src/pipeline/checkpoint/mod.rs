@@ -55,8 +55,7 @@ const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
 const MARKED_AT_ONCE: u32 = 4096;
 /// Approximate size of a stored znode, excluding path and data.
 const RECORD_BYTES: u64 = 100;
-/// If the log's disk hangs for longer than this, the process stops.
-const LOG_WAIT_MAX: Duration = Duration::from_secs(60);
+const LOG_POLL: Duration = Duration::from_millis(5);
 /// Znodes copied per acquisition of the tree's lock.
 const NODES_AT_ONCE: usize = 64;
 /// Bounds on the size of a table, which is sorted in memory and written at once. The buffer is kept until the server is
@@ -188,7 +187,6 @@ impl Checkpointer<'_> {
             let mut tree = self.tree.write();
             install.switch(log, self.state)?;
             self.checkpoints.installs.fetch_add(1, Ordering::Relaxed);
-            self.commit.forget_logged_after(Zxid::ZERO);
             std::mem::replace(&mut *tree, new)
         };
         // Freeing a large tree is slow, so do it outside the lock.
@@ -382,7 +380,9 @@ impl Checkpointer<'_> {
         pace: &mut Pace<'_>,
     ) -> Result<bool, StorageError> {
         let zxid = image.zxid.0;
-        await_log(self.log, zxid);
+        if !self.await_log(image.zxid, installs) {
+            return Ok(false);
+        }
         batch.renew(zxid);
         let table_bytes = table_bytes(self.tree.read().data_bytes())
             .min(self.memory.rocksdb.limit() / TABLE_MEMORY_PART);
@@ -429,6 +429,15 @@ impl Checkpointer<'_> {
                 pace.rest(began.elapsed());
             }
         }
+    }
+
+    /// Waits until `zxid` is durable, because a member's tree may be ahead of its log. Returns `false` if the tree was
+    /// replaced in the meantime.
+    fn await_log(&self, zxid: Zxid, installs: u64) -> bool {
+        while Zxid(self.log.last_zxid()) < zxid && self.checkpoints.installs() == installs {
+            std::thread::sleep(LOG_POLL);
+        }
+        self.checkpoints.installs() == installs
     }
 
     /// Drops the rest of an image, which an empty state does not need.
@@ -519,15 +528,6 @@ fn log_bytes_max(tree_bytes: u64, txns: i64) -> u64 {
 /// The approximate size of a tree on disk, in the state or as a snapshot.
 pub fn stored_bytes(tree: &Tree) -> u64 {
     tree.data_bytes() + tree.acl_bytes() + tree.node_count() as u64 * RECORD_BYTES
-}
-
-/// Waits for the log to reach `zxid`. In an ensemble, other members may have committed transactions that the local disk
-/// is still writing.
-fn await_log(log: &LogHandle, zxid: i64) {
-    let since = Instant::now();
-    while log.last_zxid() < zxid && since.elapsed() < LOG_WAIT_MAX {
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// Tracks whether a checkpoint is due.

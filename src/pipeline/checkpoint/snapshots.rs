@@ -15,7 +15,7 @@ use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
 
 use super::log_age::Ages;
-use super::{Checkpointer, LOOK, Pace, Pending, await_log};
+use super::{Checkpointer, LOOK, Pace, Pending};
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
@@ -217,17 +217,14 @@ impl<'a> Snapshots<'a> {
         Ok(true)
     }
 
-    /// Returns the zxid at which the copy began, unless the tree was replaced meanwhile or the log's disk hangs.
+    /// Returns the zxid at which the copy began, unless the tree was replaced meanwhile.
     fn copy_tree(
         &self,
         staged: &mut StagedSnapshot,
         is_urgent: bool,
     ) -> Result<Option<Zxid>, StorageError> {
         let Checkpointer {
-            tree,
-            checkpoints,
-            log,
-            ..
+            tree, checkpoints, ..
         } = self.checkpointer;
         let first = tree.read();
         let installs = checkpoints.installs();
@@ -251,8 +248,7 @@ impl<'a> Snapshots<'a> {
                 bytes.clear();
             }
             if !more {
-                await_log(log, end.0);
-                return Ok((log.last_zxid() >= end.0).then_some(zxid));
+                return Ok(self.checkpointer.await_log(end, installs).then_some(zxid));
             }
             if !is_urgent {
                 if self.pending.is_stopping() {

@@ -1,12 +1,12 @@
-//! The commit stage: holds logged transactions until they are committed, and then passes them to finalize in zxid
+//! The commit stage: holds transactions until they are committed, and then passes them to finalize in zxid
 //! order. Corresponds to Java's `ProposalRequestProcessor`, `AckRequestProcessor` and `CommitProcessor`.
 //!
 //! On a standalone server a durable group is committed. If nothing else is waiting to be written, the log writer
 //! applies the group itself, which saves a thread wake-up. Otherwise the apply thread does, in parallel with the next
 //! fsync.
 //!
-//! On a member the [`Quorum`] is notified before and after each group is written, and the thread that learns of a
-//! commit calls [`CommitProcessor::deliver`].
+//! On a member, commit gets a group when sync does, so applying does not wait for the local disk. The thread that learns
+//! of a commit calls [`CommitProcessor::deliver`].
 //!
 //! This stage knows neither connections nor what a transaction does.
 
@@ -21,13 +21,10 @@ use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::timestamp::wall_ms;
-use bytes::Bytes;
-use proto::Txn;
 use storage::{LogHandle, Purge, StorageError};
 
 use crate::context::Context;
 use crate::group::{Group, GroupPool};
-use crate::prep::Proposed;
 use crate::role::Role;
 use apply_queue::ApplyQueue;
 pub use quorum::Quorum;
@@ -89,32 +86,16 @@ impl CommitProcessor {
         self.member.get().map(|member| &*member.quorum)
     }
 
-    /// Call before writing a group, while holding `proposing`. Proposes the group if a leader prepared it here.
-    ///
-    /// Returns `None` if this server is no longer the leader. The group's clients are being disconnected and will retry
-    /// with the next leader.
-    pub(crate) fn propose(&self, group: Group) -> Option<Proposed> {
-        let Some(quorum) = self.quorum().filter(|_| group.is_prepared) else {
-            let before = Vec::new();
-            return Some(Proposed { before, group });
-        };
-        let before = quorum.propose(group.proposals())?;
-        let stats = &self.context.stats;
-        let sizes = group.txns.iter().map(|txn| txn.end - txn.start);
-        stats.proposal_bytes.proposed(sizes);
-        stats.metrics.proposal_count.add(group.txns.len() as u64);
-        Some(Proposed { before, group })
-    }
-
-    /// Proposes the epoch's reserved last zxid, which makes the quorum end this leadership.
-    pub(crate) fn end_epoch(&self, end: Zxid) {
-        if let Some(quorum) = self.quorum() {
-            tracing::warn!(
-                "zxid counter of epoch {} exhausted: a new epoch is required",
-                end.epoch().0
-            );
-            let bytes = Bytes::new();
-            let _ = quorum.propose(vec![Txn { zxid: end, bytes }]);
+    /// On a member: keeps a group until it is delivered. Call in log order.
+    pub(crate) fn proposed(&self, group: Group) {
+        if group.is_prepared {
+            let stats = &self.context.stats;
+            let sizes = group.txns.iter().map(|txn| txn.end - txn.start);
+            stats.proposal_bytes.proposed(sizes);
+            stats.metrics.proposal_count.add(group.txns.len() as u64);
+        }
+        if let Some(member) = self.member.get() {
+            member.uncommitted.push(group);
         }
     }
 
@@ -126,7 +107,8 @@ impl CommitProcessor {
             self.measure_ack(&group, &*member.quorum);
             let last = group.last;
             let memory = &self.context.settings.memory.outstanding;
-            member.uncommitted.push(after, group, memory);
+            member.uncommitted.trim(last, memory);
+            self.spare.put(group);
             return member.quorum.durable(last);
         }
         let is_worth_a_handoff = is_more_waiting && group.bytes.len() >= HANDOFF_BYTES_MIN;
@@ -197,10 +179,16 @@ impl CommitProcessor {
         self.member.get().map(|member| member.applying.lock())
     }
 
-    /// Drops the in-memory groups after `zxid`. Call when truncating the log.
-    pub fn forget_logged_after(&self, zxid: Zxid) {
+    /// A snapshot at `zxid` is going to replace the log. Call in order with the appends.
+    pub fn start_after(&self, zxid: Zxid) {
+        self.continue_after(Zxid::ZERO);
+        self.continue_after(zxid);
+    }
+
+    /// The log is going to be truncated after `zxid`. Call in order with the appends, when all earlier ones are durable.
+    pub fn continue_after(&self, zxid: Zxid) {
         if let Some(member) = self.member.get() {
-            member.uncommitted.forget_after(zxid);
+            member.uncommitted.continue_after(zxid);
         }
     }
 

@@ -1,16 +1,12 @@
 //! The interface through which the pipeline reaches the replication protocol.
 
 use base::ids::Zxid;
-use proto::Txn;
 use storage::Purge;
 
-use crate::prep::LogJob;
-
-/// Decides what is committed. Called with no locks held except the log's and `proposing`.
+/// Decides what is committed. Called with no locks held except the log's.
 pub trait Quorum: Send + Sync {
-    /// Proposes the transactions of a group before the group is written. Returns jobs to run before the write, or
-    /// `None` if this server is no longer the leader, in which case the group is dropped.
-    fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>>;
+    /// Prep has transactions to propose. The quorum fetches them from the sync stage, by `take_proposal`.
+    fn propose(&self);
     /// Reports that everything up to `zxid` is on disk.
     fn durable(&self, zxid: Zxid);
     /// Whether this server acknowledges what it logs. An observer does not.

@@ -1,11 +1,11 @@
-//! On a member: the transactions that are logged but not delivered yet. Their groups stay in memory up to a limit.
-//! Those that are not in memory (after a restart, or during a long synchronisation) are read back from the log.
+//! On a member: the transactions that are proposed but not delivered yet. They stay in memory at least until they are
+//! durable. Those that are not in memory (after a restart, or during a long synchronisation) are read back from the log.
 
 use std::collections::VecDeque;
 
 use base::hooks;
 use base::ids::Zxid;
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::memory::Account;
 use storage::{LogHandle, StorageError};
 
@@ -13,66 +13,93 @@ use crate::group::{GROUP_BYTES_MAX, Group};
 
 /// Bytes read from the log at once. Each read loads a whole group, so this must not be a tiny fraction of a group.
 const READ_BYTES_MAX: usize = GROUP_BYTES_MAX / 4;
-/// Bytes of a leader's transactions that stay in memory after they are logged. Later ones are read back from the log.
+/// Beyond this size, the cache drops a leader's transactions once they are durable.
 const CACHED_BYTES_MAX: usize = 2 * GROUP_BYTES_MAX;
 
 pub(super) struct Uncommitted {
     log: LogHandle,
-    /// In log order, possibly with gaps.
-    cached: Mutex<VecDeque<Logged>>,
+    cache: Mutex<Cache>,
 }
 
-struct Logged {
+struct Cache {
+    /// In log order, possibly with gaps.
+    entries: VecDeque<Entry>,
+    /// The end of the log, including what is not written yet.
+    last: Zxid,
+    /// The total size of all groups so far.
+    pushed_bytes: u64,
+}
+
+struct Entry {
     /// The log's last zxid before this group.
     after: Zxid,
-    /// [`LogHandle::appended_bytes`] before this group.
+    /// [`Cache::pushed_bytes`] before this group.
     position: u64,
     group: Group,
 }
 
 impl Uncommitted {
     pub(crate) fn new(log: LogHandle) -> Uncommitted {
-        let cached = Mutex::default();
-        Uncommitted { log, cached }
+        // Dropping a group releases its permits.
+        let cache = Rank::AboveLeaves.mutex(Cache {
+            entries: VecDeque::new(),
+            last: Zxid(log.last_zxid()),
+            pushed_bytes: 0,
+        });
+        Uncommitted { log, cache }
     }
 
-    /// Caches the group that was just written behind `after`, if the group fits. A group prepared here is always kept,
-    /// because it carries the completion handles. The cache takes at most half of `memory`.
-    pub(crate) fn push(&self, after: Zxid, group: Group, memory: &Account) {
-        let end = self.log.appended_bytes();
-        let mut cached = self.cached.lock();
-        if let Some(previous) = cached.back().map(|logged| logged.group.last) {
-            assert!(
-                previous <= after,
-                "the log ended at {after}, but {previous} is cached as logged"
+    pub(crate) fn push(&self, group: Group) {
+        let mut cache = self.cache.lock();
+        let after = std::mem::replace(&mut cache.last, group.last);
+        let position = cache.pushed_bytes;
+        cache.pushed_bytes += group.memory_bytes() as u64;
+        cache.entries.push_back(Entry {
+            after,
+            position,
+            group,
+        });
+    }
+
+    /// Drops old groups that can be read from the log, so that they take at most half of `memory`. A group prepared here
+    /// is always kept, because it carries the completion handles.
+    pub(crate) fn trim(&self, durable: Zxid, memory: &Account) {
+        let bytes_max = hooks::scaled(CACHED_BYTES_MAX.min(memory.limit() / 2));
+        let mut cache = self.cache.lock();
+        let kept_from = cache.pushed_bytes.saturating_sub(bytes_max as u64);
+        if cache
+            .entries
+            .front()
+            .is_some_and(|oldest| oldest.position < kept_from)
+        {
+            cache.entries.retain(
+                |Entry {
+                     position, group, ..
+                 }| {
+                    *position >= kept_from || group.last > durable || group.is_prepared
+                },
             );
-        }
-        let bytes = cached.front().map_or(0, |first| end - first.position);
-        let bytes_max = || hooks::scaled(CACHED_BYTES_MAX.min(memory.limit() / 2));
-        if group.is_prepared || bytes == 0 || bytes <= bytes_max() as u64 {
-            cached.push_back(Logged {
-                after,
-                position: end.saturating_sub(group.bytes.len() as u64),
-                group,
-            });
         }
     }
 
     /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is the zxid up to which
     /// the log must be read.
     pub(crate) fn take_cached(&self, applied: Zxid, up_to: Zxid) -> Result<Group, Zxid> {
-        let mut cached = self.cached.lock();
-        while cached.front().is_some_and(|l| l.group.last <= applied) {
-            cached.pop_front();
+        let entries = &mut self.cache.lock().entries;
+        while entries
+            .front()
+            .is_some_and(|entry| entry.group.last <= applied)
+        {
+            entries.pop_front();
         }
-        let Some(front) = cached.front_mut() else {
+        let Some(front) = entries.front_mut() else {
             return Err(up_to);
         };
         if front.after > applied {
             return Err(front.after.min(up_to));
         }
         if front.group.last <= up_to {
-            return Ok(cached.pop_front().expect("the front entry exists").group);
+            return Ok(entries.pop_front().expect("the front entry exists").group);
         }
         let part = front.group.take_up_to(up_to).ok_or(up_to)?;
         front.after = part.last;
@@ -107,8 +134,9 @@ impl Uncommitted {
         Ok(group)
     }
 
-    pub(crate) fn forget_after(&self, zxid: Zxid) {
-        let mut cached = self.cached.lock();
-        cached.retain(|logged| logged.group.last <= zxid);
+    pub(crate) fn continue_after(&self, zxid: Zxid) {
+        let mut cache = self.cache.lock();
+        cache.entries.retain(|entry| entry.group.last <= zxid);
+        cache.last = zxid;
     }
 }

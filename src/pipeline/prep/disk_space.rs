@@ -148,14 +148,22 @@ impl DiskSpace {
 
     /// Reads the free space. The checkpoint thread may be busy for seconds, and the tree must not outgrow the space for
     /// its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked.
-    pub(crate) fn poll(&self, now_us: u64, log: &LogHandle, tree_bytes: Option<u64>) {
+    pub(crate) fn poll(
+        &self,
+        now_us: u64,
+        log: &LogHandle,
+        tree_bytes: Option<u64>,
+        backlog_bytes: usize,
+    ) {
         let tree_bytes = tree_bytes.unwrap_or_else(|| self.tree_bytes.load(Ordering::Relaxed));
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
         let grown = tree_bytes.saturating_sub(self.reserved_tree_bytes.load(Ordering::Relaxed));
+        let mut left = log.left();
+        left.bytes -= backlog_bytes as i64;
         match log.state_disk_headroom() {
-            None => self.note(now_us, log.left().reserving(grown), None),
+            None => self.note(now_us, left.reserving(grown), None),
             // Twice: see `Files::set_tree_bytes`.
-            Some(other) => self.note(now_us, log.left(), Some(other.reserving(2 * grown))),
+            Some(other) => self.note(now_us, left, Some(other.reserving(2 * grown))),
         }
     }
 

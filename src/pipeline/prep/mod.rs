@@ -28,7 +28,7 @@ use crate::group::{Group, GroupSource, Totals};
 use crate::role::Role;
 pub use disk_space::DiskSpace;
 pub use queue::LogJob;
-pub(crate) use queue::{Proposed, Queue, Sealed};
+pub(crate) use queue::{Queue, Sealed};
 pub(crate) use validation::{Prep, Request};
 
 pub struct PrepProcessor {
@@ -122,11 +122,16 @@ impl PrepProcessor {
         self.queue.lock()
     }
 
-    /// Call, still under the prep lock, after removing the open group from the queue.
-    pub(crate) fn group_taken(&self, queue: &mut Queue, group: &Group) {
-        queue.single_writer.note(group.source);
+    /// Takes the prepared transactions out of the queue, and charges them to the disk.
+    pub(crate) fn take_group(
+        &self,
+        queue: &mut Queue,
+        spare: impl FnOnce() -> Group,
+    ) -> Option<Group> {
+        let group = queue.take_prepared(spare)?;
         self.waiting_bytes.store(0, Ordering::Relaxed);
         self.disk_space.take(group.bytes.len());
+        Some(group)
     }
 
     /// Called by finalize: the tree now contains everything up to `last`. `prepared` counts the newly applied

@@ -1,12 +1,12 @@
-//! Prep's output and sync's input: everything that waits for the log, in log order. On a learner the transactions come
-//! from the leader instead of prep.
+//! Prep's output and sync's input: everything that waits for the log, in log order. A standalone server logs prep's
+//! group. A member logs only proposals, its own or a leader's.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::members::Members;
-use proto::Txn;
 use storage::{Log, StorageError};
 
 use super::validation::Prep;
@@ -14,6 +14,10 @@ use crate::group::{GROUP_BYTES_MAX, Group, GroupSource};
 
 /// After this many consecutive groups, a connection is assumed to be the only writer.
 const SINGLE_WRITER_GROUPS_MIN: u32 = 8;
+
+/// While the leader's disk and the followers are all busy, a group grows for this long. A proposal per request would
+/// cost system calls on every member, and no disk could begin sooner.
+const PROPOSAL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A job that the log writer runs, in order with the writes.
 pub type LogJob = Box<dyn FnOnce(&mut Log) -> Result<(), StorageError> + Send>;
@@ -24,10 +28,13 @@ pub(crate) struct Queue {
     pub(super) prep: Option<Prep>,
     /// The ensemble membership for the next `Prep`.
     pub(super) members: Option<Members>,
-    /// Received from the leader and not written yet. Never shares a group with transactions prepared here.
-    received: Group,
+    /// The newest proposals that are not written yet.
+    proposed: Group,
     /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
+    /// The log writer may block on the disk before it looks at prep's group again.
+    pub is_writer_busy: bool,
+    proposed_at: Option<Instant>,
     pub(super) single_writer: SingleWriterDetector,
     /// The sync thread exits once the queue is empty.
     pub is_stopping: bool,
@@ -35,16 +42,8 @@ pub(crate) struct Queue {
 
 /// Work that precedes the open group.
 pub(crate) enum Sealed {
-    /// Proposed already, while the log was busy. Precedes everything that is not proposed yet.
-    Proposed(Proposed),
-    Received(Group),
+    Group(Group),
     Job(LogJob),
-}
-
-/// A proposed group, and the jobs that the quorum needs run before the group is written.
-pub(crate) struct Proposed {
-    pub before: Vec<LogJob>,
-    pub group: Group,
 }
 
 impl Queue {
@@ -56,96 +55,72 @@ impl Queue {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        let prepares = self.prep.as_ref().is_some_and(Prep::has_work);
-        prepares || !self.received.is_empty() || !self.sealed.is_empty()
+        self.has_prepared() || !self.proposed.is_empty() || !self.sealed.is_empty()
     }
 
     /// The open group, which is written after the sealed items. `None` if empty.
     pub(crate) fn open_group(&mut self) -> Option<&mut Group> {
         let group = match &mut self.prep {
             Some(prep) if !prep.group.is_empty() => &mut prep.group,
-            _ => &mut self.received,
+            _ => &mut self.proposed,
         };
         (!group.is_empty()).then_some(group)
     }
 
-    /// Takes the open group if it was prepared here, unless too much is already proposed and waiting for the log.
-    pub(crate) fn take_unproposed(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
-        if self.proposed_bytes() >= GROUP_BYTES_MAX {
-            return None;
-        }
+    pub(crate) fn has_prepared(&self) -> bool {
+        self.prep.as_ref().is_some_and(Prep::has_work)
+    }
+
+    /// Whether prep's group must be proposed without waiting for the log writer.
+    pub(crate) fn is_proposal_due(&self) -> bool {
+        let Some(prep) = self.prep.as_ref().filter(|prep| prep.has_work()) else {
+            return false;
+        };
+        let are_followers_idle = prep.outstanding().txns == prep.group.txns.len();
+        let is_old = |at: Instant| at.elapsed() >= PROPOSAL_INTERVAL;
+        self.is_writer_busy && (are_followers_idle || self.proposed_at.is_none_or(is_old))
+    }
+
+    /// Takes prep's group, unless that is empty.
+    pub(super) fn take_prepared(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
         let prep = self.prep.as_mut().filter(|prep| !prep.group.is_empty())?;
+        self.proposed_at = Some(Instant::now());
+        self.single_writer.note(prep.group.source);
         Some(std::mem::replace(&mut prep.group, spare()))
     }
 
-    /// Queues a group that was proposed while the log was busy, behind the groups that were proposed earlier.
-    pub(crate) fn push_proposed(&mut self, next: Proposed) {
-        let is_proposed = |sealed: &&Sealed| matches!(sealed, Sealed::Proposed(_));
-        let count = self.sealed.iter().take_while(is_proposed).count();
-        let last = count.checked_sub(1).and_then(|at| self.sealed.get_mut(at));
-        match last {
-            Some(Sealed::Proposed(last)) if next.before.is_empty() => last.group.absorb(next.group),
-            _ => self.sealed.insert(count, Sealed::Proposed(next)),
-        }
-    }
-
-    fn proposed_bytes(&self) -> usize {
-        let bytes = self.sealed.iter().map(|sealed| match sealed {
-            Sealed::Proposed(proposed) => proposed.group.bytes.len(),
-            _ => 0,
-        });
-        bytes.sum()
-    }
-
-    /// Queues a transaction from the leader.
-    pub(crate) fn push_received(&mut self, txn: &Txn) {
-        if self.received.bytes.len() >= GROUP_BYTES_MAX {
+    /// Queues a copy of proposed transactions.
+    pub(crate) fn push_proposed(&mut self, group: &Group) {
+        if self.proposed.bytes.len() >= GROUP_BYTES_MAX {
             self.seal();
         }
-        self.receiving_group().push(txn.zxid, &txn.bytes);
-    }
-
-    fn receiving_group(&mut self) -> &mut Group {
         match &mut self.prep {
-            Some(prep) if is_enabled(InjectedBug::ExLeaderWrites) && !prep.group.is_empty() => {
-                &mut prep.group
+            Some(prep)
+                if is_enabled(InjectedBug::ExLeaderWrites)
+                    && !group.is_prepared
+                    && !prep.group.is_empty() =>
+            {
+                prep.group.copy_from(group);
             }
-            _ => &mut self.received,
+            _ => self.proposed.copy_from(group),
         }
     }
 
-    /// The total size of the queued transactions from the leader.
-    pub(crate) fn received_bytes(&self) -> usize {
-        let sealed = self.sealed.iter().map(|sealed| match sealed {
-            Sealed::Received(group) => group.bytes.len(),
-            _ => 0,
-        });
-        self.received.bytes.len() + sealed.sum::<usize>()
+    pub(crate) fn take_proposed(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
+        (!self.proposed.is_empty()).then(|| std::mem::replace(&mut self.proposed, spare()))
     }
 
-    /// Queues a job behind all transactions received so far.
+    /// Queues a job behind all proposals so far.
     pub(crate) fn push_job(&mut self, job: LogJob) {
         self.seal();
         self.sealed.push_back(Sealed::Job(job));
     }
 
-    /// Removes the jobs, and leaves the groups.
-    pub(crate) fn take_jobs(&mut self) -> Vec<LogJob> {
-        let mut jobs = Vec::new();
-        for sealed in std::mem::take(&mut self.sealed) {
-            match sealed {
-                Sealed::Job(job) => jobs.push(job),
-                group => self.sealed.push_back(group),
-            }
-        }
-        jobs
-    }
-
-    /// Closes the group of transactions received so far, so that other work can queue behind the group.
+    /// Closes the group of proposals so far, so that other work can queue behind the group.
     fn seal(&mut self) {
-        if !self.received.is_empty() {
-            let group = std::mem::take(&mut self.received);
-            self.sealed.push_back(Sealed::Received(group));
+        if !self.proposed.is_empty() {
+            let group = std::mem::take(&mut self.proposed);
+            self.sealed.push_back(Sealed::Group(group));
         }
     }
 

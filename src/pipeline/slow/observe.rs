@@ -144,9 +144,9 @@ impl WaitRecorder<'_> {
         self.queued(since, (op, path, txn.len()), Duration::ZERO);
     }
 
-    /// A write or a sync leaves the request queue. The disk and the quorum work in parallel, and a response needs both,
-    /// so a disk that stalled for half of the time is a sufficient explanation. `disk_busy`: the age of a log write that
-    /// has not ended.
+    /// A write or a sync leaves the request queue. A local disk that stalled for half of the time is a
+    /// sufficient explanation, even on a member: no quorum of other disks was faster. `disk_busy`: the age of a log write
+    /// that has not ended.
     pub(crate) fn queued(&self, since: Instant, request: Request<'_>, disk_busy: Duration) {
         if !self.is_slow(since) {
             return;

@@ -4,19 +4,19 @@
 //! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
 //! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
 //! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
-//! on a fast disk. In an ensemble that task only proposes, and the sync thread wakes while the proposal travels. So a
-//! member's stalled disk blocks neither the pings of clients nor the links.
+//! on a fast disk. A member writes only on the sync thread, so that a stalled disk blocks nothing else:
+//! see `proposals`.
 
 mod disk;
-mod stall_monitor;
+mod proposals;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
-use proto::Txn;
 use storage::{Log, StorageError};
 
 use crate::checkpoint::stored_bytes;
@@ -24,10 +24,9 @@ use crate::client_log::Outage;
 use crate::commit::CommitProcessor;
 use crate::context::Context;
 use crate::group::Group;
-use crate::prep::{LogJob, PrepProcessor, Proposed, Queue, Sealed, Wake};
+use crate::prep::{LogJob, PrepProcessor, Queue, Sealed, Wake};
 use crate::slow::STALL_FRACTION;
 use disk::DiskTimer;
-use stall_monitor::{STALL_THRESHOLD, StallMonitor};
 
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -40,8 +39,6 @@ const SPACE_POLL: Duration = Duration::from_millis(20);
 const IDLE_CHECK: Duration = Duration::from_secs(1);
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
-type Proposing<'a> = MutexGuard<'a, ()>;
-
 pub struct SyncProcessor {
     context: Arc<Context>,
     prep: Arc<PrepProcessor>,
@@ -52,12 +49,11 @@ pub struct SyncProcessor {
     failed_log: Mutex<Option<Log>>,
     /// The error of an inline write, for the sync thread to report.
     inline_error: Mutex<Option<StorageError>>,
-    /// Held from taking a group until the group is proposed, to keep proposals in order.
-    proposing: Mutex<()>,
+    /// On a member: the memory of the proposals that are not durable yet.
+    backlog_bytes: AtomicUsize,
     /// Wakes the sync thread. Used with the prep lock.
     has_work: Condvar,
     pub(crate) disk: DiskTimer,
-    pub(crate) stall_monitor: StallMonitor,
 }
 
 /// The interface for other stages and for the ensemble's driver.
@@ -74,10 +70,9 @@ impl SyncProcessor {
             log: Rank::Log.mutex(None),
             failed_log: Mutex::default(),
             inline_error: Mutex::default(),
-            proposing: Rank::Proposing.mutex(()),
+            backlog_bytes: AtomicUsize::new(0),
             has_work: Condvar::new(),
             disk: DiskTimer::default(),
-            stall_monitor: StallMonitor::default(),
         }
     }
 
@@ -87,19 +82,15 @@ impl SyncProcessor {
         *self.log.lock() = Some(log);
         let written = std::thread::scope(|scope| {
             // A member needs no apply thread: the thread that learns of a commit applies the transactions.
-            let quorum = self.commit.quorum();
-            let name = quorum.map_or("apply", |_| "stall-monitor");
-            std::thread::Builder::new()
-                .name(name.to_owned())
-                .stack_size(HELPER_STACK_BYTES)
-                .spawn_scoped(scope, move || match quorum {
-                    Some(_) => self.monitor_stalls(),
-                    None => self.commit.run_apply(),
-                })
-                .expect("cannot spawn a thread at startup");
+            if !self.is_member() {
+                std::thread::Builder::new()
+                    .name("apply".to_owned())
+                    .stack_size(HELPER_STACK_BYTES)
+                    .spawn_scoped(scope, || self.commit.run_apply())
+                    .expect("cannot spawn a thread at startup");
+            }
             let written = self.write_until_stopped();
             self.commit.stop_apply();
-            self.stall_monitor.close();
             written
         });
         let log = self.log.lock().take();
@@ -114,35 +105,24 @@ impl SyncProcessor {
     /// Flushes queued transactions: inline if `wake` asks for that and the disk is fast, otherwise on the sync thread.
     /// The caller must hold no lock.
     pub fn schedule_flush(&self, wake: Wake) {
-        let is_done = match wake {
-            Wake::Nobody => true,
-            Wake::WriteHere if !self.may_write_inline() => false,
-            Wake::WriteHere if self.may_block_caller() => self.write_inline(),
-            Wake::WriteHere => {
-                // While the log writer is busy, the group keeps growing.
-                if self.disk.writing_since().is_none() {
-                    self.propose_early();
-                }
-                false
-            }
+        let is_inline = match wake {
+            Wake::Nobody => return,
+            Wake::WriteHere => self.may_write_inline(),
             Wake::Disk => false,
         };
-        if !is_done {
-            self.has_work.notify_one();
+        if is_inline && self.may_block_caller() && self.write_inline() {
+            return;
         }
-    }
-
-    /// Queues the leader's proposals for the sync thread.
-    pub fn append(&self, txns: &[Txn]) {
-        let mut queue = self.prep.queue();
-        txns.iter().for_each(|txn| queue.push_received(txn));
-        drop(queue);
+        if let Some(quorum) = self.commit.quorum() {
+            let queue = self.prep.queue();
+            // The sync thread wakes while a single writer's proposal travels.
+            let proposes = (is_inline && !queue.is_writer_busy) || queue.is_proposal_due();
+            drop(queue);
+            if proposes {
+                quorum.propose();
+            }
+        }
         self.has_work.notify_one();
-    }
-
-    /// Bytes of the leader's transactions that are waiting for the log writer.
-    pub fn received_bytes(&self) -> usize {
-        self.prep.queue().received_bytes()
     }
 
     /// Queues a job to run after everything appended so far, and before everything appended later.
@@ -150,11 +130,6 @@ impl SyncProcessor {
         let mut queue = self.prep.queue();
         queue.push_job(job);
         self.has_work.notify_one();
-    }
-
-    /// Removes and returns the queued jobs, for the writer of a group that was proposed after them.
-    pub fn take_log_jobs(&self) -> Vec<LogJob> {
-        self.prep.queue().take_jobs()
     }
 
     /// How long the current write has taken so far.
@@ -173,7 +148,12 @@ impl SyncProcessor {
     pub fn poll_free_space(&self, log: &Log) {
         let tree_bytes = self.context.tree.try_read().map(|tree| stored_bytes(&tree));
         let disk_space = &self.prep.disk_space;
-        disk_space.poll(self.now_us(), &log.handle(), tree_bytes);
+        disk_space.poll(
+            self.now_us(),
+            &log.handle(),
+            tree_bytes,
+            self.backlog_bytes(),
+        );
     }
 
     /// Call about once a second, to cover periods without writes.
@@ -195,7 +175,7 @@ impl SyncProcessor {
             if let Some(error) = self.inline_error.lock().take() {
                 return Err(error);
             }
-            self.write_or_fail(&mut log, self.proposing.lock())?;
+            self.write_or_fail(&mut log)?;
         }
         Ok(())
     }
@@ -203,6 +183,7 @@ impl SyncProcessor {
     /// Waits for work. Returns `false` once the stage is stopping and no work is left.
     fn await_work(&self) -> bool {
         let mut queue = self.prep.queue();
+        queue.is_writer_busy = false;
         while !queue.has_work() {
             if self.inline_error.lock().is_some() {
                 return true;
@@ -237,12 +218,16 @@ impl SyncProcessor {
         }
     }
 
+    fn is_member(&self) -> bool {
+        self.commit.quorum().is_some()
+    }
+
     fn may_write_inline(&self) -> bool {
         self.context.settings.group_commit.flush_delay_ms == 0 && self.disk.is_fast()
     }
 
     fn may_block_caller(&self) -> bool {
-        self.commit.quorum().is_none()
+        !self.is_member()
             || is_enabled(InjectedBug::LeaderWritesInline)
             || is_enabled(InjectedBug::LinkWaitsForDisk)
     }
@@ -252,11 +237,8 @@ impl SyncProcessor {
         let Some(mut log) = self.log.try_lock().filter(|log| log.is_some()) else {
             return false;
         };
-        let Some(proposing) = self.proposing.try_lock() else {
-            return false;
-        };
         self.disk.set_inline(true);
-        let written = self.write_or_fail(&mut log, proposing);
+        let written = self.write_or_fail(&mut log);
         self.disk.set_inline(false);
         if let Err(error) = written {
             *self.inline_error.lock() = Some(error);
@@ -264,24 +246,16 @@ impl SyncProcessor {
         }
         drop(log);
         // On a member a sealed item may have been written first, so there may be work left.
-        self.commit.quorum().is_none() || !self.prep.queue().has_work()
+        !self.is_member() || !self.prep.queue().has_work()
     }
 
     /// Handles the next item of the queue. The log stays locked throughout, which keeps groups in order. After an error
     /// the log is unavailable to all writers.
-    fn write_or_fail(
-        &self,
-        log: &mut Option<Log>,
-        proposing: Proposing<'_>,
-    ) -> Result<(), StorageError> {
+    fn write_or_fail(&self, log: &mut Option<Log>) -> Result<(), StorageError> {
         let written = match (self.take_next(), log.as_mut()) {
-            (Some(item), Some(log)) => self.write(log, item, proposing),
-            (Some(_), None) => Ok(()),
-            (None, _) => {
-                let end = self.prep.queue().take_epoch_end();
-                end.into_iter().for_each(|end| self.commit.end_epoch(end));
-                Ok(())
-            }
+            (Some(Sealed::Job(job)), Some(log)) => self.timed(|| job(log)).0,
+            (Some(Sealed::Group(group)), Some(log)) => self.write(log, group),
+            _ => Ok(()),
         };
         if written.is_err() {
             *self.failed_log.lock() = log.take();
@@ -289,49 +263,28 @@ impl SyncProcessor {
         written
     }
 
-    fn take_next(&self) -> Option<Item> {
+    fn take_next(&self) -> Option<Sealed> {
+        let mut queue = self.prep.queue();
+        queue.is_writer_busy = true;
+        if let Some(quorum) = self.commit.quorum().filter(|_| queue.has_prepared()) {
+            MutexGuard::unlocked(&mut queue, || quorum.propose());
+        }
         // Hold the lock until the next item is chosen. Otherwise a group sealed in between could be overtaken by the
         // open group.
-        let mut queue = self.prep.queue();
-        match queue.sealed.pop_front() {
-            Some(Sealed::Job(job)) => Some(Item::Job(job)),
-            Some(Sealed::Proposed(proposed)) => Some(Item::Proposed(proposed)),
-            Some(Sealed::Received(group)) => {
-                self.prep.disk_space.take(group.bytes.len());
-                Some(Item::Group(group))
-            }
-            None => {
-                #[cfg(test)]
-                crate::tests::before_open_group();
-                let open = queue.open_group()?;
-                let group = std::mem::replace(open, self.commit.spare_group());
-                self.prep.group_taken(&mut queue, &group);
-                Some(Item::Group(group))
-            }
-        }
+        queue.sealed.pop_front().or_else(|| {
+            #[cfg(test)]
+            crate::tests::before_open_group();
+            let spare = || self.commit.spare_group();
+            let group = if self.is_member() {
+                queue.take_proposed(spare)
+            } else {
+                self.prep.take_group(&mut queue, spare)
+            };
+            group.map(Sealed::Group)
+        })
     }
 
-    fn write(
-        &self,
-        log: &mut Log,
-        item: Item,
-        proposing: Proposing<'_>,
-    ) -> Result<(), StorageError> {
-        let proposed = match item {
-            Item::Job(job) => {
-                drop(proposing);
-                return self.timed(|| job(log)).0;
-            }
-            Item::Proposed(proposed) => Some(proposed),
-            Item::Group(group) => self.commit.propose(group),
-        };
-        drop(proposing);
-        let Some(Proposed { before, group }) = proposed else {
-            return Ok(());
-        };
-        for job in before {
-            self.timed(|| job(log)).0?;
-        }
+    fn write(&self, log: &mut Log, group: Group) -> Result<(), StorageError> {
         let after = Zxid(log.last_zxid());
         self.commit.acknowledge_by_injected_bug(&group);
         self.append_group(log, &group)?;
@@ -349,6 +302,11 @@ impl SyncProcessor {
         }
         let (appended, took) = self.timed(|| log.append(group.last.0, &group.bytes));
         appended?;
+        if self.is_member() {
+            self.backlog_bytes
+                .fetch_sub(group.memory_bytes(), Ordering::Relaxed);
+            self.prep.queue().is_writer_busy = false;
+        }
         self.disk.record_latency(took);
         self.context.stats.synced(group.txns.len(), took);
         if disk_space.is_poll_due(self.now_us()) {
@@ -373,7 +331,6 @@ impl SyncProcessor {
     fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         let began = Instant::now();
         self.disk.begin_write(self.context.clock.at(began));
-        self.stall_monitor.write_begins();
         let done = work();
         self.disk.end_write();
         let took = began.elapsed();
@@ -394,44 +351,6 @@ impl SyncProcessor {
     fn now_us(&self) -> u64 {
         self.context.clock.now().as_micros() as u64
     }
-
-    /// The stall monitor's thread: see [`stall_monitor`].
-    fn monitor_stalls(&self) {
-        let mut busy = Duration::ZERO;
-        while self.stall_monitor.wait(!busy.is_zero()) {
-            busy = self.is_busy_for();
-            if busy >= STALL_THRESHOLD {
-                self.propose_early();
-            }
-        }
-    }
-
-    /// Proposes the open group without waiting for the log, and leaves the group in the queue for the log writer.
-    pub(crate) fn propose_early(&self) {
-        // Another thread is about to propose.
-        let Some(_proposing) = self.proposing.try_lock() else {
-            return;
-        };
-        let mut queue = self.prep.queue();
-        let Some(group) = queue.take_unproposed(|| self.commit.spare_group()) else {
-            return;
-        };
-        self.prep.group_taken(&mut queue, &group);
-        drop(queue);
-        if let Some(proposed) = self.commit.propose(group) {
-            self.prep.queue().push_proposed(proposed);
-            // The stalled write may have finished by now, leaving the sync thread idle.
-            self.has_work.notify_one();
-        }
-    }
-}
-
-/// The log writer's next piece of work.
-enum Item {
-    Job(LogJob),
-    Proposed(Proposed),
-    /// Prepared here and not proposed yet, or received from the leader.
-    Group(Group),
 }
 
 #[cfg(test)]
@@ -441,11 +360,12 @@ impl SyncProcessor {
         while self.prep.queue().has_work() {
             self.write_one(log).expect("the disk of a test is healthy");
         }
+        self.prep.queue().is_writer_busy = false;
     }
 
     /// Writes the next group or runs the next job.
     pub(crate) fn write_one(&self, log: &mut Option<Log>) -> Result<(), StorageError> {
-        self.write_or_fail(log, self.proposing.lock())
+        self.write_or_fail(log)
     }
 
     /// Blocks until the sync thread has installed the log.

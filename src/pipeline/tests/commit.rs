@@ -9,48 +9,49 @@ use super::member::*;
 use super::*;
 use crate::commit::Final;
 use crate::group::Group;
-use crate::prep::LogJob;
 use crate::role::Role;
 
 #[test]
-fn groups_behind_stalled_log_are_proposed_and_written_in_order() {
+fn leader_proposes_and_responds_while_its_log_is_stalled() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
     leader.rig.connect_responses(&peer);
-    let propose_ahead = |leader: &Server| {
-        let pipeline = leader.pipeline();
-        pipeline.sync.propose_early();
-    };
-    let done = Arc::<Mutex<Vec<usize>>>::default();
-    propose_ahead(&leader);
+    leader.told.durable.lock().clear();
+    leader.pipeline().prep.queue().is_writer_busy = true;
+    let mut zxids = Vec::new();
     for (xid, path) in (1..).zip(["/a", "/b", "/c", "/d"]) {
-        leader.rig.send(&peer, &create(xid, path, 0));
         if xid == 3 {
-            let (done, told) = (done.clone(), leader.told.clone());
-            let job: LogJob = Box::new(move |_| {
-                let durable = told.durable.lock().len();
-                done.lock().push(durable);
+            let before = zxids[1];
+            leader.pipeline().sync.log_job(Box::new(move |log| {
+                assert_eq!(log.last_zxid(), before);
                 Ok(())
-            });
-            leader.told.before.lock().push(job);
+            }));
         }
-        if xid < 4 {
-            propose_ahead(&leader);
-        }
-        let known = xid.min(3) as usize;
-        assert_eq!(leader.told.proposed.lock().len(), known);
+        leader.rig.send(&peer, &create(xid, path, 0));
+        let proposal = leader.told.proposed.lock().pop().unwrap();
+        leader.deliver(&proposal);
+        assert_eq!(leader.rig.answers(&peer), [(xid, OK)]);
+        zxids.push(proposal.zxid.0);
     }
-    let before = leader.told.durable.lock().clone();
-    assert_eq!(before.len(), 1, "nothing of it is durable");
+    assert!(leader.told.durable.lock().is_empty());
+    assert!(leader.pipeline().sync.backlog_bytes() > 0);
+    leader.write();
+    assert_eq!(*leader.told.durable.lock(), [zxids[1], zxids[3]]);
+    assert_eq!(leader.pipeline().sync.backlog_bytes(), 0);
+}
+
+#[test]
+fn learner_applies_what_it_has_not_written() {
+    let mut leader = Server::leader();
+    let learner = Server::learner();
+    leader.rig.send(&leader.rig.peer(), &connect());
     let txns = leader.commit();
-    let last = |n: usize| txns[n].zxid.0;
-    let durable = [before[0], last(1), last(2), last(3)];
-    assert_eq!(*leader.told.durable.lock(), durable);
-    assert_eq!(*done.lock(), [2], "behind what was proposed before it");
-    let answers = [(1, OK), (2, OK), (3, OK), (4, OK)];
-    assert_eq!(leader.rig.answers(&peer), answers);
+    learner.pipeline().sync.append(&txns);
+    learner.deliver(&txns[0]);
+    assert_eq!(learner.pipeline().tree().applied_zxid(), txns[0].zxid);
+    assert!(learner.told.durable.lock().is_empty());
 }
 
 #[test]
@@ -118,36 +119,6 @@ fn member_tracks_disk_latency() {
     assert!(learner.pipeline().sync.disk.usual_latency() < before);
 }
 
-#[test]
-fn quorum_jobs_run_before_group_is_written() {
-    let mut server = Server::leader();
-    let order = Arc::new(Mutex::new(Vec::new()));
-    let noted = order.clone();
-    let job: LogJob = Box::new(move |log| {
-        noted.lock().push(log.last_zxid());
-        Ok(())
-    });
-    let before = server.log.as_ref().unwrap().last_zxid();
-    server.told.before.lock().push(job);
-    let peer = server.rig.peer();
-    server.rig.send(&peer, &connect());
-    server.commit();
-    assert_eq!(*order.lock(), [before]);
-    assert!(server.log.as_ref().unwrap().last_zxid() > before);
-}
-
-#[test]
-fn take_log_jobs_leaves_groups_queued() {
-    let mut server = Server::leader();
-    let peer = server.rig.peer();
-    server.pipeline().sync.log_job(Box::new(|_| Ok(())));
-    server.rig.send(&peer, &connect());
-    server.pipeline().sync.log_job(Box::new(|_| Ok(())));
-    assert_eq!(server.pipeline().sync.take_log_jobs().len(), 2);
-    assert_eq!(server.pipeline().sync.take_log_jobs().len(), 0);
-    assert_eq!(server.commit().len(), 1, "the group is left");
-}
-
 /// The number of samples in each metric.
 fn counts(server: &Server) -> [u64; 4] {
     let metrics = &server.pipeline().stats.metrics;
@@ -206,7 +177,7 @@ impl Final for Delivered {
 }
 
 #[test]
-fn a_long_history_is_written_in_groups_and_its_end_is_read_from_the_log() {
+fn a_long_history_is_written_in_groups_and_its_start_is_read_from_the_log() {
     let mut learner = Server::new();
     let (pipeline, delivered) = (learner.rig.pipeline.clone(), Delivered::default());
     let mut receive = |zxids: std::ops::RangeInclusive<i64>| {
@@ -224,7 +195,8 @@ fn a_long_history_is_written_in_groups_and_its_end_is_read_from_the_log() {
     receive(75..=76);
     pipeline.commit.deliver_to(Zxid(76), &delivered).unwrap();
     assert_eq!(*learner.told.durable.lock(), [32, 64, 74, 76]);
-    assert_eq!(*delivered.0.lock(), [32, 64, 65, 73, 74, 76]);
+    let expected: Vec<i64> = [8].into_iter().chain(11..=76).collect();
+    assert_eq!(*delivered.0.lock(), expected);
 }
 
 /// Prepares a create, and takes its group as the log writer would.

@@ -1,5 +1,6 @@
 //! A member's pipeline, with a mock quorum and a mock leader that only record their calls.
 
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{Epoch, LinkId, Zxid};
@@ -11,21 +12,26 @@ use storage::{Log, Purge};
 use super::*;
 use crate::commit::Quorum;
 use crate::forward::Forward;
-use crate::prep::LogJob;
 
 #[derive(Default)]
 pub(super) struct MockQuorum {
     pub(super) proposed: Mutex<Vec<Txn>>,
     pub(super) durable: Mutex<Vec<i64>>,
-    pub(super) before: Mutex<Vec<LogJob>>,
+    pipeline: Weak<Pipeline>,
     /// Simulates a learner that is catching up from the log.
     pub(super) needs_log: AtomicBool,
 }
 
 impl Quorum for MockQuorum {
-    fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>> {
-        self.proposed.lock().extend(txns);
-        Some(std::mem::take(&mut self.before.lock()))
+    fn propose(&self) {
+        let sync = &self.pipeline.upgrade().unwrap().sync;
+        if let Some((txns, proposal)) = sync.take_proposal() {
+            let ends_epoch = txns[0].bytes.is_empty();
+            self.proposed.lock().extend(txns);
+            if !ends_epoch {
+                sync.append_own(proposal);
+            }
+        }
     }
 
     fn durable(&self, zxid: Zxid) {
@@ -103,7 +109,10 @@ impl Server {
     pub(super) fn at(dir: &std::path::Path, settings: Settings) -> Server {
         let (log, state) = disk::stores(dir);
         let rig = Rig::of(settings);
-        let told = Arc::<MockQuorum>::default();
+        let told = Arc::new(MockQuorum {
+            pipeline: Arc::downgrade(&rig.pipeline),
+            ..MockQuorum::default()
+        });
         let upstream = Arc::<Upstream>::default();
         rig.pipeline
             .join(told.clone(), upstream.clone(), log.handle());

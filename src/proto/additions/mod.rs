@@ -3,6 +3,7 @@
 //! | Where | Record | A Java server |
 //! |---|---|---|
 //! | TREECHECK, HANDOVER | [`tree_check`], [`hand_over`] | is sent none |
+//! | EARLYCOMMIT | only a zxid | is sent none |
 //! | LEASE, SESSIONS | [`lease`] | is sent none |
 //! | the end of a notification, the authinfo of a packet | [`identity::Trailer`] | ignores the bytes |
 //! | greetings, UPTODATE, PING, REVALIDATE, SNAP | [`piggyback`] | ignores the bytes |
@@ -30,6 +31,7 @@ packet_kinds! {
     ADDED:
     TREECHECK = 1000,
     HANDOVER = 1001,
+    EARLYCOMMIT = 1002,
     LEASE = 1010,
     SESSIONS = 1011,
 }

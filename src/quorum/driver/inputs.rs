@@ -12,10 +12,10 @@ use datatree::ops;
 use net::election::ElectionInbox;
 use net::quorum::{Events, Link};
 use pipeline::commit::Quorum;
-use pipeline::prep::{LogJob, Wake};
+use pipeline::prep::Wake;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::Purge;
-use zab::{Input, Mark, Output, Txn, Write};
+use zab::{Input, Mark, Output, Write};
 
 use super::Core;
 use crate::election::Duplicates;
@@ -85,24 +85,25 @@ impl QuorumPeer {
 
 /// The member's interface to the pipeline.
 impl Quorum for QuorumPeer {
-    fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>> {
+    fn propose(&self) {
         let mut core = self.core.lock();
+        let sync = &self.pipeline.sync;
+        let Some((txns, proposal)) = sync.take_proposal() else {
+            return;
+        };
         self.ask_for_syncs(&mut core);
         if let Role::Leading { acks, .. } = &mut core.role {
             acks.proposed(&txns);
         }
-        let mut is_accepted = false;
+        let mut proposal = Some(proposal);
         let execute = |core: &mut Core, output| match output {
-            // The caller is the log writer, and has these transactions already.
-            Output::Persist(Write::Append(_)) => is_accepted = true,
+            Output::Persist(Write::Append(_)) => {
+                sync.append_own(proposal.take().expect("one append per proposal"))
+            }
             output => self.execute(core, output),
         };
         self.step_with(self.clock.now(), &mut core, Input::Propose(txns), execute);
-        // The state machine's writes must stay in order. These jobs were queued before the group that is about to be
-        // written, so they must run first.
-        let before = is_accepted.then(|| core.outbox.take_log_jobs());
         self.finish(core);
-        before
     }
 
     fn durable(&self, zxid: Zxid) {
@@ -238,14 +239,11 @@ impl Events for Outbound {
 
     fn has_space(&self) -> bool {
         let pipeline = &self.member.pipeline;
-        // The other half is for the groups that are logged but not yet applied.
-        let budget = pipeline.settings().memory.outstanding.limit() / 2;
-        let bytes_max = match pipeline.role() {
-            // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
-            pipeline::Role::Learner => budget,
-            _ => budget.min(JOINING_BYTES_MAX),
-        };
-        pipeline.sync.received_bytes() <= bytes_max && !self.member.sync.awaits_release()
+        // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
+        let serves = pipeline.role() == pipeline::Role::Learner;
+        (serves || pipeline.sync.backlog_bytes() <= JOINING_BYTES_MAX)
+            && !pipeline.sync.is_backlog_full()
+            && !self.member.sync.awaits_release()
     }
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {

@@ -314,8 +314,11 @@ impl QuorumPeer {
 
     /// Has the log writer execute any write other than an append.
     fn persist(&self, core: &mut Core, write: Write) {
-        if let Write::Record(_) = write {
-            self.records.report_lost_data(&core.peer);
+        match write {
+            Write::Record(_) => self.records.report_lost_data(&core.peer),
+            Write::Truncate(zxid) => self.pipeline.commit.continue_after(zxid),
+            Write::Snapshot { zxid, .. } => self.pipeline.commit.start_after(zxid),
+            _ => {}
         }
         let member = self.feed.member();
         core.outbox.log_job(move |log| {
@@ -385,6 +388,7 @@ impl QuorumPeer {
                 if let Err(e) = self.pipeline.commit.deliver(zxid) {
                     storage::fatal(&e);
                 }
+                self.pipeline.sync.propose_if_due();
             }
             Deferred::Forwarded(link, packets) => self.forwarding.receive(link, packets),
             Deferred::DropBacklog(link) => self.forwarding.drop_backlog(link),
@@ -396,6 +400,7 @@ impl QuorumPeer {
             // Learners' requests are deferred work too, so none of those is being prepared.
             Deferred::PausePrep => {
                 if let Some(last) = self.pipeline.pause_prep() {
+                    self.pipeline.sync.propose_if_due();
                     self.input(Input::PrepPaused(last));
                 }
             }
@@ -414,6 +419,10 @@ impl QuorumPeer {
 fn is_broadcast(kind: PacketKind) -> bool {
     matches!(
         kind,
-        PacketKind::PROPOSAL | PacketKind::ACK | PacketKind::COMMIT | PacketKind::INFORM
+        PacketKind::PROPOSAL
+            | PacketKind::ACK
+            | PacketKind::COMMIT
+            | PacketKind::EARLYCOMMIT
+            | PacketKind::INFORM
     )
 }

@@ -6,7 +6,7 @@
 use base::ids::Zxid;
 use zab::{Output, Write};
 
-/// Positions in the log: `delivered <= durable <= appended`.
+/// Positions in the log. `appended` is the highest.
 #[derive(Debug)]
 pub(super) struct ZxidOrder {
     delivered: Zxid,
@@ -41,7 +41,7 @@ impl ZxidOrder {
             }
             Output::Persist(Write::Snapshot { zxid, .. }) => *self = ZxidOrder::new(*zxid, *zxid),
             Output::Deliver(zxid) => {
-                let is_valid = self.delivered < *zxid && *zxid <= self.durable;
+                let is_valid = self.delivered < *zxid && *zxid <= self.appended;
                 assert!(is_valid, "delivery of {zxid} at {self:?}");
                 self.delivered = *zxid;
             }

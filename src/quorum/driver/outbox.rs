@@ -8,7 +8,6 @@ use base::ids::{Epoch, LinkId, Zxid};
 use net::quorum::{Chunks, Link};
 use pipeline::Pipeline;
 use pipeline::forward::ServingPeriod;
-use pipeline::prep::LogJob;
 use proto::quorum::QuorumPacket;
 use storage::{Log, StorageError};
 use tokio::sync::oneshot;
@@ -24,8 +23,6 @@ pub(crate) struct Outbox {
     pub(super) unflushed: Vec<Arc<Link>>,
     /// Transactions for a learner's log.
     appends: Vec<Txn>,
-    /// Whether jobs submitted to the log writer may still be pending.
-    has_log_jobs: bool,
     pub(super) deferred: VecDeque<Deferred>,
 }
 
@@ -59,7 +56,6 @@ impl Outbox {
             links: links.clone(),
             unflushed: Vec::new(),
             appends: Vec::new(),
-            has_log_jobs: false,
             deferred: VecDeque::new(),
         }
     }
@@ -103,16 +99,7 @@ impl Outbox {
         job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
     ) {
         self.submit_appends();
-        self.has_log_jobs = true;
         self.pipeline.sync.log_job(Box::new(job));
-    }
-
-    pub(crate) fn take_log_jobs(&mut self) -> Vec<LogJob> {
-        if std::mem::take(&mut self.has_log_jobs) {
-            self.pipeline.sync.take_log_jobs()
-        } else {
-            Vec::new()
-        }
     }
 
     pub(crate) fn defer(&mut self, action: Deferred) {

@@ -77,7 +77,10 @@ impl QuorumPeer {
         let core = self.core.lock();
         let (peer, pinged_at) = (&core.peer, core.sessions.pinged_at);
         let is_listed = peer.own_line().is_some();
-        let holds = is_listed && peer.exclusion().is_none() && !peer.withholds_tree();
+        let holds = is_listed
+            && peer.exclusion().is_none()
+            && !peer.withholds_tree()
+            && !peer.is_disk_stalled();
         if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
             self.pipeline
                 .context

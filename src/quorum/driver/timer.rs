@@ -72,9 +72,12 @@ impl QuorumPeer {
     }
 
     /// Called periodically.
-    pub fn report_data_dir(&self, health: DataDirHealth) {
+    pub fn report_disks(&self, data_dir: DataDirHealth) {
         let mut core = self.core.lock();
-        self.step(&mut core, Input::DataDir(health));
+        self.step(&mut core, Input::DataDir(data_dir));
+        if self.pipeline.sync.is_backlog_full() {
+            self.step(&mut core, Input::BacklogFull);
+        }
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 

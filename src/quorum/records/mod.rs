@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::alarms::AlarmKind;
 use base::hooks::reached;
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use config_files::ConfigFiles;
 use epochs::SharedEpochs;
@@ -54,11 +54,7 @@ impl Records {
             Write::Record(record) => self.epochs.write(|epochs| epochs.set_record(*record)),
             Write::SeenConfig(new) => files.map_or(Ok(()), |files| files.lock().see(&new)),
             Write::CommittedConfig(new) => files.map_or(Ok(()), |files| files.lock().commit(&new)),
-            Write::Truncate(zxid) => {
-                log.truncate(zxid.0)?;
-                self.pipeline.commit.forget_logged_after(zxid);
-                Ok(())
-            }
+            Write::Truncate(zxid) => log.truncate(zxid.0),
             Write::Append(_) | Write::Snapshot { .. } | Write::DropSnapshot(_) => {
                 unreachable!("appends go to the pipeline, and snapshots to the synchroniser")
             }
@@ -69,16 +65,23 @@ impl Records {
         self.config_files.is_some()
     }
 
+    fn applied_and_durable(&self) -> Zxid {
+        self.pipeline
+            .tree()
+            .applied_zxid()
+            .min(Zxid(self.log.last_zxid()))
+    }
+
     /// Persists the zxid up to which the log is known to be committed.
     pub(crate) fn note_committed(&self) {
-        let zxid = self.pipeline.tree().applied_zxid();
+        let zxid = self.applied_and_durable();
         self.epochs.write(|epochs| epochs.note_committed(zxid.0));
     }
 
     /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.
     pub(crate) fn tree_is_exact(&self) {
         if self.epochs.read(Epochs::is_fuzzy) {
-            let zxid = self.pipeline.tree().applied_zxid();
+            let zxid = self.applied_and_durable();
             if let Err(e) = self.epochs.write(|epochs| epochs.set_exact_from(zxid.0)) {
                 storage::fatal(&e);
             }

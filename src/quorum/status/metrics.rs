@@ -78,9 +78,9 @@ impl Heard {
                         self.uncommitted.push_back((packet.zxid, made));
                     }
                 }
-                PacketKind::COMMIT => {
+                PacketKind::COMMIT | PacketKind::EARLYCOMMIT => {
                     commits += 1;
-                    if let Some(made) = self.made(packet.zxid) {
+                    while let Some(made) = self.pop_committed(packet.zxid) {
                         committed.record(now - made);
                     }
                 }
@@ -103,12 +103,10 @@ impl Heard {
         self.skew.told(now)
     }
 
-    fn made(&mut self, zxid: i64) -> Option<i64> {
-        while self.uncommitted.front().is_some_and(|(of, _)| *of < zxid) {
-            self.uncommitted.pop_front();
-        }
-        let found = self.uncommitted.front().filter(|(of, _)| *of == zxid);
-        found.map(|(_, made)| *made)
+    /// The time of the oldest proposal, if this commit covers that proposal.
+    fn pop_committed(&mut self, zxid: i64) -> Option<i64> {
+        self.uncommitted.front().filter(|(of, _)| *of <= zxid)?;
+        self.uncommitted.pop_front().map(|(_, made)| made)
     }
 }
 

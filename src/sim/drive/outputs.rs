@@ -192,16 +192,14 @@ impl World {
 
     pub(super) fn deliver(&mut self, node: NodeIx, up_to: Zxid) {
         let server = &mut self.servers[node];
-        let durable = server.disk.stable.log.last();
         let Some(mut process) = server.process.take() else {
             return;
         };
         let from = process.log.after(process.tree.last_zxid());
         let until = process.log.after(up_to);
-        if process.tree.last_zxid() < up_to && (process.log.get(up_to).is_none() || up_to > durable)
-        {
+        if process.tree.last_zxid() < up_to && process.log.get(up_to).is_none() {
             let what = format!(
-                "server {node} is to deliver {up_to} from a log of {}..{}, durable to {durable}",
+                "server {node} is to deliver {up_to} from a log of {}..{}",
                 process.log.base,
                 process.log.last()
             );

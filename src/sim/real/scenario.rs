@@ -209,6 +209,7 @@ pub(crate) struct Scenario {
     /// The probability, per mille, that a stopped server loses its RocksDB, and so starts from a fuzzy snapshot.
     pub state_losses: u64,
     has_log_dir: bool,
+    early_commits: bool,
     /// See `threads::may_preempt`.
     pub preemptions: u64,
     /// How many times longer than its estimated cost a request takes. On a slow CPU the small simulated workloads fill
@@ -341,6 +342,7 @@ impl Scenario {
             } else {
                 *of_files.pick(&[1, 1, 3])
             },
+            early_commits: of_files.chance(500),
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
             has_late_member: has_accidents && of_accidents.chance(600),
@@ -454,6 +456,9 @@ impl Scenario {
         if self.kind == Kind::Sessions {
             text += "maxSessionTimeout=40000\n";
         }
+        if self.early_commits {
+            text += "earlyCommits=true\n";
+        }
         if !self.is_seamless {
             text += "election.seamless=false\n";
         }
@@ -525,9 +530,6 @@ impl Scenario {
             Bug::TxnTooLong => is(Kind::HostileClients) && is_ensemble && has_short_requests,
             Bug::ReadsPileUp | Bug::SlowReaderPingsIgnored | Bug::ConnectionOutlivesSession => {
                 is(Kind::HostileClients) && is_shrunk
-            }
-            Bug::ObserverSyncLate => {
-                is(Kind::HostileClients) && self.observers > 0 && self.observer_masters
             }
             Bug::LateFromProposal => is(Kind::LowBandwidth),
             Bug::LinkWaitsForDisk => is(Kind::StalledDisk),

@@ -1,6 +1,8 @@
 //! A server's stores as the source of a backup, whether the server runs or not. The stores are read directly, and a
 //! running server is only asked for its zxid and mode.
 
+use std::time::{Duration, Instant};
+
 use std::path::Path;
 
 use admin::report::Report;
@@ -33,11 +35,7 @@ impl LocalServer<'_> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let (asked_ms, served) = (wall_ms(), served(config));
-        let view = View::open_or_salvage(&StorageConfig {
-            // For comparing histories.
-            has_digest: true,
-            ..storage_config(config)
-        })?;
+        let view = open_view(config, served.as_ref().and_then(|report| report.zxid))?;
         check_and_warn(config, &view)?;
         if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
             bail!(
@@ -68,6 +66,34 @@ impl LocalServer<'_> {
     }
 }
 
+/// Waits for the log to reach `applied`, because a member's tree may be ahead of its disk. After `syncLimit` the backup
+/// takes what is there.
+fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
+    const POLL: Duration = Duration::from_millis(100);
+    let storage = StorageConfig {
+        // For comparing histories.
+        has_digest: true,
+        ..storage_config(config)
+    };
+    // The start of an epoch is no entry of the log.
+    let awaited = applied.filter(|zxid| config.is_distributed() && zxid.counter() != 0);
+    let deadline = Instant::now() + Duration::from_millis(lag_ms_max(config) as u64);
+    loop {
+        let view = View::open_or_salvage(&storage)?;
+        let logged = Zxid(view.log.last_zxid());
+        if Some(logged) >= awaited || view.salvaged.is_some() {
+            return Ok(view);
+        }
+        if Instant::now() >= deadline {
+            note(&format!(
+                "this member's disk lags, so the backup ends at zxid {logged}: back up another member"
+            ));
+            return Ok(view);
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
 impl Source for LocalServer<'_> {
     fn extent(&self) -> Result<Extent> {
         let (config, logged) = (self.config, self.view.log.last_zxid());
@@ -77,6 +103,7 @@ impl Source for LocalServer<'_> {
             _ if self.view.salvaged.is_some() => (logged, 0),
             // A standalone server is never behind.
             _ if !config.is_distributed() => (logged, self.asked_ms),
+            Some(applied) if applied.counter() != 0 && applied.0 > logged => (logged, 0),
             Some(applied) if self.has_leader() => (applied.0, self.asked_ms - lag_ms_max(config)),
             Some(applied) => (applied.0, 0),
             None => (0, 0),

@@ -1,7 +1,7 @@
 //! The leader's broadcast phase: proposes, counts ACKs and commits. Corresponds to Java's `Leader.propose`,
 //! `processAck` and `tryToCommit`.
 //!
-//! Unlike Java, the leader sends an **early commit** to a follower whose own fsync will complete the quorum. So the
+//! If configured, the leader sends an **early commit** to a follower whose own fsync will complete the quorum. So the
 //! follower's tree can be ahead of the leader's. See `PROTOCOL.md`.
 
 use base::ids::{LinkId, ServerId, Zxid};
@@ -147,23 +147,25 @@ impl Leader {
         }
     }
 
-    /// Sends the partners COMMIT for what is durable here.
+    /// Tells the partners what is durable here.
     pub(super) fn commit_early(&mut self, durable: Zxid, ctx: &mut Ctx<'_>) {
-        if self.is_reconfiguring() || durable <= self.proposals.committed() {
+        if self.is_reconfiguring() {
             return;
         }
         for link in links_where(&self.links, |learner| learner.is_partner(ctx)) {
             self.commit_early_at(link, durable, ctx);
         }
-        self.respond_to_syncs(ctx);
     }
 
     pub(super) fn commit_early_at(&mut self, link: LinkId, to: Zxid, ctx: &mut Ctx<'_>) {
-        self.send_commits(link, to, ctx);
-        self.early_commits.insert(self.links[&link].server, to);
+        // A commit must not overtake a sync from before the follower became a partner.
+        if to > self.committed_for(link) && !self.syncs.has_pending(link) {
+            ctx.send(link, simple(PacketKind::EARLYCOMMIT, to));
+            self.early_commits.insert(self.links[&link].server, to);
+        }
     }
 
-    /// How far the history is committed once this learner has logged it. A live learner has been sent these commits.
+    /// How far the history is committed once this learner has logged it.
     pub(super) fn committed_for(&self, link: LinkId) -> Zxid {
         let follower = self.links.get(&link).filter(|learner| !learner.is_observer);
         let early = follower.and_then(|follower| self.early_commits.get(&follower.server));
@@ -172,10 +174,17 @@ impl Leader {
     }
 
     fn send_commits(&mut self, link: LinkId, to: Zxid, ctx: &mut Ctx<'_>) {
-        let is_observer = self.links[&link].is_observer;
-        for txn in self.proposals.between(self.committed_for(link), to) {
+        let learner = &self.links[&link];
+        // A partner commits by itself those early commits that it has acknowledged.
+        let known = self
+            .committed_for(link)
+            .min(learner.acked().unwrap_or_default());
+        for txn in self
+            .proposals
+            .between(self.proposals.committed().max(known), to)
+        {
             self.syncs.respond_before(Some(link), txn.zxid, ctx);
-            let packet = if is_observer {
+            let packet = if learner.is_observer {
                 with_txn(PacketKind::INFORM, txn)
             } else {
                 simple(PacketKind::COMMIT, txn.zxid)

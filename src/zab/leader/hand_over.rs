@@ -267,7 +267,7 @@ impl Leader {
                 if is_late {
                     return Err(End::Designated(successor));
                 }
-                return self.end(ctx);
+                return self.end();
             }
             _ if self.is_reconfiguring() => Err(Refusal::IN_PROGRESS),
             Phase::Offering {
@@ -345,7 +345,7 @@ impl Leader {
         };
         // Counter 0 marks the start of an epoch, not a transaction.
         let is_proposed = prepared.is_some_and(|zxid| zxid.counter() == 0 || zxid <= last);
-        Ok(is_logged && is_proposed && ctx.disk.delivered() >= last && self.syncs.is_empty())
+        Ok(is_logged && is_proposed && ctx.disk.committed() >= last && self.syncs.is_empty())
     }
 
     /// The learners close their links when they have read the packet. Closing the links here could discard the packet.

@@ -38,8 +38,8 @@ impl Leader {
         let has_begun = ctx.out.contains(&Output::Became(Status::Leading));
         match bug {
             InjectedBug::LeaderForgetsTail if has_begun => {
-                self.credentials.1 = ctx.disk.delivered();
-                self.proposals = Proposals::after(ctx.disk.delivered());
+                self.credentials.1 = ctx.disk.committed();
+                self.proposals = Proposals::after(ctx.disk.committed());
             }
             InjectedBug::LeadsWithoutQuorum if self.phase == Phase::Synchronising => {
                 self.activate(ctx)

@@ -302,6 +302,7 @@ impl Leader {
         // Observers are added as well, because a newer configuration may make them voters.
         self.history_at.insert(learner.server);
         if self.phase == Phase::Serving {
+            self.note_positions(ctx);
             self.go_live(link, ctx);
             // The ACK covers the early commits of the follower's previous link.
             self.advance_commit(ctx);

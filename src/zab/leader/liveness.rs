@@ -182,20 +182,6 @@ impl Leader {
         }
     }
 
-    /// Steps down if the local disk lags by more than followers may (`syncLimit`). Transactions that the others commit
-    /// are not applied here until they are locally durable, so local clients are blocked. A server with a working disk
-    /// can take over.
-    pub(super) fn check_own_disk(&self, ctx: &Ctx<'_>) -> Result<(), End> {
-        let durable = ctx.disk.durable();
-        let waits = self.proposals.waits_since(durable);
-        let is_late = waits.is_some_and(|waits| ctx.now > waits.after(ctx.sync_ms()));
-        if is_late && self.proposals.committed() > durable {
-            End::look("local log writes exceeded syncLimit")
-        } else {
-            Ok(())
-        }
-    }
-
     /// Whether the live followers are a quorum without this server.
     pub(crate) fn has_quorum_without_self(&self, ctx: &Ctx<'_>) -> bool {
         let follows = |id: ServerId| {

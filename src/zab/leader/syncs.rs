@@ -22,8 +22,8 @@ use crate::role::{Ctx, simple};
 struct SyncRequest {
     /// The zxid that has to be committed first.
     after: Zxid,
-    /// The sequence number of the first ping sent after the sync arrived. `None` if no ping is needed.
-    ping: Option<u64>,
+    /// The sequence number of the first ping sent after the sync arrived.
+    ping: u64,
 }
 
 /// The learner that sent a sync. `None`: a client of this server.
@@ -40,6 +40,12 @@ impl Syncs {
 
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    pub(super) fn has_pending(&self, link: LinkId) -> bool {
+        self.0
+            .get(&Some(link))
+            .is_some_and(|queue| !queue.is_empty())
     }
 
     pub(super) fn forget(&mut self, link: LinkId) {
@@ -71,7 +77,7 @@ impl Syncs {
 
     fn need_ping_after(&self, pinged: u64) -> bool {
         let mut newest = self.0.values().filter_map(VecDeque::back);
-        newest.any(|sync| sync.ping > Some(pinged))
+        newest.any(|sync| sync.ping > pinged)
     }
 }
 
@@ -95,9 +101,14 @@ impl Leader {
             0 => self.proposals.last(),
             _ => self.proposals.last().max(prepared),
         };
-        let is_partner = source.is_some_and(|link| self.links[&link].is_partner(ctx));
+        if let Some(link) = source
+            && self.links[&link].is_partner(ctx)
+            && !self.syncs.has_pending(link)
+        {
+            return ctx.send(link, simple(PacketKind::SYNC, after));
+        }
         let queue = self.syncs.0.entry(source).or_default();
-        let ping = (!is_partner).then_some(self.pinged + 1);
+        let ping = self.pinged + 1;
         queue.push_back(SyncRequest { after, ping });
         self.respond_to_syncs(ctx);
     }
@@ -105,9 +116,8 @@ impl Leader {
     /// A follower went live. The ACK may have been sent before the pending syncs arrived, so the follower only counts
     /// for them once it answers a new ping.
     pub(super) fn require_new_ping(&mut self) {
-        let syncs = self.syncs.0.values_mut().flatten();
-        for ping in syncs.filter_map(|sync| sync.ping.as_mut()) {
-            *ping = self.pinged + 1;
+        for sync in self.syncs.0.values_mut().flatten() {
+            sync.ping = self.pinged + 1;
         }
     }
 
@@ -125,11 +135,9 @@ impl Leader {
             return;
         }
         let answered = self.answered_by_quorum(ctx);
+        let committed = self.proposals.committed();
         for source in std::iter::once(None).chain(self.links.keys().copied().map(Some)) {
-            let committed =
-                source.map_or(self.proposals.committed(), |link| self.committed_for(link));
-            let is_due =
-                |sync: &SyncRequest| sync.after <= committed && sync.ping <= Some(answered);
+            let is_due = |sync: &SyncRequest| sync.after <= committed && sync.ping <= answered;
             self.syncs.respond_while(source, is_due, ctx);
         }
         if answered >= self.pinged_for_syncs && self.syncs.need_ping_after(self.pinged) {

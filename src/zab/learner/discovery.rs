@@ -33,8 +33,8 @@ impl Learner {
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
         let greeting = QuorumPacket::with_data(kind, accepted.0, info.encode());
         let mut trailer = ctx.disk.trailer();
-        // Observers get each commit at once, so that they do not depend on this server's disk.
-        trailer.takes_early_commits = !self.is_observer && !ctx.config.serves_observers;
+        trailer.takes_early_commits =
+            ctx.config.early_commits && !self.is_observer && !ctx.config.serves_observers;
         ctx.send(link, greeting.with_trailer(&trailer));
     }
 
@@ -135,7 +135,7 @@ pub(super) fn begin_sync(
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
             return Err(End::Resync("TRUNC would discard the whole log".to_owned()));
         }
-        PacketKind::TRUNC if zxid >= ctx.disk.delivered() && ctx.disk.log().contains(zxid) => {
+        PacketKind::TRUNC if zxid >= ctx.disk.committed() && ctx.disk.log().contains(zxid) => {
             ctx.disk.write(Write::Truncate(zxid), ctx.out);
         }
         PacketKind::TRUNC => {

@@ -87,7 +87,7 @@ impl Learner {
         let log = ctx.disk.log();
         let is_kept = |common: &Zxid| {
             snapshot < log.last()
-                && *common >= ctx.disk.delivered()
+                && *common >= ctx.disk.committed()
                 && !ctx.disk.may_have_lost_data()
                 && !ctx.disk.is_from_backup(*common)
         };

@@ -203,7 +203,9 @@ impl Peer {
         self.send_to_learners(TreeCheck::Request, zxid, out);
         match zxid.counter() {
             // The start of an epoch is no entry of the log: see `commit_point`.
-            0 => self.disk.upward(Output::MeasureTree(zxid), out),
+            0 => self
+                .disk
+                .upward_at(self.disk.committed(), Output::MeasureTree(zxid), out),
             _ => self.disk.upward_at(zxid, Output::MeasureTree(zxid), out),
         }
     }

@@ -64,6 +64,7 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
         counter_end: u32::MAX,
         reconfig_enabled: true,
         serves_observers: false,
+        early_commits: true,
         fences_sessions: false,
         committed,
         last_seen: None,

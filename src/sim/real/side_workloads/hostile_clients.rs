@@ -155,10 +155,25 @@ fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
 /// Holds a lock while the server's disk is stalled.
 pub(crate) fn outlasts_a_stalled_disk(context: ScriptContext) -> Outcome {
     let (mut session, _) = reader(&context, "/held", 0)?;
-    disks::of(context.server).hangs_until = threads::now() + 5500 * MS;
+    writes_through_a_stall(&context, &mut session, "/held", 5500 * MS)?;
     ping(&mut session)?;
     let write = requests::set("/held", b"", -1);
     session.ask(OpCode::SET_DATA, write).map(drop)
+}
+
+/// The other disks are a quorum, so the writes complete while this one hangs.
+fn writes_through_a_stall(
+    context: &ScriptContext,
+    session: &mut Session,
+    path: &str,
+    length: Time,
+) -> Outcome {
+    let until = threads::now() + length;
+    disks::of(context.server).hangs_until = until;
+    for _ in 0..3 {
+        session.ask(OpCode::SET_DATA, requests::set(path, b"", -1))?;
+    }
+    ensure(threads::now() < until, "writes wait for one stalled disk")
 }
 
 /// Writes 5 MB as fast as a quorum takes them.
@@ -182,7 +197,6 @@ pub(crate) fn stalls_the_disk(mut context: ScriptContext) -> Outcome {
     for _ in 0..40 {
         session.ask(OpCode::SET_DATA, requests::set(&path, b"", -1))?;
     }
-    disks::of(context.server).hangs_until = threads::now() + context.rng.between(3000, 7000) * MS;
-    let write = session.request(OpCode::SET_DATA, requests::set(&path, b"", -1));
-    session.send(&[write])
+    let length = context.rng.between(3000, 7000) * MS;
+    writes_through_a_stall(&context, &mut session, &path, length)
 }

@@ -1,0 +1,87 @@
+//! On a member: hands each proposal to the log writer and to commit at the same time, so that neither waits for the
+//! other. Corresponds to Java's `ProposalRequestProcessor`, and to `FollowerZooKeeperServer.logRequest`.
+//!
+//! A leader proposes when some disk can take the next group. The log writer proposes before each write. While the log
+//! writer is busy, the threads that prepare and apply do so: see `Queue::is_proposal_due`.
+//!
+//! What the local disk has yet to write is the **backlog**, which may take half of the account `outstanding`.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use proto::Txn;
+
+use super::SyncProcessor;
+use crate::group::Group;
+
+/// Transactions that prep has given up. A server that no longer leads drops them.
+pub struct Proposal(Group);
+
+/// The driver takes and appends under one lock, which keeps the proposals in order.
+impl SyncProcessor {
+    /// Takes what prep has for the quorum, unless the backlog is full.
+    pub fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)> {
+        // A hand-over needs prep's last transactions.
+        if self.is_backlog_full() && !self.prep.is_paused() {
+            return None;
+        }
+        let mut queue = self.prep.queue();
+        // The sync thread may have exited.
+        if queue.is_stopping && !queue.is_writer_busy {
+            return None;
+        }
+        if let Some(group) = self
+            .prep
+            .take_group(&mut queue, || self.commit.spare_group())
+        {
+            drop(queue);
+            return Some((group.proposals(), Proposal(group)));
+        }
+        // The reserved last zxid makes the quorum end this leadership.
+        let zxid = queue.take_epoch_end()?;
+        tracing::warn!(
+            "zxid counter of epoch {} exhausted: a new epoch is required",
+            zxid.epoch().0
+        );
+        let bytes = Bytes::new();
+        Some((vec![Txn { zxid, bytes }], Proposal(Group::default())))
+    }
+
+    /// Queues this leader's proposal. The thread that asked for the proposal wakes the sync thread.
+    pub fn append_own(&self, Proposal(group): Proposal) {
+        self.enqueue(group);
+    }
+
+    /// Queues the proposals of another leader.
+    pub fn append(&self, txns: &[Txn]) {
+        let mut group = self.commit.spare_group();
+        txns.iter().for_each(|txn| group.push(txn.zxid, &txn.bytes));
+        self.prep.disk_space.take(group.bytes.len());
+        self.enqueue(group);
+        self.has_work.notify_one();
+    }
+
+    fn enqueue(&self, group: Group) {
+        self.backlog_bytes
+            .fetch_add(group.memory_bytes(), Ordering::Relaxed);
+        self.prep.queue().push_proposed(&group);
+        self.commit.proposed(group);
+    }
+
+    /// Call after a delivery, and after prep has paused.
+    pub fn propose_if_due(&self) {
+        let is_due = self.prep.queue().is_proposal_due();
+        if let Some(quorum) = self.commit.quorum().filter(|_| is_due) {
+            quorum.propose();
+            self.has_work.notify_one();
+        }
+    }
+
+    pub fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn is_backlog_full(&self) -> bool {
+        self.backlog_bytes() > self.context.settings.memory.outstanding.limit() / 2
+    }
+}
