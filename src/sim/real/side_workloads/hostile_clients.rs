@@ -3,6 +3,7 @@
 use proto::{ErrorCode, OpCode};
 
 use super::{MS, Outcome, Script, ScriptContext, Session, ensure, threads};
+use crate::real::Time;
 use crate::real::system::disks;
 use crate::requests::{self, EPHEMERAL};
 use crate::workload::{LARGE_BYTES, Request};
