@@ -83,10 +83,10 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "delivery of")]
-    fn delivery_before_the_fsync_is_a_bug() {
+    fn delivery_beyond_the_log_is_a_bug() {
         let mut order = ZxidOrder::new(Zxid(3), Zxid(3));
         order.check(&append(4));
-        order.check(&Output::Deliver(Zxid(4)));
+        order.check(&Output::Deliver(Zxid(5)));
     }
 
     #[test]

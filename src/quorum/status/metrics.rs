@@ -201,7 +201,7 @@ mod tests {
         heard.packets(&[proposal(5), proposal(6), proposal(7)], 10, &metrics);
         assert_eq!(sums(&metrics), ((3, 21), (0, 0)));
         // The proposal of 4 arrived before this server was in sync, so its time is unknown.
-        heard.packets(&[commit(4), commit(5), commit(7)], 13, &metrics);
+        heard.packets(&[commit(4), commit(5), commit(6)], 13, &metrics);
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
         // The leader's clock is ahead.
         heard.packets(&[proposal(8), commit(8)], 1, &metrics);
