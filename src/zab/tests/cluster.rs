@@ -40,11 +40,20 @@ impl Store {
         }
     }
 
-    fn deliver(&mut self, to: Zxid) {
-        let new = self.log.iter().map(|txn| txn.zxid);
+    /// The part of the tree that the disk has too.
+    fn durable_tree_zxid(&self) -> Zxid {
+        self.tree_zxid.min(self.log_end())
+    }
+
+    fn log_end(&self) -> Zxid {
+        self.log.last().map_or(self.base, |txn| txn.zxid)
+    }
+
+    fn deliver(&mut self, to: Zxid, backlog: &[Txn]) {
+        let new = self.log.iter().chain(backlog).map(|txn| txn.zxid);
         let new = new.filter(|zxid| *zxid > self.tree_zxid && *zxid <= to);
         self.tree.extend(new);
-        assert_eq!(self.tree.last(), Some(&to), "delivered from the log");
+        assert_eq!(self.tree.last(), Some(&to), "delivered, not appended");
         self.tree_zxid = to;
     }
 }
@@ -53,6 +62,8 @@ pub(super) struct Node {
     pub(super) peer: Option<Peer>,
     pub(super) store: Store,
     pub(super) serving: Option<Epoch>,
+    /// The appends that are not durable yet.
+    backlog: Vec<Txn>,
     snapshots: BTreeMap<LinkId, (Zxid, Vec<Zxid>)>,
     /// The recorded outputs, except those for disk and network.
     pub(super) notes: Vec<Output>,
@@ -91,8 +102,8 @@ pub(super) struct Cluster {
     /// Directions (from, to) in which packets and notifications vanish, while the links stay open.
     pub(super) muted: BTreeSet<(i64, i64)>,
     pub(super) heartbeat: Option<Heartbeat>,
-    /// A server whose disk hangs, and the writes that wait.
-    stalled: Option<(i64, Vec<Write>)>,
+    /// The servers whose disks hang, and the writes that wait.
+    stalled: BTreeMap<i64, Vec<Write>>,
     next_link: u64,
     /// For the servers that are started from now on.
     pub(super) counter_end: u32,
@@ -113,7 +124,7 @@ impl Cluster {
             firewalled: BTreeSet::new(),
             muted: BTreeSet::new(),
             heartbeat: None,
-            stalled: None,
+            stalled: BTreeMap::new(),
             next_link: 1,
             counter_end: u32::MAX,
         };
@@ -139,6 +150,7 @@ impl Cluster {
                 is_restored: false,
             },
             serving: None,
+            backlog: Vec::new(),
             snapshots: BTreeMap::new(),
             notes: Vec::new(),
         };
@@ -181,6 +193,11 @@ impl Cluster {
         node.peer = None;
         node.serving = None;
         node.snapshots.clear();
+        node.backlog.clear();
+        let kept = node.store.durable_tree_zxid();
+        node.store.tree_zxid = kept;
+        node.store.tree.retain(|zxid| *zxid <= kept);
+        self.stalled.remove(&id);
         self.queue.retain(|(to, ..)| *to != id);
         self.dials.retain(|(from, _)| *from != id);
         let links: Vec<LinkId> = self.links.keys().copied().collect();
@@ -213,13 +230,21 @@ impl Cluster {
     }
 
     pub(super) fn stall_disk(&mut self, id: i64) {
-        self.stalled = Some((id, Vec::new()));
+        self.stalled.insert(id, Vec::new());
     }
 
-    pub(super) fn resume_disk(&mut self) {
-        let (id, writes) = self.stalled.take().unwrap();
-        for write in writes {
-            self.act(id, Output::Persist(write));
+    pub(super) fn resume_disk(&mut self, id: i64) {
+        for write in self.stalled.remove(&id).unwrap() {
+            self.write(id, write);
+        }
+    }
+
+    fn write(&mut self, id: i64, write: Write) {
+        match self.stalled.get_mut(&id) {
+            Some(writes) => writes.push(write),
+            None => self
+                .queue
+                .push_back((id, Channel::Disk, Event::Write(write))),
         }
     }
 
@@ -343,15 +368,15 @@ impl Cluster {
                     self.push(id, Channel::Here, Input::SentSnapshot(link, of));
                 }
             }
-            Output::Persist(write) => match &mut self.stalled {
-                Some((stalled, writes)) if *stalled == id => writes.push(write),
-                _ => self
-                    .queue
-                    .push_back((id, Channel::Disk, Event::Write(write))),
-            },
+            Output::Persist(write) => {
+                if let Write::Append(txns) = &write {
+                    node.backlog.extend_from_slice(txns);
+                }
+                self.write(id, write);
+            }
             Output::Deliver(to) => {
-                let store = &mut self.nodes.get_mut(&id).unwrap().store;
-                store.deliver(to);
+                let store = &mut node.store;
+                store.deliver(to, &node.backlog);
                 let known = store.tree.len().min(self.history.len());
                 assert_eq!(
                     store.tree[..known],
@@ -403,7 +428,7 @@ impl Cluster {
         match write {
             Write::AcceptedEpoch(epoch) => store.accepted = epoch,
             Write::CurrentEpoch(epoch) => store.current = epoch,
-            Write::Append(txns) => store.log.extend(txns),
+            Write::Append(txns) => store.log.extend(node.backlog.drain(..txns.len())),
             Write::Truncate(to) => store.log.retain(|txn| txn.zxid <= to),
             Write::Snapshot { link, zxid } => {
                 let (of, tree) = node.snapshots.remove(&link).unwrap();
@@ -427,7 +452,9 @@ impl Cluster {
     }
 
     fn send_history(&mut self, id: i64, link: LinkId, after: Zxid, up_to: Zxid, form: HistoryForm) {
-        let log = self.nodes[&id].store.log.clone();
+        let store = &self.nodes[&id].store;
+        assert!(up_to <= store.log_end(), "{id} cannot read {up_to} yet");
+        let log = store.log.clone();
         for txn in log
             .iter()
             .filter(|txn| txn.zxid > after && txn.zxid <= up_to)
@@ -562,9 +589,9 @@ impl Cluster {
         }
     }
 
-    /// Purges the log up to the tree's zxid.
+    /// Purges the log as far as it is applied and durable.
     pub(super) fn purge(&mut self, id: i64) {
-        let to = self.nodes[&id].store.tree_zxid;
+        let to = self.nodes[&id].store.durable_tree_zxid();
         let node = &self.nodes[&id];
         if node.peer.is_some() {
             self.step(id, Input::Purged(to));

@@ -168,7 +168,7 @@ fn learners_wait_for_a_successor_with_a_slow_disk() {
     cluster.stall_disk(1);
     cluster.input(3, request(Some(1)));
     cluster.pass(2000);
-    cluster.resume_disk();
+    cluster.resume_disk(1);
     cluster.until_served_by(&[1, 2, 3]);
     assert_eq!(cluster.leader(), Some(1));
 }
@@ -181,7 +181,7 @@ fn successor_gives_up_when_its_learners_have() {
     cluster.input(3, request(Some(1)));
     cluster.until_served_by(&[2, 3]);
     assert_eq!(cluster.peer(1).status(), Status::Looking);
-    cluster.resume_disk();
+    cluster.resume_disk(1);
     cluster.until_served_by(&[1, 2, 3]);
     assert!(cluster.now < began.after(6000), "below initLimit");
 }

@@ -229,9 +229,14 @@ fn what_is_committed_and_not_durable_here_is_sent_from_memory() {
     let out = script.from(2, PacketKind::ACK, z(2, 2));
     assert_eq!(
         out,
-        ["1 <- COMMIT 2.2", "2 <- COMMIT 2.2", "4 <- INFORM 2.2"]
+        [
+            "1 <- COMMIT 2.2",
+            "2 <- COMMIT 2.2",
+            "4 <- INFORM 2.2",
+            "deliver 2.2"
+        ]
     );
-    assert_eq!(script.persist(), ["deliver 2.2"]);
+    assert_eq!(script.persist(), NONE);
 }
 
 /// The leader's own disk lags. What a quorum of followers has is committed, and a follower must keep it.
@@ -267,9 +272,9 @@ fn a_quorum_commits_with_or_without_this_server() {
     let mut script = Script::leading_two(used(3, 3));
     script.propose([z(2, 1)]);
     assert_eq!(script.from(1, PacketKind::ACK, z(2, 1)), NONE);
-    let expected = ["1 <- COMMIT 2.1", "2 <- COMMIT 2.1"];
+    let expected = ["1 <- COMMIT 2.1", "2 <- COMMIT 2.1", "deliver 2.1"];
     assert_eq!(script.from(2, PacketKind::ACK, z(2, 1)), expected);
-    assert_eq!(script.persist(), ["deliver 2.1"], "when it is durable here");
+    assert_eq!(script.persist(), NONE);
     script.propose([z(2, 2)]);
     assert_eq!(script.persist(), NONE);
     let expected = ["1 <- COMMIT 2.2", "2 <- COMMIT 2.2", "deliver 2.2"];
@@ -640,34 +645,6 @@ fn the_log_is_needed_until_a_learner_has_what_was_held_back_for_it() {
     assert!(script.peer.needs_log(), "and sent");
     script.step(Input::Sent(LinkId(4)));
     assert!(!script.peer.needs_log());
-}
-
-/// Proposes a transaction that the leader's disk does not write in time. The given followers acknowledge it.
-fn stalled(acknowledge: &[i64]) -> Vec<String> {
-    let mut script = Script::leading_two(used(3, 3));
-    script.propose([z(2, 1)]);
-    for id in acknowledge {
-        script.from(*id, PacketKind::ACK, z(2, 1));
-    }
-    for _ in 0..10 {
-        let out = script.pass(500);
-        assert!(
-            !out.iter().any(|line| line.starts_with("became")),
-            "{out:?}"
-        );
-        for id in [1, 2] {
-            script.from(id, PacketKind::PING, z(2, 1));
-        }
-    }
-    script.pass(500)
-}
-
-#[test]
-fn leader_steps_down_when_its_disk_lags_behind_commits() {
-    let out = stalled(&[1, 2]);
-    assert!(out.iter().any(|line| line == "became Looking"), "{out:?}");
-    let out = stalled(&[1]);
-    assert!(!out.iter().any(|line| line == "became Looking"), "{out:?}");
 }
 
 /// The leader would reject all writes, although other servers may have space.

@@ -93,13 +93,12 @@ fn uncommitted_proposals_from_sync_are_acked_after_uptodate() {
     assert_eq!(script.step(up_to_date), expected);
 }
 
-/// The tree is never ahead of the local log.
 #[test]
-fn zookeeper_4882_nothing_is_delivered_before_it_is_durable_here() {
+fn commit_is_delivered_at_once_and_acknowledged_when_durable() {
     let mut script = Script::serving(used(3, 3));
     script.up_proposal(z(2, 1));
-    assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), NONE);
-    assert_eq!(script.persist(), ["deliver 2.1", "9 <- ACK 2.1"]);
+    assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), ["deliver 2.1"]);
+    assert_eq!(script.persist(), ["9 <- ACK 2.1"]);
 }
 
 /// The COMMIT comes between NEWLEADER and UPTODATE, for a proposal from before NEWLEADER.
@@ -474,16 +473,13 @@ fn only_serving_learners_answer_pings() {
 }
 
 #[test]
-fn sync_response_waits_for_earlier_commits() {
+fn sync_response_waits_neither_for_the_disk_nor_for_proposals() {
     let mut script = Script::serving(used(3, 3));
     assert_eq!(script.up(PacketKind::SYNC, Zxid::ZERO), ["9 upward SYNC"]);
     script.up_proposal(z(2, 1));
     script.up(PacketKind::COMMIT, z(2, 1));
-    assert_eq!(script.up(PacketKind::SYNC, Zxid::ZERO), NONE);
-    assert_eq!(
-        script.persist(),
-        ["deliver 2.1", "9 upward SYNC", "9 <- ACK 2.1"]
-    );
+    script.up_proposal(z(2, 2));
+    assert_eq!(script.up(PacketKind::SYNC, Zxid::ZERO), ["9 upward SYNC"]);
 }
 
 /// A client may have pipelined a write after its sync, so the sync response has to go out before that write is
@@ -493,24 +489,19 @@ fn sync_response_precedes_later_commits() {
     let mut script = Script::serving(used(3, 3));
     for counter in [1, 2, 3] {
         script.up_proposal(z(2, counter));
-        script.up(PacketKind::COMMIT, z(2, counter));
         if counter < 3 {
-            script.up(PacketKind::SYNC, Zxid::ZERO);
+            assert_eq!(script.up(PacketKind::SYNC, z(2, counter)), NONE);
         }
     }
-    // One fsync for all of them.
-    script.writes.drain(..2);
+    script.persist_all();
     assert_eq!(
-        script.persist(),
+        script.up(PacketKind::EARLYCOMMIT, z(2, 3)),
         [
             "deliver 2.1",
             "9 upward SYNC",
             "deliver 2.2",
             "9 upward SYNC",
-            "deliver 2.3",
-            "9 <- ACK 2.1",
-            "9 <- ACK 2.2",
-            "9 <- ACK 2.3"
+            "deliver 2.3"
         ]
     );
 }
@@ -519,10 +510,17 @@ fn sync_response_precedes_later_commits() {
 fn sync_responses_are_dropped_when_role_ends() {
     let mut script = Script::serving(used(3, 3));
     script.up_proposal(z(2, 1));
-    script.up(PacketKind::COMMIT, z(2, 1));
-    script.up(PacketKind::SYNC, Zxid::ZERO);
+    assert_eq!(script.up(PacketKind::SYNC, z(2, 1)), NONE);
     script.step(Input::Down(UP));
-    assert_eq!(script.persist(), ["deliver 2.1"]);
+    assert_eq!(script.persist(), NONE);
+    script.find_leader();
+    script.ask(2);
+    let mut out = script.up(PacketKind::DIFF, z(2, 1));
+    out.extend(script.up(PacketKind::NEWLEADER, z(2, 0)));
+    out.extend(script.persist_all());
+    out.extend(script.up(PacketKind::UPTODATE, Zxid(-1)));
+    assert!(out.contains(&"deliver 2.1".to_owned()), "{out:?}");
+    assert!(!out.contains(&"9 upward SYNC".to_owned()), "{out:?}");
 }
 
 #[test]
@@ -729,8 +727,11 @@ fn an_observer_is_informed_and_acknowledges_nothing() {
         QuorumPacket::new(PacketKind::UPTODATE, -1),
     ));
     assert_eq!(out, ["deliver 1.5", "9 <- ACK 2.0", "serve 2"]);
-    assert_eq!(script.step(Input::Packet(UP, inform(6))), ["write log 1.6"]);
-    assert_eq!(script.persist(), ["deliver 1.6"]);
+    assert_eq!(
+        script.step(Input::Packet(UP, inform(6))),
+        ["write log 1.6", "deliver 1.6"]
+    );
+    assert_eq!(script.persist(), NONE);
     assert_eq!(script.up_proposal(z(2, 1)), NONE);
     assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), NONE);
     assert_eq!(
@@ -738,31 +739,6 @@ fn an_observer_is_informed_and_acknowledges_nothing() {
         LOOKING,
         "one is missing"
     );
-}
-
-#[test]
-fn an_observer_leaves_when_its_disk_hangs() {
-    let mut script = Script::observing(used(3, 3));
-    script.ask(2);
-    script.join(z(1, 3));
-    let config = config(4, members(3, 1));
-    let inform_and_ping = |script: &mut Script, counter| {
-        let zxid = z(2, counter);
-        let inform = QuorumPacket::with_data(PacketKind::INFORM, zxid.0, txn(zxid).bytes);
-        script.step(Input::Packet(UP, inform));
-        script.pass(config.tick_ms);
-        script.up(PacketKind::PING, zxid)
-    };
-    inform_and_ping(&mut script, 1);
-    for counter in 2..20 {
-        assert_ne!(
-            inform_and_ping(&mut script, counter),
-            LOOKING,
-            "the disk is only a little behind"
-        );
-        script.persist();
-    }
-    assert!((20..30).any(|counter| inform_and_ping(&mut script, counter) == LOOKING));
 }
 
 #[test]

@@ -378,3 +378,19 @@ fn all_voters_include_an_observer_that_a_proposed_configuration_promotes() {
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3]);
 }
+
+#[test]
+fn position_of_a_late_follower_is_noted_before_the_next_ping() {
+    let mut cluster = Cluster::new(&members(3, 0));
+    cluster.start(2);
+    cluster.start(3);
+    cluster.until_served_by(&[2, 3]);
+    let last = cluster.commit(3);
+    cluster.start(1);
+    cluster.run();
+    assert!(cluster.serves(&[1]));
+    assert_eq!(
+        cluster.peer(3).record().reached.get(&ServerId(1)),
+        Some(&last)
+    );
+}

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod backlog;
 mod chaos;
 mod cluster;
 mod early_commits;

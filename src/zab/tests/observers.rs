@@ -76,10 +76,10 @@ fn only_committed_txns_are_forwarded() {
     assert_eq!(script.up_proposal(z(2, 1)), ["write log 2.1"]);
     assert_eq!(
         script.up(PacketKind::COMMIT, z(2, 1)),
-        ["4 <- INFORM 2.1"],
+        ["deliver 2.1", "4 <- INFORM 2.1"],
         "a quorum has it, whatever the disk here"
     );
-    assert_eq!(script.persist(), ["deliver 2.1", "9 <- ACK 2.1"]);
+    assert_eq!(script.persist(), ["9 <- ACK 2.1"]);
     script.up_proposal(z(2, 2));
     assert_eq!(script.persist(), ["9 <- ACK 2.2"]);
     assert_eq!(
@@ -97,7 +97,7 @@ fn txns_committed_during_sync_follow_uptodate() {
     script.persist_all();
     assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), ["deliver 2.1"]);
     script.up_proposal(z(2, 2));
-    assert_eq!(script.up(PacketKind::COMMIT, z(2, 2)), NONE);
+    assert_eq!(script.up(PacketKind::COMMIT, z(2, 2)), ["deliver 2.2"]);
     assert_eq!(
         script.from(4, PacketKind::ACK, z(2, 0)),
         [
@@ -110,7 +110,7 @@ fn txns_committed_during_sync_follow_uptodate() {
 
 /// Java would skip these transactions, because they were proposed before the follower started serving observers.
 #[test]
-fn earlier_proposals_are_forwarded_once_readable_from_log() {
+fn observers_are_accepted_once_earlier_proposals_are_readable_from_log() {
     let mut script = following(used(3, 3));
     script.ask(2);
     script.up(PacketKind::DIFF, z(1, 3));
@@ -119,15 +119,12 @@ fn earlier_proposals_are_forwarded_once_readable_from_log() {
     script.up_proposal(z(1, 4));
     let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
     script.step(Input::Packet(UP, up_to_date));
+    assert_eq!(script.step(Input::Accepted(LinkId(4))), ["4 close"]);
+    script.persist();
     join(&mut script, z(1, 3));
-    assert_eq!(script.up(PacketKind::COMMIT, z(1, 4)), NONE);
     assert_eq!(
-        script.persist(),
-        [
-            "deliver 1.4",
-            "9 <- ACK 1.4",
-            "4 <- history (1.3, 1.4] Inform"
-        ]
+        script.up(PacketKind::COMMIT, z(1, 4)),
+        ["deliver 1.4", "4 <- history (1.3, 1.4] Inform"]
     );
 }
 
@@ -139,37 +136,12 @@ fn an_observers_sync_is_answered_before_what_is_committed_later() {
     script.up(PacketKind::COMMIT, z(2, 1));
     let answer = Input::Synced(LinkId(4));
     assert_eq!(script.step(answer.clone()), ["4 <- SYNC 0.0"]);
-    assert_eq!(script.up(PacketKind::COMMIT, z(2, 2)), ["4 <- INFORM 2.2"]);
+    assert_eq!(
+        script.up(PacketKind::COMMIT, z(2, 2)),
+        ["deliver 2.2", "4 <- INFORM 2.2"]
+    );
     script.step(Input::Down(LinkId(4)));
     assert_eq!(script.step(answer), NONE);
-}
-
-/// The transaction is committed, but cannot be read from the log yet.
-#[test]
-fn observer_sync_response_follows_awaited_txns() {
-    let mut script = following(used(3, 3));
-    script.ask(2);
-    script.up(PacketKind::DIFF, z(1, 3));
-    script.up(PacketKind::NEWLEADER, z(2, 0));
-    script.persist_all();
-    script.up_proposal(z(1, 4));
-    let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
-    script.step(Input::Packet(UP, up_to_date));
-    join(&mut script, z(1, 3));
-    script.up_proposal(z(2, 1));
-    script.up(PacketKind::COMMIT, z(1, 4));
-    assert_eq!(script.step(Input::Synced(LinkId(4))), NONE);
-    assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), NONE);
-    let out = script.persist();
-    let told: Vec<&String> = out.iter().filter(|line| line.starts_with("4 ")).collect();
-    assert_eq!(
-        told,
-        [
-            "4 <- history (1.3, 1.4] Inform",
-            "4 <- SYNC 0.0",
-            "4 <- INFORM 2.1"
-        ]
-    );
 }
 
 #[test]
@@ -248,7 +220,7 @@ fn observer_disconnect_does_not_affect_follower() {
     let mut script = with_observer();
     assert_eq!(script.step(Input::Down(LinkId(4))), NONE);
     script.up_proposal(z(2, 1));
-    assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), NONE);
+    assert_eq!(script.up(PacketKind::COMMIT, z(2, 1)), ["deliver 2.1"]);
 }
 
 /// The leader commits a new configuration with (2, 1).

@@ -151,11 +151,9 @@ fn outgoing_leader_applies_commits_before_handover() {
     script.from(1, PacketKind::ACK, z(2, 1));
     let out = script.from(2, PacketKind::ACK, z(2, 1));
     assert!(out.contains(&"1 <- COMMITANDACTIVATE 2.1".to_owned()));
-    script.step(Input::Down(LinkId(1)));
-    assert_eq!(script.step(Input::Down(LinkId(2))), NONE);
-    let out = script.persist_all();
-    assert_eq!(out[0], "deliver 2.1");
-    assert!(out[1].starts_with("became "), "{out:?}");
+    assert!(out.contains(&"deliver 2.1".to_owned()), "{out:?}");
+    assert_eq!(script.step(Input::Down(LinkId(1))), NONE);
+    assert_eq!(script.step(Input::Down(LinkId(2))), ["became Looking"]);
 }
 
 #[test]

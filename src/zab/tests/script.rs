@@ -161,8 +161,12 @@ impl Script {
 
     /// A leader serving in the epoch after the accepted one. Followers 1 and 2 are on links 1 and 2.
     pub(super) fn leading_two(durable: Durable) -> Script {
+        Script::leading_two_with(config(3, members(3, 0)), durable)
+    }
+
+    pub(super) fn leading_two_with(config: PeerConfig, durable: Durable) -> Script {
         let (last, current) = (durable.log.last(), durable.current_epoch.0);
-        let mut script = Script::leading(durable);
+        let mut script = Script::elected(config, durable);
         for id in [1, 2] {
             script.greet(id, current);
         }

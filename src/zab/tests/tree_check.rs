@@ -111,11 +111,23 @@ fn learner_measures_between_the_same_commits_as_the_leader() {
         NONE,
         "another zxid"
     );
+    let request = Input::Packet(UP, TreeCheck::Request.to_packet(z(2, 1).0));
+    assert_eq!(script.step(request), ["measure 2.1"]);
+    assert_eq!(script.up(PacketKind::COMMIT, z(2, 2)), ["deliver 2.2"]);
+}
+
+/// The leader asks at its last early commit, which the partner applies only after its own fsync.
+#[test]
+fn partner_measures_at_an_early_commit_that_is_not_durable_yet() {
+    let mut script = follower(true);
+    script.up_proposal(z(2, 1));
+    script.up_proposal(z(2, 2));
+    script.up(PacketKind::EARLYCOMMIT, z(2, 1));
     script.step(Input::Packet(UP, TreeCheck::Request.to_packet(z(2, 1).0)));
-    script.up(PacketKind::COMMIT, z(2, 2));
+    script.up(PacketKind::EARLYCOMMIT, z(2, 2));
     script.writes.clear();
     let out = script.step(Input::Persisted(Mark::Log(z(2, 2))));
-    assert_eq!(out[..3], ["deliver 2.1", "measure 2.1", "deliver 2.2"]);
+    assert_eq!(out[2..], ["deliver 2.1", "measure 2.1", "deliver 2.2"]);
 }
 
 #[test]

@@ -1,0 +1,157 @@
+//! Members that serve ahead of their own disks. `syncLimit` is 5 s.
+
+use proto::quorum::PacketKind;
+
+use super::cluster::Cluster;
+use super::script::*;
+use super::*;
+
+/// Three voters, of which server 3 leads. It has proposed (1, 1) after these disks stalled.
+fn ensemble(stalled: &[i64]) -> Cluster {
+    let mut cluster = Cluster::new(&members(3, 0));
+    cluster.start_all();
+    cluster.until_served_by(&[1, 2, 3]);
+    for id in stalled {
+        cluster.stall_disk(*id);
+    }
+    cluster.commit(1);
+    cluster
+}
+
+/// A leader of Java followers, a follower and an observer.
+fn each_role() -> [Script; 3] {
+    let mut observer = Script::observing(used(3, 3));
+    observer.ask(2);
+    observer.join(z(1, 3));
+    [
+        Script::leading_two(used(3, 3)),
+        Script::serving(used(3, 3)),
+        observer,
+    ]
+}
+
+/// The other members commit a transaction, and this member applies it without its disk.
+fn commit(script: &mut Script, counter: u32) {
+    let zxid = z(2, counter);
+    match script.peer.status() {
+        Status::Leading => {
+            script.propose([zxid]);
+            script.from(1, PacketKind::ACK, zxid);
+            script.from(2, PacketKind::ACK, zxid);
+        }
+        Status::Following(_) => {
+            script.up_proposal(zxid);
+            script.up(PacketKind::COMMIT, zxid);
+        }
+        _ => {
+            let inform = QuorumPacket::with_data(PacketKind::INFORM, zxid.0, txn(zxid).bytes);
+            script.step(Input::Packet(UP, inform));
+        }
+    }
+    assert_eq!(script.peer.delivered(), zxid);
+}
+
+/// Repeats `input` while the other members stay in touch. Returns when the role ended, if within `ms`.
+fn leaves_after(script: &mut Script, input: &Input, ms: u64) -> Option<u64> {
+    (500..=ms).step_by(500).find(|_| {
+        if script.peer.status() == Status::Leading {
+            script.from(1, PacketKind::PING, z(2, 0));
+            script.from(2, PacketKind::PING, z(2, 0));
+        } else {
+            script.up(PacketKind::PING, z(2, 0));
+        }
+        script.pass(500);
+        script.step(input.clone());
+        script.peer.serving().is_none()
+    })
+}
+
+#[test]
+fn every_role_ends_after_sync_limit_or_sooner_if_the_backlog_is_full() {
+    for (input, limit_ms) in [(Input::Tick, 5000), (Input::BacklogFull, 2000)] {
+        for mut script in each_role() {
+            commit(&mut script, 1);
+            assert_eq!(leaves_after(&mut script, &input, 10_000), Some(limit_ms));
+            assert!(script.peer.is_disk_stalled());
+            script.persist_all();
+            assert!(!script.peer.is_disk_stalled());
+        }
+    }
+}
+
+#[test]
+fn no_role_ends_if_bursts_fill_the_backlog_of_a_working_disk() {
+    for mut script in each_role() {
+        commit(&mut script, 1);
+        // The backlog is never empty.
+        for counter in 2..10 {
+            assert_eq!(leaves_after(&mut script, &Input::BacklogFull, 1500), None);
+            commit(&mut script, counter);
+            script.persist();
+        }
+    }
+}
+
+#[test]
+fn no_role_ends_while_the_other_disks_commit_nothing() {
+    let [mut leader, mut follower, _] = each_role();
+    leader.propose([z(2, 1)]);
+    leader.from(1, PacketKind::ACK, z(2, 1));
+    follower.up_proposal(z(2, 1));
+    for mut script in [leader, follower] {
+        assert_eq!(leaves_after(&mut script, &Input::BacklogFull, 10_000), None);
+    }
+}
+
+#[test]
+fn ensemble_outlasts_a_stall_of_all_disks() {
+    let mut cluster = ensemble(&[1, 2, 3]);
+    cluster.pass(3000);
+    for id in 1..=3 {
+        cluster.input(id, Input::BacklogFull);
+    }
+    assert_eq!(cluster.history, []);
+    for id in 1..=3 {
+        cluster.resume_disk(id);
+        cluster.run();
+        assert!(cluster.serves(&[1, 2, 3]));
+    }
+    assert_eq!(cluster.commit(1), z(1, 2));
+    assert_eq!(cluster.history, [z(1, 1), z(1, 2)]);
+}
+
+#[test]
+fn leader_hands_over_and_returns_with_its_disk() {
+    let mut cluster = ensemble(&[3]);
+    assert_eq!(cluster.nodes[&3].store.tree, [z(1, 1)]);
+    cluster.until("the limit", |cluster| cluster.peer(3).is_disk_stalled());
+    assert_eq!(cluster.leader(), Some(2), "without an election");
+    assert!(!cluster.serves(&[3]));
+    cluster.commit(1);
+    cluster.resume_disk(3);
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.nodes[&3].store.tree, [z(1, 1), z(2, 1)]);
+}
+
+/// The member must not rejoin with the zxid of its tree while its log lacks that transaction.
+#[test]
+fn zookeeper_4882_what_was_applied_ahead_of_the_disk_reaches_the_log() {
+    for id in [1, 3] {
+        for crashes in [false, true] {
+            let mut cluster = ensemble(&[id]);
+            assert_eq!(cluster.nodes[&id].store.tree, [z(1, 1)]);
+            assert_eq!(cluster.nodes[&id].store.log, []);
+            if crashes {
+                cluster.crash(id);
+                cluster.start(id);
+            } else {
+                cluster.pass(20_000);
+                assert!(!cluster.serves(&[id]));
+                cluster.resume_disk(id);
+            }
+            cluster.until_served_by(&[1, 2, 3]);
+            cluster.crash(id);
+            assert_eq!(cluster.nodes[&id].store.tree, [z(1, 1)]);
+        }
+    }
+}
