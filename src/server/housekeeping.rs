@@ -133,7 +133,6 @@ impl Housekeeper {
             member.send_heartbeat_if_due();
             member.compare_trees();
         }
-        pipeline.sync.poll_free_space_if_idle();
         pipeline.scan_large_nodes();
         pipeline.hot_paths.end_interval(&pipeline.stats.received);
         logging::level::revert_if_due(now);

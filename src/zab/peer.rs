@@ -180,7 +180,7 @@ impl Peer {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
-        self.watch_backlog(now, self.sync_ms(), out);
+        self.watch_backlog(now, self.backlog_age_ms_max(), out);
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             self.end_role(end, out);
         }
@@ -252,7 +252,7 @@ impl Peer {
             Input::HandOver { to, ticket } => {
                 self.request_hand_over(now, to, Requester { link: None, ticket }, out);
             }
-            Input::BacklogFull => self.watch_backlog(now, backlog::FULL_MS_MAX, out),
+            Input::BacklogFull => self.watch_backlog(now, backlog::BLOCKING_MS_MAX, out),
             Input::DataDir(health) => self.check_data_dir(now, health, out),
             Input::Stopping => self.hand_over_before_stop(now, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {

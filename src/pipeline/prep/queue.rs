@@ -90,8 +90,8 @@ impl Queue {
     }
 
     /// Queues a copy of proposed transactions.
-    pub(crate) fn push_proposed(&mut self, group: &Group) {
-        if self.proposed.bytes.len() >= GROUP_BYTES_MAX {
+    pub(crate) fn push_proposed(&mut self, group: &Group, bytes_max: usize) {
+        if self.proposed.bytes.len() >= GROUP_BYTES_MAX.min(bytes_max) {
             self.seal();
         }
         match &mut self.prep {

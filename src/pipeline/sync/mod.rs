@@ -35,7 +35,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// How long a member waits for disk space, and how often it polls.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SPACE_POLL: Duration = Duration::from_millis(20);
-/// How often the idle sync thread wakes up to check for work.
+/// How often the idle sync thread wakes up to poll the free disk space.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
@@ -155,16 +155,6 @@ impl SyncProcessor {
             self.backlog_bytes(),
         );
     }
-
-    /// Call about once a second, to cover periods without writes.
-    pub fn poll_free_space_if_idle(&self) {
-        // If the log is locked, its writer polls.
-        if let Some(locked) = self.log.try_lock()
-            && let Some(log) = &*locked
-        {
-            self.poll_free_space(log);
-        }
-    }
 }
 
 /// The log writer.
@@ -180,7 +170,7 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// Waits for work. Returns `false` once the stage is stopping and no work is left.
+    /// Waits for work, or for `IDLE_CHECK`. Returns `false` once the stage is stopping and no work is left.
     fn await_work(&self) -> bool {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = false;
@@ -191,7 +181,9 @@ impl SyncProcessor {
             if queue.is_stopping {
                 return false;
             }
-            self.has_work.wait_for(&mut queue, IDLE_CHECK);
+            if self.has_work.wait_for(&mut queue, IDLE_CHECK).timed_out() {
+                return true;
+            }
         }
         if self.context.settings.group_commit.flush_delay_ms > 0 {
             self.delay_flush(&mut queue);
@@ -255,6 +247,10 @@ impl SyncProcessor {
         let written = match (self.take_next(), log.as_mut()) {
             (Some(Sealed::Job(job)), Some(log)) => self.timed(|| job(log)).0,
             (Some(Sealed::Group(group)), Some(log)) => self.write(log, group),
+            (None, Some(log)) if !self.disk.is_inline() => {
+                self.poll_free_space(log);
+                Ok(())
+            }
             _ => Ok(()),
         };
         if written.is_err() {
@@ -288,6 +284,9 @@ impl SyncProcessor {
         let after = Zxid(log.last_zxid());
         self.commit.acknowledge_by_injected_bug(&group);
         self.append_group(log, &group)?;
+        if self.is_member() {
+            self.prep.queue().is_writer_busy = false;
+        }
         let is_more_waiting = self.prep.waiting_bytes() > 0;
         self.commit.logged(after, group, is_more_waiting);
         Ok(())
@@ -305,7 +304,6 @@ impl SyncProcessor {
         if self.is_member() {
             self.backlog_bytes
                 .fetch_sub(group.memory_bytes(), Ordering::Relaxed);
-            self.prep.queue().is_writer_busy = false;
         }
         self.disk.record_latency(took);
         self.context.stats.synced(group.txns.len(), took);

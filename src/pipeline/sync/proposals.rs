@@ -64,7 +64,9 @@ impl SyncProcessor {
     fn enqueue(&self, group: Group) {
         self.backlog_bytes
             .fetch_add(group.memory_bytes(), Ordering::Relaxed);
-        self.prep.queue().push_proposed(&group);
+        // A growing buffer briefly takes twice its size.
+        let group_bytes_max = self.backlog_bytes_max() / 4;
+        self.prep.queue().push_proposed(&group, group_bytes_max);
         self.commit.proposed(group);
     }
 
@@ -82,6 +84,10 @@ impl SyncProcessor {
     }
 
     pub fn is_backlog_full(&self) -> bool {
-        self.backlog_bytes() > self.context.settings.memory.outstanding.limit() / 2
+        self.backlog_bytes() > self.backlog_bytes_max()
+    }
+
+    fn backlog_bytes_max(&self) -> usize {
+        self.context.settings.memory.outstanding.limit() / 2
     }
 }

@@ -28,6 +28,7 @@ const NO_QUORUM: &str = "the server is running but has no quorum: start more mem
                          help recovery`";
 const NO_VOTE: &str = "the server has no quorum, and no vote after the loss of its data: bring back the members that \
                        still have data, or see `ferrokeeper help recovery`";
+const STALLED: &str = "the server stays out until the disk of dataLogDir has caught up: check that disk";
 const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble";
 const NOT_A_MEMBER: &str = "this server was removed from the ensemble, or has yet to be added. It has no vote, but \
                             still serves clients: stop it, or run `ferrokeeper ensemble add`";
@@ -41,6 +42,8 @@ impl QuorumPeer {
         let is_raised = |kind| self.pipeline.alarms.is_raised(kind);
         let (alarm, text) = if is_raised(AlarmKind::ForeignData) {
             (None, FOREIGN.to_owned())
+        } else if self.core.lock().peer.is_disk_stalled() {
+            (Some(AlarmKind::NoQuorum), STALLED.to_owned())
         } else if let Some(progress) = self.sync_progress() {
             let text = format!("the server is synchronising {progress}. Wait for that to finish");
             (Some(AlarmKind::Synchronising), text)

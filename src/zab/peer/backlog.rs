@@ -7,23 +7,24 @@ use base::ids::Zxid;
 
 use super::{Peer, Role};
 use crate::role::End;
-use crate::{Output, Timestamp};
+use crate::{Output, Status, Timestamp};
 
-/// A burst may fill the backlog of a healthy disk, but such a disk catches up within this time.
-pub(super) const FULL_MS_MAX: u64 = 2_000;
+/// Replaces `syncLimit` while clients wait for the disk: when the backlog is full, and between roles. A healthy disk
+/// catches up with a burst within this time.
+pub(super) const BLOCKING_MS_MAX: u64 = 2_000;
 
 const STALLED: &str = "the disk of dataLogDir does not keep up with the other members";
 
-/// The appends that are not durable yet.
+/// The part of the backlog that other disks have committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Backlog {
     Empty,
-    /// The log ended at `last` at that time. Only one append at a time is watched.
+    /// `last` was committed at that time. Only one commit at a time is watched.
     Waiting {
         last: Zxid,
         since: Timestamp,
     },
-    /// Lasts until the backlog is empty.
+    /// Lasts until the disk has caught up.
     Stalled,
 }
 
@@ -33,27 +34,43 @@ impl Peer {
         self.backlog == Backlog::Stalled
     }
 
+    pub(super) fn backlog_age_ms_max(&self) -> u64 {
+        match self.role {
+            Role::Settling(..) => BLOCKING_MS_MAX,
+            _ => self.sync_ms(),
+        }
+    }
+
     pub(super) fn watch_backlog(&mut self, now: Timestamp, age_ms_max: u64, out: &mut Vec<Output>) {
         let durable = self.disk.durable();
-        let end = self.disk.log().last();
+        let committed = self.disk.committed();
         match self.backlog {
-            _ if durable == end => self.backlog = Backlog::Empty,
+            _ if durable >= committed => self.backlog = Backlog::Empty,
             Backlog::Stalled => {}
             Backlog::Waiting { last, since } if durable < last => {
-                if now.ms_since(since) >= age_ms_max && self.disk.committed() > durable {
-                    self.backlog = Backlog::Stalled;
-                    if let (Role::Leading(leader), mut ctx) = self.role(now, out) {
-                        leader.hand_over_to_quorum(STALLED, &mut ctx);
-                    }
+                if now.ms_since(since) >= age_ms_max {
+                    self.give_up_on_disk(now, out);
                 }
             }
             Backlog::Empty | Backlog::Waiting { .. } => {
                 self.backlog = Backlog::Waiting {
-                    last: end,
+                    last: committed,
                     since: now,
                 };
             }
         }
+    }
+
+    fn give_up_on_disk(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        match self.role(now, out) {
+            // Nobody else could lead, and this leader still serves reads.
+            (Role::Leading(leader), ctx) if !leader.has_quorum_without_self(&ctx) => return,
+            (Role::Leading(leader), mut ctx) => leader.hand_over_to_quorum(STALLED, &mut ctx),
+            // The driver decides again whether to hold the clients.
+            (Role::Settling(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
+            _ => {}
+        }
+        self.backlog = Backlog::Stalled;
     }
 
     pub(super) fn leave_if_stalled(&self) -> Result<(), End> {

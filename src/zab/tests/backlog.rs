@@ -104,6 +104,25 @@ fn no_role_ends_while_the_other_disks_commit_nothing() {
 }
 
 #[test]
+fn leader_stays_if_its_followers_are_no_quorum() {
+    let mut cluster = ensemble(&[3]);
+    cluster.crash(1);
+    cluster.pass(20_000);
+    assert!(cluster.serves(&[2, 3]));
+}
+
+#[test]
+fn member_that_cannot_vote_for_its_backlog_gives_up_its_clients() {
+    let [_, mut script, _] = each_role();
+    commit(&mut script, 1);
+    script.step(Input::Down(UP));
+    assert!(!script.peer.is_disk_stalled());
+    script.pass(2000);
+    script.step(Input::Tick);
+    assert!(script.peer.is_disk_stalled());
+}
+
+#[test]
 fn ensemble_outlasts_a_stall_of_all_disks() {
     let mut cluster = ensemble(&[1, 2, 3]);
     cluster.pass(3000);
@@ -114,6 +133,7 @@ fn ensemble_outlasts_a_stall_of_all_disks() {
     for id in 1..=3 {
         cluster.resume_disk(id);
         cluster.run();
+        cluster.input(3, Input::BacklogFull);
         assert!(cluster.serves(&[1, 2, 3]));
     }
     assert_eq!(cluster.commit(1), z(1, 2));
