@@ -192,6 +192,11 @@ impl ElectionNet {
         self.shared.peers.lock().disconnect(peer);
     }
 
+    /// Call when a role ends. A former leader that restarts would take the old votes for a quorum, and lead nobody.
+    pub fn drop_stale_messages(&self) {
+        self.shared.peers.lock().drop_stale_messages();
+    }
+
     /// Installs new configurations. Rebinds if this server's election address changed.
     pub fn reconfigure(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let id = self.shared.config.id;

@@ -8,6 +8,7 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
@@ -20,6 +21,9 @@ use crate::{names, within};
 /// that closes immediately.
 const HEAD_START: Duration = Duration::from_millis(30);
 
+/// How often a connection attempt without a response is repeated.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The address of a server to connect to.
 pub(crate) trait Address {
     fn connect(&self) -> Connecting<'_>;
@@ -29,13 +33,32 @@ pub(crate) type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<TcpStrea
 
 impl Address for String {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(async { TcpStream::connect(&names::look_up_address(self).await?[..]).await })
+        Box::pin(async { connect(&names::look_up_address(self).await?).await })
     }
 }
 
 impl Address for (String, u16) {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(async { TcpStream::connect(&names::look_up(&self.0, self.1).await?[..]).await })
+        Box::pin(async { connect(&names::look_up(&self.0, self.1).await?).await })
+    }
+}
+
+/// TCP repeats a lost SYN only after a second or more, so short attempts run beside the first one, which is for long round
+/// trips. An attempt that is dropped before its SYN is answered never reaches the peer's `accept`.
+async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let repeated = async {
+        tokio::time::sleep(REPEAT_INTERVAL).await;
+        loop {
+            let attempt = tokio::time::timeout(REPEAT_INTERVAL, TcpStream::connect(addresses));
+            if let Ok(connected) = attempt.await {
+                return connected;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        connected = TcpStream::connect(addresses) => connected,
+        connected = repeated => connected,
     }
 }
 
@@ -114,8 +137,6 @@ async fn first_to_answer<A: Address>(
 #[cfg(test)]
 pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::net::SocketAddr;
-
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;

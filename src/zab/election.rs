@@ -175,10 +175,23 @@ struct Round {
     resend_ms: u64,
     /// How many resends remain before the interval starts to grow.
     quick_resends: u32,
+    /// The voters that have sent anything in this election.
+    heard: BTreeSet<ServerId>,
     wake: Wake,
 }
 
 impl Round {
+    /// The first word of a voter ends the backoff. After an outage the others may decide before this server's proposal
+    /// arrives, or respond while their epochs still differ, and they say no more unless they are asked again.
+    fn hear(&mut self, now: Timestamp, voter: ServerId, resend_ms_min: u64) {
+        if self.heard.insert(voter) && self.resend_ms > resend_ms_min {
+            self.resend_ms = resend_ms_min.div_ceil(4);
+            if let Wake::Repeat(at) = &mut self.wake {
+                *at = now.after(self.resend_ms).min(*at);
+            }
+        }
+    }
+
     /// Cancels the wait for a better vote. Unlike in Java, a notification does not postpone the next resend: a server
     /// that hears from others often would never replace a notification that was lost.
     fn keep_asking(&mut self, now: Timestamp) {
@@ -292,6 +305,7 @@ impl Election {
             } else {
                 0
             },
+            heard: BTreeSet::new(),
             wake: Wake::Repeat(now.after(resend_ms)),
         };
         self.propose(&mut round, out);
@@ -396,6 +410,7 @@ impl Election {
                 None
             }
             Phase::Looking(_) => self.with_round(|election, round| {
+                round.hear(now, from, election.settings.min_notification_ms);
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if notification.state == PeerState::Looking
                     && (election.must_report_loss(round, from, notification)
@@ -541,6 +556,8 @@ impl Election {
         {
             if notification.state == PeerState::Looking {
                 self.correct(round, from, vote, out);
+            } else if notification.state == PeerState::Leading {
+                round.established.insert(from, received(notification));
             }
             round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
             return None;
@@ -636,11 +653,7 @@ impl Election {
         vote: Vote,
         notification: &Notification,
     ) -> Option<Vote> {
-        let heard = Received {
-            vote,
-            state: notification.state,
-            version: notification.version,
-        };
+        let heard = received(notification);
         if vote.round == self.clock {
             let unversioned = Received {
                 version: 0,
@@ -690,7 +703,7 @@ impl Election {
 
     /// How long to wait for a better vote before the proposal wins. Java always waits. Here the wait is skipped if all
     /// voters agree, because no better vote can arrive. The lost leader need not agree: it is dead, or will have to
-    /// follow.
+    /// follow. The wait also ends once the candidate leads in this round.
     fn finalize_delay_ms(&self, round: &Round) -> u64 {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);
@@ -698,9 +711,13 @@ impl Election {
                 || round.lost_voters.present.contains(id)
         };
         let voters = self.configs.voters();
-        if voters
-            .iter()
-            .all(|id| round.lost == Some(*id) || agrees(id))
+        let candidate = round.established.get(&round.proposal.leader);
+        let leads =
+            |said: &Received| said.state == PeerState::Leading && said.vote.round == self.clock;
+        if candidate.is_some_and(leads)
+            || voters
+                .iter()
+                .all(|id| round.lost == Some(*id) || agrees(id))
         {
             0
         } else {
@@ -717,6 +734,14 @@ fn supporters(votes: &BTreeMap<ServerId, Received>, heard: &Received) -> impl Fn
     move |id| {
         let said = votes.get(&id);
         said.is_some_and(|said| heard.agrees_with(said))
+    }
+}
+
+fn received(notification: &Notification) -> Received {
+    Received {
+        vote: Vote::of(notification),
+        state: notification.state,
+        version: notification.version,
     }
 }
 

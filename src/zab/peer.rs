@@ -487,6 +487,12 @@ impl Peer {
                 tracing::warn!("looking for a leader after a delay: {reason}");
                 Next::LookIn(self.config.min_notification_ms)
             }
+            // The network may return at any moment, so this server takes part in the election, but not as a candidate.
+            (_, End::StepDown(why)) if self.detector.role_timed_out => {
+                tracing::warn!("{why}: giving up leadership");
+                self.election.lost_followers();
+                Next::Look
+            }
             (_, End::StepDown(why)) => {
                 tracing::warn!("{why}: giving up leadership");
                 Next::LookIn(STEP_DOWN_PAUSE_MS)

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use base::ids::ServerId;
 use bytes::{Buf, BytesMut};
 use proto::election::{FRAME_LEN_MAX, Notification};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::peers::Worker;
@@ -18,6 +19,9 @@ use crate::peer_stream::PeerStream;
 const MESSAGES_PER_SECOND_MAX: u32 = 200;
 /// A larger message counts as several.
 const BYTES_PER_MESSAGE: usize = 4096;
+/// A member's connection fails once TCP has retransmitted for this long, and the message is resent over a new one. TCP's
+/// backoff would notice the network's return only seconds later. A long round trip or a frozen peer causes no retransmission.
+const RETRANSMIT_MAX: Duration = Duration::from_millis(300);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Rate limit on incoming messages.
@@ -50,6 +54,10 @@ pub(super) async fn run(
     stream: PeerStream,
     read_ahead: BytesMut,
 ) {
+    if shared.configs.lock().is_listed(peer) {
+        // After an error, the handshake's longer timeout still applies.
+        let _ = SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(RETRANSMIT_MAX));
+    }
     let ended = tokio::select! {
         ended = read(&shared, peer, stream.clone(), read_ahead) => Some(ended),
         ended = write(&shared, peer, &worker, stream.clone()) => Some(ended),

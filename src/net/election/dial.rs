@@ -21,7 +21,7 @@ use crate::peer_stream::PeerStream;
 use crate::reach::{Address, Connecting, Tries};
 use crate::within;
 
-/// Delay between attempts to reach a member.
+/// Attempts to reach a member begin at least this far apart.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep retrying. By then an election has sent a new message.
 const TRIED_FOR: Duration = Duration::from_secs(60);
@@ -69,12 +69,14 @@ pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
         return;
     }
     shared.runtime.clone().spawn(async move {
+        let mut pause = tokio::time::sleep(PAUSE);
         if try_configured(&shared, peer).await || !shared.peers.lock().begin_trying(peer) {
             return;
         }
         let began = Instant::now();
         while began.elapsed() < TRIED_FOR && !shared.is_stopped.load(Ordering::Relaxed) {
-            tokio::time::sleep(PAUSE).await;
+            pause.await;
+            pause = tokio::time::sleep(PAUSE);
             if try_configured(&shared, peer).await {
                 break;
             }
@@ -224,9 +226,7 @@ fn host_of(address: &str) -> &str {
 pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    // If sent data stays unacknowledged for this long, the connection fails and the message is resent over a new one.
-    // By default TCP would retransmit for 15 minutes with growing backoff, and be slow to notice that the network is
-    // back.
+    // By default TCP would retransmit for 15 minutes.
     socket.set_tcp_user_timeout(Some(config.handshake_timeout))?;
     socket.set_keepalive(config.tcp_keepalive)
 }

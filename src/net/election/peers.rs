@@ -92,8 +92,8 @@ impl Peers {
         }
     }
 
-    /// Drops old messages after a membership change. They carry the old configuration, which a new server that reuses
-    /// an old id would believe. Servers in the looking state will ask again.
+    /// Drops old messages after a change of role or membership. They carry an old vote and configuration, which a
+    /// server that starts would believe. Servers in the looking state will ask again.
     pub(super) fn drop_stale_messages(&mut self) {
         for slot in self.slots.values_mut() {
             slot.last = None;

@@ -685,3 +685,27 @@ fn unparsable_config_does_not_invalidate_vote() {
     assert_eq!(server.hears(3, odd), None);
     assert_eq!(server.said().len(), 2);
 }
+
+#[test]
+fn first_word_of_a_voter_ends_the_backoff() {
+    let mut server = Server::looking(1, candidacy(1, 5));
+    let mut now = NOW;
+    for is_first in [true, false] {
+        for _ in 0..5 {
+            now = server.election.deadline().unwrap();
+            server.on_time(now);
+        }
+        server.hears_at(now, 2, told(Following, 3, 5, 1, 1));
+        assert_eq!(server.election.deadline() < Some(now.after(MIN)), is_first);
+    }
+}
+
+#[test]
+fn wait_for_a_better_vote_ends_once_the_candidate_leads() {
+    let mut server = Server::looking(1, candidacy(1, 5));
+    server.hears(3, told(Looking, 3, 5, 2, 1));
+    server.hears(3, told(Leading, 3, 5, 1, 1));
+    assert_eq!(server.on_time(NOW), None, "an earlier round");
+    server.hears(3, told(Leading, 3, 5, 2, 1));
+    assert_eq!(server.on_time(NOW), decided(Status::Following(ServerId(3))));
+}

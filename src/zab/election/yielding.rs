@@ -10,6 +10,8 @@ use crate::{PeerConfig, Timestamp};
 
 /// One failure is usually a voter that died or changed its vote.
 const FAILURES_TOLERATED: u32 = 1;
+/// Enough for the others to elect a leader, also with the 200 ms that Java waits for a better vote.
+const AFTER_SILENCE_MS: u64 = 500;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Yielding {
@@ -39,6 +41,11 @@ impl Yielding {
 }
 
 impl Election {
+    /// This server has led, and its followers fell silent. They may still hear this server, and would vote for it again.
+    pub(crate) fn lost_followers(&mut self) {
+        self.yield_ms = Some(AFTER_SILENCE_MS);
+    }
+
     /// This server has won `failures` elections in a row without a quorum joining. The time of yielding doubles with
     /// each failure, up to twice the time for which a voter may be stuck dialling this server.
     pub(crate) fn failed_to_lead(&mut self, failures: u32, config: &PeerConfig) {
