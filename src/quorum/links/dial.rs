@@ -18,7 +18,8 @@ use base::ids::ServerId;
 use bytes::BytesMut;
 use net::peer_stream::PeerStream;
 use net::quorum::{self, Events};
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use zab::Peer;
 
 use super::{Addresses, Links, addresses};
@@ -26,6 +27,9 @@ use crate::jitter::random_below;
 
 /// Delay between rounds: a follower may not be serving yet.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
+
+/// If a voter has not responded after this long, the next one is tried too. The host of the first may be gone.
+const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(crate) enum Destination {
     Leader(Addresses),
@@ -82,28 +86,23 @@ impl Links {
         Ok(())
     }
 
-    /// Tries the voters in rounds, until one accepts or the timeout expires.
-    async fn connect_to_one(&self, masters: Vec<Addresses>) -> io::Result<Connection> {
-        let attempts = async {
-            loop {
-                for (place, addresses) in masters.iter().enumerate() {
-                    match self.connect_once(addresses).await {
-                        Ok(connected) => {
-                            self.masters.lock().chose(place);
-                            return Ok(connected);
-                        }
-                        Err(e) => tracing::debug!(
-                            "cannot connect to the observer master at {addresses:?}: {e}"
-                        ),
-                    }
-                }
-                let delay = random_below(self.settings.observer_reconnect_ms_max);
-                tokio::time::sleep(ROUND_PAUSE + Duration::from_millis(delay)).await;
+    /// Tries the voters, until one accepts or the timeout expires.
+    async fn connect_to_one(self: &Arc<Self>, masters: Vec<Addresses>) -> io::Result<Connection> {
+        let attempt = |place: usize| {
+            let links = self.clone();
+            let addresses = masters[place].clone();
+            async move {
+                let log = |e: &io::Error| {
+                    tracing::debug!("cannot connect to the observer master at {addresses:?}: {e}");
+                };
+                links.connect_once(&addresses).await.inspect_err(log).ok()
             }
         };
-        let limit = self.settings.dialling.limit;
-        if let Ok(connected) = timeout(limit, attempts).await {
-            return connected;
+        let jitter_ms_max = self.settings.observer_reconnect_ms_max;
+        let first = first_to_accept(masters.len(), jitter_ms_max, attempt);
+        if let Ok((place, connected)) = timeout(self.settings.dialling.limit, first).await {
+            self.masters.lock().chose(place);
+            return Ok(connected);
         }
         self.masters.lock().visits_next = true;
         let why = "no follower serves observers";
@@ -146,6 +145,38 @@ impl Links {
         let mut masters = self.masters.lock();
         masters.visits_next &= !masters.visits_leader;
         masters.visits_leader
+    }
+}
+
+/// Makes attempts for `count` places in rounds. An attempt that outlasts its head start goes on beside the later ones.
+async fn first_to_accept<T, F>(
+    count: usize,
+    jitter_ms_max: u64,
+    attempt: impl Fn(usize) -> F,
+) -> (usize, T)
+where
+    T: Send + 'static,
+    F: Future<Output = Option<T>> + Send + 'static,
+{
+    let mut attempts = JoinSet::new();
+    let mut running = BTreeSet::new();
+    loop {
+        for place in 0..count {
+            if running.insert(place) {
+                let attempt = attempt(place);
+                attempts.spawn(async move { (place, attempt.await) });
+            }
+            while running.contains(&place)
+                && let Ok(Some(Ok((ended, result)))) =
+                    timeout(HEAD_START, attempts.join_next()).await
+            {
+                if let Some(connected) = result {
+                    return (ended, connected);
+                }
+                running.remove(&ended);
+            }
+        }
+        sleep(ROUND_PAUSE + Duration::from_millis(random_below(jitter_ms_max))).await;
     }
 }
 
@@ -195,6 +226,22 @@ mod tests {
 
     fn order(masters: &Masters) -> Vec<i64> {
         masters.order.iter().map(|id| id.0).collect()
+    }
+
+    #[tokio::test]
+    async fn dead_host_does_not_keep_an_observer_from_a_follower_that_serves_later() {
+        let counts = [const { std::cell::Cell::new(0) }; 2];
+        let attempt = |place: usize| {
+            let earlier = counts[place].replace(counts[place].get() + 1);
+            async move {
+                if place == 0 {
+                    std::future::pending::<()>().await;
+                }
+                (earlier > 0).then_some(())
+            }
+        };
+        assert_eq!(first_to_accept(2, 0, attempt).await, (1, ()));
+        assert_eq!(counts.map(|count| count.get()), [1, 2]);
     }
 
     #[test]
