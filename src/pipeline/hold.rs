@@ -1,7 +1,8 @@
 //! Keeps client connections through a change of role, where Java closes them all.
 //!
 //! When a role ends, the [`gate`](crate::flow::gate) shuts. A held connection keeps its session, identities and
-//! watches. The next leader's DIFF is applied like any other transactions, once that leader has committed the DIFF, so
+//! watches, and reads while its lease lasts.
+//! The next leader's DIFF is applied like any other transactions, once that leader has committed the DIFF, so
 //! watches fire and closed sessions lose their connections. When the next role begins, the gate opens.
 //!
 //! Closing a connection is always correct, and is the fallback wherever holding is not known to be safe. A snapshot
@@ -12,11 +13,13 @@ use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use datatree::session::Session;
+use datatree::session::lease::lease_ms;
 use datatree::tree::Tree;
 
 use crate::Pipeline;
 use crate::client_log::{ConnectionState, Outage};
 use crate::connection::client::{Client, Phase};
+use crate::flow::Blocked;
 use crate::forward::resend;
 use crate::role::Role;
 
@@ -77,7 +80,14 @@ impl Pipeline {
     /// Returns false if the connection cannot be held.
     fn suspend(&self, ended: Role, client: &Client) -> bool {
         let mut state = client.state();
-        state.phase != Phase::Connecting && self.forwarder.suspend(ended, &mut state)
+        if state.phase != Phase::Connecting {
+            return self.forwarder.suspend(ended, &mut state);
+        }
+        // A learner forgets what it has asked. If a createSession still commits, that session expires unused.
+        if ended == Role::Learner && state.handshake.is_some() {
+            state.repeat_handshake();
+        }
+        state.waiting_handshake().is_some()
     }
 
     /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions of the held
@@ -156,7 +166,7 @@ impl Pipeline {
             let Some(session) = client.open_session() else {
                 continue;
             };
-            let deadline_ms = self.context.gate.deadline_ms(session.timeout_ms());
+            let deadline_ms = self.deadline_ms(&client, session.timeout_ms(), now_ms);
             if deadline_ms <= now_ms {
                 self.close_held(&client);
                 closed += 1;
@@ -171,6 +181,19 @@ impl Pipeline {
         }
         (next_ms != i64::MAX)
             .then(|| Duration::from_millis((next_ms - now_ms).max(CHECK_MS_MIN) as u64))
+    }
+
+    /// The gate's deadline never comes if each lease has run out by the time it arrives. So a connection is also closed
+    /// once it has got nothing for three leases. The next handshake is granted a timeout that suits the distance.
+    fn deadline_ms(&self, client: &Client, timeout_ms: i32, now_ms: i64) -> i64 {
+        let gate = &self.context.gate;
+        let deadline_ms = gate.deadline_ms(timeout_ms);
+        let mut state = client.state();
+        if state.blocked != Some(Blocked::Quorum) || gate.has_lease(timeout_ms) {
+            return deadline_ms;
+        }
+        let since_ms = *state.unleased_since_ms.get_or_insert(now_ms);
+        deadline_ms.min(since_ms + 3 * lease_ms(timeout_ms))
     }
 
     /// Closes the connections that have a session, because they would miss a watch event.

@@ -51,6 +51,7 @@ pub mod testing;
 mod tests;
 
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use base::alarms::Alarms;
@@ -65,6 +66,7 @@ use datatree::ops::keeper::Reach;
 use datatree::ops::{Rules, Write, encoded};
 use datatree::session::{Session, Sessions};
 use datatree::tree::{Tree, path};
+use proto::additions::piggyback::Revalidate;
 use proto::client::MultiHeader;
 use proto::membership::Membership;
 use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
@@ -353,8 +355,13 @@ impl Pipeline {
         self.learner_requests().track_requested(request)
     }
 
+    /// On a leader: whether the learner has to confirm that its client still waits, before the session moves.
+    pub fn is_contested(&self, link: LinkId, request: Revalidate) -> bool {
+        self.learner_requests().is_contested(link, request)
+    }
+
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    /// `server_byte`: see [`Forward::revalidate`].
+    /// `server_byte` is set if the learner submits the fence.
     pub fn revalidate_remote(
         &self,
         link: LinkId,
@@ -369,6 +376,11 @@ impl Pipeline {
     /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.
     pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
         handshake::revalidated(self.stages(), id, is_valid)
+    }
+
+    /// Handles the leader's response that a resumption is contested. Returns the observer's link if an observer asked.
+    pub fn contested(&self, id: SessionId) -> Option<LinkId> {
+        handshake::contested(self.stages(), id)
     }
 
     fn learner_requests(&self) -> LearnerRequests<'_> {
@@ -512,6 +524,22 @@ impl Pipeline {
         }
     }
 
+    /// When the connection's handshake is overdue, if the handshake waits.
+    pub fn handshake_deadline(&self, client: &Client) -> Option<Instant> {
+        let pending = client.state().waiting_handshake()?;
+        Some(pending.deadline(self.settings().handshake_wait))
+    }
+
+    /// Continues a handshake that waits. Always ready if the handshake is overdue.
+    pub fn poll_handshake(
+        &self,
+        client: &Arc<Client>,
+        waker: &Waker,
+        is_overdue: bool,
+    ) -> Poll<()> {
+        handshake::poll_waiting(self.stages(), client, waker, is_overdue)
+    }
+
     /// Cleans up a closed connection. The session stays alive.
     pub fn disconnect(&self, client: &Client) {
         self.leave(client);
@@ -524,6 +552,7 @@ impl Pipeline {
         let client_log = &self.context.client_log;
         client_log.disconnected(client, shared, self.now_ms());
         client.give_up();
+        self.context.gate.forget(client.id);
         if let Some(session) = client.session() {
             session.detach(client.id);
             if session.has_ended_locally() {

@@ -14,6 +14,9 @@ use crate::flow::connection_throttle::ConnectionThrottleSettings;
 use crate::flow::throttle::RequestThrottleSettings;
 use crate::sasl::SaslSettings;
 
+/// Covers an election beside Java members, which takes 200 ms longer.
+const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
+
 /// Group commit settings: how long a group may wait for more transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupCommitSettings {
@@ -59,6 +62,8 @@ pub struct Settings {
     pub seamless_elections: bool,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
+    /// The longest wait of a handshake, and for how long after the loss of a leader handshakes wait at all.
+    pub handshake_wait: Duration,
     /// `slowRequest.thresholdMs`.
     pub slow_threshold: Duration,
     /// Shared by all parts of this server.
@@ -141,6 +146,7 @@ pub fn settings(config: &Config) -> Settings {
         leader_serves: config.ensemble.leader_serves,
         seamless_elections: config.is_distributed() && config.ensemble.seamless_elections,
         eager_acl_check: config.eager_acl_check,
+        handshake_wait: HANDSHAKE_WAIT,
         slow_threshold: Duration::from_millis(config.slow_request_threshold_ms.into()),
         memory: memory_budget(config),
     }

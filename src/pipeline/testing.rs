@@ -100,6 +100,7 @@ pub fn settings() -> Settings {
         leader_serves: true,
         seamless_elections: true,
         eager_acl_check: false,
+        handshake_wait: std::time::Duration::ZERO,
         slow_threshold: std::time::Duration::from_secs(3600),
         memory: base::memory::MemoryBudget::unlimited(),
     }

@@ -196,7 +196,9 @@ impl LocalConnection {
         self.client.flush();
         match (self.answers.take(cx.waker()), next) {
             (Some(frame), _) => Poll::Ready(Ok(frame)),
-            (None, Next::Close | Next::AwaitEnd) => Poll::Ready(Err(Failure::Lost)),
+            (None, Next::Close | Next::AwaitEnd | Next::Handshake) => {
+                Poll::Ready(Err(Failure::Lost))
+            }
             (None, _) => Poll::Pending,
         }
     }

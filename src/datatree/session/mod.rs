@@ -40,7 +40,7 @@ pub struct Session {
     conn: AtomicU32,
     /// On a leader: where the session's writes come from, see [`Owner`].
     owner: AtomicU64,
-    /// On a leader: the last prepared zxid when a learner last resumed the session, or [`NOT_RESUMED`].
+    /// On a leader: the last prepared zxid when the session last resumed, or [`NOT_RESUMED`].
     resumed_at: AtomicI64,
     /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255 if unknown.
     server_byte: AtomicU16,
@@ -114,6 +114,24 @@ impl Session {
         self.set_owner(Owner::Link(link));
         self.set_server_byte(server_byte);
         self.resumed_at.store(prepared.0, Ordering::Relaxed);
+    }
+
+    /// The same at this server.
+    pub fn move_here(&self, prepared: Zxid) {
+        self.set_owner(Owner::Here);
+        self.resumed_at.store(prepared.0, Ordering::Relaxed);
+    }
+
+    /// Whether the session last resumed at another server than this learner, and after `zxid` was prepared.
+    pub fn resumed_elsewhere_since(
+        &self,
+        link: LinkId,
+        server_byte: Option<u8>,
+        zxid: Zxid,
+    ) -> bool {
+        let owner_byte = u8::try_from(self.server_byte.load(Ordering::Relaxed)).ok();
+        self.resumed_at.load(Ordering::Relaxed) >= zxid.0
+            && (self.has_other_owner(Owner::Link(link)) || owner_byte != server_byte)
     }
 
     pub fn set_server_byte(&self, server_byte: Option<u8>) {

@@ -34,6 +34,7 @@ use crate::flow::buffer_budget::BufferCharge;
 use crate::flow::gate::Gate;
 use crate::flow::input_budget::Transfer;
 use crate::flow::liveness::{self, PollWatermark};
+use crate::intake::pending::PendingHandshake;
 use crate::sasl::Exchange;
 use crate::slow::observe::Waits;
 
@@ -68,6 +69,8 @@ pub(crate) struct State {
     lifecycle: Lifecycle,
     /// The first known reason for the connection's end.
     end_reason: Option<ConnectionState>,
+    /// Set until the connect request has its response.
+    pub handshake: Option<Box<PendingHandshake>>,
     pub session: Option<Arc<Session>>,
     /// The session's previous connection, until this connection has closed it.
     pub replaces: Option<ConnId>,
@@ -82,6 +85,8 @@ pub(crate) struct State {
     pub output: SendBuffer,
     /// Set while the task is waiting for something other than its socket.
     pub blocked: Option<Blocked>,
+    /// Since when the gate is known to have held the connection for lack of a lease, on the session clock.
+    pub unleased_since_ms: Option<i64>,
     pub waits: Waits,
     /// Set while memory is reserved for a large request.
     transfer: Option<Transfer>,
@@ -120,6 +125,8 @@ pub enum Next {
     Pause,
     /// The gate holds the connection. The task will be woken.
     Hold,
+    /// The handshake waits: call [`Pipeline::poll_handshake`](crate::Pipeline::poll_handshake).
+    Handshake,
     /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
     /// could lose the last response.
     AwaitEnd,
@@ -140,6 +147,7 @@ impl Client {
         stats.reset();
         let state = State {
             phase: Phase::New,
+            handshake: None,
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
@@ -152,6 +160,7 @@ impl Client {
             lifecycle: Lifecycle::Open,
             end_reason: None,
             blocked: None,
+            unleased_since_ms: None,
             waits: Waits::default(),
             transfer: None,
             waker: None,
@@ -275,6 +284,7 @@ impl Client {
                 .timeout_ms()
                 .is_none_or(|ms| self.gate.poll_open(self.id, ms, waker).is_ready());
         if is_released {
+            state.unleased_since_ms = None;
             state.blocked = None;
         }
         let (next, blocked) = match (state.lifecycle, state.output.status()) {
@@ -284,6 +294,7 @@ impl Client {
             _ if state.blocked == Some(Blocked::Quorum) => (Next::Hold, state.blocked),
             _ if is_released && state.output.is_sendable() => (Next::SendOn, None),
             (Lifecycle::Finishing, _) => (Next::AwaitEnd, None),
+            (Lifecycle::Open, _) if state.waiting_handshake().is_some() => (Next::Handshake, None),
             (Lifecycle::Open, _) => {
                 let blocked = state.blocked.or(state.check_backpressure(has_unread).err());
                 match blocked {
@@ -477,6 +488,19 @@ impl State {
     #[inline]
     pub(crate) fn timeout_ms(&self) -> Option<i32> {
         self.session.as_ref().map(|session| session.timeout_ms())
+    }
+
+    /// The handshake, unless it has a response or is with the quorum.
+    #[inline]
+    pub(crate) fn waiting_handshake(&self) -> Option<PendingHandshake> {
+        let pending = self.handshake.as_deref()?;
+        (self.queue.is_empty() && self.is_open()).then_some(*pending)
+    }
+
+    /// Has the connection's task start the handshake again. No response from the leader may be outstanding.
+    pub(crate) fn repeat_handshake(&mut self) {
+        self.drop_queue();
+        self.wake();
     }
 
     fn keeps_waiting(&self) -> bool {

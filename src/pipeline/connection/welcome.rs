@@ -67,6 +67,7 @@ fn put_response(
     session: Option<SessionId>,
     terms: SessionTerms,
 ) {
+    state.handshake = None;
     let password = session.map_or([0; 16], password::password);
     let response = ConnectResponse {
         protocol_version: 0,

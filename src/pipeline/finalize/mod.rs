@@ -90,6 +90,7 @@ impl Final for FinalProcessor {
             let prepared = if group.is_prepared { count } else { 0 };
             output.audit.drain(..).for_each(|r| audit::write(&r));
             self.prep.applied(last, Totals::of(&txns[..prepared]));
+            self.context.gate.applied(last);
             if output.bytes >= OUTPUT_BYTES_MAX {
                 output.to_flush.drain(..).for_each(|client| client.flush());
                 output.bytes = 0;

@@ -5,9 +5,8 @@
 //!
 //! | | Requests | Output |
 //! |---|---|---|
-//! | The member has no leader. | wait | is sent while the lease lasts |
-//! | The other members have fallen silent. | wait, except for pings | is sent while the lease lasts |
-//! | The leader is handing over. | wait | is sent while the lease lasts |
+//! | The member has no leader, or the leader is handing over. | wait, except for reads and pings | is sent |
+//! | The same without a lease, as after a Java leader. | wait | is sent |
 //! | The lease has run out. | wait | waits |
 //!
 //! Any frame restarts a client's timer, so the lease is checked directly before each write to a socket. That also
@@ -22,7 +21,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-use base::ids::ConnId;
+use base::ids::{ConnId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use datatree::session::lease::{self, lease_ms};
@@ -44,6 +43,10 @@ pub struct Gate {
     leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
+    /// When the gate was shut, which may be later than `shut_at_ms`. [`NEVER`] while the gate is open.
+    noticed_at_ms: AtomicI64,
+    /// The lowest zxid that a handshake waits for, or [`NEVER`].
+    awaited_zxid: AtomicI64,
     /// When the member last got a leader.
     opened_at_ms: AtomicI64,
     /// For how long connections are held because the other members are silent. Otherwise 0.
@@ -61,6 +64,8 @@ impl Gate {
             contact_ms: AtomicI64::new(NEVER),
             leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
+            noticed_at_ms: AtomicI64::new(NEVER),
+            awaited_zxid: AtomicI64::new(NEVER),
             opened_at_ms: AtomicI64::new(0),
             silence_hold_ms: AtomicI64::new(0),
             contact_age_ms: AtomicI64::new(0),
@@ -102,9 +107,9 @@ impl Gate {
             .store(sync_limit.as_millis() as i64, Ordering::Release);
     }
 
-    /// Whether a ping gets its response although the gate is shut.
-    pub(crate) fn passes_pings(&self, timeout_ms: i32) -> bool {
-        self.silence_hold_ms.load(Ordering::Acquire) > 0 && self.has_lease(timeout_ms)
+    /// Whether reads and pings run although the gate is shut.
+    pub(crate) fn passes_reads(&self, timeout_ms: i32) -> bool {
+        self.is_leased() && self.has_lease(timeout_ms)
     }
 
     /// Whether the current or the last role has had a lease.
@@ -112,15 +117,25 @@ impl Gate {
         self.contact_ms() != NEVER
     }
 
-    /// Makes all requests wait. The earliest time counts if the gate is already shut.
+    /// Makes requests wait. The earliest time counts if the gate is already shut.
     pub(crate) fn shut(&self, since_ms: i64) {
         self.shut_at_ms.fetch_min(since_ms, Ordering::AcqRel);
+        self.noticed_at_ms
+            .fetch_min(self.now_ms(), Ordering::AcqRel);
+    }
+
+    /// For how long the gate has been shut. `None` if it is open.
+    pub(crate) fn shut_for(&self) -> Option<Duration> {
+        let noticed_at_ms = self.noticed_at_ms.load(Ordering::Acquire);
+        let ms = u64::try_from(self.now_ms() - noticed_at_ms).ok()?;
+        Some(Duration::from_millis(ms))
     }
 
     /// Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub(crate) fn open(&self) {
         self.opened_at_ms.store(self.now_ms(), Ordering::Release);
         self.shut_at_ms.store(NEVER, Ordering::Release);
+        self.noticed_at_ms.store(NEVER, Ordering::Release);
         self.silence_hold_ms.store(0, Ordering::Release);
     }
 
@@ -156,6 +171,28 @@ impl Gate {
         }
         waiters.insert(conn, waker.clone());
         Poll::Pending
+    }
+
+    /// Wakes a handshake when the gate opens, or when `zxid` is applied. Call under the tree's lock.
+    pub(crate) fn register(&self, conn: ConnId, zxid: Option<Zxid>, waker: &Waker) {
+        self.waiters.lock().insert(conn, waker.clone());
+        if let Some(zxid) = zxid {
+            self.awaited_zxid.fetch_min(zxid.0, Ordering::AcqRel);
+        }
+    }
+
+    /// Call after applying, once the tree is unlocked.
+    #[inline]
+    pub(crate) fn applied(&self, zxid: Zxid) {
+        if zxid.0 >= self.awaited_zxid.load(Ordering::Acquire) {
+            self.awaited_zxid.swap(NEVER, Ordering::AcqRel);
+            self.wake_all();
+        }
+    }
+
+    /// Call when a connection has ended.
+    pub(crate) fn forget(&self, conn: ConnId) {
+        self.waiters.lock().remove(&conn);
     }
 
     /// Whether some session may be held.

@@ -11,6 +11,7 @@ use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
 use datatree::session::{Origin, Owner, Session};
 use datatree::tree::Tree;
+use proto::additions::piggyback::Revalidate;
 use proto::quorum::{ForwardedRequest, NO_ZXID, PacketError, QuorumPacket};
 use proto::{ErrorCode, OpCode};
 
@@ -190,6 +191,20 @@ impl LearnerRequests<'_> {
         self.context
             .sessions
             .track(id, timeout_ms, self.context.now_ms())
+    }
+
+    /// Whether another server may have resumed the session after this handshake reached the learner. The client may then
+    /// have given the handshake up, and moving the session would disconnect the client.
+    pub(crate) fn is_contested(&self, link: LinkId, request: Revalidate) -> bool {
+        let session = self
+            .context
+            .sessions
+            .get(SessionId(request.touch.session_id));
+        session
+            .zip(request.applied)
+            .is_some_and(|(session, applied)| {
+                session.resumed_elsewhere_since(link, request.server_byte, applied)
+            })
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.

@@ -23,13 +23,15 @@ use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
 use proto::OpCode;
-use proto::quorum::NO_ZXID;
+use proto::additions::piggyback::Revalidate;
+use proto::quorum::{NO_ZXID, Touch};
 
 use crate::connection::client::Client;
 use crate::connection::connections::Watchers;
 use crate::connection::request_queue::Waiting;
 use crate::context::Context;
 use crate::flow::admission::Permit;
+use crate::intake::pending::PendingHandshake;
 use crate::role::Role;
 pub(crate) use leader::LearnerRequests;
 use proto::txn::TxnHeader;
@@ -40,8 +42,7 @@ use resend::ServingPeriods;
 pub trait Forward: Send + Sync {
     // Called under the tree's read lock and a client's lock, so it must only enqueue.
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]);
-    /// `server_byte`: the low byte of this server's id, if this server submits the session's fence itself.
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, server_byte: Option<u8>);
+    fn revalidate(&self, request: Revalidate);
 
     /// Sends the queued requests. Called with no lock held.
     fn flush(&self);
@@ -294,18 +295,23 @@ impl Forwarder {
         self.request(session, 0, OpCode::CREATE_SESSION, &body, &[]);
     }
 
-    pub(crate) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
+    pub(crate) fn resume_session(&self, client: &Arc<Client>, handshake: &PendingHandshake) {
+        let timeout_ms = handshake.terms.timeout_ms;
         let server_byte = self.fences().then(|| self.context.sessions.server());
-        self.revalidate(
-            Requester::Client(client.clone()),
-            session,
-            timeout_ms,
-            || {
-                if let Some(forward) = self.forward.get() {
-                    forward.revalidate(session, timeout_ms, server_byte);
-                }
+        let request = Revalidate {
+            touch: Touch {
+                session_id: handshake.session.0,
+                timeout_ms,
             },
-        );
+            server_byte,
+            applied: server_byte.and(handshake.applied),
+        };
+        let requester = Requester::Client(client.clone());
+        self.revalidate(requester, handshake.session, timeout_ms, || {
+            if let Some(forward) = self.forward.get() {
+                forward.revalidate(request);
+            }
+        });
     }
 
     /// Revalidates a session with the leader on behalf of an observer.

@@ -133,7 +133,10 @@ struct FrameReader<'a, 'b> {
 impl<'b> FrameReader<'_, 'b> {
     /// Handles frames until the input or the time slice ends, or the connection is blocked.
     fn take_frames(&mut self) -> Result<(), Blocked> {
-        self.check_gate()?;
+        let is_held = self.is_held();
+        if is_held {
+            self.check_held()?;
+        }
         let admission = &self.context.limits.admission;
         let pending = self.router.state.queue.len();
         // Checked once per batch. A check per request would shrink batches just when the server is busiest.
@@ -142,6 +145,9 @@ impl<'b> FrameReader<'_, 'b> {
         }
         let mut slice = self.grants.cpu.time_slice(self.router.batch.now);
         while !self.rest.is_empty() && self.router.state.takes_requests() {
+            if is_held && self.frames > 0 {
+                self.check_held()?;
+            }
             self.router.state.check_backpressure(true)?;
             let Some((frame, after)) = self.next_frame() else {
                 break;
@@ -167,28 +173,33 @@ impl<'b> FrameReader<'_, 'b> {
         Ok(())
     }
 
-    /// A handshake does not wait here: a member without a leader refuses it, so that the client tries another.
+    /// Whether the gate holds this connection. A handshake has a wait of its own.
     #[inline]
-    fn check_gate(&self) -> Result<(), Blocked> {
-        let (state, now_ms) = (
-            &*self.router.state,
-            self.context.ms_at(self.router.batch.now),
-        );
-        match state.timeout_ms() {
-            Some(ms) if !self.context.gate.is_open(ms, now_ms) && state.takes_requests() => {
-                let passes = self.is_lone_ping() && self.context.gate.passes_pings(ms);
-                passes.then_some(()).ok_or(Blocked::Quorum)
-            }
-            _ => Ok(()),
-        }
+    fn is_held(&self) -> bool {
+        let state = &*self.router.state;
+        let now_ms = self.context.ms_at(self.router.batch.now);
+        let is_shut = |timeout_ms| !self.context.gate.is_open(timeout_ms, now_ms);
+        state.timeout_ms().is_some_and(is_shut) && state.takes_requests()
     }
 
+    /// Lets a read or a ping pass the shut gate, unless an earlier request of the connection waits. The tree is exact,
+    /// because a snapshot closes all connections between the release of the old tree and the arrival of the new one.
     #[cold]
-    fn is_lone_ping(&self) -> bool {
-        let mut request = self.beginning();
-        let is_ping =
-            jute::read::<RequestHeader>(&mut request).is_ok_and(|header| header.op == OpCode::PING);
-        is_ping && request.is_empty() && self.router.state.queue.is_empty()
+    fn check_held(&self) -> Result<(), Blocked> {
+        let Context { gate, rules, .. } = self.context;
+        let state = &*self.router.state;
+        let is_read = |header: RequestHeader| {
+            matches!(ops::route(header.op), Route::Read(read) if read != Read::Sync)
+                && (!ops::keeper::covers(header.op) || rules.extensions.are_served())
+        };
+        // Without a whole header there is nothing to run yet, and more input is read.
+        let header = jute::read::<RequestHeader>(&mut self.beginning()).ok();
+        let passes = header.is_none_or(is_read)
+            && state.queue.is_empty()
+            && state.oversized.is_none()
+            && !self.router.batch.tree.is_placeholder()
+            && state.timeout_ms().is_some_and(|ms| gate.passes_reads(ms));
+        passes.then_some(()).ok_or(Blocked::Quorum)
     }
 
     /// Splits off the next frame. `None` if more input is needed, or if the input ends the connection.

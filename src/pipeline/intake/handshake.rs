@@ -5,15 +5,16 @@
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::Write;
-use datatree::session::{Owner, Session, password};
+use datatree::session::{Session, password};
 use proto::OpCode;
 use proto::client::ConnectRequest;
 
 use super::batch::Batch;
+use super::pending::PendingHandshake;
 use crate::client_log::{ConnectionState, Event};
 use crate::completion::Completion;
 use crate::connection::client::{Client, Phase, State};
@@ -46,11 +47,7 @@ pub(crate) fn connect(
         return None;
     };
     let id = SessionId(request.session_id);
-    let is_new = id == SessionId::NONE;
-    let last_zxid = first_visible_zxid(batch, id, Zxid(request.last_zxid_seen));
-    let is_accepted =
-        admits(context, client, is_new) && can_serve(context, client, &request, last_zxid);
-    if !is_accepted {
+    if !admits(context, client, id == SessionId::NONE) {
         state.finish();
         return None;
     }
@@ -60,7 +57,6 @@ pub(crate) fn connect(
         return None;
     };
     state.drain_class = drain_class;
-    state.zxid_seen = Zxid(request.last_zxid_seen).min(last_zxid);
     let settings = &context.settings;
     let terms = SessionTerms {
         timeout_ms: request.time_out.max(context.gate.timeout_ms_min()).clamp(
@@ -69,35 +65,71 @@ pub(crate) fn connect(
         ),
         legacy: request.read_only.0.is_none(),
     };
+    let pending = PendingHandshake {
+        session: id,
+        has_password: password::matches(id, request.passwd.or_empty()),
+        allows_read_only: request.read_only.0 == Some(true),
+        zxid_seen: Zxid(request.last_zxid_seen),
+        terms,
+        arrived_at: batch.now,
+        applied: Some(batch.tree.applied_zxid()),
+    };
+    state.phase = Phase::Connecting;
+    state.handshake = Some(Box::new(pending));
+    if pending.must_wait(batch) {
+        return None;
+    }
+    attempt(batch, client, state, &pending)
+}
+
+/// Continues a handshake that waits. One that is overdue is refused, unless the member can serve it by now.
+pub(crate) fn poll_waiting(
+    stages: Stages<'_>,
+    client: &Arc<Client>,
+    waker: &Waker,
+    is_overdue: bool,
+) -> Poll<()> {
+    let mut batch = Batch::new(stages);
+    let mut state = client.state();
+    let Some(pending) = state.waiting_handshake() else {
+        return Poll::Ready(());
+    };
+    if !is_overdue && pending.must_wait(&batch) {
+        let zxid = pending.is_ahead(&batch).then_some(pending.zxid_seen);
+        stages.context.gate.register(client.id, zxid, waker);
+        return Poll::Pending;
+    }
+    let resumed = attempt(&mut batch, client, &mut state, &pending);
+    drop(state);
+    batch.finish(client);
+    if let Some(resumed) = resumed {
+        take_over(stages, client, resumed);
+    }
+    Poll::Ready(())
+}
+
+fn attempt(
+    batch: &mut Batch<'_>,
+    client: &Arc<Client>,
+    state: &mut State,
+    pending: &PendingHandshake,
+) -> Option<Resumed> {
+    if !can_serve(batch, client, pending) {
+        state.finish();
+        return None;
+    }
+    state.zxid_seen = pending.zxid_seen.min(batch.tree.last_zxid());
     let handshake = Handshake {
-        context,
+        context: batch.stages.context,
         client,
         state,
-        terms,
+        terms: pending.terms,
     };
-    if is_new {
+    if pending.session == SessionId::NONE {
         handshake.open(batch);
         None
     } else {
-        handshake.resume(batch, id, request.passwd.or_empty())
-    }
-}
-
-/// The zxid that the client's first request is sure to see. After an early commit, a client may come to the leader with
-/// a zxid that is only proposed here. That client waits for the createSession or the fence, which a local session lacks.
-fn first_visible_zxid(batch: &Batch<'_>, id: SessionId, seen: Zxid) -> Zxid {
-    let (context, applied) = (batch.stages.context, batch.tree.last_zxid());
-    let is_local = || match id {
-        SessionId::NONE => context.settings.local_sessions,
-        _ => context
-            .sessions
-            .get(id)
-            .is_some_and(|session| session.is_local()),
-    };
-    if seen > applied && context.role() == Role::Leading && !is_local() {
-        batch.stages.prep.prepared().unwrap_or(applied)
-    } else {
-        applied
+        handshake.resume(batch, pending)
     }
 }
 
@@ -124,28 +156,25 @@ fn random() -> f64 {
 }
 
 /// Whether this server, given the current role and tree, can serve the client.
-fn can_serve(
-    context: &Context,
-    client: &Client,
-    request: &ConnectRequest<'_>,
-    last_zxid: Zxid,
-) -> bool {
+fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> bool {
+    let context = batch.stages.context;
     if !context.serves_clients() {
         return false;
     }
     context.stats.metrics.connection_request_count.add(1);
-    if context.role() == Role::ReadOnly && request.read_only.0 != Some(true) {
+    if context.role() == Role::ReadOnly && !pending.allows_read_only {
         tracing::info!(
             "Refusing session request for not-read-only client {}",
             client.remote
         );
         return false;
     }
-    if request.last_zxid_seen > last_zxid.0 && !is_enabled(InjectedBug::ClientAheadAccepted) {
+    if pending.is_ahead(batch) {
         tracing::info!(
             remote = %client.remote,
-            "refusing a client that has seen zxid 0x{:x}: this server is at {last_zxid}",
-            request.last_zxid_seen
+            "refusing a client that has seen zxid 0x{:x}: this server is at {}",
+            pending.zxid_seen.0,
+            batch.tree.last_zxid()
         );
         return false;
     }
@@ -198,13 +227,14 @@ impl Handshake<'_> {
         });
     }
 
-    fn resume(mut self, batch: &mut Batch<'_>, id: SessionId, password: &[u8]) -> Option<Resumed> {
+    fn resume(mut self, batch: &mut Batch<'_>, pending: &PendingHandshake) -> Option<Resumed> {
+        let id = pending.session;
         let (context, remote) = (self.context, self.client.remote);
         let is_local = || context.sessions.get(id).is_some_and(|one| one.is_local());
         if context.role() == Role::ReadOnly && batch.tree.session_timeout(id).is_some() {
             tracing::info!("Refusing global session reconnection in RO mode {remote}");
             self.state.finish();
-        } else if !password::matches(id, password) {
+        } else if !pending.has_password {
             tracing::warn!(%remote, "wrong password for session {id}");
             refuse_session(context, self.state, self.terms);
         } else if lacks_space_for_fence(batch, id) {
@@ -215,18 +245,18 @@ impl Handshake<'_> {
             self.wait_for_quorum();
             batch.forwarded = true;
             let forwarder = batch.stages.forwarder;
-            forwarder.resume_session(self.client, id, self.terms.timeout_ms);
+            forwarder.resume_session(self.client, pending);
         } else {
-            return self.resume_here(id);
+            return self.resume_here(batch, id);
         }
         None
     }
 
-    fn resume_here(mut self, id: SessionId) -> Option<Resumed> {
+    fn resume_here(mut self, batch: &Batch<'_>, id: SessionId) -> Option<Resumed> {
         let (context, sessions) = (self.context, &self.context.sessions);
         match sessions.get(id).filter(|session| !session.is_closing()) {
             Some(session) => {
-                session.set_owner(Owner::Here);
+                session.move_here(batch.stages.prep.prepared().unwrap_or_default());
                 let resumed = self.attach(&session);
                 // A local session expires without the tree's lock, so the expiry may have missed this connection.
                 if sessions.get(id).is_none() {
@@ -254,7 +284,6 @@ impl Handshake<'_> {
     }
 
     fn wait_for_quorum(&mut self) {
-        self.state.phase = Phase::Connecting;
         self.state.queue.push_back(Waiting::Connect(self.terms));
     }
 
@@ -266,7 +295,6 @@ impl Handshake<'_> {
         let before = session.attach(self.client.id);
         self.state.replaces = before;
         self.state.session = Some(session.clone());
-        self.state.phase = Phase::Connecting;
         welcome(context, self.client, self.state, session.id, self.terms);
         context.stats.metrics.connection_revalidate_count.add(1);
         Resumed { before }
@@ -310,6 +338,27 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
     None
 }
 
+/// Handles the leader's response that the session may have resumed elsewhere after this handshake arrived. Asks again
+/// unless the client may have given the handshake up. Returns the observer's link if an observer asked.
+pub(crate) fn contested(stages: Stages<'_>, id: SessionId) -> Option<LinkId> {
+    let client = match stages.forwarder.revalidated(id)?.requester {
+        Requester::Client(client) => client,
+        Requester::Observer(link) => return Some(link),
+    };
+    let mut state = client.state();
+    match &mut state.handshake {
+        Some(pending) if !pending.may_be_abandoned() => {
+            pending.applied = None;
+            state.repeat_handshake();
+        }
+        _ => {
+            state.finish();
+            state.wake();
+        }
+    }
+    None
+}
+
 /// `session` is `None` if the session has expired.
 fn finish_revalidation(
     context: &Context,
@@ -349,7 +398,7 @@ pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resum
     state.phase = Phase::Established;
     if state.is_open()
         && let Some(session) = &state.session
-        && let Some(number) = submit_fence(&mut batch, client, session, state.zxid_seen)
+        && let Some(number) = submit_fence(&mut batch, client, session)
     {
         state.queue.push_back(Waiting::Fence { number });
     }
@@ -370,7 +419,6 @@ fn submit_fence(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
     session: &Arc<Session>,
-    zxid_seen: Zxid,
 ) -> Option<i32> {
     let forwarder = batch.stages.forwarder;
     forwarder.touched(session, session.heard_ms());
@@ -378,7 +426,7 @@ fn submit_fence(
     let applied = batch.tree.last_zxid();
     // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this
     // server are awaited even if moves are not logged.
-    if !session.take_orphaned_writes() && !may_have_moved && zxid_seen <= applied {
+    if !session.take_orphaned_writes() && !may_have_moved {
         return None;
     }
     let body = fence::body();

@@ -11,4 +11,5 @@ pub(crate) mod handshake;
 mod identity;
 pub(crate) mod local;
 mod oversized;
+pub(crate) mod pending;
 mod routing;

@@ -16,7 +16,7 @@ const PING: i32 = -2;
 const STALE_MS: i64 = 1100;
 
 #[derive(Default)]
-struct Wakes(AtomicUsize);
+pub(super) struct Wakes(pub AtomicUsize);
 
 impl std::task::Wake for Wakes {
     fn wake(self: Arc<Self>) {
@@ -185,7 +185,7 @@ fn change_of_role_is_no_sign_of_life() {
 }
 
 #[test]
-fn member_that_rides_out_a_silence_answers_pings_while_its_lease_lasts() {
+fn member_that_rides_out_a_silence_reads_while_its_lease_lasts() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
     renew(&learner);
@@ -193,10 +193,42 @@ fn member_that_rides_out_a_silence_answers_pings_while_its_lease_lasts() {
     pipeline.hold_clients(None);
     pipeline.close_overdue_at(pipeline.now_ms() + 9000);
     assert!(responds(&learner, &peer));
-    let read = pipeline.receive(&peer.client, &[ping(), get(1, "/")].concat(), None);
-    assert_eq!(read.blocked, Some(Blocked::Quorum));
+    learner.rig.send(&peer, &[ping(), get(1, "/")].concat());
+    assert_eq!(learner.rig.answers(&peer), [(PING, OK), (1, OK)]);
     pipeline.context.gate.set_contact_age(STALE_MS);
     assert!(is_held(&learner, &peer));
+}
+
+#[test]
+fn read_during_a_hold_overtakes_nothing() {
+    let (mut leader, mut learner, idle) = learner_with_client();
+    let writer = client_of(&mut learner, &mut leader);
+    learner.rig.send(&writer, &create(1, "/a", 0));
+    renew(&learner);
+    learner.pipeline().hold_clients(None);
+    assert!(is_held(&learner, &writer));
+    for held in [create(2, "/b", 0), member::sync(2), close(2)] {
+        let input = [get(1, "/"), held, get(3, "/")].concat();
+        let receive = |input| learner.pipeline().receive(&idle.client, input, None);
+        let rest = receive(&input[receive(&input).consumed..]);
+        assert_eq!((rest.consumed, rest.blocked), (0, Some(Blocked::Quorum)));
+        assert_eq!(learner.rig.answers(&idle), [(1, OK)]);
+    }
+}
+
+#[test]
+fn connection_whose_leases_all_arrive_too_late_is_closed() {
+    let (_, learner, peer) = learner_with_client();
+    let pipeline = learner.pipeline();
+    pipeline.context.gate.set_contact_age(STALE_MS);
+    assert!(is_held(&learner, &peer));
+    let now_ms = pipeline.context.gate.contact_ms() + STALE_MS;
+    pipeline.close_overdue_at(now_ms);
+    assert!(!has_ended(&peer));
+    // Three leases later, the contact is just as old.
+    *peer.client.state().unleased_since_ms.as_mut().unwrap() -= 3000;
+    pipeline.close_overdue_at(now_ms);
+    assert!(has_ended(&peer));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{Epoch, LinkId, Zxid};
 use proto::Txn;
+use proto::additions::piggyback::Revalidate;
 use proto::client::SyncRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
 use storage::{Log, Purge};
@@ -56,6 +57,7 @@ pub(super) type Request = (SessionId, i32, OpCode, Vec<u8>);
 pub(super) struct Upstream {
     pub(super) requests: Mutex<Vec<Request>>,
     pub(super) revalidations: Mutex<Vec<(SessionId, i32)>>,
+    pub(super) last_revalidation: Mutex<Option<Revalidate>>,
     /// Requests that are queued but not flushed.
     pub(super) unsent: Mutex<usize>,
 }
@@ -74,8 +76,12 @@ impl Forward for Upstream {
         *self.unsent.lock() += 1;
     }
 
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, _server_byte: Option<u8>) {
-        self.revalidations.lock().push((session, timeout_ms));
+    fn revalidate(&self, request: Revalidate) {
+        let session = SessionId(request.touch.session_id);
+        self.revalidations
+            .lock()
+            .push((session, request.touch.timeout_ms));
+        *self.last_revalidation.lock() = Some(request);
     }
 
     fn flush(&self) {

@@ -9,6 +9,7 @@ mod commit;
 mod disk;
 mod events;
 mod extensions;
+mod handshakes;
 mod herd;
 mod hold;
 mod interleaved;

@@ -268,36 +268,6 @@ fn resuming_at_the_leader_closes_the_old_connection() {
 }
 
 #[test]
-fn client_that_is_ahead_of_the_leader_waits_only_for_a_proposal() {
-    for fenced_since in [Some(Epoch(1)), None] {
-        let mut members = Members::of(
-            ServingPeriod {
-                fenced_since,
-                ..period(1)
-            },
-            false,
-        );
-        let old = client_of(&mut members.learner, &mut members.leader);
-        members.send(&old, &[create(1, "/early", 0)]);
-        members.learner.pass_on(LINK, &members.leader);
-        let rig = &members.leader.rig;
-        let proposed = rig.pipeline.prep.prepared().unwrap();
-        let [refused, new] = [proposed.next(), proposed].map(|seen| {
-            let (peer, mut frame) = (rig.peer(), greeting(session_of(&old), 4000, false));
-            frame[8..16].copy_from_slice(&seen.0.to_be_bytes());
-            rig.send(&peer, &frame);
-            rig.connect_responses(&peer);
-            peer
-        });
-        assert_eq!([&refused, &new].map(has_ended), [true, false]);
-        rig.send(&new, &get(1, "/early"));
-        assert!(rig.answers(&new).is_empty());
-        members.leader.commit();
-        assert_eq!(members.leader.rig.answers(&new), [(1, OK)]);
-    }
-}
-
-#[test]
 fn new_connection_waits_for_its_fence_and_survives_older_ones() {
     let (mut members, old) = Members::with_client();
     let session = session_of(&old);

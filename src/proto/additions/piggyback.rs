@@ -88,22 +88,48 @@ pub struct Revalidate {
     pub touch: Touch,
     /// The low byte of the learner's id, if the learner submits the session's fence itself.
     pub server_byte: Option<u8>,
+    /// Only with `server_byte`: what the learner had applied when the handshake arrived. Allows [`Contested`].
+    pub applied: Option<Zxid>,
 }
 
 impl Revalidate {
     pub fn to_packet(self) -> QuorumPacket {
-        let data = [
-            &Touch::encode_all(&[self.touch]),
-            self.server_byte.as_slice(),
-        ];
-        QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data.concat())
+        let mut data = Touch::encode_all(&[self.touch]).to_vec();
+        data.extend(self.server_byte);
+        data.extend(self.applied.iter().flat_map(|zxid| zxid.0.to_be_bytes()));
+        QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data)
     }
 
     pub fn from_packet(packet: &QuorumPacket) -> Result<Revalidate, PacketError> {
+        let data = packet.data_or_empty();
+        let applied = data.get(Touch::LEN + 1..).and_then(<[u8]>::first_chunk);
         Ok(Revalidate {
             touch: Touch::decode_one(packet)?,
-            server_byte: packet.data_or_empty().get(Touch::LEN).copied(),
+            server_byte: data.get(Touch::LEN).copied(),
+            applied: applied.map(|bytes| Zxid(i64::from_be_bytes(*bytes))),
         })
+    }
+}
+
+/// A leader's REVALIDATE that decides nothing: the session may have resumed elsewhere after the handshake arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Contested {
+    pub session_id: i64,
+}
+
+impl Contested {
+    /// In the place of [`Revalidated::is_valid`](crate::quorum::Revalidated::is_valid).
+    const VERDICT: u8 = 2;
+
+    pub fn to_packet(self) -> QuorumPacket {
+        let data = [&self.session_id.to_be_bytes()[..], &[Self::VERDICT]];
+        QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data.concat())
+    }
+
+    pub fn from_packet(packet: &QuorumPacket) -> Option<Contested> {
+        let (id, rest) = packet.data_or_empty().split_first_chunk()?;
+        let session_id = i64::from_be_bytes(*id);
+        (rest.first() == Some(&Self::VERDICT)).then_some(Contested { session_id })
     }
 }
 

@@ -161,14 +161,26 @@ fn features() {
 
 #[test]
 fn other_bytes_in_javas_packets() {
-    for (server_byte, golden) in [(None, "1/8 2/4"), (Some(3), "1/8 2/4 03")] {
+    for (server_byte, applied, golden) in [
+        (None, None, "1/8 2/4"),
+        (Some(3), None, "1/8 2/4 03"),
+        (Some(3), Some(Zxid(4)), "1/8 2/4 03 4/8"),
+    ] {
         let record = Revalidate {
             touch: TOUCH,
             server_byte,
+            applied,
         };
         assert_packet(&record.to_packet(), ("REVALIDATE", 6), golden);
         assert_eq!(Revalidate::from_packet(&record.to_packet()), Ok(record));
     }
+    let contested = Contested { session_id: 1 };
+    assert_packet(&contested.to_packet(), ("REVALIDATE", 6), "1/8 02");
+    assert_eq!(
+        Contested::from_packet(&contested.to_packet()),
+        Some(contested)
+    );
+
     let ends = EpochEnds(vec![Zxid(2), Zxid(1)]);
     assert_bytes(&ends.encode(), "464b6565 2/8 1/8");
 

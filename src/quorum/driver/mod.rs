@@ -58,6 +58,8 @@ pub(crate) struct Core {
     proposals_charge: Reservation,
     /// The value of [`Peer::contact`] that the pipeline has.
     contact: Option<Timestamp>,
+    /// When the last role in which this member served has ended. `None` while the member serves.
+    left_at: Option<Instant>,
     /// When the timer thread wakes next.
     wake_at: Option<Timestamp>,
 }
@@ -80,6 +82,7 @@ impl Core {
             outputs: Vec::new(),
             proposals_charge: pipeline.settings().memory.links.reserve(0),
             contact: None,
+            left_at: None,
             wake_at: None,
             peer,
         }

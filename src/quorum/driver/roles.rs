@@ -4,6 +4,7 @@
 //! role once all earlier transactions are applied.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -19,7 +20,7 @@ use zab::{Input, LearnerStatus, Peer, Status};
 use super::inputs::{Inbound, Outbound};
 use super::{Core, Deferred, Task};
 use crate::links::Destination;
-use crate::role::{Role, Served};
+use crate::role::Role;
 use crate::status::LearnerQueueMetrics;
 use crate::{Listeners, QuorumPeer};
 
@@ -53,6 +54,10 @@ impl QuorumPeer {
         // voter.
         self.wait_for_the_disk(core, true);
         core.extensions.role_ended();
+        core.left_at.get_or_insert_with(Instant::now);
+        if status == Status::Looking {
+            self.election.net.drop_stale_messages();
+        }
         // This ends the tasks of the previous role, and so closes its port.
         core.role = Role::new(status, &self.settings, &self.pipeline);
         self.listen(core);
@@ -69,7 +74,7 @@ impl QuorumPeer {
         }
         self.forwarding.stop();
         self.hold_clients();
-        Served::default().publish(&self.pipeline);
+        self.pipeline.rules().tree_limit.set_lowest_of_voters(None);
     }
 
     /// Holds the connections, unless this member is not going to serve them from its current tree.
@@ -190,6 +195,7 @@ impl QuorumPeer {
     }
 
     pub(super) fn serve(&self, core: &mut Core, epoch: Epoch, upstream: Option<LinkId>) {
+        core.left_at = None;
         if let Some(link) = upstream
             && core.peer.is_observer()
             && self.links.end_visit()
@@ -210,7 +216,7 @@ impl QuorumPeer {
         if matches!(status, Status::Observing(_)) {
             self.wait_for_the_disk(core, false);
         }
-        core.extensions.update(&core.peer, &mut core.outbox);
+        core.extensions.serve(&core.peer, &mut core.outbox);
         self.listen(core);
         let (peer, outbox) = (&core.peer, &mut core.outbox);
         outbox.defer(Deferred::ServingPeriod(ServingPeriod {
@@ -301,14 +307,18 @@ impl QuorumPeer {
     }
 
     /// Read-only mode begins after a period without a leader. Corresponds to the part of Java's `QuorumPeer.run` that
-    /// starts a `ReadOnlyZooKeeperServer`.
+    /// starts a `ReadOnlyZooKeeperServer`. After a silence, Java would have begun that period `syncLimit` later.
     fn restart_read_only_timer(&self, core: &mut Core) {
         if let Role::Looking { read_only_timer } = &mut core.role
             && let Some(grace) = self.settings.read_only_after
         {
+            let timed_out_at = core.left_at.filter(|_| core.peer.role_timed_out());
+            let until_sync_limit = timed_out_at.map_or(Duration::ZERO, |at| {
+                self.settings.sync_limit.saturating_sub(at.elapsed())
+            });
             let member = self.feed.member();
             *read_only_timer = Some(Task(self.feed.spawn(async move {
-                tokio::time::sleep(grace).await;
+                tokio::time::sleep(until_sync_limit + grace).await;
                 member.begin_read_only();
             })));
         }

@@ -18,7 +18,7 @@ use net::quorum::Link;
 use pipeline::Pipeline;
 use pipeline::forward::Forward;
 use proto::OpCode;
-use proto::additions::piggyback::Revalidate;
+use proto::additions::piggyback::{Contested, Revalidate};
 use proto::quorum::{ForwardedRequest, PacketError, PacketKind, QuorumPacket, Revalidated, Touch};
 use smallvec::SmallVec;
 use zab::{Input, Status};
@@ -69,12 +69,8 @@ impl Forward for Forwarding {
         }
     }
 
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, server_byte: Option<u8>) {
-        let touch = Touch {
-            session_id: session.0,
-            timeout_ms,
-        };
-        let packet = Revalidate { touch, server_byte }.to_packet();
+    fn revalidate(&self, request: Revalidate) {
+        let packet = request.to_packet();
         if let Some(link) = self.route.read().link() {
             link.ask(|out| packet.encode(out));
         }
@@ -237,26 +233,16 @@ impl Forwarding {
         match packet.kind {
             PacketKind::REVALIDATE if !is_learning => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
-                let Revalidate { touch, server_byte } = Revalidate::from_packet(packet)?;
-                let (session, timeout_ms) = (SessionId(touch.session_id), touch.timeout_ms);
-                let is_valid =
-                    self.pipeline
-                        .revalidate_remote(link.id, session, timeout_ms, server_byte);
-                let response = Revalidated {
-                    session_id: touch.session_id,
-                    is_valid,
-                };
-                link.send(&QuorumPacket::with_data(
-                    PacketKind::REVALIDATE,
-                    packet.zxid,
-                    response.encode(),
-                ));
+                link.send(&self.revalidation_response(link.id, packet)?);
                 link.flush();
             }
             PacketKind::REVALIDATE => {
                 let response = Revalidated::decode(packet)?;
                 let session = SessionId(response.session_id);
-                let observer = self.pipeline.revalidated(session, response.is_valid);
+                let observer = match Contested::from_packet(packet) {
+                    Some(_) => self.pipeline.contested(session),
+                    None => self.pipeline.revalidated(session, response.is_valid),
+                };
                 if response.is_valid {
                     self.cancel_writes_left_behind(session, observer);
                 }
@@ -279,6 +265,33 @@ impl Forwarding {
             _ => {}
         }
         Ok(())
+    }
+
+    fn revalidation_response(
+        &self,
+        link: LinkId,
+        packet: &QuorumPacket,
+    ) -> Result<QuorumPacket, PacketError> {
+        let request = Revalidate::from_packet(packet)?;
+        let Touch {
+            session_id,
+            timeout_ms,
+        } = request.touch;
+        let pipeline = &self.pipeline;
+        if pipeline.is_contested(link, request) {
+            return Ok(Contested { session_id }.to_packet());
+        }
+        let session = SessionId(session_id);
+        let is_valid = pipeline.revalidate_remote(link, session, timeout_ms, request.server_byte);
+        let response = Revalidated {
+            session_id,
+            is_valid,
+        };
+        Ok(QuorumPacket::with_data(
+            packet.kind,
+            packet.zxid,
+            response.encode(),
+        ))
     }
 
     /// Relays an observer's packet to the leader.

@@ -74,13 +74,19 @@ impl Extensions {
         }
     }
 
-    /// Clients keep the extensions until the pipeline has left the role too.
+    /// Held clients go on reading, so they keep the extensions until [`Extensions::serve`].
     pub(crate) fn role_ended(&mut self) {
         self.links.clear();
         self.observers.clear();
         self.known.clear();
         self.served = Served::default();
         self.pipeline.set_forwarding_window(None);
+    }
+
+    /// Call when this member starts to serve.
+    pub(crate) fn serve(&mut self, peer: &Peer, outbox: &mut Outbox) {
+        self.update(peer, outbox);
+        outbox.defer(Deferred::Extensions(self.served));
     }
 
     /// Records the support and the tree limit announced in a learner's greeting.

@@ -22,6 +22,7 @@ use pipeline::flow::Blocked;
 use pipeline::flow::input_budget::READ_AHEAD_BYTES;
 use pipeline::flow::pacer::Pacer;
 use tokio::task::JoinHandle;
+use tokio::time::{Sleep, sleep_until};
 
 use super::socket::Socket;
 
@@ -48,6 +49,8 @@ struct Connection {
     pacer: Pacer,
     /// The pending response to a four-letter command that runs on another thread.
     pending_command: Option<JoinHandle<Option<String>>>,
+    /// Set while the handshake waits.
+    handshake_timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// Serves a connection until closed. `tls_ids` holds the client's identities from the TLS handshake.
@@ -96,6 +99,7 @@ impl Connection {
             receive_buffer: Vec::new(),
             wanted: 0,
             pending_command: None,
+            handshake_timer: None,
         }
     }
 
@@ -183,6 +187,16 @@ impl Connection {
                 },
                 Next::SendOn => net::io_thread::wake_after_others(cx),
                 Next::Pause => {}
+                Next::Handshake => {
+                    self.pacer.cancel();
+                    self.read_ahead(cx);
+                    // A handshake that the client has given up must not move the session.
+                    if self.socket.is_peer_gone(cx) {
+                        return Poll::Ready(Break(()));
+                    }
+                    ready!(self.poll_handshake(cx));
+                    continue;
+                }
                 Next::Hold => {
                     self.pacer.cancel();
                     self.read_ahead(cx);
@@ -203,6 +217,21 @@ impl Connection {
             self.read_ahead(cx);
             return Poll::Pending;
         }
+    }
+
+    #[cold]
+    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(deadline) = self.pipeline.handshake_deadline(&self.client) {
+            let start = || Box::pin(sleep_until(deadline.into()));
+            let timer = self.handshake_timer.get_or_insert_with(start);
+            let is_overdue = timer.as_mut().poll(cx).is_ready();
+            ready!(
+                self.pipeline
+                    .poll_handshake(&self.client, cx.waker(), is_overdue)
+            );
+        }
+        self.handshake_timer = None;
+        Poll::Ready(())
     }
 
     fn has_request(&self) -> bool {
