@@ -76,6 +76,7 @@ NEEDS = {
         program("iptables-restore", "iptables"),
         succeeds("the right to create namespaces", " ".join([*UNSHARE, "true"])),
     ],
+    "nftables": [program("nft", "nftables")],
     "docker": [
         program("dockerd", "docker.io", "iptables"),
         program("ip", "iproute2"),

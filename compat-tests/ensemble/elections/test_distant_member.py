@@ -6,14 +6,12 @@ import threading
 import time
 
 from harness.relay import MemberRelays
-from harness.session import Connection
 from harness.waiting import eventually
 from harness.wire import Lost
 
 SHORT_TIMEOUT_MS = 4000
 # The whole lease of such a session. A slow machine only adds to the delay.
 DELAY_S = 1
-ATTEMPT_S = 10
 
 
 def delayed(chunks, is_distant):
@@ -44,9 +42,9 @@ def test_distant_follower_serves_a_short_session_with_a_longer_timeout(sandbox, 
     writer.close()
 
     def granted_timeout():
-        # The follower learns its distance lease by lease. A client that comes too early gives up, and tries again.
+        # The follower learns its distance lease by lease. A client that comes too early is closed, and tries again.
         with contextlib.suppress(Lost):
-            client = Connection(follower.port, ATTEMPT_S, timeout_ms=SHORT_TIMEOUT_MS)
+            client = follower.connect(SHORT_TIMEOUT_MS)
             sandbox.on_close(client.drop)
             assert client.exists("/written")
             return client.session.timeout

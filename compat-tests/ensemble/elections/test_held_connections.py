@@ -88,7 +88,7 @@ def test_switch_and_snapshot_close_connections(start_ensemble, setting):
     assert int(follower.mntr()["election_closed_connections"]) == 1
 
 
-def test_member_without_a_quorum_responds_to_nothing_and_then_closes(start_ensemble):
+def test_member_without_a_quorum_completes_no_sync_and_then_closes(start_ensemble):
     ensemble = start_ensemble(OURS)
     survivor = ensemble.followers()[0]
     connection = connect(survivor)
@@ -97,7 +97,7 @@ def test_member_without_a_quorum_responds_to_nothing_and_then_closes(start_ensem
             member.kill()
     eventually(f"{survivor} to lose its leader", lambda: survivor.mode() is None)
     with pytest.raises(Lost, match="closed|reset|pipe"):
-        connection.call(PING)
+        connection.call(SYNC, text("/"))
     survivor.wait_log(OVERDUE)
     with pytest.raises(Lost, match="closed|reset|pipe"):
         connect(survivor)
