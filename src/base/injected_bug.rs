@@ -66,6 +66,8 @@ injected_bugs! {
         LostDataForgotten,
         /// A member that was restored from an earlier copy votes like one that has kept its data.
         OldCopyVotes,
+        /// A lease lasts for half the session timeout.
+        LeaseDoubled,
     }
     // Only the whole-server simulator detects these.
     OF_SERVERS {
@@ -83,6 +85,12 @@ injected_bugs! {
         TouchesLost,
         /// The sessions of a learner that falls silent expire by their last report, while the learner still responds.
         MissingReportsIgnored,
+        /// An observer master that rejoins relays an observer's report, although a late touch was lost with the link.
+        ReportsOutliveRole,
+        /// The same, but the master repeats all touches, unless read-only mode has discarded them.
+        ReportsOutliveReadOnlyMode,
+        /// An observer master drops the touches of sessions that it has not applied.
+        UnappliedSessionNotRelayed,
         /// A member that starts to serve reports all sessions as touched.
         RejoinTouchesSessions,
         /// A touch that is reported late, or again, starts the session's timeout anew.
@@ -164,6 +172,23 @@ injected_bugs! {
         ManifestReadInPart,
         /// A restore does not check that the backup covers the requested time.
         RestoreBeyondBackup,
+    }
+    // The model of sessions detects these.
+    OF_MODEL {
+        /// A learner's contact is the arrival of the LEASE.
+        LeaseCountsFromItsArrival,
+        /// A LEASE covers reports whose touches no quorum knows yet.
+        LeaseBeforeQuorumKnows,
+        /// A report counts as having all touches up to its arrival.
+        ReportCompleteUpToItsArrival,
+        /// A member that starts to serve does not repeat its unconfirmed touches.
+        LostTouchesNotRepeated,
+        /// A new leader does not wait for the silences of a quorum.
+        NewLeaderTrustsItsOwnTimes,
+        /// A new leader expires a session one timeout after the last touch that a quorum knows.
+        EarlierLeasesIgnored,
+        /// Only the leader of the time knows that a session has resumed.
+        FenceIsNoTouch,
     }
     // Only tests that control the interleaving of two threads detect these.
     OF_THREADS {

@@ -11,6 +11,10 @@ impl SessionClock {
         SessionClock(Instant::now())
     }
 
+    pub(crate) fn started_at(self) -> Instant {
+        self.0
+    }
+
     #[inline]
     pub(crate) fn at(self, instant: Instant) -> Duration {
         instant - self.0

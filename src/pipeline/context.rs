@@ -11,6 +11,7 @@ use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
+use leases::Leases;
 
 use crate::admin::Administration;
 use crate::client_log::ClientLog;
@@ -34,6 +35,8 @@ pub struct Context {
     pub(crate) tree: RwLock<Tree>,
     pub(crate) sessions: Sessions,
     pub liveness: Liveness,
+    /// The ensemble's driver steps this machine. No request takes the lock.
+    pub leases: Mutex<Leases>,
     pub(crate) role: CurrentRole,
     pub(crate) rules: Rules,
     pub(crate) settings: Settings,
@@ -68,6 +71,7 @@ impl Context {
             tree: Rank::Tree.rw_lock(tree),
             sessions,
             liveness: Liveness::new(settings.tick_ms),
+            leases: Rank::AboveLeaves.mutex(Leases::default()),
             role: CurrentRole::new(Role::Standalone),
             rules,
             settings,
@@ -78,6 +82,11 @@ impl Context {
             stats: Arc::default(),
             client_log: ClientLog::default(),
         }
+    }
+
+    /// When the session clock showed 0.
+    pub fn started_at(&self) -> Instant {
+        self.clock.started_at()
     }
 
     /// The session clock, in milliseconds.

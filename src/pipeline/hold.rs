@@ -70,8 +70,6 @@ impl Pipeline {
                 self.close_held(&client);
             }
         }
-        // An observer's report must not reach the next leader without its touches, which may be lost with this role.
-        self.context.liveness.prune_reports(i64::MAX);
         if ended == Role::ReadOnly {
             self.sessions().clear();
         }

@@ -233,7 +233,6 @@ impl Pipeline {
         tree.begin_epoch(at);
         self.resume_held(role, tree);
         let now_ms = self.now_ms();
-        self.context.liveness.set_unknown_before(now_ms);
         if is_enabled(InjectedBug::SessionsForgotten) {
             self.sessions()
                 .restart(now_ms, |session| session.conn().is_some());

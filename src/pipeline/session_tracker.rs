@@ -1,14 +1,15 @@
-//! Touches and expires sessions, as [`Liveness`] decides. Corresponds to Java's `SessionTrackerImpl`.
+//! Touches and expires sessions, as [`Liveness`] and [`leases`] decide. Corresponds to Java's `SessionTrackerImpl`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::timestamp::wall_ms;
 use datatree::ops::Write;
-use datatree::session::{Owner, Session, lease};
+use datatree::session::{Owner, Session};
+use leases::{SessionTable, SessionTimes};
+use proto::quorum::Touch;
 
 use crate::client_log::{ConnectionState, Outage, SessionRecord, SessionState};
 use crate::connection::client::Client;
@@ -47,7 +48,7 @@ impl SessionTracker<'_> {
 
     /// A member heard the client `age_ms` ago. If the client has moved since, the timeout of its new connection is
     /// kept. A touch that changes the timeout counts as new, whatever its age.
-    pub fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32, age_ms: i32) {
+    pub(crate) fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32, age_ms: i32) {
         let context = self.0.context;
         let Some(session) = context.sessions.get(id) else {
             return;
@@ -64,36 +65,11 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// An observer reported a session as alive to this follower, which relays the report to the leader. Returns false
-    /// if the session is unknown here.
-    pub fn relay_touch(self, id: SessionId, age_ms: i32) -> bool {
-        let Some(session) = self.0.context.sessions.get(id) else {
-            return false;
-        };
-        let at_ms = self.0.context.now_ms() - i64::from(age_ms);
-        self.0.forwarder.touched(&session, at_ms);
-        true
-    }
-
-    /// Queues the touches since that time again, because they may have been lost with a link or a leader. Also
-    /// queues the connected sessions whose timeout the leader may not know.
-    pub fn repeat_touches(self, since_ms: i64) {
-        for session in self.0.context.sessions.global() {
-            let has_new_timeout = session.is_renegotiated() && session.conn().is_some();
-            if is_enabled(InjectedBug::RejoinTouchesSessions) {
-                self.0.forwarder.touched(&session, self.0.context.now_ms());
-            } else if session.touched_ms() >= since_ms || has_new_timeout {
-                self.0.forwarder.touched(&session, session.touched_ms());
-            }
-        }
-    }
-
     /// Call on a leader that has learned from a quorum when each client was last heard.
     pub fn continue_timeouts(self) {
         let context = self.0.context;
-        context.liveness.set_unknown_before(i64::MIN);
         for session in context.sessions.global() {
-            let at_ms = lease::latest_expiry_ms(session.heard_ms(), session.timeout_ms());
+            let at_ms = leases::latest_expiry_ms(session.heard_ms(), session.timeout_ms());
             context.sessions.shorten(&session, at_ms);
         }
     }
@@ -207,7 +183,7 @@ impl SessionTracker<'_> {
         let (context, liveness) = (self.0.context, &self.0.context.liveness);
         if context.role() == Role::Leading
             && !session.is_local()
-            && now_ms < liveness.leased_until_ms(session, context.gate.contact_ms())
+            && self.may_hold_locks(session, now_ms)
         {
             return Some(now_ms + REPORT_POLL_MS);
         }
@@ -218,6 +194,13 @@ impl SessionTracker<'_> {
             disk_stall,
             now_ms,
         )
+    }
+
+    fn may_hold_locks(self, session: &Session, now_ms: i64) -> bool {
+        // The times are read under the lock, so that they have the touches of every report that the machine has.
+        let leases = self.0.context.leases.lock();
+        let expiry_ms = leases.expiry_ms(&times(session));
+        expiry_ms.is_none_or(|at_ms| now_ms < at_ms)
     }
 
     /// Removes the session from this server, and closes its connection without a response.
@@ -238,6 +221,48 @@ impl SessionTracker<'_> {
         let stats = &self.0.context.stats;
         stats.expired.fetch_add(1, Ordering::Relaxed);
         stats.metrics.stale_sessions_expired.increment();
+    }
+}
+
+impl SessionTable for SessionTracker<'_> {
+    fn all(&self) -> Vec<SessionTimes> {
+        let sessions = self.0.context.sessions.global();
+        sessions.iter().map(|session| times(session)).collect()
+    }
+
+    /// Reads the clock again, because the time of the step may be older than a touch by another thread.
+    fn hear(&mut self, link: LinkId, touch: Touch, age_ms: i32, _: i64) {
+        self.touch_remote(link, SessionId(touch.session_id), touch.timeout_ms, age_ms);
+    }
+
+    fn set_heard(&mut self, change: &dyn Fn(SessionId, i64) -> i64) {
+        for session in self.0.context.sessions.global() {
+            session.set_heard(|heard_ms| change(session.id, heard_ms));
+        }
+    }
+
+    fn queue(&mut self, id: SessionId, at_ms: i64) -> bool {
+        let Some(session) = self.0.context.sessions.get(id) else {
+            return false;
+        };
+        self.0.forwarder.touched(&session, at_ms);
+        true
+    }
+
+    fn take_queued(&mut self) -> Vec<SessionTimes> {
+        let sessions = self.0.forwarder.take_touched();
+        sessions.iter().map(|session| times(session)).collect()
+    }
+}
+
+fn times(session: &Session) -> SessionTimes {
+    SessionTimes {
+        id: session.id,
+        timeout_ms: session.timeout_ms(),
+        heard_ms: session.heard_ms(),
+        touched_ms: session.touched_ms(),
+        is_renegotiated: session.is_renegotiated(),
+        is_connected: session.conn().is_some(),
     }
 }
 

@@ -505,7 +505,7 @@ impl ForwardedRequest {
 }
 
 /// A session whose client was active on a learner, as sent in the learner's PING responses and REVALIDATE.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Touch {
     pub session_id: i64,
     pub timeout_ms: i32,

@@ -40,7 +40,7 @@ pub use status::{MemberView, health, view};
 use storage::StorageError;
 use sync::Synchroniser;
 pub use zab::DataDirHealth;
-use zab::{Peer, Timestamp};
+use zab::Peer;
 
 pub struct QuorumPeer {
     settings: Arc<Settings>,
@@ -80,10 +80,10 @@ impl QuorumPeer {
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
         let settings = Arc::new(Settings::new(config, id, security, auth));
         let (election, inbox) = ElectionPort::open(config, &settings).await?;
-        let (clock, ran_out_of_space) = (Clock::start(), stores.ran_out_of_space);
+        let (clock, ran_out_of_space) = (Clock::of(&pipeline), stores.ran_out_of_space);
         let (records, durable) = Records::open(config, id, &pipeline, stores)?;
         let peer_config = settings::peer_config(config, id);
-        let mut peer = Peer::new(Timestamp::default(), peer_config, durable);
+        let mut peer = Peer::new(clock.now(), peer_config, durable);
         if ran_out_of_space {
             peer.log_is_outgrown();
         }

@@ -15,6 +15,7 @@ use base::ids::{Epoch, ServerId, SessionId, Zxid};
 use base::memory::{Account, MemoryBudget};
 use bytes::BytesMut;
 use config::{Config, SystemProperties};
+use leases::SessionTable;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks};
 use pipeline::role::Role;
@@ -367,7 +368,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     let session = SessionId(7);
     pipeline.sessions().track(session, 4000, 0);
     let tells = |follower: &Follower| {
-        pipeline.session_tracker().relay_touch(session, 0);
+        pipeline.session_tracker().queue(session, 0);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);
@@ -489,7 +490,8 @@ async fn stopping_leader_expires_no_sessions() {
     let (member, disk) = only_voter(dir.path()).await;
     let pipeline = &member.pipeline;
     let overdue = |id| pipeline.sessions().track(SessionId(id), 4000, -3_600_000);
-    pipeline.session_tracker().continue_timeouts();
+    // Otherwise every session has a timeout from the election on.
+    *pipeline.context.leases.lock() = leases::Leases::default();
     let before = overdue(7);
     pipeline.session_tracker().expire_sessions();
     assert!(before.is_closing());

@@ -1,26 +1,14 @@
-//! Quick failure detection, and the lease that makes it safe. Java has neither, and waits for `syncLimit`.
+//! Quick failure detection, which [`leases`] make safe. Java has neither, and waits for `syncLimit`.
 //!
 //! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper learner also gets a LEASE
 //! before UPTODATE and before each of these pings. A learner that got none, as under a Java leader, keeps `syncLimit`.
 //!
 //! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout. That deposes nobody:
 //! unless a quorum does the same, the learner finds the same leader again.
-//!
-//! **Contact** ([`Peer::contact`](crate::Peer::contact)) is a time C with this promise: a quorum knows every session
-//! that this member touched before C, and no later leader had begun by C. A packet that merely arrives proves nothing:
-//! the packet may have waited in a socket, and the other direction may be cut. Therefore C is always the time at which
-//! this member *sent* its half of a round trip.
-//!
-//! - Leader: when it sent the last ping that a quorum has answered.
-//! - Learner: when it sent the last ping response that arrived before its leader's contact. A LEASE names that response.
-//!
-//! The promise does not depend on the role, so C only grows, also across elections. `PROTOCOL.md` has the rest.
 
-mod grantor;
 mod monitor;
 
 use base::ids::{Epoch, ServerId};
-pub(crate) use grantor::Grantor;
 pub(crate) use monitor::Monitor;
 
 use crate::Timestamp;
@@ -53,9 +41,8 @@ impl Heartbeat {
 /// The state that outlives roles.
 #[derive(Debug)]
 pub(crate) struct FailureDetector {
-    contact: Timestamp,
-    /// Whether `contact` was kept up to date in the role in which this server served last.
-    is_leased: bool,
+    /// Whether the leader that this server has followed last grants leases.
+    pub(crate) is_leased: bool,
     /// The leader that this server has followed last.
     leader: Option<ServerId>,
     /// The longest recent gap between that leader's packets, and when the gap is forgotten.
@@ -74,30 +61,14 @@ struct Suspicion {
 }
 
 impl FailureDetector {
-    /// The start is a valid contact: a server serves only after a quorum has named its leader since then.
     pub(crate) fn new(now: Timestamp) -> FailureDetector {
         FailureDetector {
-            contact: now,
             is_leased: false,
             leader: None,
             gap: (0, now),
             suspicion: None,
             role_timed_out: false,
         }
-    }
-
-    pub(crate) fn contact(&self) -> Option<Timestamp> {
-        self.is_leased.then_some(self.contact)
-    }
-
-    pub(crate) fn set_leased(&mut self, is_leased: bool) {
-        self.is_leased = is_leased;
-    }
-
-    /// Returns the contact, which may be later.
-    pub(crate) fn advance_contact(&mut self, to: Timestamp) -> Timestamp {
-        self.contact = self.contact.max(to);
-        self.contact
     }
 
     /// A learner starts to serve. If the epoch is the one that the learner left, the leader was alive all the time.

@@ -16,13 +16,16 @@ use std::fmt;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::identity::Trailer;
+use proto::additions::lease::Lease;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
-use crate::heartbeat::Grantor;
 use crate::role::{Ctx, simple};
 use crate::sync_plan::SyncPlan;
-use crate::{LearnerStatus, Output, PeerConfig, Timestamp};
+use crate::{Heartbeat, LearnerStatus, Output, PeerConfig, Timestamp};
+
+/// A learner is silent once this many heartbeat intervals pass without a response.
+const SILENT_INTERVALS: u64 = 4;
 
 /// The learners of a leader, or the observers of a follower.
 pub(super) type Links = BTreeMap<LinkId, LearnerLink>;
@@ -51,8 +54,8 @@ pub(super) struct LearnerLink {
     pub(super) trailer: Option<Trailer>,
     /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
     record_sent: u64,
-    /// Present while the learner is live and gets heartbeats.
-    pub(super) grantor: Option<Grantor>,
+    /// When the last ping response arrived.
+    responded_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +99,7 @@ impl LearnerLink {
             conflict_since: None,
             trailer: None,
             record_sent: 0,
-            grantor: None,
+            responded_at: None,
         }
     }
 
@@ -126,30 +129,53 @@ impl LearnerLink {
         ctx.send(link, self.stamped(packet, ctx.disk));
     }
 
-    /// Call just before UPTODATE.
-    pub(super) fn start_heartbeats(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        let (heartbeat, takes_leases) = (ctx.config.heartbeat, self.trailer.is_some());
-        self.grantor =
-            heartbeat.map(|heartbeat| Grantor::start(link, takes_leases, heartbeat, ctx));
+    /// A first LEASE announces the heartbeats, so that the learner never serves without knowing of them.
+    pub(super) fn send_up_to_date(
+        &mut self,
+        link: LinkId,
+        heartbeat: Option<Heartbeat>,
+        ctx: &mut Ctx<'_>,
+    ) {
+        if let Some(heartbeat) = heartbeat.filter(|_| self.takes_leases()) {
+            let lease = Lease {
+                interval_ms: heartbeat.interval_ms as i64,
+                responses: 0,
+            };
+            ctx.send(link, lease.to_packet());
+        }
+        let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        ctx.send(link, self.stamped(packet, ctx.disk));
+        if heartbeat.is_some() {
+            let terms = leases::Terms {
+                is_follower: !self.is_observer,
+                is_leased: self.takes_leases(),
+            };
+            ctx.tell_leases(leases::Input::Joined(link, self.server, terms));
+        }
     }
 
-    pub(super) fn renew_lease(&mut self, contact: Timestamp, ctx: &mut Ctx<'_>) {
-        if let Some(grantor) = &mut self.grantor {
-            grantor.renew(contact, ctx);
-        }
+    fn takes_leases(&self) -> bool {
+        let trailer = self.trailer.as_ref();
+        trailer.is_some_and(|trailer| !trailer.declines_leases)
     }
 
     pub(super) fn ping(&mut self, link: LinkId, zxid: Zxid, ctx: &mut Ctx<'_>) {
-        if let Some(grantor) = &mut self.grantor {
-            grantor.pinged(ctx.now);
-        }
+        ctx.tell_leases(leases::Input::Ping(link));
         ctx.send(link, self.stamped(simple(PacketKind::PING, zxid), ctx.disk));
     }
 
-    /// See [`Grantor::responded`].
-    pub(super) fn responded(&mut self, ctx: &mut Ctx<'_>) -> bool {
-        let grantor = self.grantor.as_mut();
-        grantor.is_some_and(|grantor| grantor.responded(ctx))
+    /// Call after a ping response has gone to the driver. Returns true if the learner is new or was silent, so that its
+    /// clients may be waiting for a lease.
+    pub(super) fn responded(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> bool {
+        let Some(heartbeat) = ctx.config.heartbeat else {
+            return false;
+        };
+        let before = self.responded_at.replace(ctx.now);
+        let is_waiting = self.takes_leases()
+            && before
+                .is_none_or(|at| ctx.now >= at.after(SILENT_INTERVALS * heartbeat.interval_ms));
+        ctx.tell_leases(leases::Input::Responded { link, is_waiting });
+        is_waiting
     }
 
     /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer only after a change.

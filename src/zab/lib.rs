@@ -257,9 +257,9 @@ pub enum Output {
     /// Learner: respond with a PING that carries this zxid and the live sessions. The zxid is -1 if no ping has arrived
     /// for a while.
     AnswerPing(LinkId, Zxid),
-    /// Leader or observer master: the PING just forwarded is the response of a server that takes leases, to a ping that
-    /// was sent at this time. Handle both before any later output.
-    Reported(LinkId, Timestamp),
+    /// Step the [`leases`] machine with this input, and send its packets, before any later output. The same goes for a
+    /// forwarded PING or SESSIONS, and for [`Output::AnswerPing`].
+    Leases(leases::Input),
     /// The role changed. This is the first output of the new role. A former leader closes its quorum port, and a new
     /// leader opens the port before anything else. Clients are not served until [`Output::Serve`]. Each link of the
     /// previous role gets its own [`Output::Close`].

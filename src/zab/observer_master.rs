@@ -220,7 +220,7 @@ impl ObserverMaster {
                     let is_response = packet.kind == PacketKind::PING && packet.zxid != NO_ZXID;
                     ctx.out.push(Output::Forwarded(link, packet));
                     if is_response {
-                        observer.responded(ctx);
+                        observer.responded(link, ctx);
                     }
                     Ok(())
                 }
@@ -367,12 +367,9 @@ impl ObserverMaster {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
         if let Some(observer) = self.links.get_mut(&link) {
-            if ctx.detector.contact().is_some() {
-                observer.start_heartbeats(link, ctx);
-                self.next_heartbeat = Some(ctx.now);
-            }
-            let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
-            ctx.send(link, observer.stamped(packet, ctx.disk));
+            let heartbeat = ctx.config.heartbeat.filter(|_| ctx.detector.is_leased);
+            self.next_heartbeat = heartbeat.map(|_| ctx.now);
+            observer.send_up_to_date(link, heartbeat, ctx);
             observer.phase = Phase::Live {
                 acked: position,
                 ack_due: None,
@@ -398,12 +395,10 @@ impl ObserverMaster {
     /// Passes this server's lease on to the observers. See [`crate::heartbeat`].
     fn heartbeat(&mut self, ctx: &mut Ctx<'_>) {
         if self.next_heartbeat.is_some_and(|at| at <= ctx.now)
-            && let Some((heartbeat, contact)) = ctx.config.heartbeat.zip(ctx.detector.contact())
+            && let Some(heartbeat) = ctx.config.heartbeat
         {
             self.next_heartbeat = Some(ctx.now.after(heartbeat.interval_ms));
-            for observer in self.links.values_mut() {
-                observer.renew_lease(contact, ctx);
-            }
+            ctx.tell_leases(leases::Input::Heartbeat);
             self.ping(LearnerLink::is_live, ctx);
         }
     }

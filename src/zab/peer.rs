@@ -110,6 +110,12 @@ enum Next {
     HandedOver(ServerId),
 }
 
+impl leases::Voters for Peer {
+    fn is_quorum(&self, has: &dyn Fn(ServerId) -> bool) -> bool {
+        self.configs.met(has)
+    }
+}
+
 impl Peer {
     /// Creates a peer in the LOOKING state. Nothing happens before the first [`Peer::step`].
     pub fn new(now: Timestamp, config: PeerConfig, durable: Durable) -> Peer {
@@ -325,6 +331,9 @@ impl Peer {
     ) -> Result<(), End> {
         let (role, mut ctx) = self.role(now, out);
         let ctx = &mut ctx;
+        if let Input::Down(link) = input {
+            ctx.tell_leases(leases::Input::Left(link));
+        }
         match (role, input) {
             (Role::Leading(leader), Input::Accepted(link)) => leader.accepted(link, ctx),
             (Role::Leading(leader), Input::Packet(link, packet)) => {
@@ -517,6 +526,7 @@ impl Peer {
             (_, End::Designated(leader)) => Next::Designated(leader),
             (_, End::HandedOver(leader)) => Next::HandedOver(leader),
         };
+        out.push(Output::Leases(leases::Input::RoleEnded));
         match role {
             Role::Leading(leader) => leader.close(out),
             Role::Learning(learner) => learner.close(&mut self.disk, out),
@@ -633,10 +643,17 @@ impl Peer {
         }
     }
 
-    /// The last proved contact with the quorum: see `heartbeat`. `None` if this server serves without a lease: as the
-    /// only voter, under a Java leader, or without [`PeerConfig::heartbeat`].
-    pub fn contact(&self) -> Option<Timestamp> {
-        self.detector.contact()
+    /// The settings of this server's [`leases`] machine.
+    pub fn lease_settings(&self, timeout_ms_max: i32, entries_max: usize) -> leases::Settings {
+        let config = &self.config;
+        leases::Settings {
+            id: config.id,
+            interval_ms: config.heartbeat.map(|own| own.interval_ms as i64),
+            tick_ms: config.tick_ms as i64,
+            sync_limit_ms: (config.tick_ms * config.sync_limit) as i64,
+            timeout_ms_max: timeout_ms_max.into(),
+            entries_max,
+        }
     }
 
     /// Whether this server stopped serving because other members fell silent, and has not served since.
@@ -650,8 +667,8 @@ impl Peer {
     }
 
     /// Whether a heartbeat is late. Only then does [`Input::Unread`] matter.
-    pub fn is_contact_overdue(&self, now: Timestamp) -> bool {
-        let both = self.contact().zip(self.config.heartbeat);
+    pub fn is_contact_overdue(&self, contact: Option<Timestamp>, now: Timestamp) -> bool {
+        let both = contact.zip(self.config.heartbeat);
         both.is_some_and(|(contact, heartbeat)| now >= contact.after(2 * heartbeat.interval_ms))
     }
 

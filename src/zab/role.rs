@@ -30,6 +30,10 @@ impl Ctx<'_> {
         self.out.push(Output::Send(link, packet));
     }
 
+    pub(super) fn tell_leases(&mut self, input: leases::Input) {
+        self.out.push(Output::Leases(input));
+    }
+
     pub(super) fn send_committed(&mut self, link: LinkId, txn: &Txn, form: HistoryForm) {
         match form {
             HistoryForm::Inform => self.send(link, with_txn(PacketKind::INFORM, txn)),

@@ -6,7 +6,6 @@
 
 #![deny(clippy::disallowed_methods)]
 
-pub mod lease;
 pub mod password;
 
 use std::collections::BTreeMap;

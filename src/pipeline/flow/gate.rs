@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use base::ids::{ConnId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
-use datatree::session::lease::{self, lease_ms};
+use leases::lease_ms;
 
 use crate::clock::SessionClock;
 
@@ -96,7 +96,7 @@ impl Gate {
 
     /// The shortest session that this member can serve at its distance from the quorum.
     pub(crate) fn timeout_ms_min(&self) -> i32 {
-        let timeout_ms = lease::timeout_ms_min(self.contact_age_ms.load(Ordering::Relaxed));
+        let timeout_ms = leases::timeout_ms_min(self.contact_age_ms.load(Ordering::Relaxed));
         timeout_ms.try_into().unwrap_or(i32::MAX)
     }
 
@@ -113,7 +113,7 @@ impl Gate {
     }
 
     /// Whether the current or the last role has had a lease.
-    pub(crate) fn is_leased(&self) -> bool {
+    pub fn is_leased(&self) -> bool {
         self.contact_ms() != NEVER
     }
 

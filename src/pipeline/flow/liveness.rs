@@ -15,20 +15,18 @@
 //!
 //! Global sessions expire on the leader, which knows nothing of a learner's backpressure or threads. In the first two
 //! cases every server therefore also touches the session on behalf of the client: see [`Liveness::must_touch`]. And the
-//! leader waits for the reports of members that may still respond to the client: see [`Liveness::leased_until_ms`].
+//! leader waits for the reports of members that may still respond to the client: see [`leases::Leases::expiry_ms`].
 //!
 //! This module only decides, and `session_tracker` acts. All times are on the session clock. Java has no equivalent: a
 //! Java server that does not read expires its sessions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use base::ids::ServerId;
 use base::locks::Mutex;
 use datatree::session::Session;
-use datatree::session::lease::{self, LastReport};
 
 use crate::role::Role;
 
@@ -47,10 +45,6 @@ pub struct Liveness {
     /// Time of the last check for a process pause; 0 before the first.
     checked_at_ms: AtomicI64,
     is_expiry_suspended: AtomicBool,
-    /// Of the members that have taken leases from this server, directly or through a follower.
-    reports: Mutex<BTreeMap<ServerId, LastReport>>,
-    /// Any client may have been heard up to this time, under an earlier leader.
-    unknown_before_ms: AtomicI64,
 }
 
 struct Pause {
@@ -94,44 +88,7 @@ impl Liveness {
             pauses: Mutex::default(),
             checked_at_ms: AtomicI64::new(0),
             is_expiry_suspended: AtomicBool::new(false),
-            reports: Mutex::default(),
-            unknown_before_ms: AtomicI64::new(i64::MIN),
         }
-    }
-
-    /// Call after the sessions of the report have been touched.
-    pub fn record_report(&self, server: ServerId, report: LastReport) {
-        let mut reports = self.reports.lock();
-        let last = reports.entry(server).or_insert(report);
-        last.complete_ms = last.complete_ms.max(report.complete_ms);
-        last.arrived_ms = last.arrived_ms.max(report.arrived_ms);
-    }
-
-    /// Forgets the reports that arrived before that time, and returns the others.
-    pub fn prune_reports(&self, since_ms: i64) -> BTreeMap<ServerId, LastReport> {
-        let mut reports = self.reports.lock();
-        reports.retain(|_, report| report.arrived_ms >= since_ms);
-        reports.clone()
-    }
-
-    pub(crate) fn set_unknown_before(&self, at_ms: i64) {
-        self.unknown_before_ms.store(at_ms, Ordering::Relaxed);
-    }
-
-    /// On a leader with this contact: until when the client may hold its locks, as far as is known now. A leader without
-    /// a quorum expires nothing, because the client had nobody to turn to.
-    pub(crate) fn leased_until_ms(&self, session: &Session, contact_ms: i64) -> i64 {
-        let heard_ms = session
-            .heard_ms()
-            .max(self.unknown_before_ms.load(Ordering::Relaxed));
-        if contact_ms < lease::due_ms(heard_ms, session.timeout_ms()) {
-            return i64::MAX;
-        }
-        lease::expiry_ms(
-            heard_ms,
-            session.timeout_ms(),
-            self.reports.lock().values().copied(),
-        )
     }
 
     /// For a session that has reached its deadline: a later deadline, if the server may have missed heartbeats. The

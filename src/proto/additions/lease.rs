@@ -6,14 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Lease {
     /// How often the sender pings.
     pub interval_ms: i64,
     /// How many of the ping responses on this link arrived before the sender's last contact with the quorum.
     pub responses: i64,
-    /// The lease begins this long before the last of these responses was sent. Only earlier releases send more than 0.
-    pub lag_ms: i64,
 }
 
 impl Lease {
@@ -28,26 +26,28 @@ impl Lease {
 }
 
 /// The data of SESSIONS.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionUpdate {
     /// From the leader, before a ping: the sessions that any member has touched since the last ping.
     pub touched: Vec<Touch>,
     /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts as just heard.
     pub silences: Option<Vec<Silence>>,
+    /// With the silences: the ids of the members that may serve clients without a lease.
+    pub unleased: Vec<i64>,
     /// From a follower, before a ping response: the last reports of its observers.
     pub observers: Vec<ReportAge>,
     /// The ages of `touched`, or from a learner those of the touches in the next ping response. A missing age is 0.
     pub ages_ms: Trailing<Vec<i32>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Silence {
     pub session_id: i64,
     /// The sender knows of no touch in this time.
     pub silent_ms: i32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReportAge {
     pub server_id: i64,
     /// How long ago the ping was sent, and how long ago the response arrived.

@@ -85,10 +85,9 @@ fn lease() {
     let lease = Lease {
         interval_ms: 1,
         responses: 2,
-        lag_ms: 3,
     };
     let mut packet = lease.to_packet();
-    assert_packet(&packet, ("LEASE", 1010), "1/8 2/8 3/8");
+    assert_packet(&packet, ("LEASE", 1010), "1/8 2/8");
     packet.append(&"a field of a later release");
     assert_eq!(Lease::from_packet(&packet), Some(lease));
 }
@@ -101,6 +100,7 @@ fn sessions() {
             session_id: 3,
             silent_ms: 4,
         }]),
+        unleased: vec![9],
         observers: vec![ReportAge {
             server_id: 5,
             asked_ms: 6,
@@ -109,8 +109,11 @@ fn sessions() {
         ages_ms: jute::Trailing(Some(vec![8])),
     };
     for (update, golden) in [
-        (update, "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4 1/4 8/4"),
-        (SessionUpdate::default(), "0/4 ffffffff 0/4"),
+        (
+            update,
+            "1/4 1/8 2/4 1/4 3/8 4/4 1/4 9/8 1/4 5/8 6/4 7/4 1/4 8/4",
+        ),
+        (SessionUpdate::default(), "0/4 ffffffff 0/4 0/4"),
     ] {
         assert_packet(&update.to_packet(), ("SESSIONS", 1011), golden);
         assert_eq!(

@@ -33,7 +33,7 @@ pub(crate) use feed::{DriverHandle, Task};
 use order::ZxidOrder;
 pub(crate) use outbox::{Deferred, Outbox};
 use pipeline::Pipeline;
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 use zab::{Input, Mark, Output, Peer, Status, Timestamp, Write};
 
 use crate::QuorumPeer;
@@ -48,7 +48,7 @@ pub(crate) struct Core {
     pub peer: Peer,
     pub role: Role,
     pub outbox: Outbox,
-    sessions: Sessions,
+    pub sessions: Sessions,
     pub extensions: Extensions,
     pub monitor: Monitor,
     order: ZxidOrder,
@@ -56,10 +56,10 @@ pub(crate) struct Core {
     outputs: Vec<Output>,
     /// Pays for [`Peer::proposal_bytes`] from the account of the links.
     proposals_charge: Reservation,
-    /// The value of [`Peer::contact`] that the pipeline has.
-    contact: Option<Timestamp>,
     /// When the last role in which this member served has ended. `None` while the member serves.
     left_at: Option<Instant>,
+    /// The time of the current step.
+    now: Timestamp,
     /// When the timer thread wakes next.
     wake_at: Option<Timestamp>,
 }
@@ -75,34 +75,41 @@ impl Core {
         Core {
             role: Role::new(Status::Looking, settings, pipeline),
             outbox: Outbox::new(pipeline, links),
-            sessions: Sessions::new(settings, pipeline, clock),
+            sessions: Sessions::new(settings, pipeline, &peer),
             extensions: Extensions::new(settings, pipeline),
             monitor: Monitor::new(pipeline, &peer),
             order: ZxidOrder::new(peer.delivered(), peer.log().last()),
             outputs: Vec::new(),
             proposals_charge: pipeline.settings().memory.links.reserve(0),
-            contact: None,
             left_at: None,
+            now: clock.now(),
             wake_at: None,
             peer,
         }
     }
 
+    fn step_leases(&mut self, input: leases::Input) -> Vec<Touch> {
+        self.sessions
+            .step(self.now, input, &self.peer, &mut self.outbox)
+    }
+
     fn answer_ping(&mut self, link: LinkId, zxid: Zxid) {
+        let is_response = zxid.0 != NO_ZXID;
+        let touches = Touch::encode_all(&self.step_leases(leases::Input::Report { is_response }));
+        let mut response = QuorumPacket::with_data(PacketKind::PING, zxid.0, touches);
         let (peer, outbox) = (&self.peer, &mut self.outbox);
-        let mut response = self.sessions.ping_response(peer, outbox, link, zxid);
         self.extensions.report_observers(peer, &mut response);
         self.sessions.send(outbox, link, &response);
     }
 }
 
-/// The time of the state machine.
+/// The time of the state machines, which is that of the sessions.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock(Instant);
 
 impl Clock {
-    pub(crate) fn start() -> Clock {
-        Clock(Instant::now())
+    pub(crate) fn of(pipeline: &Pipeline) -> Clock {
+        Clock(pipeline.context.started_at())
     }
 
     pub(crate) fn now(self) -> Timestamp {
@@ -152,6 +159,7 @@ impl QuorumPeer {
         let greeted = self.observe(core, &input);
         let has_left = matches!(input, Input::Down(_));
         let passed_on = self.passed_on(core, &input);
+        core.now = now;
         core.peer.step(now, input, &mut outputs);
         if let Some((metric, began)) = passed_on {
             metric.record(began.elapsed().as_millis() as i64);
@@ -180,7 +188,6 @@ impl QuorumPeer {
                 }
             }
             Input::Down(link) => {
-                core.sessions.left(*link);
                 core.extensions.left(*link);
                 if let Some(server) = core.role.left(*link) {
                     core.monitor.learner_left(peer, server);
@@ -242,7 +249,7 @@ impl QuorumPeer {
             Output::SyncedHere => outbox.defer(Deferred::SyncedHere),
             Output::MeasureTree(zxid) => outbox.defer(Deferred::MeasureTree(zxid)),
             Output::ProposeEmpty => outbox.defer(Deferred::ProposeEmpty),
-            Output::Reported(link, asked_at) => core.sessions.record_report(link, asked_at),
+            Output::Leases(input) => drop(core.step_leases(input)),
             Output::AnswerPing(_, Zxid(NO_ZXID)) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
             Output::AnswerPing(link, zxid) => {
                 core.sessions.pinged_at = Some(Instant::now());
@@ -293,7 +300,6 @@ impl QuorumPeer {
         core.extensions.announce(link, &mut packet);
         match packet.kind {
             PacketKind::DIFF | PacketKind::TRUNC => core.monitor.sends_diff(&core.peer),
-            PacketKind::PING => core.sessions.spread_touches(&core.peer, &mut core.outbox),
             PacketKind::UPTODATE => {
                 if let Some(learner) = self.links.get(link) {
                     learner.mark_served();
@@ -308,8 +314,10 @@ impl QuorumPeer {
     }
 
     fn read_sessions(&self, core: &mut Core, link: LinkId, packet: &QuorumPacket) {
-        let (peer, outbox, kind) = (&core.peer, &mut core.outbox, packet.kind);
-        if core.sessions.read(peer, outbox, link, packet).is_none() {
+        if let Some(input) = leases::Input::from_packet(link, packet) {
+            core.step_leases(input);
+        } else {
+            let kind = packet.kind;
             tracing::warn!("closing the connection to a member: malformed {kind}");
             self.links.close(link);
         }
@@ -343,11 +351,7 @@ impl QuorumPeer {
     }
 
     fn finish_with(&self, mut core: MutexGuard<'_, Core>, run_deferred: fn(&Self)) {
-        let contact = core.peer.contact();
-        if std::mem::replace(&mut core.contact, contact) != contact {
-            let contact = contact.map(|at| self.clock.instant(at));
-            self.pipeline.context.gate.set_quorum_contact(contact);
-        }
+        core.sessions.update_gate(self.clock);
         core.outbox.submit_appends();
         let proposal_bytes = core.peer.proposal_bytes();
         core.proposals_charge.resize_in_steps(proposal_bytes);

@@ -184,10 +184,9 @@ impl QuorumPeer {
 
     /// Call when a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
     pub(super) fn learner_joined(&self, core: &mut Core, link: LinkId) {
-        let Some((server, learner)) = learner_on(&core.peer, link) else {
+        let Some((server, _)) = learner_on(&core.peer, link) else {
             return;
         };
-        core.sessions.joined(&mut core.outbox, server, &learner);
         core.monitor.learner_joined(server);
         if let Some(old) = core.role.joined(server, link) {
             core.outbox.defer(Deferred::DropBacklog(old));
@@ -204,8 +203,6 @@ impl QuorumPeer {
             return self.links.close(link);
         }
         if core.peer.withholds_tree() {
-            let (peer, outbox) = (&core.peer, &mut core.outbox);
-            core.sessions.begin(peer, outbox, core.contact, upstream);
             return tracing::warn!("not serving clients: most members have another tree");
         }
         let status = core.peer.status();
@@ -224,7 +221,6 @@ impl QuorumPeer {
             fenced_since: peer.fenced_since(),
             is_relayed: peer.is_observer() && self.settings.observer_master_port.is_some(),
         }));
-        core.sessions.begin(peer, outbox, core.contact, upstream);
         outbox.defer(match upstream {
             None => Deferred::Lead(epoch),
             Some(link) => Deferred::Learn(epoch, status, link),

@@ -52,7 +52,7 @@ impl QuorumPeer {
             return;
         }
         let now = self.clock.now();
-        if core.peer.is_contact_overdue(now) {
+        if core.peer.is_contact_overdue(core.sessions.contact(), now) {
             for link in self.links.with_unread_input() {
                 self.step_at(now, &mut core, Input::Unread(link));
                 // The worker that polled the sockets may be blocked. An empty task wakes another one to take over.
@@ -88,11 +88,10 @@ impl QuorumPeer {
     pub fn send_heartbeat_if_due(&self) {
         let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
         let upstream = self.forwarding.upstream_id();
-        crate::role::prune_reports(&self.pipeline);
         let mut guard = self.core.lock();
         let core = &mut *guard;
-        // A leader without learners sends no pings.
-        core.sessions.spread_touches(&core.peer, &mut core.outbox);
+        core.now = self.clock.now();
+        core.step_leases(leases::Input::Sweep);
         let pinged_at = core.sessions.pinged_at;
         let is_due = pinged_at.is_none_or(|at| at.elapsed() >= tick);
         if let Some(link) = upstream.filter(|link| is_due && self.links.get(*link).is_some())

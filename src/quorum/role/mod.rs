@@ -12,7 +12,7 @@ use base::ids::{LinkId, ServerId, SessionId};
 pub(crate) use extensions::{Extensions, Served};
 pub(crate) use hand_over::HandOvers;
 use pipeline::Pipeline;
-pub(crate) use sessions::{Sessions, prune_reports};
+pub(crate) use sessions::Sessions;
 use zab::Status;
 
 use crate::driver::Task;

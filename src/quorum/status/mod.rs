@@ -47,7 +47,10 @@ impl QuorumPeer {
             Status::Observing(leader) => Some((Role::Observer, leader)),
         }
         .unzip();
-        let age_ms = peer.contact().map(|at| self.clock.now().ms_since(at));
+        let age_ms = core
+            .sessions
+            .contact()
+            .map(|at| self.clock.now().ms_since(at));
         let identity = peer.record().identity.filter(|own| own.is_confirmed);
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
         let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));

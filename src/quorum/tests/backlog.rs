@@ -214,7 +214,7 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
         };
         follower.say(&[revalidate(answer.encode())]).await;
         observer.hears(PacketKind::REVALIDATE).await;
-        member.pipeline.session_tracker().relay_touch(session, 0);
+        member.pipeline.session_tracker().queue(session, 0);
     }
     let reported = member.pipeline.forwarder.take_touched_timeouts();
     member.leave();
@@ -238,7 +238,7 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     let request = QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode());
     observer.say(request).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
-    member.pipeline.session_tracker().relay_touch(SESSION, 0);
+    member.pipeline.session_tracker().queue(SESSION, 0);
     let reported = member.pipeline.forwarder.take_touched_timeouts();
     member.leave();
     member.pipeline.sync.stop();

@@ -1,4 +1,4 @@
-//! The learner's end of the heartbeats: derives the contact from leases, and suspects a silent leader.
+//! The learner's end of the heartbeats: suspects a silent leader.
 //!
 //! **Silence counts only while this server listens.** The monitor checks once per interval, and the time by which a
 //! check is late does not count: the process was frozen or throttled. Nor does time count while input is unread.
@@ -27,10 +27,6 @@ pub(crate) struct Monitor {
     check_at: Timestamp,
     /// When this server last sent a ping response, solicited or not.
     reported_at: Timestamp,
-    /// When the responses were sent, from the last confirmed one on.
-    responses: VecDeque<Timestamp>,
-    /// How many responses came before those.
-    forgotten: u64,
     /// The zxids of pings that have overtaken proposals, and when those pings arrived.
     announced: VecDeque<(Zxid, Timestamp)>,
 }
@@ -47,8 +43,6 @@ impl Monitor {
             is_silence_shared: false,
             check_at: now.after(2 * interval_ms),
             reported_at: now,
-            responses: VecDeque::new(),
-            forgotten: 0,
             announced: VecDeque::new(),
         }
     }
@@ -77,7 +71,6 @@ impl Monitor {
 
     /// This server responds to a ping. No check is needed unless the next ping is late.
     pub(crate) fn responded(&mut self, now: Timestamp) {
-        self.responses.push_back(now);
         self.reported_at = now;
         self.check_at = now.after(2 * self.interval_ms);
     }
@@ -94,16 +87,8 @@ impl Monitor {
             .announced
             .front()
             .map_or(0, |(_, at)| ctx.now.ms_since(*at));
-        let Some(index) = (lease.responses as u64).checked_sub(self.forgotten + 1) else {
-            return;
-        };
-        if let Some(sent_at) = self.responses.get(index as usize).copied() {
-            self.responses.drain(..index as usize);
-            self.forgotten += index;
-            let contact = Timestamp(sent_at.0.saturating_sub(lease.lag_ms as u64));
-            if behind_ms <= ctx.sync_ms() {
-                ctx.detector.advance_contact(contact);
-            }
+        if behind_ms <= ctx.sync_ms() {
+            ctx.tell_leases(leases::Input::Lease(lease));
         }
     }
 

@@ -325,12 +325,10 @@ impl Leader {
         };
         learner.heard = ctx.now;
         learner.answered = self.pinged;
-        learner.start_heartbeats(link, ctx);
+        learner.send_up_to_date(link, ctx.config.heartbeat, ctx);
         // The learner's clients wait for a lease, which needs a ping.
         self.next_heartbeat = self.next_heartbeat.and(Some(ctx.now));
         let is_observer = learner.is_observer;
-        let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
-        ctx.send(link, learner.stamped(packet, ctx.disk));
         let form = if is_observer {
             HistoryForm::Inform
         } else {

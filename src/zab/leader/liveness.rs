@@ -1,7 +1,7 @@
 //! Monitors the learners: which are alive, which lag, and whether there is still a quorum. Corresponds to the loop in
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 //!
-//! Heartbeats add frequent pings, the contact with the quorum, and a quick end without one. See [`crate::heartbeat`].
+//! Heartbeats add frequent pings, and a quick end without one. See [`crate::heartbeat`].
 
 use base::ids::{LinkId, ServerId, Zxid};
 
@@ -18,9 +18,9 @@ const SILENT_TIMEOUTS: u64 = 3;
 impl Leader {
     /// Call when the epoch is established.
     pub(super) fn start_heartbeats(&mut self, ctx: &mut Ctx<'_>) {
+        ctx.tell_leases(leases::Input::Lead);
         if ctx.config.heartbeat.is_some() {
             ctx.detector.role_timed_out = false;
-            self.update_contact(ctx);
             self.next_heartbeat = Some(ctx.now);
         }
     }
@@ -31,34 +31,18 @@ impl Leader {
             return Ok(());
         };
         self.next_heartbeat = Some(ctx.now.after(heartbeat.interval_ms));
-        let contact = self.update_contact(ctx);
-        for learner in self.links.values_mut() {
-            learner.renew_lease(contact, ctx);
-        }
+        ctx.tell_leases(leases::Input::Heartbeat);
         self.ping(LearnerLink::is_live, ctx);
         self.watch_quorum(heartbeat, ctx)
     }
 
     /// A live learner responded to a ping.
     pub(super) fn heartbeat_response(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        let Some(learner) = self
-            .links
-            .get_mut(&link)
-            .filter(|learner| learner.grantor.is_some())
-        else {
-            return;
-        };
-        if learner.responded(ctx) {
+        if let Some(learner) = self.links.get_mut(&link)
+            && learner.responded(link, ctx)
+        {
             // The lease needs a ping that is later than this response.
             self.next_heartbeat = self.next_heartbeat.min(Some(ctx.now.after(1)));
-        }
-        let contact = self.update_contact(ctx);
-        let grantors = self
-            .links
-            .values_mut()
-            .filter_map(|learner| learner.grantor.as_mut());
-        for grantor in grantors.filter(|grantor| grantor.is_due(contact)) {
-            grantor.renew(contact, ctx);
         }
     }
 
@@ -67,26 +51,6 @@ impl Leader {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.unread_at = now;
         }
-    }
-
-    fn update_contact(&self, ctx: &mut Ctx<'_>) -> Timestamp {
-        const ALWAYS: Timestamp = Timestamp(u64::MAX);
-        let confirmed = |id: ServerId| {
-            if id == self.id {
-                return ALWAYS;
-            }
-            let follower = self.links.values().find(|learner| learner.is_follower(id));
-            let grantor = follower.and_then(|follower| follower.grantor.as_ref());
-            grantor.map_or(Timestamp::default(), |grantor| grantor.confirmed())
-        };
-        let quorums = std::iter::once(ctx.configs.quorum()).chain(ctx.configs.newer_quorum());
-        let reached = quorums
-            .map(|quorum| quorum.highest_reached(confirmed))
-            .min();
-        let reached = reached.flatten().unwrap_or_default();
-        // A server that is a quorum by itself cannot be replaced.
-        ctx.detector.set_leased(reached != ALWAYS);
-        ctx.detector.advance_contact(reached.min(ctx.now))
     }
 
     /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the

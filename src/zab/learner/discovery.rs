@@ -35,6 +35,7 @@ impl Learner {
         let mut trailer = ctx.disk.trailer();
         trailer.takes_early_commits =
             ctx.config.early_commits && !self.is_observer && !ctx.config.serves_observers;
+        trailer.declines_leases = ctx.config.heartbeat.is_none();
         ctx.send(link, greeting.with_trailer(&trailer));
     }
 

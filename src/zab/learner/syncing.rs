@@ -228,6 +228,11 @@ impl Learner {
         ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
         ctx.detector
             .joined(self.leader, epoch, self.monitor.is_some(), ctx.now);
+        let terms = leases::Terms {
+            is_follower: !self.is_observer,
+            is_leased: self.monitor.is_some(),
+        };
+        ctx.tell_leases(leases::Input::Learn(link, terms));
         ctx.out.push(Output::Serve {
             epoch,
             upstream: Some(link),

@@ -1,8 +1,9 @@
-//! The arithmetic that keeps a lock from having two holders. `zab/PROTOCOL.md` has the argument, and the session model
-//! calls these functions.
+//! The arithmetic of leases and expiry.
 //!
 //! A connected client sends something at least every half timeout, and gives up its locks once it has received nothing
-//! for two thirds of the timeout. All times are in milliseconds on one member's clock.
+//! for two thirds of the timeout.
+
+use base::injected_bug::{InjectedBug, is_enabled};
 
 /// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get this lease too.
 const LEASE_MS_MIN: i64 = 1000;
@@ -11,7 +12,12 @@ const LEASE_MS_MIN: i64 = 1000;
 /// difference leaves time for the response to arrive.
 #[inline]
 pub fn lease_ms(timeout_ms: i32) -> i64 {
-    (i64::from(timeout_ms) / 4).max(LEASE_MS_MIN)
+    let parts = if is_enabled(InjectedBug::LeaseDoubled) {
+        2
+    } else {
+        4
+    };
+    (i64::from(timeout_ms) / parts).max(LEASE_MS_MIN)
 }
 
 /// The shortest timeout whose lease has no gaps, at a member whose contact is this old when it is renewed.
@@ -25,17 +31,21 @@ pub fn timeout_ms_min(contact_age_ms: i64) -> i64 {
 }
 
 /// A client that was heard at `heard_ms`, and is still connected, is heard again by this time.
-pub fn due_ms(heard_ms: i64, timeout_ms: i32) -> i64 {
+pub(crate) fn due_ms(heard_ms: i64, timeout_ms: i32) -> i64 {
     heard_ms + i64::from(timeout_ms) / 2
 }
 
-/// When the client has given up, wherever it is. A lease that began after [`due_ms`] would have brought another touch.
+/// When the client has given up, wherever it is. A lease that began after `due_ms` would have brought another touch.
 pub fn latest_expiry_ms(heard_ms: i64, timeout_ms: i32) -> i64 {
     due_ms(heard_ms, timeout_ms) + i64::from(timeout_ms)
 }
 
 /// When a leader may expire a session: after its timeout, unless the client may be at a member whose report is missing.
-pub fn expiry_ms(heard_ms: i64, timeout_ms: i32, reports: impl Iterator<Item = LastReport>) -> i64 {
+pub(crate) fn expiry_ms(
+    heard_ms: i64,
+    timeout_ms: i32,
+    reports: impl Iterator<Item = LastReport>,
+) -> i64 {
     let missing = reports.filter(|report| report.complete_ms <= due_ms(heard_ms, timeout_ms));
     let served_until_ms = missing
         .map(|report| report.arrived_ms)
@@ -45,7 +55,7 @@ pub fn expiry_ms(heard_ms: i64, timeout_ms: i32, reports: impl Iterator<Item = L
 
 /// The last report of touched sessions from a member that takes leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct LastReport {
+pub(crate) struct LastReport {
     /// The member has reported every touch before this time, at which the ping was sent.
     pub complete_ms: i64,
     /// No lease of the member begins after this time.

@@ -1,0 +1,216 @@
+//! What a new leader learns from its followers: how long each client has been silent, and which members take no leases.
+//!
+//! Such an **unleased** member stays with a silent leader until `syncLimit`, and responds to its clients meanwhile. Among
+//! Java servers the next leader begins no earlier. Ours does, and therefore expires nothing until that member has noticed.
+
+use std::collections::BTreeSet;
+
+use base::ids::{LinkId, ServerId};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::additions::lease::{SessionUpdate, Silence};
+
+use crate::contact::{Grant, Responses};
+use crate::reports::repeat_touches;
+use crate::{Context, Learner, Leases, Output, Role, Terms};
+
+/// Whether the times at which sessions were last heard are of use to another member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Knowledge {
+    /// As after a start, and under a Java leader.
+    #[default]
+    Incomplete,
+    /// A new leader has the times of these members, and was without service for `outage_ms`.
+    Collecting {
+        from: BTreeSet<ServerId>,
+        outage_ms: i64,
+    },
+    Complete,
+}
+
+impl Leases {
+    pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) {
+        let confirmed_ms = self.confirmed_ms(ctx);
+        repeat_touches(confirmed_ms, ctx);
+        let own = self.silences(ctx).silences.unwrap_or_default();
+        self.role = Role::Leading {
+            since_ms: ctx.now_ms,
+        };
+        self.knowledge = Knowledge::Incomplete;
+        self.update_leaders_contact(ctx);
+        if self.is_leased {
+            self.knowledge = Knowledge::Collecting {
+                from: BTreeSet::new(),
+                outage_ms: ctx.now_ms - confirmed_ms,
+            };
+            self.collect_silences(ctx.settings.id, &own, std::iter::empty(), ctx);
+        }
+    }
+
+    pub(crate) fn learn(&mut self, upstream: LinkId, terms: Terms, ctx: &mut Context<'_>) {
+        repeat_touches(self.confirmed_ms(ctx), ctx);
+        if terms.is_follower && terms.is_leased {
+            ctx.out.push(Output::Update(upstream, self.silences(ctx)));
+        } else {
+            self.unleased.clear();
+        }
+        self.role = Role::Learning {
+            upstream,
+            responses: Responses::default(),
+        };
+        self.knowledge = Knowledge::Incomplete;
+        self.is_leased = terms.is_leased;
+    }
+
+    /// The last leader got the touches before this time. A Java leader confirms nothing, so there the time is a guess.
+    fn confirmed_ms(&self, ctx: &Context<'_>) -> i64 {
+        let guess_ms = self.answered_ms - ctx.settings.tick_ms;
+        self.contact_ms().unwrap_or(guess_ms)
+    }
+
+    pub(crate) fn end_role(&mut self) {
+        self.unleased = self.all_unleased().collect();
+        self.role = Role::Looking;
+        self.learners.clear();
+        self.relayed.clear();
+        // An observer's report must not reach the next leader without its touches, which may be lost with this role.
+        if !is_enabled(InjectedBug::ReportsOutliveRole)
+            && !is_enabled(InjectedBug::ReportsOutliveReadOnlyMode)
+        {
+            self.reports.clear();
+        }
+    }
+
+    pub(crate) fn joined(
+        &mut self,
+        link: LinkId,
+        server: ServerId,
+        terms: Terms,
+        ctx: &mut Context<'_>,
+    ) {
+        let learner = Learner {
+            server,
+            terms,
+            grant: Grant::default(),
+            observers: Vec::new(),
+            ages_ms: None,
+        };
+        self.learners.insert(link, learner);
+        if !self.leads() {
+            return;
+        }
+        if self.unleased.remove(&server) {
+            self.restart_timeouts(ctx);
+        } else if !terms.is_leased {
+            self.tell_followers(&self.silences(ctx), ctx);
+        } else if terms.is_follower {
+            ctx.out.push(Output::Update(link, self.silences(ctx)));
+        }
+    }
+
+    pub(crate) fn left(&mut self, link: LinkId, ctx: &mut Context<'_>) {
+        let learner = self.learners.remove(&link);
+        if self.leads() && learner.is_some_and(|learner| !learner.terms.is_leased) {
+            self.tell_followers(&self.silences(ctx), ctx);
+        }
+    }
+
+    /// After `syncLimit`, an unleased member has left the previous leader, or is down.
+    pub(crate) fn give_up_on_unleased(&mut self, ctx: &mut Context<'_>) {
+        if let Role::Leading { since_ms } = self.role
+            && !self.unleased.is_empty()
+            && ctx.now_ms >= since_ms + ctx.settings.sync_limit_ms
+        {
+            self.unleased.clear();
+            self.restart_timeouts(ctx);
+        }
+    }
+
+    /// An unleased member repeats no touches, so any client may have been heard there until now.
+    fn restart_timeouts(&self, ctx: &mut Context<'_>) {
+        merge_silences(&[], i64::max, ctx);
+        self.tell_followers(&self.silences(ctx), ctx);
+    }
+
+    /// A new leader takes the latest time that any member of a quorum knows. The outage counts against no session.
+    pub(crate) fn collect_silences(
+        &mut self,
+        server: ServerId,
+        silences: &[Silence],
+        unleased: impl Iterator<Item = ServerId>,
+        ctx: &mut Context<'_>,
+    ) {
+        let Knowledge::Collecting { from, outage_ms } = &mut self.knowledge else {
+            return;
+        };
+        let is_absent = |id: &ServerId| {
+            *id != ctx.settings.id && self.learners.values().all(|one| one.server != *id)
+        };
+        self.unleased.extend(unleased.filter(is_absent));
+        from.insert(server);
+        if !ctx.voters.is_quorum(&|id| from.contains(&id))
+            && !is_enabled(InjectedBug::NewLeaderTrustsItsOwnTimes)
+        {
+            return merge_silences(silences, i64::max, ctx);
+        }
+        if is_enabled(InjectedBug::OutageCountsAsSilence) {
+            *outage_ms = 0;
+        }
+        let now_ms = ctx.now_ms;
+        let credit = |own: i64, other| (own.max(other) + *outage_ms).min(now_ms).max(own);
+        merge_silences(silences, credit, ctx);
+        self.knowledge = Knowledge::Complete;
+        ctx.out.push(Output::ContinueTimeouts);
+        self.tell_followers(&self.silences(ctx), ctx);
+    }
+
+    pub(crate) fn adopt_silences(
+        &mut self,
+        silences: &[Silence],
+        unleased: impl Iterator<Item = ServerId>,
+        ctx: &mut Context<'_>,
+    ) {
+        merge_silences(silences, |_, of_leader| of_leader, ctx);
+        self.knowledge = Knowledge::Complete;
+        self.unleased = unleased.collect();
+    }
+
+    /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
+    fn silences(&self, ctx: &Context<'_>) -> SessionUpdate {
+        let sessions = match self.knowledge {
+            Knowledge::Complete => ctx.sessions.all(),
+            Knowledge::Incomplete | Knowledge::Collecting { .. } => Vec::new(),
+        };
+        let unleased: Vec<i64> = self.all_unleased().map(|server| server.0).collect();
+        let silences = sessions
+            .iter()
+            .filter(|session| !session.is_renegotiated)
+            .take(ctx.settings.entries_max.saturating_sub(unleased.len()))
+            .map(|session| Silence {
+                session_id: session.id.0,
+                silent_ms: ctx.age_ms(session.heard_ms),
+            });
+        SessionUpdate {
+            silences: Some(silences.collect()),
+            unleased,
+            ..SessionUpdate::default()
+        }
+    }
+
+    /// A follower's observers do not count, because the follower closes their links when it loses the leader.
+    fn all_unleased(&self) -> impl Iterator<Item = ServerId> {
+        let learners = self.learners.values();
+        let joined = learners.filter(|one| self.leads() && !one.terms.is_leased);
+        let awaited = self.unleased.iter().copied();
+        awaited.chain(joined.map(|learner| learner.server))
+    }
+}
+
+/// `combine` gets this member's time and the other member's. A missing session counts as just heard.
+fn merge_silences(silences: &[Silence], combine: impl Fn(i64, i64) -> i64, ctx: &mut Context<'_>) {
+    let now_ms = ctx.now_ms;
+    ctx.sessions.set_heard(&|id, own_ms| {
+        let at = silences.binary_search_by_key(&id.0, |one| one.session_id);
+        let silent_ms = at.map_or(0, |at| silences[at].silent_ms.max(0));
+        combine(own_ms, now_ms - i64::from(silent_ms))
+    });
+}

@@ -1,0 +1,288 @@
+//! **No lock has two holders**: touches, reports, leases and expiry, as one state machine without clock, locks or I/O.
+//! "Sessions and leases" in `zab/PROTOCOL.md` has the rules and the argument. The server, the model and both simulators
+//! run this code. Java has only the touches.
+//!
+//! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine answers two questions:
+//!
+//! - Until when may this member send to a client? For [`lease_ms`] after [`Leases::contact_ms`].
+//! - From when may this leader expire a session? From [`Leases::expiry_ms`].
+//!
+//! A request does not step the machine. The request stores a time in the [`SessionTable`], where the next ping finds
+//! that time. All times are in milliseconds since this member's start.
+
+#![deny(clippy::disallowed_methods)]
+
+mod bounds;
+mod contact;
+mod elections;
+mod reports;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::ids::{LinkId, ServerId};
+use base::injected_bug::{InjectedBug, is_enabled};
+use bounds::LastReport;
+pub use bounds::{latest_expiry_ms, lease_ms, timeout_ms_min};
+use contact::{Grant, Responses};
+use elections::Knowledge;
+use proto::additions::lease::{Lease, ReportAge, SessionUpdate};
+use proto::quorum::{PacketKind, QuorumPacket, Touch};
+use reports::AgedTouch;
+pub use table::{PlainTable, SessionTable, SessionTimes};
+
+/// One member's part in the rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Leases {
+    role: Role,
+    /// The start is a valid contact: a member serves only after a quorum has named its leader since then.
+    contact_ms: i64,
+    /// Whether the contact was kept up to date in the role in which this member served last.
+    is_leased: bool,
+    /// When this member last answered a leader that grants no leases.
+    answered_ms: i64,
+    learners: BTreeMap<LinkId, Learner>,
+    /// Of the members that have taken leases in this role, directly or through a follower.
+    reports: BTreeMap<ServerId, LastReport>,
+    /// What learners have reported since the last ping. On a follower only the sessions that its table lacks.
+    relayed: Vec<AgedTouch>,
+    knowledge: Knowledge,
+    /// The members that may serve clients without a lease. On a leader, only those that have not joined yet.
+    unleased: BTreeSet<ServerId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+enum Role {
+    /// The server has had no role in an ensemble.
+    #[default]
+    Standalone,
+    Looking,
+    Leading {
+        since_ms: i64,
+    },
+    Learning {
+        upstream: LinkId,
+        responses: Responses,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Learner {
+    server: ServerId,
+    terms: Terms,
+    grant: Grant,
+    /// Applies once the next ping response arrives, which has the observers' touches.
+    observers: Vec<ReportAge>,
+    /// The ages of the touches in the next ping response.
+    ages_ms: Option<Vec<i32>>,
+}
+
+/// How a learner is served on its link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Terms {
+    pub is_follower: bool,
+    /// False if either end is a Java server, or has `election.seamless=false`.
+    pub is_leased: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    pub id: ServerId,
+    /// How often this member pings its learners. `None` if this member grants no leases.
+    pub interval_ms: Option<i64>,
+    pub tick_ms: i64,
+    pub sync_limit_ms: i64,
+    /// `maxSessionTimeout`.
+    pub timeout_ms_max: i64,
+    /// How many sessions fit into one packet.
+    pub entries_max: usize,
+}
+
+/// The voters of the current configuration, and of a proposed one.
+pub trait Voters {
+    fn is_quorum(&self, has: &dyn Fn(ServerId) -> bool) -> bool;
+}
+
+/// What the driver lends to the machine for one step.
+pub struct Context<'a> {
+    /// Never goes backwards. Read after the input has arrived, and before the step.
+    pub now_ms: i64,
+    pub settings: &'a Settings,
+    pub voters: &'a dyn Voters,
+    pub sessions: &'a mut dyn SessionTable,
+    pub out: &'a mut Vec<Output>,
+}
+
+/// An event for the machine. The driver must keep the order, because a ping or a lease vouches for all earlier touches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Input {
+    /// This member starts to serve as the leader.
+    Lead,
+    /// This member starts to serve as a learner on this link.
+    Learn(LinkId, Terms),
+    /// The role is over, with all its links.
+    RoleEnded,
+    /// A learner was sent UPTODATE.
+    Joined(LinkId, ServerId, Terms),
+    Left(LinkId),
+    /// Leader or observer master: the leases are due for renewal.
+    Heartbeat,
+    /// A ping follows on this link, after the outputs.
+    Ping(LinkId),
+    /// The data of a learner's PING.
+    Touches(LinkId, Vec<Touch>),
+    /// That PING was the response to the oldest ping. If the learner `is_waiting`, its lease precedes the next heartbeat.
+    Responded {
+        link: LinkId,
+        is_waiting: bool,
+    },
+    /// SESSIONS, from either end of a link.
+    Update(LinkId, SessionUpdate),
+    /// Learner: a report is due, in response to a ping or because the pings are late.
+    Report {
+        is_response: bool,
+    },
+    /// Learner: LEASE.
+    Lease(Lease),
+    /// About once a second. Frees memory.
+    Sweep,
+}
+
+impl Input {
+    /// Decodes a learner's PING, or SESSIONS. `None` if the packet is malformed.
+    pub fn from_packet(link: LinkId, packet: &QuorumPacket) -> Option<Input> {
+        Some(match packet.kind {
+            PacketKind::PING => Input::Touches(link, Touch::decode_all(packet).ok()?),
+            _ => Input::Update(link, SessionUpdate::from_packet(packet)?),
+        })
+    }
+}
+
+/// An action for the driver. Packets keep their order with each other and with the pings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    Lease(LinkId, Lease),
+    Update(LinkId, SessionUpdate),
+    /// The last output of [`Input::Report`]: the data of the PING.
+    Report(Vec<Touch>),
+    /// Leader: sessions may now expire earlier than a timeout after the election, at their [`latest_expiry_ms`].
+    ContinueTimeouts,
+}
+
+impl Leases {
+    pub fn step(&mut self, input: Input, ctx: &mut Context<'_>) {
+        match input {
+            Input::Lead => self.lead(ctx),
+            Input::Learn(upstream, terms) => self.learn(upstream, terms, ctx),
+            Input::RoleEnded => self.end_role(),
+            Input::Joined(link, server, terms) => self.joined(link, server, terms, ctx),
+            Input::Left(link) => self.left(link, ctx),
+            Input::Heartbeat => {
+                self.give_up_on_unleased(ctx);
+                self.renew_leases(|_, _| true, ctx);
+            }
+            Input::Ping(link) => {
+                self.spread_touches(ctx);
+                if let Some(learner) = self.learners.get_mut(&link) {
+                    learner.grant.pinged(ctx.now_ms);
+                }
+            }
+            Input::Touches(link, touches) => self.read_touches(link, touches, ctx),
+            Input::Responded { link, is_waiting } => {
+                self.record_report(link, is_waiting, ctx.now_ms);
+                self.renew_leases(Grant::is_due, ctx);
+            }
+            Input::Update(link, update) => self.read_update(link, update, ctx),
+            Input::Report { is_response } => self.report(is_response, ctx),
+            Input::Lease(lease) => self.take_lease(lease, ctx.now_ms),
+            Input::Sweep => {
+                // The leases behind older reports have ended for every session.
+                let since_ms = ctx.now_ms - ctx.settings.timeout_ms_max;
+                self.reports.retain(|_, last| last.arrived_ms >= since_ms);
+                // A leader without learners sends no pings.
+                self.spread_touches(ctx);
+            }
+        }
+    }
+
+    /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, under a
+    /// Java leader, or without [`Settings::interval_ms`].
+    pub fn contact_ms(&self) -> Option<i64> {
+        self.is_leased.then_some(self.contact_ms)
+    }
+
+    /// When this member may expire a global session, unless a later input says otherwise. `None` if only an input can
+    /// allow that. The times must not be from before the last step.
+    pub fn expiry_ms(&self, session: &SessionTimes) -> Option<i64> {
+        let since_ms = match self.role {
+            Role::Standalone => i64::MIN,
+            Role::Leading { since_ms } if self.unleased.is_empty() => since_ms,
+            Role::Leading { .. } | Role::Looking | Role::Learning { .. } => return None,
+        };
+        let is_informed = self.knowledge == Knowledge::Complete
+            && !is_enabled(InjectedBug::ElectionRestartsTimeouts);
+        let heard_ms = if is_informed {
+            session.heard_ms
+        } else {
+            session.heard_ms.max(since_ms)
+        };
+        // Without a quorum, the client has had nobody to turn to.
+        if self.is_leased && self.contact_ms < bounds::due_ms(heard_ms, session.timeout_ms) {
+            return None;
+        }
+        // Any member may have a lease from an earlier leader.
+        let earlier = (!is_enabled(InjectedBug::EarlierLeasesIgnored)).then_some(LastReport {
+            complete_ms: i64::MIN,
+            arrived_ms: since_ms,
+        });
+        let reports = self.reports.values().copied().chain(earlier);
+        Some(bounds::expiry_ms(heard_ms, session.timeout_ms, reports))
+    }
+
+    /// Whether this member grants leases on the link.
+    pub fn grants(&self, link: LinkId) -> bool {
+        let learner = self.learners.get(&link);
+        learner.is_some_and(|learner| learner.terms.is_leased)
+    }
+
+    fn read_update(&mut self, link: LinkId, update: SessionUpdate, ctx: &mut Context<'_>) {
+        let unleased = update.unleased.into_iter().map(ServerId);
+        if let Some(learner) = self.learners.get_mut(&link) {
+            learner.observers = update.observers;
+            learner.ages_ms = update.ages_ms.0;
+            let server = learner.server;
+            if let Some(silences) = update.silences {
+                self.collect_silences(server, &silences, unleased, ctx);
+            }
+        } else if matches!(self.role, Role::Learning { upstream, .. } if upstream == link) {
+            for (touch, age_ms) in reports::with_ages(update.touched, update.ages_ms.0) {
+                ctx.sessions.hear(link, touch, age_ms, ctx.now_ms);
+            }
+            if let Some(silences) = update.silences {
+                self.adopt_silences(&silences, unleased, ctx);
+            }
+        }
+    }
+
+    fn leads(&self) -> bool {
+        matches!(self.role, Role::Leading { .. })
+    }
+
+    fn tell_followers(&self, update: &SessionUpdate, ctx: &mut Context<'_>) {
+        for (link, learner) in &self.learners {
+            if learner.terms.is_follower && learner.terms.is_leased {
+                ctx.out.push(Output::Update(*link, update.clone()));
+            }
+        }
+    }
+}
+
+impl Context<'_> {
+    /// 0 for a time that another thread has stored during this step.
+    fn age_ms(&self, at_ms: i64) -> i32 {
+        let age_ms = self.now_ms.saturating_sub(at_ms).max(0);
+        age_ms.try_into().unwrap_or(i32::MAX)
+    }
+}

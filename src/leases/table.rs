@@ -1,0 +1,102 @@
+//! The times of each session. They are outside the machine, so that the server's threads can store a touch without a lock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::ids::{LinkId, SessionId};
+use proto::quorum::Touch;
+
+/// What one member knows of a global session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct SessionTimes {
+    pub id: SessionId,
+    pub timeout_ms: i32,
+    /// No member is known to have heard the client after this time.
+    pub heard_ms: i64,
+    /// The last touch that was queued for the other members.
+    pub touched_ms: i64,
+    /// The session has had another timeout than the logged one.
+    pub is_renegotiated: bool,
+    /// The client has a connection to this member.
+    pub is_connected: bool,
+}
+
+/// A member's global sessions. Besides the machine, two things write here: input from a client sets both times and queues
+/// the session, and applying the session's creation or fence counts as hearing the client.
+pub trait SessionTable {
+    /// In the order of their ids.
+    fn all(&self) -> Vec<SessionTimes>;
+    /// The member on `link` knows that the client was heard `age_ms` ago. Ignores an unknown session.
+    fn hear(&mut self, link: LinkId, touch: Touch, age_ms: i32, now_ms: i64);
+    /// Changes when each client was heard, in either direction.
+    fn set_heard(&mut self, change: &dyn Fn(SessionId, i64) -> i64);
+    /// Queues a touch for the other members. Returns false if the session is unknown.
+    fn queue(&mut self, id: SessionId, at_ms: i64) -> bool;
+    /// The cost must not depend on the sessions that are not queued.
+    fn take_queued(&mut self) -> Vec<SessionTimes>;
+}
+
+/// A table for one thread, whose timeouts never change: that of the model and the protocol simulator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct PlainTable {
+    sessions: BTreeMap<SessionId, SessionTimes>,
+    queued: BTreeSet<SessionId>,
+}
+
+impl PlainTable {
+    pub fn get(&self, id: SessionId) -> Option<&SessionTimes> {
+        self.sessions.get(&id)
+    }
+
+    /// The session's creation or fence is applied.
+    pub fn apply(&mut self, id: SessionId, timeout_ms: i32, now_ms: i64) {
+        let new = SessionTimes {
+            id,
+            timeout_ms,
+            heard_ms: now_ms,
+            touched_ms: i64::MIN,
+            is_renegotiated: false,
+            is_connected: false,
+        };
+        self.sessions.entry(id).or_insert(new).heard_ms = now_ms;
+    }
+
+    /// Input from the client has arrived.
+    pub fn touch(&mut self, id: SessionId, now_ms: i64) {
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.heard_ms = now_ms;
+            self.queue(id, now_ms);
+        }
+    }
+}
+
+impl SessionTable for PlainTable {
+    fn all(&self) -> Vec<SessionTimes> {
+        self.sessions.values().copied().collect()
+    }
+
+    fn hear(&mut self, _: LinkId, touch: Touch, age_ms: i32, now_ms: i64) {
+        if let Some(session) = self.sessions.get_mut(&SessionId(touch.session_id)) {
+            session.heard_ms = session.heard_ms.max(now_ms - i64::from(age_ms));
+        }
+    }
+
+    fn set_heard(&mut self, change: &dyn Fn(SessionId, i64) -> i64) {
+        for session in self.sessions.values_mut() {
+            session.heard_ms = change(session.id, session.heard_ms);
+        }
+    }
+
+    fn queue(&mut self, id: SessionId, at_ms: i64) -> bool {
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return false;
+        };
+        session.touched_ms = session.touched_ms.max(at_ms);
+        self.queued.insert(id);
+        true
+    }
+
+    fn take_queued(&mut self) -> Vec<SessionTimes> {
+        let queued = std::mem::take(&mut self.queued);
+        queued.iter().map(|id| self.sessions[id]).collect()
+    }
+}
