@@ -22,6 +22,7 @@ const SEARCH: Search<'_> = Search {
     bug: None,
     only_accidents: false,
     only_failovers: false,
+    only_observer_masters: false,
     traces: false,
     keeps_going: false,
 };

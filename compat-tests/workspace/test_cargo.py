@@ -74,7 +74,7 @@ def test_simulators(cargo_test):
 
 
 @pytest.mark.standard
-@pytest.mark.parametrize("crate", ["ferrokeeper-zab", "ferrokeeper-datatree"])
+@pytest.mark.parametrize("crate", ["ferrokeeper-leases", "ferrokeeper-zab", "ferrokeeper-datatree"])
 def test_pure_crates_need_neither_tokio_nor_a_c_compiler(run, crate):
     listed = run("cargo", "tree", "--locked", "--package", crate, "--prefix=none", "--format={lib}").stdout.split()
     assert "proto" in listed

@@ -89,7 +89,8 @@ injected_bugs! {
         ReportsOutliveRole,
         /// The same, but the master repeats all touches, unless read-only mode has discarded them.
         ReportsOutliveReadOnlyMode,
-        /// An observer master drops the touches of sessions that it has not applied.
+        /// An observer master drops the touches of sessions that it does not know, and learns of a new session only after
+        /// its own fsync.
         UnappliedSessionNotRelayed,
         /// A member that starts to serve reports all sessions as touched.
         RejoinTouchesSessions,

@@ -10,6 +10,7 @@
 //! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
 //!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost quorums
 //!     --failovers                 only the seeds with elections that clients must not notice, or that must not happen
+//!     --observer-masters          only the seeds in which a follower serves an observer
 //! ```
 
 use std::ops::Range;
@@ -49,6 +50,9 @@ struct Args {
     /// Only the seeds with elections that clients must not notice, or that must not happen.
     #[arg(long, requires = "real")]
     failovers: bool,
+    /// Only the seeds in which a follower serves an observer.
+    #[arg(long, requires = "real")]
+    observer_masters: bool,
     /// Goes on after a failure, and counts them.
     #[arg(long)]
     keep_going: bool,
@@ -141,6 +145,7 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
         bug,
         only_accidents: args.accidents,
         only_failovers: args.failovers,
+        only_observer_masters: args.observer_masters,
         traces: args.trace,
         keeps_going: args.keep_going,
     };

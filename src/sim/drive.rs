@@ -37,6 +37,7 @@ impl World {
             let verdict = self.oracle.configs.configured(node, &committed);
             self.oracle.note(verdict);
         }
+        let leases = self.leases_at_start(node);
         let scenario = &self.scenario;
         let observer_election_delay_ms = self.rng.below(200);
         let fresh_identity = proto::additions::identity::EnsembleId(self.rng.below(u64::MAX));
@@ -92,6 +93,7 @@ impl World {
         );
         server.process = Some(Process {
             peer: Peer::new(now, config, durable),
+            leases,
             tree,
             log,
             status: Status::Looking,
@@ -182,7 +184,9 @@ impl World {
             };
             process.peer.step(now, input, &mut out);
             for output in out.drain(..) {
-                if let Some(left) = &mut self.servers[node].crash_in {
+                if let Some(left) = &mut self.servers[node].crash_in
+                    && !matches!(output, Output::Leases(_))
+                {
                     *left -= 1;
                     if *left == 0 {
                         self.crash(node);
@@ -210,7 +214,7 @@ impl World {
             && let Some(since) = process.serving.as_ref().and_then(|s| s.superseded_at)
         {
             self.oracle
-                .note(leases::superseded(node, process.peer.contact(), since));
+                .note(leases::superseded(node, process.leases.contact(), since));
         }
         self.arm(node);
     }

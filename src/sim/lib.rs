@@ -1,5 +1,5 @@
 //! Two deterministic simulators, each of which runs a whole ensemble from a seed. One run is called a world. The
-//! simulator in this module runs only the protocol: the `zab` peers, the trees and the operations are real; network,
+//! simulator in this module runs only the protocol: the `zab` peers, leases, trees and operations are real; network,
 //! disks, clocks and the driver are simulated. It runs thousands of worlds a minute. [`real`] runs the rest of the
 //! server as well, including client connections. A failing seed is printed and can be replayed.
 //!
@@ -14,6 +14,7 @@ pub mod checkers;
 mod disk;
 mod drive;
 mod faults;
+mod holders;
 mod image;
 mod network;
 mod operator;

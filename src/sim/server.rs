@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId};
 use datatree::tree::Tree;
-use zab::{Mark, Peer, Status, Txn};
+use zab::{Mark, Peer, PlainLeases, Status, Txn};
 
 use crate::accidents::Data;
 use crate::disk::{Disk, Log, Stable};
+use crate::holders::Holder;
 use crate::image::Image;
 use crate::network::NodeIx;
 use crate::work::Serving;
@@ -23,6 +24,7 @@ pub(crate) struct Server {
     /// The operator's copy of the disk.
     pub copy: Option<Stable>,
     pub process: Option<Process>,
+    pub holder: Holder,
     /// The number of the current or last process.
     pub incarnation: u32,
     /// Clock drift in parts per million. Positive is fast.
@@ -65,6 +67,7 @@ pub(crate) struct Dial {
 
 pub(crate) struct Process {
     pub peer: Peer,
+    pub leases: PlainLeases,
     pub tree: Tree,
     /// Includes transactions that are not durable yet.
     pub log: Log,

@@ -201,7 +201,6 @@ impl World {
         let serving = self.servers[node].process.as_mut();
         let serving = serving.and_then(|process| process.serving.as_mut());
         match (packet.kind, serving) {
-            (PacketKind::PING, _) => {}
             (PacketKind::REQUEST, Some(serving)) if serving.leader.is_some() => {
                 // A sync covers everything that was prepared before it.
                 self.propose_group(node, inputs);

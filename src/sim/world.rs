@@ -43,6 +43,8 @@ pub(crate) enum Event {
     Dial(NodeIx, u32, u64),
     /// The timeout of a snapshot stream. If the link is still silent, it is closed.
     StreamLimit(NodeIx, u32, LinkId),
+    /// The server's client is due.
+    Touch(NodeIx),
     Nemesis,
     Accident,
     /// The leader loses its disk while this server lags behind.
@@ -149,6 +151,7 @@ impl World {
                 former_disks: Vec::new(),
                 copy: None,
                 process: None,
+                holder: Default::default(),
                 incarnation: 0,
                 clock_ppm: rng.between(0, 2 * scenario.clock_skew_ppm) as i64
                     - scenario.clock_skew_ppm as i64,
@@ -198,6 +201,7 @@ impl World {
         for node in 0..nodes {
             let at = world.rng.below(100) * MS;
             world.schedule(at, Event::Start(node));
+            world.schedule(at, Event::Touch(node));
         }
         let first_fault = world.scenario.faults_from;
         world.schedule(first_fault, Event::Nemesis);
@@ -266,6 +270,7 @@ impl World {
             Event::StreamLimit(node, incarnation, link) => {
                 self.stream_limit(node, incarnation, link);
             }
+            Event::Touch(node) => self.touch(node),
             Event::Nemesis => self.nemesis(),
             Event::Accident => self.accident(),
             Event::WipeLeader(lagging) => self.wipe_leader(lagging),

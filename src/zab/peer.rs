@@ -661,11 +661,6 @@ impl Peer {
         self.detector.role_timed_out
     }
 
-    /// Whether these servers are a quorum, also of a proposed configuration.
-    pub fn is_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
-        self.configs.met(has)
-    }
-
     /// Whether a heartbeat is late. Only then does [`Input::Unread`] matter.
     pub fn is_contact_overdue(&self, contact: Option<Timestamp>, now: Timestamp) -> bool {
         let both = contact.zip(self.config.heartbeat);

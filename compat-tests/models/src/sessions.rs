@@ -1,449 +1,278 @@
-//! Sessions and leases in discrete time, with the arithmetic of [`datatree::session::lease`].
+//! Sessions and leases. Each member is the server's own [`Leases`] machine, and `ensemble` plays `zab` and the network.
 //!
-//! Three voters: the leader, the member that has the client, and a third one. An election swaps the leader and the
-//! third voter. The member has one exchange of ping, report and lease in flight, and each packet may take any time or
-//! be lost. Times are kept as ages that saturate, so runs of any length, with any number of elections, are covered.
+//! A scenario lists a few events. The model tries every subset of them, in every order and at every tick, with every
+//! timing of the client's touches. Ticks are coarse, but the checks are exact to the millisecond: after each step of a
+//! machine they ask what would happen if the network failed for good at that moment.
 
-use datatree::session::lease::{self, LastReport};
+mod ensemble;
+
+use base::injected_bug::{InjectedBug, inject};
+use ensemble::{Ensemble, Way};
 use stateright::{Model, Property};
 
-/// A number of ticks.
-type Age = u8;
+const TIMEOUT_MS: i64 = 12_000;
+const TICK_MS: i64 = TIMEOUT_MS / 6;
 
-const TICK_MS: i64 = 2000;
-const TIMEOUT: Age = 6;
-const TIMEOUT_MS: i32 = TIMEOUT as i32 * TICK_MS as i32;
-/// No rule tells older times apart.
-const LONG_AGO: Age = TIMEOUT * 3 / 2;
+/// At first A leads, and B is the observer's master.
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+const OBSERVER: usize = 3;
 
 const ONE_HOLDER: &str = "a session does not expire while its client holds a lock";
-/// Weaker than P6, which promises about 3T/2.
-const DEAD_SESSION_ENDS: &str = "a dead session ends within twice its timeout";
+const DEAD_SESSION_ENDS: &str = "a dead session ends after about 3T/2 of service";
 const FULL_TIMEOUT: &str = "a living client has a whole timeout to find a new leader";
 
-/// A rule of the page, changed or left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
-    /// The first design: sessions expire by their last touch, and are touched once when their member falls silent.
-    CreditOnlyForSilence,
-    NoLease,
-    LeaseCountsFromItsArrival,
-    ReportCompleteUpToItsArrival,
-    LeaseBeforeQuorumKnows,
-    LostTouchesNotRepeated,
-    NewLeaderTrustsItsOwnTimes,
-    NewLeaderContinuesPlainTimeout,
-    RejoinTouchesSession,
-    LateTouchCountsAsNew,
-    ElectionRestartsTimeouts,
-    OutageCounts,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct State {
-    client: Client,
-    member: Member,
-    leader: Leader,
-    exchange: Exchange,
-    /// When the member and the third voter believe that the client was last heard.
-    heard_by_followers: [Age; 2],
+enum Event {
+    /// Packets queue up in one direction of this learner's link.
+    Stall(usize, Way),
+    Flow(usize, Way),
+    /// The follower's link breaks, and the follower joins the newest leader.
+    Rejoin(usize),
+    /// The same, and the follower forgets its sessions in between.
+    RejoinAfterReadOnly(usize),
+    /// The follower forgets everything, and has no role.
+    Restart(usize),
+    /// The observer's link breaks, and the observer joins this follower.
+    Observe(usize),
+    /// The first voter leads and the second follows. The third notices nothing.
+    Elect(usize, usize),
+    /// Nobody serves for a whole timeout, and then that election follows.
+    Outage(usize, usize),
+    Disconnect,
+    /// The client resumes its session at this member, and its fence is committed.
+    Resume(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Client {
     Connected {
-        sent: Age,
-        received: Age,
+        member: usize,
+        sent_ms: i64,
     },
-    /// Disconnected by an outage that has just ended, and was heard in time before.
+    Disconnected,
+    /// Was connected when an outage began, which ended at that time.
     Reconnecting {
-        since: Age,
+        since_ms: i64,
     },
-    /// `served` counts the ticks of service since the client died, except while a touch is in flight.
-    Gone {
-        served: Age,
+    /// The time of the last touch, plus the time for which new leaders were without a quorum.
+    Dead {
+        since_ms: i64,
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Member {
-    contact: Age,
-    touch: Touch,
+#[derive(Clone, Copy)]
+struct Scenario {
+    name: &'static str,
+    /// The member that has just heard the client.
+    client_at: usize,
+    is_client_dead: bool,
+    /// A follower that has not applied the session.
+    lagging: Option<usize>,
+    events: &'static [Event],
+    ticks: u8,
+    /// The bugs with which the scenario must break this promise.
+    finds: (&'static str, &'static [InjectedBug]),
 }
 
-/// How far the member's last touch has come, and its age.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Touch {
-    Queued(Age),
-    Reported(Age),
-    Confirmed,
-}
+const SCENARIOS: &[Scenario] = {
+    use Event::*;
+    use InjectedBug::*;
+    use Way::*;
+    const USUAL: Scenario = Scenario {
+        name: "",
+        client_at: B,
+        is_client_dead: false,
+        lagging: None,
+        events: &[],
+        ticks: 8,
+        finds: (ONE_HOLDER, &[]),
+    };
+    &[
+        Scenario {
+            name: "slow link",
+            events: &[
+                Stall(B, Up),
+                Flow(B, Up),
+                Stall(B, Down),
+                Flow(B, Down),
+                Rejoin(B),
+            ],
+            ticks: 7,
+            finds: (
+                ONE_HOLDER,
+                &[
+                    LeaseDoubled,
+                    MissingReportsIgnored,
+                    LeaseCountsFromItsArrival,
+                    ReportCompleteUpToItsArrival,
+                    LostTouchesNotRepeated,
+                ],
+            ),
+            ..USUAL
+        },
+        Scenario {
+            name: "follower left behind",
+            events: &[Stall(C, Down), Elect(C, A), Rejoin(B), Elect(A, C)],
+            finds: (ONE_HOLDER, &[EarlierLeasesIgnored]),
+            ..USUAL
+        },
+        Scenario {
+            name: "leader left behind",
+            client_at: A,
+            events: &[Stall(C, Down), Stall(B, Up), Restart(B), Elect(C, B)],
+            ..USUAL
+        },
+        Scenario {
+            name: "observer's slow report",
+            client_at: OBSERVER,
+            events: &[
+                Stall(OBSERVER, Up),
+                Flow(OBSERVER, Up),
+                Stall(B, Up),
+                Rejoin(B),
+            ],
+            finds: (ONE_HOLDER, &[ReportsOutliveRole, LeaseBeforeQuorumKnows]),
+            ..USUAL
+        },
+        Scenario {
+            name: "observer changes its master",
+            client_at: OBSERVER,
+            lagging: Some(C),
+            events: &[Stall(B, Up), RejoinAfterReadOnly(B), Observe(C), Observe(B)],
+            finds: (
+                ONE_HOLDER,
+                &[ReportsOutliveReadOnlyMode, UnappliedSessionNotRelayed],
+            ),
+            ..USUAL
+        },
+        Scenario {
+            name: "observer in an election",
+            client_at: OBSERVER,
+            events: &[
+                Stall(OBSERVER, Down),
+                Flow(OBSERVER, Down),
+                Elect(C, A),
+                Observe(A),
+            ],
+            ..USUAL
+        },
+        Scenario {
+            name: "client moves",
+            events: &[Disconnect, Resume(A), Resume(OBSERVER), Elect(C, B)],
+            finds: (ONE_HOLDER, &[FenceIsNoTouch]),
+            ..USUAL
+        },
+        Scenario {
+            name: "dead client",
+            is_client_dead: true,
+            events: &[
+                Stall(B, Down),
+                Rejoin(B),
+                Rejoin(B),
+                Elect(C, A),
+                Elect(A, C),
+            ],
+            ticks: 18,
+            finds: (
+                DEAD_SESSION_ENDS,
+                &[
+                    RejoinTouchesSessions,
+                    LateTouchCountsAsNew,
+                    ElectionRestartsTimeouts,
+                ],
+            ),
+            ..USUAL
+        },
+        Scenario {
+            name: "outage",
+            events: &[Outage(C, A), Outage(B, C)],
+            finds: (FULL_TIMEOUT, &[OutageCountsAsSilence]),
+            ..USUAL
+        },
+    ]
+};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Leader {
-    heard: Age,
-    /// The last touch or the election, whichever is later.
-    timer: Age,
-    /// A quorum has told its times.
-    is_informed: bool,
-    /// The member's last report: when the ping was sent, and when the response arrived.
-    report: Option<(Age, Age)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Exchange {
-    Idle,
-    Ping {
-        asked: Age,
-    },
-    Report {
-        asked: Age,
-        sent: Age,
-        /// The age of the touch when the report was sent.
-        touch: Option<Age>,
-    },
-    /// The leader has the report, and no quorum has answered a ping since.
-    Arrived {
-        sent: Age,
-    },
-    Lease {
-        sent: Age,
-    },
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct State {
+    ensemble: Ensemble,
+    ticks: u8,
+    /// One bit for each of the scenario's events.
+    happened: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Tick,
-    ClientSends,
-    ClientDies,
-    MemberResponds,
-    /// The next packet of the exchange is sent, or arrives.
-    Advance,
-    /// On a slow link, one of the reports that are ahead of the exchange arrives.
-    EarlierReportArrives,
-    /// The link breaks, and the member joins again.
-    Rejoin,
-    /// This follower gets the leader's touches, and answers the ping behind them.
-    FollowerAnswers(usize),
-    /// This follower's times reach a new leader.
-    FollowerInforms(usize),
-    Elect,
-    /// Nobody serves for a whole timeout, and then a leader is elected.
-    Outage,
+    Touch,
+    Event(usize, Event),
 }
 
-impl State {
-    /// Leases and reports matter only to a connected client. For the others they get the least favourable values.
-    /// A reconnecting client's pending touch is dropped, because that touch could only delay the expiry.
-    fn merge_equivalent(&mut self) {
-        if self.leader.is_informed {
-            self.leader.timer = self.leader.timer.min(TIMEOUT);
-        }
-        self.leader.report = match self.client {
-            Client::Connected { .. } => return,
-            Client::Reconnecting { .. } => {
-                (self.member.touch, self.exchange) = (Touch::Confirmed, Exchange::Idle);
-                None
-            }
-            Client::Gone { .. } => Some((LONG_AGO, 0)),
-        };
-        self.member.contact = TIMEOUT / 2;
-        match &mut self.exchange {
-            Exchange::Idle => {}
-            Exchange::Ping { asked } => *asked = 0,
-            Exchange::Report { asked, sent, .. } => (*asked, *sent) = (0, 0),
-            Exchange::Arrived { sent } | Exchange::Lease { sent } => *sent = 0,
-        }
-    }
-}
-
-/// The time of an age. The present is 0.
-fn ms(age: Age) -> i64 {
-    -i64::from(age) * TICK_MS
-}
-
-struct Sessions(Option<Wrong>);
-
-impl Sessions {
-    fn is(&self, wrong: Wrong) -> bool {
-        self.0 == Some(wrong)
-    }
-
-    fn expires(&self, leader: &Leader) -> bool {
-        if self.is(Wrong::CreditOnlyForSilence) {
-            return leader.timer >= TIMEOUT;
-        }
-        let heard_ms = ms(if leader.is_informed {
-            leader.heard
-        } else {
-            leader.timer
-        });
-        let is_due = leader.timer >= TIMEOUT
-            || lease::latest_expiry_ms(heard_ms, TIMEOUT_MS) <= 0
-            || self.is(Wrong::NewLeaderContinuesPlainTimeout);
-        let report = leader.report.map(|(asked, arrived)| LastReport {
-            complete_ms: ms(asked),
-            arrived_ms: ms(arrived),
-        });
-        is_due && lease::expiry_ms(heard_ms, TIMEOUT_MS, report.into_iter()) <= 0
-    }
-
-    /// `None` if the client has to send first.
-    fn tick(&self, state: &mut State) -> Option<()> {
-        let works = state.leader.is_informed
-            && !matches!(state.exchange, Exchange::Report { touch: Some(_), .. });
-        state.client = match state.client {
-            Client::Connected { sent, .. } if sent == TIMEOUT / 2 => return None,
-            Client::Connected { sent, received } if received + 1 < TIMEOUT * 2 / 3 => {
-                Client::Connected {
-                    sent: sent + 1,
-                    received: received + 1,
-                }
-            }
-            Client::Reconnecting { since } if since + 1 < TIMEOUT => {
-                Client::Reconnecting { since: since + 1 }
-            }
-            Client::Connected { .. } | Client::Reconnecting { .. } => Client::Gone { served: 0 },
-            Client::Gone { served } => Client::Gone {
-                served: served + Age::from(works),
-            },
-        };
-        let grow = |age: &mut Age, max: Age| *age = max.min(*age + 1);
-        let leader = &mut state.leader;
-        grow(&mut state.member.contact, TIMEOUT / 2);
-        if let Touch::Queued(age) | Touch::Reported(age) = &mut state.member.touch {
-            grow(age, LONG_AGO);
-        }
-        grow(&mut leader.heard, LONG_AGO);
-        grow(&mut leader.timer, LONG_AGO);
-        state
-            .heard_by_followers
-            .iter_mut()
-            .for_each(|age| grow(age, LONG_AGO));
-        if let Some((asked, arrived)) = &mut leader.report {
-            grow(asked, TIMEOUT);
-            grow(arrived, TIMEOUT);
-            if self.is(Wrong::CreditOnlyForSilence) && *arrived == 2 {
-                leader.timer = 0;
-            }
-        }
-        if let Exchange::Ping { asked } | Exchange::Report { asked, .. } = &mut state.exchange {
-            grow(asked, TIMEOUT);
-        }
-        if let Exchange::Report { sent, .. }
-        | Exchange::Arrived { sent }
-        | Exchange::Lease { sent } = &mut state.exchange
-        {
-            grow(sent, TIMEOUT / 2);
-        }
-        Some(())
-    }
-
-    fn advance(&self, state: &mut State) {
-        let (member, leader) = (&mut state.member, &mut state.leader);
-        state.exchange = match state.exchange {
-            Exchange::Arrived { sent } if self.is(Wrong::LeaseBeforeQuorumKnows) => {
-                Exchange::Lease { sent }
-            }
-            Exchange::Idle | Exchange::Arrived { .. } => Exchange::Ping { asked: 0 },
-            Exchange::Ping { asked } => {
-                let mut touch = None;
-                if let Touch::Queued(age) = member.touch {
-                    (member.touch, touch) = (Touch::Reported(age), Some(age));
-                }
-                Exchange::Report {
-                    asked,
-                    sent: 0,
-                    touch,
-                }
-            }
-            Exchange::Report { asked, sent, touch } => {
-                if let Some(age) = touch {
-                    let age = if self.is(Wrong::LateTouchCountsAsNew) {
-                        0
-                    } else {
-                        age
-                    };
-                    (leader.heard, leader.timer) = (leader.heard.min(age), leader.timer.min(age));
-                }
-                let asked = if self.is(Wrong::ReportCompleteUpToItsArrival) {
-                    0
-                } else {
-                    asked
-                };
-                leader.report = Some((asked, 0));
-                Exchange::Arrived { sent }
-            }
-            Exchange::Lease { sent } => {
-                member.contact = if self.is(Wrong::LeaseCountsFromItsArrival) {
-                    0
-                } else {
-                    sent
-                };
-                if let Touch::Reported(_) = member.touch {
-                    member.touch = Touch::Confirmed;
-                }
-                Exchange::Idle
-            }
-        };
-    }
-
-    fn rejoin(&self, state: &mut State) {
-        state.exchange = Exchange::Idle;
-        state.member.touch = match state.member.touch {
-            _ if self.is(Wrong::RejoinTouchesSession) => Touch::Queued(0),
-            Touch::Reported(age) if !self.is(Wrong::LostTouchesNotRepeated) => Touch::Queued(age),
-            touch => touch,
-        };
-    }
-
-    /// A leader that no quorum has informed passes on no times, which starts the timeouts again, as in ZooKeeper.
-    fn time_of_leader(state: &mut State) -> Age {
-        if state.leader.is_informed {
-            return state.leader.heard;
-        }
-        if let Client::Gone { served } = &mut state.client {
-            *served = 0;
-        }
-        0
-    }
-
-    fn elect(&self, state: &mut State) {
-        let of_old_leader = Self::time_of_leader(state);
-        let heard = std::mem::replace(&mut state.heard_by_followers[1], of_old_leader);
-        state.leader = Leader {
-            heard: if self.is(Wrong::ElectionRestartsTimeouts) {
-                0
-            } else {
-                heard
-            },
-            timer: 0,
-            is_informed: self.is(Wrong::NewLeaderTrustsItsOwnTimes),
-            report: None,
-        };
-        // A lease of the old leader may still arrive.
-        if !matches!(state.exchange, Exchange::Lease { .. }) {
-            self.rejoin(state);
-        }
-    }
-
-    /// `None` unless the client is connected and a quorum knows that.
-    fn outage(&self, state: &mut State) -> Option<()> {
-        let known = state
-            .heard_by_followers
-            .into_iter()
-            .min()?
-            .max(state.leader.heard);
-        if !matches!(state.client, Client::Connected { .. }) || known > TIMEOUT / 2 {
-            return None;
-        }
-        state.client = Client::Reconnecting { since: 0 };
-        if self.is(Wrong::OutageCounts) {
-            let ages = state
-                .heard_by_followers
-                .iter_mut()
-                .chain([&mut state.leader.heard]);
-            ages.for_each(|age| *age = LONG_AGO.min(*age + TIMEOUT));
-        }
-        self.elect(state);
-        Some(())
-    }
-}
+struct Sessions(Scenario, Option<InjectedBug>);
 
 impl Model for Sessions {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
+        inject(self.1);
         vec![State {
-            client: Client::Connected {
-                sent: 0,
-                received: 0,
-            },
-            member: Member {
-                contact: 0,
-                touch: Touch::Confirmed,
-            },
-            leader: Leader {
-                heard: 0,
-                timer: 0,
-                is_informed: true,
-                report: Some((0, 0)),
-            },
-            exchange: Exchange::Idle,
-            heard_by_followers: [0; 2],
+            ensemble: Ensemble::new(&self.0),
+            ticks: 0,
+            happened: 0,
         }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        use Action::*;
-        if !self.expires(&state.leader) {
-            actions.extend([
-                Tick,
-                ClientSends,
-                ClientDies,
-                MemberResponds,
-                Advance,
-                EarlierReportArrives,
-                Rejoin,
-                Elect,
-                Outage,
-            ]);
-            actions.extend((0..2).flat_map(|at| [FollowerAnswers(at), FollowerInforms(at)]));
+        if state.ticks < self.0.ticks && !state.ensemble.has_expired() {
+            actions.extend([Action::Tick, Action::Touch]);
+            let left = (0..self.0.events.len()).filter(|at| state.happened & (1 << at) == 0);
+            actions.extend(left.map(|at| Action::Event(at, self.0.events[at])));
         }
     }
 
     fn next_state(&self, before: &State, action: Action) -> Option<State> {
+        // The checker has its own thread.
+        inject(self.1);
         let mut state = before.clone();
-        let has_lease =
-            ms(state.member.contact) + lease::lease_ms(TIMEOUT_MS) > 0 || self.is(Wrong::NoLease);
-        match (action, &mut state.client) {
-            (Action::Tick, _) => self.tick(&mut state)?,
-            (Action::ClientSends, Client::Connected { sent, .. }) => {
-                (*sent, state.member.touch) = (0, Touch::Queued(0))
+        match action {
+            Action::Tick => {
+                state.ensemble.tick()?;
+                state.ticks += 1;
             }
-            (Action::ClientDies, Client::Connected { .. }) => {
-                state.client = Client::Gone { served: 0 }
+            Action::Touch => state.ensemble.touch()?,
+            Action::Event(at, event) => {
+                state.ensemble.happen(event)?;
+                state.happened |= 1 << at;
             }
-            (Action::MemberResponds, Client::Connected { received, .. }) if has_lease => {
-                *received = 0
-            }
-            (Action::Advance, _) => self.advance(&mut state),
-            (Action::EarlierReportArrives, _) => state.leader.report.as_mut()?.1 = 0,
-            (Action::Rejoin, _) => self.rejoin(&mut state),
-            (Action::FollowerAnswers(at), _) => {
-                state.heard_by_followers[at] = Self::time_of_leader(&mut state);
-                if let Exchange::Arrived { sent } = state.exchange {
-                    state.exchange = Exchange::Lease { sent };
-                }
-            }
-            (Action::FollowerInforms(at), _) if !state.leader.is_informed => {
-                state.leader.heard = state.leader.heard.min(state.heard_by_followers[at]);
-                state.leader.is_informed = true;
-            }
-            (Action::Elect, _) => self.elect(&mut state),
-            (Action::Outage, _) => self.outage(&mut state)?,
-            _ => return None,
         }
-        state.merge_equivalent();
         Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::<Self>::always(ONE_HOLDER, |model, state| {
-                !(model.expires(&state.leader) && matches!(state.client, Client::Connected { .. }))
+            Property::<Self>::always(ONE_HOLDER, |_, state| !state.ensemble.had_two_holders),
+            Property::<Self>::always(FULL_TIMEOUT, |_, State { ensemble, .. }| {
+                let Client::Reconnecting { since_ms } = ensemble.client else {
+                    return true;
+                };
+                ensemble
+                    .expiry_ms()
+                    .is_none_or(|at_ms| at_ms >= since_ms + TIMEOUT_MS)
             }),
-            Property::<Self>::always(FULL_TIMEOUT, |model, state| {
-                !(model.expires(&state.leader)
-                    && matches!(state.client, Client::Reconnecting { .. }))
+            Property::<Self>::always(DEAD_SESSION_ENDS, |_, State { ensemble, .. }| {
+                let Client::Dead { since_ms } = ensemble.client else {
+                    return true;
+                };
+                // A touch waits at the leader for the next heartbeat.
+                ensemble.has_expired() || ensemble.now_ms <= since_ms + TIMEOUT_MS * 3 / 2 + TICK_MS
             }),
-            Property::<Self>::always(
-                DEAD_SESSION_ENDS,
-                |_, state| !matches!(state.client, Client::Gone { served } if served >= 2 * TIMEOUT),
-            ),
-            Property::<Self>::sometimes("a new leader expires a session early", |model, state| {
-                model.expires(&state.leader) && state.leader.timer < TIMEOUT
+            Property::<Self>::sometimes("all events happen", |model, state| {
+                state.happened.count_ones() as usize == model.0.events.len()
+            }),
+            Property::<Self>::sometimes("the session expires", |_, state| {
+                state.ensemble.has_expired()
             }),
         ]
     }
@@ -451,25 +280,20 @@ impl Model for Sessions {
 
 #[test]
 fn promises_hold() {
-    crate::assert_holds("sessions", Sessions(None));
+    for scenario in SCENARIOS {
+        crate::assert_holds(scenario.name, Sessions(*scenario, None));
+    }
 }
 
 #[test]
-fn each_wrong_rule_breaks_a_promise() {
-    for (wrong, promise) in [
-        (Wrong::CreditOnlyForSilence, ONE_HOLDER),
-        (Wrong::NoLease, ONE_HOLDER),
-        (Wrong::LeaseCountsFromItsArrival, ONE_HOLDER),
-        (Wrong::ReportCompleteUpToItsArrival, ONE_HOLDER),
-        (Wrong::LeaseBeforeQuorumKnows, ONE_HOLDER),
-        (Wrong::LostTouchesNotRepeated, ONE_HOLDER),
-        (Wrong::NewLeaderTrustsItsOwnTimes, ONE_HOLDER),
-        (Wrong::NewLeaderContinuesPlainTimeout, ONE_HOLDER),
-        (Wrong::RejoinTouchesSession, DEAD_SESSION_ENDS),
-        (Wrong::LateTouchCountsAsNew, DEAD_SESSION_ENDS),
-        (Wrong::ElectionRestartsTimeouts, DEAD_SESSION_ENDS),
-        (Wrong::OutageCounts, FULL_TIMEOUT),
-    ] {
-        crate::assert_breaks(wrong, Sessions(Some(wrong)), promise);
+fn each_injected_bug_breaks_a_promise() {
+    let mut left = InjectedBug::OF_MODEL.to_vec();
+    for scenario in SCENARIOS {
+        let (promise, bugs) = scenario.finds;
+        for bug in bugs {
+            crate::assert_breaks(bug, Sessions(*scenario, Some(*bug)), promise);
+        }
+        left.retain(|bug| !bugs.contains(bug));
     }
+    assert_eq!(left, []);
 }

@@ -187,7 +187,10 @@ impl FinalProcessor {
         if header.op == OpCode::CREATE_SESSION {
             // The client may be gone already, in which case the session expires normally.
             let timeout_ms = chunk.tree.session_timeout(session).unwrap_or(0);
-            sessions.track_created(session, timeout_ms, chunk.metrics.now_ms);
+            if !is_enabled(InjectedBug::UnappliedSessionNotRelayed) || self.context.owns_sessions()
+            {
+                sessions.track_created(session, timeout_ms, chunk.metrics.now_ms);
+            }
         }
         // Release before responding, so that the client's next request finds the freed capacity.
         completion.release_permits();
@@ -261,15 +264,24 @@ impl FinalProcessor {
         }
     }
 
-    /// Closes the connection that the session has left, if that connection is to this server.
+    /// Closes the connection that the session has left, if that connection is to this server. The fence also counts as a
+    /// touch, because the leader may fail before its next ping spreads the handshake's touch.
     #[cold]
     fn session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
+        let Some(session) = self.context.sessions.get(id) else {
+            return;
+        };
+        if !is_enabled(InjectedBug::FenceIsNoTouch) {
+            self.context
+                .sessions
+                .touch_late(&session, self.context.now_ms());
+        }
         // If this member submits no fences, the leader may submit one for a new connection here. That fence must not
         // close the connection.
         let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
         if applies
             && !is_enabled(InjectedBug::MovedSessionResends)
-            && let Some(conn) = self.context.sessions.get(id).and_then(|one| one.conn())
+            && let Some(conn) = session.conn()
             && let Some(client) = dispatcher.watchers.clients.get(&conn)
         {
             let mut state = client.state();

@@ -150,20 +150,6 @@ fn held_session_is_reported_to_the_new_leader() {
 }
 
 #[test]
-fn observers_reports_end_with_the_role() {
-    let learner = Server::learner();
-    let liveness = &learner.pipeline().context.liveness;
-    let report = datatree::session::lease::LastReport {
-        complete_ms: 1,
-        arrived_ms: 2,
-    };
-    liveness.record_report(base::ids::ServerId(4), report);
-    assert_eq!(liveness.prune_reports(0).len(), 1);
-    learner.pipeline().hold_clients(None);
-    assert!(liveness.prune_reports(0).is_empty());
-}
-
-#[test]
 fn change_of_role_is_no_sign_of_life() {
     let (_, learner, peer) = learner_with_client();
     let (pipeline, session) = (learner.pipeline(), peer.client.session().unwrap());
@@ -171,17 +157,13 @@ fn change_of_role_is_no_sign_of_life() {
     pipeline.forwarder.take_touched();
     pipeline.hold_clients(None);
     pipeline.learn(Epoch(2));
-    pipeline
-        .session_tracker()
-        .repeat_touches(session.touched_ms() + 1);
-    assert_eq!(pipeline.forwarder.take_touched_timeouts(), []);
-    pipeline
-        .session_tracker()
-        .repeat_touches(session.touched_ms());
+    member::rejoin_after_contact(pipeline, session.touched_ms());
     assert_eq!(
         pipeline.forwarder.take_touched_timeouts(),
         [(session.id, 4000)]
     );
+    member::rejoin_after_contact(pipeline, session.touched_ms() + 1);
+    assert_eq!(pipeline.forwarder.take_touched_timeouts(), []);
 }
 
 #[test]

@@ -137,14 +137,19 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
     let pipeline = leader.pipeline();
     let (session, heard_ms) = (pipeline.sessions().get(id).unwrap(), pipeline.now_ms());
     pipeline.sessions().touch(&session, heard_ms);
-    let report = datatree::session::lease::LastReport {
-        complete_ms: heard_ms + 1000,
-        arrived_ms: heard_ms + 1500,
+    let joined = leases::Input::Joined(LINK, base::ids::ServerId(2), member::LEASED);
+    let responded = leases::Input::Responded {
+        link: LINK,
+        is_waiting: false,
     };
-    pipeline
-        .context
-        .liveness
-        .record_report(base::ids::ServerId(2), report);
+    for (after_ms, input) in [
+        (0, leases::Input::Lead),
+        (0, joined),
+        (1000, leases::Input::Ping(LINK)),
+        (1500, responded),
+    ] {
+        member::step_leases(pipeline, heard_ms + after_ms, input);
+    }
     for (after_ms, has_expired) in [(5400, false), (5900, true)] {
         pipeline
             .session_tracker()

@@ -209,7 +209,7 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
     learner.rig.send(&peer, &greeting(id, 20_000, false));
     pipeline.revalidated(id, true);
     pipeline.forwarder.take_touched();
-    pipeline.session_tracker().repeat_touches(i64::MAX);
+    member::rejoin_after_contact(pipeline, pipeline.now_ms() + 1);
     assert_eq!(pipeline.forwarder.take_touched_timeouts(), [(id, 20_000)]);
 }
 

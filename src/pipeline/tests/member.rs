@@ -3,7 +3,7 @@
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use base::ids::{Epoch, LinkId, Zxid};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::Txn;
 use proto::additions::piggyback::Revalidate;
 use proto::client::SyncRequest;
@@ -21,6 +21,55 @@ pub(super) struct MockQuorum {
     pipeline: Weak<Pipeline>,
     /// Simulates a learner that is catching up from the log.
     pub(super) needs_log: AtomicBool,
+}
+
+impl leases::Voters for MockQuorum {
+    fn is_quorum(&self, _: &dyn Fn(ServerId) -> bool) -> bool {
+        true
+    }
+}
+
+pub(super) const LEASED: leases::Terms = leases::Terms {
+    is_follower: false,
+    is_leased: true,
+};
+
+/// Steps the machine, as the ensemble's driver does.
+pub(super) fn step_leases(pipeline: &Pipeline, now_ms: i64, input: leases::Input) {
+    let settings = leases::Settings {
+        id: ServerId(1),
+        interval_ms: Some(125),
+        tick_ms: 2000,
+        sync_limit_ms: 10_000,
+        timeout_ms_max: 40_000,
+        entries_max: 100,
+    };
+    let mut ctx = leases::Context {
+        now_ms,
+        settings: &settings,
+        voters: &MockQuorum::default(),
+        sessions: &mut pipeline.session_tracker(),
+        out: &mut Vec::new(),
+    };
+    pipeline.context.leases.lock().step(input, &mut ctx);
+}
+
+/// A learner reports its touches at that time, gets a lease for the report, and rejoins.
+pub(super) fn rejoin_after_contact(pipeline: &Pipeline, contact_ms: i64) {
+    use leases::Input::{Learn, Lease, Report, RoleEnded};
+    let lease = proto::additions::lease::Lease {
+        interval_ms: 125,
+        responses: 1,
+    };
+    for input in [
+        Learn(LINK, LEASED),
+        Report { is_response: true },
+        Lease(lease),
+        RoleEnded,
+        Learn(LINK, LEASED),
+    ] {
+        step_leases(pipeline, contact_ms, input);
+    }
 }
 
 impl Quorum for MockQuorum {

@@ -281,6 +281,16 @@ fn new_connection_waits_for_its_fence_and_survives_older_ones() {
 }
 
 #[test]
+fn fence_tells_every_member_that_the_client_was_heard() {
+    let (mut members, old) = Members::with_client();
+    let session = old.client.session().unwrap();
+    session.set_heard(|_| -1000);
+    let fence = members.move_to_java(session.id);
+    members.learner.follow(&fence);
+    assert!(session.heard_ms() >= 0);
+}
+
+#[test]
 fn overtaken_fence_closes_its_own_connection() {
     let (mut members, old) = Members::with_client();
     let session = session_of(&old);

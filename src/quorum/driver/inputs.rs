@@ -107,6 +107,15 @@ impl Quorum for QuorumPeer {
     }
 
     fn durable(&self, zxid: Zxid) {
+        if is_enabled(InjectedBug::UnappliedSessionNotRelayed)
+            && self.pipeline.role() == pipeline::Role::Learner
+        {
+            for (id, timeout_ms) in self.pipeline.tree().sessions() {
+                self.pipeline
+                    .sessions()
+                    .track_created(id, timeout_ms, self.pipeline.now_ms());
+            }
+        }
         self.input(Input::Persisted(Mark::Log(zxid)));
     }
 

@@ -20,6 +20,16 @@ use crate::world::World;
 
 impl World {
     pub(super) fn perform(&mut self, node: NodeIx, output: Output, inputs: &mut Inputs) {
+        let server = &mut self.servers[node];
+        let now = Timestamp(server.clock_ms(self.now));
+        if let Some(process) = &mut server.process
+            && let Some(packets) = process.leases.execute(now, &process.peer, &output)
+        {
+            for (link, packet) in packets {
+                self.send(link, &packet);
+            }
+            return self.check_holders(node);
+        }
         match output {
             Output::Notify(to, notification) => self.notify(node, to, &notification),
             Output::Dial(to) => self.begin_dial(node, to),
@@ -49,8 +59,8 @@ impl World {
             Output::Persist(write) => self.persist(node, write),
             Output::Deliver(zxid) => self.deliver(node, zxid),
             Output::Forwarded(link, packet) => self.handle_forwarded(node, link, &packet, inputs),
-            // The servers of this simulator have no clients.
-            Output::SyncedHere | Output::Reported(..) => {}
+            // The clients of this simulator only ping.
+            Output::SyncedHere => {}
             // The checkers compare the trees here.
             Output::MeasureTree(_) => {}
             // Leaders in this simulator generate their own writes.
@@ -60,9 +70,8 @@ impl World {
                 self.pause_prep(node, false);
             }
             Output::HandOverRefused { .. } => {}
-            Output::AnswerPing(link, zxid) => {
-                self.send(link, &QuorumPacket::new(PacketKind::PING, zxid.0));
-            }
+            // Executed above.
+            Output::Leases(_) | Output::AnswerPing(..) => {}
             Output::Became(status) => self.became(node, status),
             Output::Serve { epoch, upstream } => self.serve(node, epoch, upstream),
             Output::Configure { .. } if self.servers[node].data.is_foreign() => {}

@@ -147,12 +147,11 @@ impl World {
                     let is_worker = self.drivers[at].client.role == Role::Worker;
                     let moves_to = self.drivers[at].moves_to.take().filter(|_| is_worker);
                     let mut server = moves_to.unwrap_or(server);
+                    let next = self.server_after(self.drivers[at].last_server);
                     let driver = &mut self.drivers[at];
                     if self.scenario.kind == Kind::Sessions
                         && !matches!(driver.client.role, Role::Probe(_))
                     {
-                        // Like Java's client. Random choices could miss the serving members for a whole timeout.
-                        let next = (driver.last_server + 1) % self.nodes.len();
                         server = driver.confined_to.unwrap_or(next);
                         driver.last_server = server;
                     }

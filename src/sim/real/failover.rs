@@ -12,7 +12,7 @@ use super::system::sockets::{self, Stream};
 use super::system::threads;
 use super::{CLIENT_PORT, MS, Node, Time, World};
 use crate::checkers::{Verdict, violated};
-use crate::workload::Response;
+use crate::workload::{Response, Role};
 
 const NAME: &str = "failover";
 
@@ -109,7 +109,13 @@ impl World {
         );
         for driver in &mut self.drivers {
             let survives = |server| is_planned || server != victim;
-            driver.is_protected = driver.server().is_some_and(survives);
+            // An observer that changes its master within an epoch cannot know what became of a write.
+            let is_in_doubt = |server| {
+                driver.client.role == Role::Worker && self.wires.master_of(server) == Some(victim)
+            };
+            driver.is_protected = driver
+                .server()
+                .is_some_and(|server| survives(server) && !is_in_doubt(server));
         }
         // Some failures outlast the sessions of clients that cannot reach another member.
         let ends_at = if is_planned {

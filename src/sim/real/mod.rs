@@ -19,6 +19,7 @@ mod history;
 mod hooks;
 mod nemesis;
 mod operator;
+mod relays;
 mod scenario;
 pub mod seeds;
 mod servers;
@@ -55,6 +56,7 @@ const LEAVING_MS_MAX: u64 = 30_000;
 const CLIENT_PORT: u16 = 2181;
 const QUORUM_PORT: u16 = 2888;
 const ELECTION_PORT: u16 = 3888;
+const OBSERVER_MASTER_PORT: u16 = 2190;
 const ADMIN_PORT: u16 = 8080;
 /// The operator's name and password.
 const SUPER: &str = "super:secret";

@@ -4,8 +4,9 @@ use base::ids::Zxid;
 use base::injected_bug::InjectedBug;
 use base::rng::Rng;
 
+use super::relays::RelayFault;
 use super::sessions::{DISTURBANCES, Disturbance};
-use super::{MS, Time, directories};
+use super::{MS, OBSERVER_MASTER_PORT, Time, directories};
 use crate::checkers::holders;
 use crate::workload::Behaviour;
 
@@ -194,6 +195,8 @@ pub(crate) struct Scenario {
     pub faults: Faults,
     /// The most frequent one in [`Kind::Sessions`].
     pub disturbance: Disturbance,
+    /// Replaces the disturbances.
+    pub relay_fault: Option<RelayFault>,
     pub faults_until: Time,
     pub pause: (Time, Time),
     pub link_delay: (Time, Time),
@@ -316,6 +319,7 @@ impl Scenario {
             },
             faults,
             disturbance: *of_elections.clone().fork().pick(DISTURBANCES),
+            relay_fault: None,
             faults_until: rng.between(if has_faults { 6000 } else { 10_000 }, 15_000) * MS,
             pause,
             link_delay: (rng.between(0, 2000), rng.between(2000, 8000)),
@@ -404,9 +408,24 @@ impl Scenario {
         if self.kind != Kind::Slow {
             (self.link_delay, self.disk_delay) = ((0, 2 * MS), (20, *rng.pick(&[200, 2 * MS])));
             (self.cpu_slowdown, self.preemptions) = (1, self.preemptions.min(5));
-            // A survivor that needs a snapshot, or whose observer master fails, may close connections.
-            (self.shrinks_by, self.checkpoints, self.observer_masters) = (1, 0, false);
+            // A survivor that needs a snapshot may close connections.
+            (self.shrinks_by, self.checkpoints) = (1, 0);
             self.snapshot_txns = None;
+        }
+        if self.kind == Kind::Sessions && rng.chance(200) {
+            let fault = *rng.pick(&[
+                RelayFault::LostTouch,
+                RelayFault::ReadOnlyMaster,
+                RelayFault::LaggingMaster,
+            ]);
+            self.relay_fault = Some(fault);
+            self.observers = self.observers.max(1);
+            self.observer_masters = true;
+            // One script is enough.
+            self.faults_until = 8000 * MS;
+            if fault == RelayFault::ReadOnlyMaster {
+                self.options.push("readonlymode.enabled=true");
+            }
         }
     }
 
@@ -419,6 +438,10 @@ impl Scenario {
 
     pub(crate) fn servers(&self) -> usize {
         self.voters + self.observers
+    }
+
+    pub(crate) fn has_observer_master(&self) -> bool {
+        self.observer_masters && self.observers > 0
     }
 
     pub(crate) fn has_accidents(&self) -> bool {
@@ -463,7 +486,7 @@ impl Scenario {
             text += "election.seamless=false\n";
         }
         if self.observer_masters {
-            text += "observerMasterPort=2190\n";
+            text += &format!("observerMasterPort={OBSERVER_MASTER_PORT}\n");
         }
         if self.kind == Kind::Backups {
             text += "autopurge.purgeInterval=1\n";
@@ -485,8 +508,13 @@ impl Scenario {
         let is_ensemble = !self.is_standalone;
         let has_short_requests = self.request_bytes_max == SMALL_REQUEST_BYTES;
         let has_large_tree = is_ensemble && is_shrunk && self.faults == JOINS && !self.reconfigures;
-        let has = |disturbance| is(Kind::Sessions) && self.disturbance == disturbance;
+        let has = |disturbance| {
+            is(Kind::Sessions) && self.relay_fault.is_none() && self.disturbance == disturbance
+        };
         match bug {
+            Bug::ReportsOutliveRole => self.relay_fault == Some(RelayFault::LostTouch),
+            Bug::ReportsOutliveReadOnlyMode => self.relay_fault == Some(RelayFault::ReadOnlyMaster),
+            Bug::UnappliedSessionNotRelayed => self.relay_fault == Some(RelayFault::LaggingMaster),
             Bug::RejoinTouchesSessions => has(Disturbance::Rejoin),
             Bug::LateTouchCountsAsNew => has(Disturbance::Rejoin) || has(Disturbance::OneWayDelay),
             Bug::ElectionRestartsTimeouts => has(Disturbance::Election),

@@ -31,6 +31,8 @@ pub struct Search<'a> {
     pub only_accidents: bool,
     /// Skips the seeds other than those of plain failovers, slow machines and disturbed sessions.
     pub only_failovers: bool,
+    /// Skips the seeds in which no follower serves an observer.
+    pub only_observer_masters: bool,
     pub traces: bool,
     /// Prints each failure and continues.
     pub keeps_going: bool,
@@ -105,6 +107,8 @@ impl Search<'_> {
         let is_failover =
             |world: &Scenario| matches!(world.kind, Kind::Failover | Kind::Slow | Kind::Sessions);
         let worlds = worlds.filter(|(_, world)| !self.only_failovers || is_failover(world));
+        let worlds =
+            worlds.filter(|(_, world)| !self.only_observer_masters || world.has_observer_master());
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
         let next = || {
             if self.keeps_going || found.lock().failures.is_empty() {

@@ -57,6 +57,10 @@ impl Node {
         )
     }
 
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.role() == Role::ReadOnly
+    }
+
     pub(crate) fn leads(&self) -> bool {
         self.role() == Role::Leading
     }

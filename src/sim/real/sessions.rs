@@ -7,6 +7,7 @@
 use base::hooks::reached;
 use base::ids::SessionId;
 
+use super::relays::RelayScript;
 use super::scenario::Kind;
 use super::side_workloads::{administrator, hostile_clients};
 use super::system::{disks, threads};
@@ -33,7 +34,7 @@ pub(crate) enum Disturbance {
     Election,
     /// No packet passes between any two members.
     Outage,
-    /// This and the next two affect one direction between the leader and a learner.
+    /// This and the next two affect one direction between a learner and its leader or observer master.
     OneWayCut,
     OneWayDelay,
     GrowingDelay,
@@ -65,6 +66,7 @@ pub(crate) struct SessionChecker {
     no_service_until: Time,
     is_resting: bool,
     flapping: Option<Flapping>,
+    pub relay: Option<RelayScript>,
 }
 
 struct Flapping {
@@ -104,6 +106,10 @@ impl World {
                 _ => is_idle && client.timeout_ms >= LONG_TIMEOUT_MS,
             };
         }
+        if let Some(fault) = self.scenario.relay_fault {
+            self.nemesis_at = threads::NEVER;
+            return self.begin_relay_script(fault, leader);
+        }
         let until = self.disturb(disturbance, leader);
         (self.heal_at, self.nemesis_at) = (Some(until), until + REST);
     }
@@ -112,7 +118,8 @@ impl World {
     fn disturb(&mut self, disturbance: Disturbance, leader: usize) -> Time {
         let count = self.nodes.len();
         let learner = (leader + 1 + self.rng.index(count - 1)) % count;
-        let direction = *self.rng.pick(&[(leader, learner), (learner, leader)]);
+        let upstream = self.wires.master_of(learner).unwrap_or(leader);
+        let direction = *self.rng.pick(&[(upstream, learner), (learner, upstream)]);
         trace!("{disturbance:?}; counted from 0: leader {leader}, direction {direction:?}");
         let flaps = disturbance == Disturbance::Rejoin && self.rng.chance(200);
         let until = match disturbance {
@@ -125,7 +132,7 @@ impl World {
         match disturbance {
             Disturbance::Rejoin if flaps => {
                 let delay = Impairment::Delay(FLAPPING_DELAY);
-                self.wires.impaired.insert((leader, learner), delay);
+                self.wires.impaired.insert((upstream, learner), delay);
                 self.sessions.flapping = Some(Flapping {
                     learner,
                     until,
@@ -159,7 +166,7 @@ impl World {
             }
             Disturbance::NarrowLink => {
                 let narrow = Impairment::BytesPerSecond(1_000_000);
-                self.wires.impaired.insert((leader, learner), narrow);
+                self.wires.impaired.insert((upstream, learner), narrow);
                 self.spawn_side_workload(leader, hostile_clients::writes_a_burst);
             }
             Disturbance::LeaderStall => {
@@ -216,6 +223,19 @@ impl World {
         }
     }
 
+    /// The member that a client tries next: all in turn, like Java's client. Random choices could miss the serving members
+    /// for a whole timeout. So could a client that tries a failed master and each of its observers, also with Java.
+    pub(super) fn server_after(&self, last: usize) -> usize {
+        let next = (last + 1) % self.nodes.len();
+        let is_disturbed =
+            self.heal_at.is_some() || self.sessions.relay.is_some() || !self.nodes[next].serves();
+        if is_disturbed && self.scenario.has_observer_master() && next >= self.scenario.voters {
+            0
+        } else {
+            next
+        }
+    }
+
     fn is_current(&self, node: &Node) -> bool {
         node.serves() && node.epoch == self.newest
     }
@@ -228,9 +248,12 @@ impl World {
         if self.phase != Phase::Leaving {
             self.flap();
         }
+        self.follow_relay_script()?;
+        // That client cannot leave its observer, so only the check for two holders applies.
+        let confined = self.sessions.relay.as_ref().map(|script| script.client);
         for (at, driver) in self.drivers.iter().enumerate() {
             let client = &driver.client;
-            let is_alive = !client.is_done && self.phase != Phase::Leaving;
+            let is_alive = !client.is_done && client.leaving.is_none() && Some(at) != confined;
             if is_alive && self.truth.expiry_of(client.session).is_some() {
                 let what = format!("client {} has lost session {}", at + 1, client.session);
                 return violated("living session", what);

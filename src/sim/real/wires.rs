@@ -5,6 +5,7 @@ use std::io;
 
 use base::rng::Rng;
 
+use super::OBSERVER_MASTER_PORT;
 use super::system::sockets::{self, Opened, Stream};
 use crate::workload::{MS, Time};
 
@@ -102,6 +103,14 @@ impl Wires {
         &self.blocked
     }
 
+    /// The follower to which this observer has connected last, if that connection still exists.
+    pub(crate) fn master_of(&self, observer: usize) -> Option<usize> {
+        let mut wires = self.wires.iter().map(|(wire, _)| wire);
+        let wire =
+            wires.rfind(|wire| wire.servers[0] == observer && wire.port == OBSERVER_MASTER_PORT);
+        wire.map(|wire| wire.servers[1])
+    }
+
     /// Advances all connections by one step.
     pub(crate) fn pass(&mut self, now: Time, delays: (Time, Time), rng: &mut Rng) {
         for opened in sockets::take_opened() {
@@ -129,8 +138,13 @@ impl Wires {
                 .is_multiple_of(THROTTLE_INTERVAL)
                 .then_some((per_second * THROTTLE_INTERVAL / (1000 * MS)) as usize),
         };
-        self.wires
-            .retain_mut(|(Opened { servers, streams }, pipes)| {
+        self.wires.retain_mut(
+            |(
+                Opened {
+                    servers, streams, ..
+                },
+                pipes,
+            )| {
                 let mut is_whole = true;
                 for (from, to) in [(0, 1), (1, 0)] {
                     let earliest = now + delay(servers[from], servers[to]);
@@ -141,7 +155,8 @@ impl Wires {
                     }
                 }
                 is_whole && !pipes.iter().all(|pipe| pipe.eof_forwarded)
-            });
+            },
+        );
     }
 
     /// Breaks those connections of `server` for which `does` returns true.

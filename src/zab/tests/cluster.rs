@@ -60,6 +60,7 @@ impl Store {
 
 pub(super) struct Node {
     pub(super) peer: Option<Peer>,
+    pub(super) leases: PlainLeases,
     pub(super) store: Store,
     pub(super) serving: Option<Epoch>,
     /// The appends that are not durable yet.
@@ -137,6 +138,7 @@ impl Cluster {
     pub(super) fn add(&mut self, id: i64, members: &Membership) {
         let node = Node {
             peer: None,
+            leases: PlainLeases::default(),
             store: Store {
                 accepted: Epoch(0),
                 current: Epoch(0),
@@ -173,6 +175,7 @@ impl Cluster {
             heartbeat: self.heartbeat,
             ..config(id, node.store.committed.clone())
         };
+        node.leases = PlainLeases::default();
         node.peer = Some(Peer::new(self.now, config, node.store.durable()));
         self.push(id, Channel::Here, Input::Tick);
     }
@@ -327,6 +330,15 @@ impl Cluster {
     }
 
     fn act(&mut self, id: i64, output: Output) {
+        let node = self.nodes.get_mut(&id).unwrap();
+        if let Some(peer) = &node.peer
+            && let Some(packets) = node.leases.execute(self.now, peer, &output)
+        {
+            for (link, packet) in packets {
+                self.send(link, packet);
+            }
+            return;
+        }
         match output {
             Output::Notify(to, notification) => {
                 let is_up = self
@@ -387,9 +399,6 @@ impl Cluster {
                     self.history = store.tree.clone();
                     self.check_committed(known);
                 }
-            }
-            Output::AnswerPing(link, zxid) => {
-                self.send(link, QuorumPacket::new(PacketKind::PING, zxid.0));
             }
             Output::Close(link) => self.break_link(link),
             Output::ReceiveSnapshot(_) => {}

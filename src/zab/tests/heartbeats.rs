@@ -33,14 +33,15 @@ fn cluster(voters: i64) -> Cluster {
 }
 
 fn contact_age_ms(cluster: &Cluster, id: i64) -> u64 {
-    cluster.now.ms_since(cluster.peer(id).contact().unwrap())
+    cluster
+        .now
+        .ms_since(cluster.nodes[&id].leases.contact().unwrap())
 }
 
-fn lease(responses: i64, lag_ms: i64) -> Input {
+fn lease(responses: i64) -> Input {
     let lease = Lease {
         interval_ms: 100,
         responses,
-        lag_ms,
     };
     Input::Packet(UP, lease.to_packet())
 }
@@ -61,7 +62,7 @@ fn acknowledge(script: &mut Script) {
 }
 
 fn serve_with_lease(script: &mut Script) {
-    script.step(lease(0, 0));
+    script.step(lease(0));
     script.up(PacketKind::UPTODATE, Zxid(-1));
     assert!(script.peer.serving().is_some());
 }
@@ -88,7 +89,11 @@ fn healthy_members_keep_their_leader_and_a_recent_contact() {
     for _ in 0..300 {
         cluster.jump();
         assert!((1..=5).all(|id| contact_age_ms(&cluster, id) <= 300));
-        assert!(!cluster.peer(5).is_contact_overdue(cluster.now));
+        assert!(
+            !cluster
+                .peer(5)
+                .is_contact_overdue(cluster.nodes[&5].leases.contact(), cluster.now)
+        );
     }
     assert_eq!(cluster.established.len(), 1);
 }
@@ -100,7 +105,7 @@ fn silent_leader_is_replaced_after_the_timeout_and_its_contact_stays_behind() {
     cluster.muted.extend([(3, 1), (3, 2), (1, 3), (2, 3)]);
     cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
     assert!((400..=510).contains(&cluster.now.ms_since(cut_at)));
-    assert!(cluster.peer(3).contact().unwrap() <= cut_at);
+    assert!(cluster.nodes[&3].leases.contact().unwrap() <= cut_at);
 }
 
 #[test]
@@ -111,7 +116,7 @@ fn leader_that_hears_nobody_steps_down_before_sync_limit() {
     cluster.pass(1000);
     for id in 1..=3 {
         assert!(
-            cluster.peer(id).contact().unwrap() <= cut_at,
+            cluster.nodes[&id].leases.contact().unwrap() <= cut_at,
             "pings alone prove nothing"
         );
     }
@@ -137,7 +142,7 @@ fn learner_that_is_not_heard_loses_its_lease() {
     let cut_at = cluster.now;
     cluster.muted.insert((1, 3));
     cluster.pass(3000);
-    assert!(cluster.peer(1).contact().unwrap() <= cut_at);
+    assert!(cluster.nodes[&1].leases.contact().unwrap() <= cut_at);
     assert!(contact_age_ms(&cluster, 2) <= 300 && contact_age_ms(&cluster, 3) <= 100);
 }
 
@@ -148,12 +153,12 @@ fn follower_in_the_leaders_minority_loses_its_lease() {
     cluster.muted.extend([(1, 5), (2, 5), (3, 5)]);
     cluster.pass(1000);
     assert!(cluster.serves(&[4, 5]));
-    assert!(cluster.peer(4).contact().unwrap() <= cut_at);
+    assert!(cluster.nodes[&4].leases.contact().unwrap() <= cut_at);
 }
 
 #[test]
 fn sole_voter_needs_no_lease() {
-    assert_eq!(cluster(1).peer(1).contact(), None);
+    assert_eq!(cluster(1).nodes[&1].leases.contact(), None);
 }
 
 #[test]
@@ -169,7 +174,7 @@ fn leader_dates_its_contact_by_the_ping_and_sends_no_lease_to_java() {
     assert_eq!(script.pass(100), ["1 <- PING 2.0"]);
     script.now = script.now.after(3000);
     script.from(1, PacketKind::PING, z(2, 0));
-    assert_eq!(script.peer.contact(), Some(first_ping));
+    assert_eq!(script.leases.contact(), Some(first_ping));
 }
 
 #[test]
@@ -182,14 +187,14 @@ fn follower_dates_its_contact_by_its_own_response() {
     script.up(PacketKind::PING, z(2, 0));
     // The lease has waited in the socket during a freeze.
     script.now = script.now.after(3000);
-    script.step(lease(1, 30));
-    assert_eq!(script.peer.contact(), Some(Timestamp(first.0 - 30)));
+    script.step(lease(1));
+    assert_eq!(script.leases.contact(), Some(first));
     for unknown in [0, 3, -1, i64::MAX] {
-        script.step(lease(unknown, 0));
+        script.step(lease(unknown));
     }
-    assert_eq!(script.peer.contact(), Some(Timestamp(first.0 - 30)));
-    script.step(lease(2, 0));
-    assert_eq!(script.peer.contact(), Some(first.after(100)));
+    assert_eq!(script.leases.contact(), Some(first));
+    script.step(lease(2));
+    assert_eq!(script.leases.contact(), Some(first.after(100)));
 }
 
 #[test]
@@ -199,7 +204,7 @@ fn sync_limit_applies_under_a_java_leader_and_without_heartbeats() {
     let mut switched_off = acknowledged(config(1, members(3, 0)));
     serve_with_lease(&mut switched_off);
     for mut script in [under_java, switched_off] {
-        assert_eq!(script.peer.contact(), None);
+        assert_eq!(script.leases.contact(), None);
         assert_eq!(ms_until_looking(&mut script), 5000);
     }
 }
@@ -210,7 +215,11 @@ fn own_pause_and_unread_input_are_not_silence() {
 
     let mut frozen = leased_follower();
     assert_eq!(frozen.pass(3000), ["9 <- touches -1"]);
-    assert!(frozen.peer.is_contact_overdue(frozen.now));
+    assert!(
+        frozen
+            .peer
+            .is_contact_overdue(frozen.leases.contact(), frozen.now)
+    );
     assert_eq!(ms_until_looking(&mut frozen), 300);
 
     let mut busy = leased_follower();
@@ -294,7 +303,7 @@ fn leases_alone_prevent_suspicion_until_sync_limit() {
     let mut script = leased_follower();
     let began = script.now;
     while script.peer.serving().is_some() {
-        script.step(lease(0, 0));
+        script.step(lease(0));
         script.pass(50);
     }
     assert_eq!(script.now.ms_since(began), 5000);
@@ -324,7 +333,7 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     });
     serve_with_lease(&mut script);
     script.up(PacketKind::PING, z(2, 0));
-    script.step(lease(1, 0));
+    script.step(lease(1));
     let info = LearnerInfo {
         serverid: 4,
         protocol_version: PROTOCOL_VERSION,
@@ -338,24 +347,17 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     ));
     script.ack_epoch(4, 1, z(1, 3));
     let out = script.from(4, PacketKind::ACK, z(2, 0));
-    assert_eq!(out, ["4 <- lease", "4 <- UPTODATE -1"]);
-    assert_eq!(script.tick(), ["4 <- lease", "4 <- PING 1.3"]);
+    assert_eq!(out, ["4 <- lease 0", "4 <- UPTODATE -1"]);
+    assert_eq!(script.tick(), ["4 <- lease 0", "4 <- PING 1.3"]);
 
     script.now = script.now.after(70);
     let out = script.from(4, PacketKind::PING, z(1, 3));
-    assert_eq!(out, ["4 upward PING", "4 reported"]);
+    assert_eq!(out, ["4 upward PING"]);
     // The observer's touches go with this server's second response, so only a lease for that response covers them.
     for (own_responses, responses) in [(1, 0), (2, 1)] {
         script.now = script.now.after(100);
         script.up(PacketKind::PING, z(2, 0));
-        script.step(lease(own_responses, 0));
-        let mut out = Vec::new();
-        script.peer.step(script.now, Input::Tick, &mut out);
-        let expected = Lease {
-            interval_ms: 100,
-            responses,
-            lag_ms: 0,
-        };
-        assert_eq!(out[0], Output::Send(OBSERVER, expected.to_packet()));
+        script.step(lease(own_responses));
+        assert_eq!(script.tick()[0], format!("4 <- lease {responses}"));
     }
 }

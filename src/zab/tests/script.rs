@@ -1,6 +1,7 @@
 //! One peer. The test plays the disk, the network and all other servers. Outputs are compared as text.
 
 use proto::additions::identity::Trailer;
+use proto::additions::lease::Lease;
 use proto::additions::tree_check::TreeCheck;
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
@@ -11,6 +12,7 @@ pub(super) const UP: LinkId = LinkId(9);
 
 pub(super) struct Script {
     pub(super) peer: Peer,
+    pub(super) leases: PlainLeases,
     pub(super) now: Timestamp,
     /// Writes in flight.
     pub(super) writes: Vec<Mark>,
@@ -75,6 +77,7 @@ impl Script {
         let peer = Peer::new(now, config, durable);
         Script {
             peer,
+            leases: PlainLeases::default(),
             now,
             writes: Vec::new(),
             takes_early_commits: Vec::new(),
@@ -259,6 +262,12 @@ impl Script {
                 self.writes.push(write.mark());
             }
             lines.extend(line(output));
+            let packets = self.leases.execute(self.now, &self.peer, output);
+            for (link, packet) in packets.unwrap_or_default() {
+                if packet.kind == PacketKind::LEASE {
+                    lines.extend(line(&Output::Send(link, packet)));
+                }
+            }
         }
         lines
     }
@@ -277,7 +286,10 @@ fn line(output: &Output) -> Option<String> {
         Output::Send(link, packet) => {
             let number = match packet.kind {
                 PacketKind::ACKEPOCH => format!(" {}", packet.number().unwrap()),
-                PacketKind::LEASE => return Some(format!("{} <- lease", link.0)),
+                PacketKind::LEASE => {
+                    let lease = Lease::from_packet(packet).unwrap();
+                    return Some(format!("{} <- lease {}", link.0, lease.responses));
+                }
                 PacketKind::TREECHECK => {
                     let check = TreeCheck::from_packet(packet).unwrap();
                     return Some(format!("{} <- {check:?} {}", link.0, zxid(packet.zxid)));
@@ -327,7 +339,7 @@ fn line(output: &Output) -> Option<String> {
         Output::HandOverRefused { why, .. } => format!("hand-over refused: {why}"),
         Output::ProposeEmpty => "propose empty".to_owned(),
         Output::MeasureTree(at) => format!("measure {}", zxid(at.0)),
-        Output::Reported(link, ..) => format!("{} reported", link.0),
+        Output::Leases(_) => return None,
         Output::SyncedHere => "synced here".to_owned(),
         Output::AnswerPing(link, of) => format!("{} <- touches {}", link.0, zxid(of.0)),
         Output::Became(status) => format!("became {status:?}"),

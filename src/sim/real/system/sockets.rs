@@ -32,6 +32,7 @@ struct Network {
 /// A new connection between two servers, and the world's socket towards each of them.
 pub(crate) struct Opened {
     pub servers: [usize; 2],
+    pub port: u16,
     pub streams: [Stream; 2],
 }
 
@@ -210,6 +211,7 @@ fn connect_servers(fd: c_int, from: usize, address: SocketAddrV4) -> io::Result<
     adopt(unsafe { libc::dup2(own.as_raw_fd(), fd) });
     NETWORK.lock().opened.push(Opened {
         servers: [from, to],
+        port: address.port(),
         streams: [Stream::new(near), far],
     });
     Ok(())

@@ -1,0 +1,111 @@
+//! P5 in the protocol simulator. Each server has one client, which holds a lock for as long as A2 allows: the client
+//! pings late, gets a byte at the very end of each lease, and does not notice a crash.
+//!
+//! No session really expires. Instead, the time at which the leader would expire a session is checked after each input,
+//! as if the network failed at that moment. Sessions are not logged either: all servers apply a fence at once.
+
+use base::ids::SessionId;
+use zab::PlainLeases;
+
+use crate::checkers::holders::TIMEOUT_MS_MIN;
+use crate::network::NodeIx;
+use crate::workload::{MS, Time};
+use crate::world::{Event, World};
+
+const TIMEOUT_MS: i32 = TIMEOUT_MS_MIN as i32;
+const TIMEOUT: Time = TIMEOUT_MS_MIN * MS;
+
+#[derive(Default)]
+pub(crate) struct Holder {
+    /// The process that has the connection.
+    incarnation: u32,
+    holds_until: Time,
+}
+
+fn session(node: NodeIx) -> SessionId {
+    SessionId(node as i64 + 1)
+}
+
+impl World {
+    pub(crate) fn leases_at_start(&self, node: NodeIx) -> PlainLeases {
+        let now_ms = self.servers[node].clock_ms(self.now) as i64;
+        let mut leases = PlainLeases::default();
+        for other in 0..self.servers.len() {
+            leases.sessions.apply(session(other), TIMEOUT_MS, now_ms);
+        }
+        leases
+    }
+
+    /// The client pings, or resumes its session.
+    pub(crate) fn touch(&mut self, node: NodeIx) {
+        let server = &mut self.servers[node];
+        let now_ms = server.clock_ms(self.now) as i64;
+        let is_connected =
+            server.holder.incarnation == server.incarnation && self.now < server.holder.holds_until;
+        let process = server.process.as_mut();
+        let Some(process) = process.filter(|process| is_connected || process.serving.is_some())
+        else {
+            return self.schedule(self.now + 100 * MS, Event::Touch(node));
+        };
+        process.leases.sessions.touch(session(node), now_ms);
+        if !is_connected {
+            server.holder = Holder {
+                incarnation: server.incarnation,
+                holds_until: self.now + TIMEOUT / 2,
+            };
+            for server in &mut self.servers {
+                let now_ms = server.clock_ms(self.now) as i64;
+                if let Some(process) = &mut server.process {
+                    process
+                        .leases
+                        .sessions
+                        .apply(session(node), TIMEOUT_MS, now_ms);
+                }
+            }
+        }
+        let pause = self.rng.between(TIMEOUT / 3, TIMEOUT / 2);
+        self.schedule(self.now + pause, Event::Touch(node));
+    }
+
+    /// Call after each step of this server's machine.
+    pub(crate) fn check_holders(&mut self, node: NodeIx) {
+        let server = &mut self.servers[node];
+        let Some(process) = &server.process else {
+            return;
+        };
+        if let Some(contact) = process.leases.contact()
+            && server.holder.incarnation == server.incarnation
+            && self.now < server.holder.holds_until
+        {
+            let lease_end = server.when(contact.0 + leases::lease_ms(TIMEOUT_MS) as u64);
+            server.holder.holds_until = server.holder.holds_until.max(lease_end + TIMEOUT * 2 / 3);
+        }
+        if let Some(what) = self.early_expiry(node) {
+            self.oracle.fail("two holders", what);
+        }
+    }
+
+    fn early_expiry(&self, node: NodeIx) -> Option<String> {
+        let leader = &self.servers[node];
+        let process = leader.process.as_ref()?;
+        // A deposed leader commits no expiry.
+        let serving = process.serving.as_ref()?;
+        if serving.leader.is_none() || Some(serving.epoch) != self.oracle.leadership.newest() {
+            return None;
+        }
+        self.servers.iter().enumerate().find_map(|(other, server)| {
+            let times = process.leases.sessions.get(session(other))?;
+            let expiry = leader.when(process.leases.machine.expiry_ms(times)? as u64);
+            let early = server
+                .holder
+                .holds_until
+                .saturating_sub(expiry.max(self.now));
+            (early > 0).then(|| {
+                format!(
+                    "server {node} would expire the client of server {other} {} ms early",
+                    early / MS
+                )
+            })
+        })
+    }
+}

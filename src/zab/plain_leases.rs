@@ -1,0 +1,62 @@
+//! Drives a peer's [`leases`] machine for tests and the protocol simulator, as `quorum` does for the server.
+
+use base::ids::LinkId;
+use leases::{Context, Input, Leases, PlainTable};
+use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
+
+use crate::{Output, Peer, Timestamp};
+
+#[derive(Debug, Default)]
+pub struct PlainLeases {
+    pub machine: Leases,
+    pub sessions: PlainTable,
+}
+
+impl PlainLeases {
+    pub fn contact(&self) -> Option<Timestamp> {
+        self.machine.contact_ms().map(|ms| Timestamp(ms as u64))
+    }
+
+    /// Returns the packets to send. `None` if the peer's output is not for the machine.
+    pub fn execute(
+        &mut self,
+        now: Timestamp,
+        peer: &Peer,
+        output: &Output,
+    ) -> Option<Vec<(LinkId, QuorumPacket)>> {
+        let input = match output {
+            Output::Leases(input) => input.clone(),
+            Output::AnswerPing(_, zxid) => Input::Report {
+                is_response: zxid.0 != NO_ZXID,
+            },
+            Output::Forwarded(link, packet)
+                if matches!(packet.kind, PacketKind::PING | PacketKind::SESSIONS) =>
+            {
+                Input::from_packet(*link, packet)?
+            }
+            _ => return None,
+        };
+        let mut out = Vec::new();
+        let mut ctx = Context {
+            now_ms: now.0 as i64,
+            settings: &peer.lease_settings(i32::MAX, usize::MAX),
+            voters: peer,
+            sessions: &mut self.sessions,
+            out: &mut out,
+        };
+        self.machine.step(input, &mut ctx);
+        let packets = out.into_iter().filter_map(|action| match (action, output) {
+            (leases::Output::Lease(link, lease), _) => Some((link, lease.to_packet())),
+            (leases::Output::Update(link, update), _) => Some((link, update.to_packet())),
+            (leases::Output::Report(touches), Output::AnswerPing(link, zxid)) => {
+                let data = Touch::encode_all(&touches);
+                Some((
+                    *link,
+                    QuorumPacket::with_data(PacketKind::PING, zxid.0, data),
+                ))
+            }
+            _ => None,
+        });
+        Some(packets.collect())
+    }
+}
