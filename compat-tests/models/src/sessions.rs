@@ -72,6 +72,9 @@ struct Scenario {
     lagging: Option<usize>,
     events: &'static [Event],
     ticks: u8,
+    /// Per tick. With one, events fall between a report and its lease. With more, contacts are fresh, so that an election
+    /// credits the sessions with next to nothing.
+    heartbeats: i64,
     /// The bugs with which the scenario must break this promise.
     finds: (&'static str, &'static [InjectedBug]),
 }
@@ -87,6 +90,7 @@ const SCENARIOS: &[Scenario] = {
         lagging: None,
         events: &[],
         ticks: 8,
+        heartbeats: 1,
         finds: (ONE_HOLDER, &[]),
     };
     &[
@@ -114,12 +118,20 @@ const SCENARIOS: &[Scenario] = {
         },
         Scenario {
             name: "follower left behind",
+            heartbeats: 2,
             events: &[Stall(C, Down), Elect(C, A), Rejoin(B), Elect(A, C)],
             finds: (ONE_HOLDER, &[EarlierLeasesIgnored]),
             ..USUAL
         },
         Scenario {
+            name: "new leader has missed a touch",
+            events: &[Stall(B, Up), Flow(B, Up), Stall(C, Down), Elect(C, A)],
+            finds: (ONE_HOLDER, &[NewLeaderTrustsItsOwnTimes]),
+            ..USUAL
+        },
+        Scenario {
             name: "leader left behind",
+            heartbeats: 2,
             client_at: A,
             events: &[Stall(C, Down), Stall(B, Up), Restart(B), Elect(C, B)],
             ..USUAL
@@ -149,6 +161,7 @@ const SCENARIOS: &[Scenario] = {
         },
         Scenario {
             name: "observer in an election",
+            heartbeats: 3,
             client_at: OBSERVER,
             events: &[
                 Stall(OBSERVER, Down),
@@ -160,12 +173,14 @@ const SCENARIOS: &[Scenario] = {
         },
         Scenario {
             name: "client moves",
+            heartbeats: 3,
             events: &[Disconnect, Resume(A), Resume(OBSERVER), Elect(C, B)],
             finds: (ONE_HOLDER, &[FenceIsNoTouch]),
             ..USUAL
         },
         Scenario {
             name: "dead client",
+            heartbeats: 2,
             is_client_dead: true,
             events: &[
                 Stall(B, Down),
@@ -187,6 +202,7 @@ const SCENARIOS: &[Scenario] = {
         },
         Scenario {
             name: "outage",
+            heartbeats: 2,
             events: &[Outage(C, A), Outage(B, C)],
             finds: (FULL_TIMEOUT, &[OutageCountsAsSilence]),
             ..USUAL
@@ -238,7 +254,7 @@ impl Model for Sessions {
         let mut state = before.clone();
         match action {
             Action::Tick => {
-                state.ensemble.tick()?;
+                state.ensemble.tick(self.0.heartbeats)?;
                 state.ticks += 1;
             }
             Action::Touch => state.ensemble.touch()?,
@@ -265,7 +281,7 @@ impl Model for Sessions {
                 let Client::Dead { since_ms } = ensemble.client else {
                     return true;
                 };
-                // A touch waits at the leader for the next heartbeat.
+                // A new leader needs a heartbeat to expire anything.
                 ensemble.has_expired() || ensemble.now_ms <= since_ms + TIMEOUT_MS * 3 / 2 + TICK_MS
             }),
             Property::<Self>::sometimes("all events happen", |model, state| {

@@ -1,5 +1,5 @@
 //! What surrounds the machines: three voters, an observer, their links, and one client. Elections and joins take no time.
-//! There is one heartbeat per tick, and packets arrive at once unless their direction is stalled.
+//! Packets arrive at once unless their direction is stalled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl Ensemble {
         }
         ensemble.deliver();
         for _ in 0..3 {
-            ensemble.tick();
+            ensemble.tick(scenario.heartbeats);
         }
         ensemble.touch();
         if scenario.is_client_dead {
@@ -123,12 +123,12 @@ impl Ensemble {
     }
 
     /// The heartbeats come last, so that a touch just misses them. `None` if the client has to send first.
-    pub(super) fn tick(&mut self) -> Option<()> {
+    pub(super) fn tick(&mut self, heartbeats: i64) -> Option<()> {
         if let Client::Connected { sent_ms, .. } = self.client {
             (self.now_ms < sent_ms + TIMEOUT_MS / 2).then_some(())?;
         }
-        self.now_ms += TICK_MS - 2;
-        for learners in [&[OBSERVER][..], &VOTERS] {
+        self.now_ms += TICK_MS - 2 * heartbeats;
+        for learners in (0..heartbeats).flat_map(|_| [&[OBSERVER][..], &VOTERS]) {
             for learner in learners {
                 if let Some(upstream) = self.links[*learner].upstream {
                     self.step(upstream, Input::Heartbeat);
