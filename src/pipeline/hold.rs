@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use datatree::session::Session;
-use datatree::session::lease::lease_ms;
 use datatree::tree::Tree;
+use leases::lease_ms;
 
 use crate::Pipeline;
 use crate::client_log::{ConnectionState, Outage};
