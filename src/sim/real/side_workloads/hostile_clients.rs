@@ -6,7 +6,7 @@ use super::{MS, Outcome, Script, ScriptContext, Session, ensure, threads};
 use crate::real::Time;
 use crate::real::system::disks;
 use crate::requests::{self, EPHEMERAL};
-use crate::workload::{LARGE_BYTES, Request, Time};
+use crate::workload::{LARGE_BYTES, Request};
 
 pub(crate) const ALL: &[Script] = &[
     floods,
