@@ -9,7 +9,7 @@ from harness.relay import MemberRelays
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
 from harness.session import SYNC
 from harness.waiting import eventually
-from harness.wire import CREATE, EXISTS, GET, MULTI, create_body, text
+from harness.wire import CREATE, GET, MULTI, create_body, text
 from security import calls
 
 HOUR_MS = 3_600_000
@@ -114,18 +114,18 @@ def test_cut_link(sandbox, ensemble, recorded):
 
 def test_election(ensemble, recorded):
     ensemble.start()
-    writer, reader = ensemble[1].connect(HOUR_MS), ensemble[1].connect(HOUR_MS)
+    writer, latecomer = ensemble[1].connect(HOUR_MS), ensemble[1].connect(HOUR_MS)
     ensemble[2].pause()
     ensemble[3].pause()
     send_create(writer, "/in-flight")
     wait_outstanding(ensemble[1], 1)
     ensemble[3].kill()
     eventually("the election", lambda: ensemble[1].mode() is None)
-    reader.send(EXISTS, calls.watched("/held"))
+    send_create(latecomer, "/held")
     let_the_fault_last()
     ensemble[2].resume()
     assert recorded(ensemble[1], writer, operation="CREATE")[0]["cause"] == "election"
-    request, answer = recorded(ensemble[1], reader, path="/held")
+    request, answer = recorded(ensemble[1], latecomer, path="/held")
     assert (request["cause"], likely_cause(answer)) == ("election", "election")
     assert "Lost the leader, server 3" in answer["summary"]
     assert any(warning.startswith("server 3: ") for warning in answer["warnings"])

@@ -224,7 +224,7 @@ fn nearly_full_disk_still_accepts_deletes() {
     assert_eq!(rig.answers(&after), [(7, REFUSED), (8, OK), (9, OK)]);
     let late = rig.peer();
     rig.send(&late, &connect());
-    assert_ne!(late.client.phase(), Phase::Connecting);
+    assert!(member::has_ended(&late));
     leave(&rig, 1 << 20);
     rig.send(&before, &create(2, "/d", 0));
     rig.disk();

@@ -25,10 +25,9 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// A client that was offered the extensions must be disconnected first, because clients do not retry after
-/// UNIMPLEMENTED.
+/// A held client goes on reading, and does not retry after UNIMPLEMENTED.
 #[tokio::test]
-async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
+async fn the_extensions_outlast_a_role() {
     let mut follower = Follower::serving().await;
     let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![Reach::Everywhere as u8]);
     follower.say(&[ping]).await;
@@ -41,7 +40,7 @@ async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
     member.step(&mut core, Input::Down(link));
     assert_eq!(serves(), (Role::Learner, Reach::Everywhere));
     member.finish(core);
-    assert_eq!(serves(), (Role::Looking, Reach::Nowhere));
+    assert_eq!(serves(), (Role::Looking, Reach::Everywhere));
     member.leave();
     pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
