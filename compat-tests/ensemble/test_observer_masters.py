@@ -66,7 +66,7 @@ def test_followers_serve_observers(start_ensemble, participants, observers):
         check_java_observer_disables_keeper_extensions(ensemble)
 
 
-def test_master_relays_the_touches_of_a_session_that_it_has_not_applied(sandbox):
+def test_master_relays_the_touches_of_a_session_that_it_has_not_logged(sandbox):
     settings = {"observerMasterPort": free_port(), "syncLimit": 1000}
     ensemble = sandbox.ensemble(["ferrokeeper"] * 3, ["ferrokeeper"], settings, cls=EnsembleOnOwnAddresses, start=False)
     for member in ensemble:

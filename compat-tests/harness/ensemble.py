@@ -1,5 +1,6 @@
 """An ensemble of any mix of Ferrokeeper and Java servers."""
 
+import re
 import shutil
 from pathlib import Path
 
@@ -74,6 +75,16 @@ class Member(Server):
         """Puts another implementation in the place of the stopped server, with its zoo.cfg and without data."""
         self.wipe()
         self.kind = kind
+
+    def wait_position(self, voter, zxid):
+        """Waits until this member has stored that the voter has reached the zxid, and so would detect older data."""
+
+        def position():
+            record = (self.data / "version-2/ferrokeeper.identity").read_text()
+            found = re.search(rf"reached=.*\b{voter.sid}:(\d+)", record)
+            return int(found[1]) if found else 0
+
+        eventually(f"{self} to store the position {zxid:#x} of {voter}", lambda: position() >= zxid)
 
     def four_letter(self, word):
         # A member without a quorum may accept the connection and never respond.
@@ -180,16 +191,22 @@ class Ensemble:
         return [server for server in self.participants() if server is not leader and server.process]
 
     def wait_equal_zxid(self):
-        """Waits until all running members report one zxid, and returns that zxid. Needs a pause in the writes."""
+        """Waits until all running members report one zxid, and returns that zxid. Needs a pause in the writes.
+
+        Afterwards the Ferrokeeper members also have that zxid in their files.
+        """
 
         def common_zxid():
             zxids = {server.zxid() for server in self.running()}
             return zxids.pop() if len(zxids) == 1 and -1 not in zxids else None
 
-        return eventually(
+        zxid = eventually(
             lambda: "equal zxids: " + ", ".join(f"{server}: {server.zxid():#x}" for server in self.running()),
             common_zxid,
         )
+        for server in self.running():
+            server.wait_logged()
+        return zxid
 
     def kill(self):
         for server in self:

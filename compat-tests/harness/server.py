@@ -162,6 +162,19 @@ class Server:
                     return True
         return False
 
+    def logged_zxid(self):
+        """How far Ferrokeeper's log reaches at least. The commit mark comes later, but also without any fsync."""
+        logs = Path((self.default_settings() | self.settings).get("dataLogDir") or self.data)
+        marks = (logs / "ferrokeeper/log/ack-mark", self.data / "ferrokeeper/state/commit-mark")
+        return max((int.from_bytes(mark.read_bytes()[4:12], "big") for mark in marks if mark.is_file()), default=0)
+
+    def wait_logged(self):
+        """Waits until a serving Ferrokeeper member has logged what it has applied, which a response does not prove."""
+        if self.kind == "ferrokeeper" and self.mode() != "standalone":
+            zxid = self.zxid()
+            if zxid % 2**32:  # The start of an epoch is no transaction.
+                eventually(f"{self} to log {zxid:#x}", lambda: self.logged_zxid() >= zxid)
+
     def set_disk_faults(self, slow_ms=0, error=0):
         """Delays or fails every fsync from now on. The first call must come before `start`."""
         with open(self.disk_faults, "r+b" if self.disk_faults.exists() else "wb") as file:

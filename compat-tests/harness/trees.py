@@ -4,8 +4,8 @@ import contextlib
 import re
 
 from harness.server import SUPER_PASSWORD
-from harness.session import CHILDREN2, GET, GET_ACL, Session, Violation
-from harness.waiting import eventually
+from harness.session import CHILDREN2, GET, GET_ACL, SESSION_EXPIRED, Session, SessionLost, Violation
+from harness.waiting import PATIENCE, eventually
 from harness.wire import NO_NODE, Lost, text
 
 CONFIG = "/zookeeper/config"
@@ -40,6 +40,8 @@ def dump(connection):
             for error, reply in replies[3 * number : 3 * number + 3]:
                 if error == NO_NODE:
                     raise Changed(path)
+                if error == SESSION_EXPIRED:
+                    raise SessionLost(f"the session expired while reading {path}")
                 if error:
                     raise Violation(f"reading {path}: error {error}")
                 parts.append(reply)
@@ -99,28 +101,35 @@ def compare(ensemble, repaired=()):
     """
     sessions = {}
     try:
-        for server in ensemble.running():
-            session = Session(lambda address=server.address: [address], 60_000, auth=SUPER_PASSWORD)
-            session.connect()
-            sessions[server] = session
 
         def dumps():
-            before = ensemble.wait_equal_zxid()
             try:
-                for session in sessions.values():
+                for server in ensemble.running():
+                    if server not in sessions:
+                        sessions[server] = Session(lambda at=server.address: [at], 60_000, auth=SUPER_PASSWORD)
+                    sessions[server].sync()
+                before = ensemble.wait_equal_zxid()
+                found = {}
+                for server, session in sessions.items():
+                    # The others would be idle for as long as all the dumps take.
+                    for each in sessions.values():
+                        each.ping()
                     session.sync()
-                found = {server: normal(dump(session.connection)) for server, session in sessions.items()}
+                    found[server] = normal(dump(session.connection))
             except Changed:
                 return None
             except Lost:
                 for session in sessions.values():
                     session.lose()
                 return None
+            except SessionLost:  # On a starved machine, one wait can outlast the timeout.
+                close_all(sessions)
+                return None
             owned = {server: ephemerals(server) for server in sessions}
             # Retry if a session expired meanwhile.
             return (found, owned) if {server.zxid() for server in sessions} == {before} else None
 
-        found, owned = eventually("a pause in the writes", dumps)
+        found, owned = eventually("a pause in the writes", dumps, 3 * PATIENCE)
         reference = next(iter(found))
         for server in found:
             different(reference, found[reference], server, found[server])
@@ -134,9 +143,14 @@ def compare(ensemble, repaired=()):
                 raise AssertionError(f"{server} has replaced a tree that differed: {wrong_tree(server)}")
         return len(found[reference])
     finally:
-        for session in sessions.values():
-            with contextlib.suppress(AssertionError):
-                session.close()
+        close_all(sessions)
+
+
+def close_all(sessions):
+    for session in sessions.values():
+        with contextlib.suppress(AssertionError):
+            session.close()
+    sessions.clear()
 
 
 def different(one, one_tree, other, other_tree):

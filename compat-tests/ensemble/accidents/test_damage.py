@@ -38,6 +38,7 @@ def damage_log(server):
 def kill_without_checkpoint(server):
     """The next start needs the whole log, whenever the last checkpoint was."""
     eventually("the nodes in the log", lambda: server.on_disk(b"/node-99"))
+    server.wait_logged()  # Damage beyond the ack mark would pass for a torn end.
     server.kill()
     shutil.rmtree(server.data / "ferrokeeper/state")
 
@@ -64,12 +65,6 @@ def mount_log_disk(server):
 
 def quarantine(server):
     return server.data / "ferrokeeper/quarantine"
-
-
-def stored_position(member):
-    record = (member.data / "version-2/ferrokeeper.identity").read_text()
-    found = re.search(rf"reached=.*\b{member.sid}:(\d+)", record)
-    return int(found[1]) if found else 0
 
 
 def tool(sandbox, *arguments, check=True):
@@ -239,7 +234,8 @@ def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(st
     create_nodes(ensemble.leader())
     first, second = damaged = ensemble.running()
     written = first.session().get("/node-0")[1].czxid
-    eventually("the positions to be stored", lambda: all(stored_position(member) >= written for member in damaged))
+    for member in damaged:
+        member.wait_position(member, written)
     for member in damaged:
         member.stop()
         unmount_log_disk(member)
@@ -314,7 +310,10 @@ def test_recover_can_be_undone_when_the_log_turns_up(start_server, sandbox):
 def test_committed_writes_that_the_leader_lacks_are_kept_aside(start_ensemble, sandbox):
     ensemble = start_ensemble(THREE)
     old_leader, (reverted, lagging) = ensemble.leader(), ensemble.followers()
-    old_leader.session().create("/before")
+    client = old_leader.connect()
+    client.create("/before")
+    # A later expiry could give the lagging member a position by which to detect the old volume.
+    client.close()
     ensemble.wait_equal_zxid()
     reverted.stop()
     old_volume = shutil.copytree(reverted.data, sandbox.path / "volume", ignore=shutil.ignore_patterns("ballast"))

@@ -24,6 +24,7 @@ def create(server, path):
     session = server.session()
     session.ensure(path)
     session.close()
+    server.wait_logged()
 
 
 def start(ensemble, *members):

@@ -63,6 +63,7 @@ def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
     survivor, *wiped = ensemble
     wait_until_all_know_each_other(ensemble)
     survivor.session().create("/precious")
+    survivor.wait_logged()
     ensemble.kill()
     survivor.spawn()
     for member in wiped:

@@ -1,7 +1,8 @@
-"""Followers that have committed a write, while the leader still waits for their acknowledgements."""
+"""With `earlyCommits`, and only then, followers commit a write while the leader still waits for their acknowledgements."""
 
 import select
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -13,6 +14,7 @@ from harness.wire import CREATE, Lost, create_body, text
 HOUR_MS = 3_600_000
 # No timeout and no lease ends while the acknowledgements are held.
 SETTINGS = {"syncLimit": 10_000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
+EARLY = {"earlyCommits": "true"}
 # Time for a wrong response. No length of this wait fails a correct server.
 WRONG_RESPONSE_S = 1
 HANDSHAKE_WAIT_S = 1
@@ -43,7 +45,28 @@ class FollowersAhead:
 
 @pytest.fixture
 def ahead(sandbox, start_ensemble):
-    return FollowersAhead(sandbox, start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, start=False))
+    return FollowersAhead(sandbox, start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS | EARLY, start=False))
+
+
+@pytest.mark.parametrize("enabled_at", [1, 3], ids=["one_follower", "leader"])
+def test_no_follower_is_ahead_of_an_observer_unless_both_ends_ask(sandbox, start_ensemble, enabled_at):
+    """The second follower always has the default."""
+    ensemble = start_ensemble(["ferrokeeper"] * 3, ["ferrokeeper"], SETTINGS, start=False)
+    ensemble[enabled_at].settings |= EARLY
+    relays = MemberRelays(sandbox, ensemble, ensemble[3])
+    acknowledgements = [relays.of_learner(ensemble[sid]) for sid in (1, 2)]
+    ensemble.start()
+    writer, readers = ensemble[3].connect(HOUR_MS), [member.connect(HOUR_MS) for member in ensemble]
+    zxid = ensemble.wait_equal_zxid()
+
+    for relay in acknowledgements:
+        relay.hold()
+    writer.send(CREATE, create_body("/key", b"", 0))
+    eventually("all voters to log", lambda: all(voter.logged_zxid() > zxid for voter in ensemble.participants()))
+    time.sleep(WRONG_RESPONSE_S)
+    assert not any(reader.exists("/key") for reader in readers)
+    acknowledgements[0].release()
+    eventually("all members to apply", lambda: all(reader.exists("/key") for reader in readers))
 
 
 def test_sync_at_the_leader_covers_what_a_follower_has_shown(ahead):

@@ -1,6 +1,6 @@
 """One round of test_faults.py, inside new network, mount and process namespaces.
 
-Usage: run_round DIR PROFILE SEED SECONDS KIND...
+Usage: run_round DIR PROFILE EARLY_COMMITS SEED SECONDS KIND...
 """
 
 import re
@@ -29,9 +29,10 @@ PROFILES = {
 
 
 class Round:
-    def __init__(self, directory, profile, seed, kinds):
+    def __init__(self, directory, profile, early_commits, seed, kinds):
         link_delay, self.weights = PROFILES[profile]
-        self.ensemble = IsolatedEnsemble(directory, kinds, Network(range(1, len(kinds) + 1), link_delay), SETTINGS)
+        settings = SETTINGS | {"earlyCommits": early_commits}
+        self.ensemble = IsolatedEnsemble(directory, kinds, Network(range(1, len(kinds) + 1), link_delay), settings)
         self.nemesis = Nemesis(self.ensemble, seed, SYNC_LIMIT_S)
         addresses = [server.address for server in self.ensemble]
         # A Java leader handles a sync from its own clients like a read, without waiting for pending commits.
@@ -90,5 +91,5 @@ class Round:
 
 if __name__ == "__main__":
     # This is process 1 of its namespace, so the kernel kills the servers when it exits.
-    directory, profile, seed, seconds, *kinds = sys.argv[1:]
-    Round(Path(directory), profile, int(seed), kinds).run(float(seconds))
+    directory, profile, early_commits, seed, seconds, *kinds = sys.argv[1:]
+    Round(Path(directory), profile, early_commits, int(seed), kinds).run(float(seconds))

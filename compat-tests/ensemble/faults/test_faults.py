@@ -1,13 +1,14 @@
 """Fault injection in the style of Jepsen: kills, freezes, partitions, packet loss and delay, and bad disks.
 
-The profile "zones" delays all links between members throughout, and has only kills and hand-overs.
+The profile "zones" delays all links between members throughout, and has only kills and hand-overs. Both
+profiles run with and without early commits.
 
 Each round runs in its own namespaces (run_round.py). A failed round keeps the clients' history, the nemesis's log, and
 the servers' logs and data.
 
 FAULT_SEED      the seed of the first round, which determines its schedule of faults (default: random)
 FAULT_ROUNDS    rounds for each mix, with consecutive seeds (default: 1)
-FAULT_SECONDS   how long each round injects faults (default: 120); a round of "zones" takes a third of that
+FAULT_SECONDS   how long each round injects faults (default: 60); a round of "zones" takes a third of that
 """
 
 import os
@@ -23,7 +24,7 @@ from harness.needs import UNSHARE
 from harness.project import TESTS
 
 ROUNDS = int(os.environ.get("FAULT_ROUNDS", 1))
-SECONDS = float(os.environ.get("FAULT_SECONDS", 120))
+SECONDS = float(os.environ.get("FAULT_SECONDS", 60))
 
 
 @pytest.mark.namespaces
@@ -32,7 +33,8 @@ SECONDS = float(os.environ.get("FAULT_SECONDS", 120))
 # Java servers restart slowly, so fewer faults fit into a mixed round.
 @mixes(extended=["ferrokeeper"], manual=["java,ferrokeeper,ferrokeeper"])
 @pytest.mark.parametrize(("profile", "seconds"), [("all", SECONDS), ("zones", SECONDS / 3)], ids=["all", "zones"])
-def test_faults(sandbox, subtests, mix, profile, seconds):
+@pytest.mark.parametrize("early_commits", ["false", "true"], ids=["default", "early"])
+def test_faults(sandbox, subtests, mix, profile, seconds, early_commits):
     kinds = mix.participants(3)
     for kind in set(kinds) - {"ferrokeeper"}:
         java.classpath(kind)  # The round cannot download anything.
@@ -41,6 +43,7 @@ def test_faults(sandbox, subtests, mix, profile, seconds):
     for seed in range(first_seed, first_seed + ROUNDS):
         with subtests.test(f"seed {seed}"):
             directory = sandbox.directory(f"seed-{seed}")
-            command = [sys.executable, "-m", "ensemble.faults.run_round", directory, profile, seed, seconds, *kinds]
+            arguments = [directory, profile, early_commits, seed, seconds, *kinds]
+            command = [sys.executable, "-m", "ensemble.faults.run_round", *arguments]
             print(sandbox.run([*UNSHARE, *command], cwd=TESTS, env=env).stdout)
             shutil.rmtree(directory)

@@ -69,6 +69,7 @@ def test_members_take_turns_under_load(sandbox, start_ensemble):
             acknowledged = writer.writes[-1]
             runs.append(back_up(ensemble[member], directory, *["--full"] * (member == 1)))
             assert int(runs[-1]["last_zxid"], 16) >= acknowledged.zxid
+    ensemble.wait_equal_zxid()
     # The same directory also takes a local backup.
     ferrokeeper("backup", ensemble[3].config, directory)
     ensemble.kill()
@@ -97,6 +98,7 @@ def test_uncommitted_transactions_are_not_sent(start_ensemble):
     leader = ensemble.leader()
     reader, writer = leader.connect(SESSION_MS), leader.connect(SESSION_MS)
     writer.create("/a", b"committed")
+    leader.wait_logged()
     for follower in ensemble.followers():
         follower.pause()
     writer.send(SET, set_body("/a", b"only proposed", -1))

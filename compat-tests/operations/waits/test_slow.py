@@ -1,5 +1,6 @@
 """`ferrokeeper slow` names the cause that a test has staged."""
 
+import contextlib
 import json
 import time
 
@@ -68,14 +69,23 @@ def let_the_fault_last():
     time.sleep(FAULT_MS / 1000)
 
 
+@contextlib.contextmanager
+def slow_disks(ensemble, *sids):
+    ensemble.wait_equal_zxid()
+    for sid in sids:
+        ensemble[sid].set_disk_faults(slow_ms=FAULT_MS)
+    yield
+    for sid in sids:
+        ensemble[sid].set_disk_faults()
+
+
 def test_stalled_disks(ensemble, recorded, ask, tool):
     for member in ensemble:
         member.set_disk_faults()
     ensemble.start()
     client = calls.Caller(ensemble[1].port, calls.ALICE)
-    ensemble[1].set_disk_faults(slow_ms=FAULT_MS)
-    client.create("/own", bytes(5000))
-    ensemble[1].set_disk_faults()
+    with slow_disks(ensemble, 1, 2):
+        client.create("/own", bytes(5000))
     request, _ = recorded(ensemble[2], client, path="/own")
     assert (request["cause"], request["server"], request["operation"]) == ("disk", 1, "CREATE")
     assert (request["address"], request["users"]) == ("{}:{}".format(*client.socket.getsockname()), ["alice"])
@@ -84,11 +94,8 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
     output = tool(lambda done: "/own" in done.stdout, ensemble[2], "slow").stdout
     assert output.splitlines()[-1].startswith("Likely cause")
 
-    for sid in (2, 3):
-        ensemble[sid].set_disk_faults(slow_ms=FAULT_MS)
-    client.call(MULTI, calls.multi(("create", calls.create("/others"))))
-    for sid in (2, 3):
-        ensemble[sid].set_disk_faults()
+    with slow_disks(ensemble, 2, 3):
+        client.call(MULTI, calls.multi(("create", calls.create("/others"))))
     assert recorded(ensemble[2], client, path="/others")[0]["cause"] == "quorum"
     assert ask(ensemble[1], "slow", "--since", "2999-01-01")["requests"] == []
 
