@@ -17,6 +17,7 @@ from programs import memory_gib
 from rows import (
     CLIENTS_TRIED,
     DESCRIPTORS,
+    EARLY,
     ETCD,
     FERRO,
     FLOOR,
@@ -87,7 +88,8 @@ class Comparison(contextlib.AbstractContextManager):
     def cluster(self, kind, size, heap_gib=1, wrapper=()):
         preload = ["env", f"LD_PRELOAD={self.programs.disk_library}", f"FAULT_DISK={self.disk_delay}"]
         command = [*wrapper, *preload, *self.programs.command(kind, heap_gib)]
-        return Cluster(kind, command, self.options.dir / kind, size)
+        settings = ["earlyCommits=true"] if kind == EARLY else self.options.setting
+        return Cluster(kind, command, self.options.dir / kind, size, settings)
 
     # Rows of load. Java and Ferrokeeper keep running from row to row, and are paused while others are measured.
 

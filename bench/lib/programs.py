@@ -5,7 +5,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from rows import ETCD, FERRO, FLOOR, JAVA
+from rows import EARLY, ETCD, FERRO, FLOOR, JAVA
 
 from harness import java
 from harness.project import CACHE, ROOT, TARGET
@@ -43,6 +43,7 @@ class Programs:
             JAVA: ["java", *jvm, "-cp", self.classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain"],
             ETCD: [self.etcd],
             FERRO: [self.ferrokeeper, "server"],
+            EARLY: [self.ferrokeeper, "server"],
             BEFORE: [self.before, "server"],
             FLOOR: [self.floor],
         }[kind]

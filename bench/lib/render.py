@@ -8,6 +8,7 @@ from operator import itemgetter
 from plot import latency_plot
 from rows import (
     CPU,
+    EARLY,
     ETCD,
     FERRO,
     FLOOR,
@@ -23,7 +24,7 @@ from rows import (
     Metric,
 )
 
-KINDS = (JAVA, ETCD, FERRO, FLOOR)
+KINDS = (JAVA, ETCD, FERRO, EARLY, FLOOR)
 GROUPS = {3: "An ensemble of three", 1: "One server"}
 STEAL = Metric("steal", " %", itemgetter("steal_percent"))
 GENERATOR_CORES = Metric("generator", " cores", itemgetter("generator_cores"))
@@ -49,19 +50,29 @@ FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "fro
 def files(directory, root=None):
     """The content that each generated file should have, or None if the file should not exist. With `root`, includes
     the project's README and handbook."""
-    results = Results(json.loads((directory / "results.json").read_text()))
+    saved = json.loads((directory / "results.json").read_text())
+    results = Results(saved)
     wanted = {directory / "README.md": results.page(), directory / "latency.svg": results.plot()}
     if root:
         elections = json.loads((directory / "elections.json").read_text())
+        zones = load(directory / "zones/results.json")
+        is_newer = zones and zones["date"] > results.date
+        latest = Results(saved | {"rows": saved["rows"] | zones["rows"]}) if is_newer else results
+        stalls, freshness = load(directory / "stalls.json"), load(directory / "freshness.json")
         pages = {
-            root / "README.md": {"summary": results.summary(elections)},
+            root / "README.md": {"summary": latest.summary(elections)},
             root / "src/handbook/performance.md": {
                 "results": results.handbook(),
-                "elections": elections_block(elections),
+                "elections": paragraphs(elections_block(elections), stalls and stalls_block(stalls)),
+                "early": paragraphs(is_newer and Results(zones).excerpt(), freshness and freshness_block(freshness)),
             },
         }
         wanted |= {path: fill_blocks(path, blocks) for path, blocks in pages.items()}
     return wanted
+
+
+def load(path):
+    return json.loads(path.read_text()) if path.exists() else None
 
 
 def write(directory, root=None):
@@ -84,16 +95,21 @@ def fill_blocks(path, blocks):
     return text
 
 
+def server_names(setup):
+    return {
+        JAVA: f"Java ZooKeeper {setup['zookeeper']}",
+        ETCD: f"etcd {setup.get('etcd')}",
+        FERRO: "Ferrokeeper",
+        EARLY: "with early commits",
+        FLOOR: "floor",
+    }
+
+
 class Results:
     def __init__(self, saved):
         self.setup, self.date, self.measured = saved["setup"], saved["date"], saved["rows"]
         self.rows = [row for row in ROWS if row.name in self.measured]
-        self.names = {
-            JAVA: f"Java ZooKeeper {self.setup['zookeeper']}",
-            ETCD: f"etcd {self.setup.get('etcd')}",
-            FERRO: "Ferrokeeper",
-            FLOOR: "floor",
-        }
+        self.names = server_names(self.setup)
 
     def rounds(self, name, kind):
         return self.measured.get(name, {}).get(kind, [])
@@ -148,8 +164,11 @@ class Results:
     def summary(self, elections):
         lines = [line for line in README_LINES if self.rounds(line[0], FERRO)]
         names = [name for name, _, _ in lines]
-        kinds = [kind for kind in self.kinds(names) if kind != FLOOR]
+        kinds = [kind for kind in self.kinds(names) if kind not in (EARLY, FLOOR)]
         body = [[label, *self.cells(name, metric, kinds)] for name, metric, label in lines]
+        for cells, (name, metric, _) in zip(body, lines):
+            if early := self.cell(metric, self.rounds(name, EARLY)):
+                cells[-1] += f", {self.names[EARLY]} {early}"
         killed = elections["faults"]["killed"]
         pauses = [f"{number(killed[kind]['longest_pause_ms'])} ms" if kind in killed else "" for kind in kinds]
         body.append(["leader killed: worst pause at the survivors", *pauses])
@@ -171,6 +190,10 @@ class Results:
         for heading, rows in self.groups():
             sections += [f"## {heading}", self.figures(rows), self.notes(rows)]
         return paragraphs(*sections)
+
+    def excerpt(self):
+        source = f"Measured on {self.date} at commit {self.setup['commit']} by `bench/compare`."
+        return paragraphs(self.figures(self.rows), source)
 
     def page(self):
         setup = self.setup
@@ -223,7 +246,8 @@ class Results:
                     limit = relative(bound, bound.at_least or bound.at_most)
                     target = f"{'at least' if bound.at_least else 'at most'} {limit}"
                     verdict = "yes" if bound.is_met(measured) else "**no**"
-                    body.append([row.title, bound.metric.label, target, relative(bound, value), verdict])
+                    title = row.title if bound.kind == FERRO else f"{row.title}, {self.names[bound.kind]}"
+                    body.append([title, bound.metric.label, target, relative(bound, value), verdict])
         compared = [
             row
             for row in self.rows
@@ -312,6 +336,36 @@ def elections_block(saved):
         f"Measured on {saved['date']} by `bench/elections faults` on {saved['cores']} cores. "
         f"Each cell covers {saved['rounds']} rounds.",
     )
+
+
+def stalls_block(saved):
+    def cell(result):
+        return (
+            f"{result['disconnected']} of {result['clients']} disconnected, {number(result['per_second'])} writes/s, "
+            f"longest request {number(result['longest_request_ms'])} ms"
+        )
+
+    return paragraphs(
+        f"Ten clients are spread over **all** members, and one disk finishes no fsync for {saved['seconds']} s:",
+        by_server(saved, "stalled disk", saved["stalls"], cell),
+        f"Measured on {saved['date']} by `bench/elections stalls` on {saved['cores']} cores. "
+        f"Rounds for each cell: {saved['rounds']}.",
+    )
+
+
+def freshness_block(saved):
+    return paragraphs(
+        "This share of reads without `sync` misses a write that another member has just acknowledged:",
+        by_server(saved, "written at, read at", saved["missed"], lambda count: f"{100 * count / saved['reads']:.1f} %"),
+        f"Measured on {saved['date']} by `bench/elections freshness` on {saved['cores']} cores. "
+        f"Each cell covers {saved['reads']:,} reads.",
+    )
+
+
+def by_server(saved, heading, rows, cell):
+    kinds = list(next(iter(rows.values())))
+    body = [[label, *(cell(results[kind]) for kind in kinds)] for label, results in rows.items()]
+    return table([heading, *map(server_names(saved).get, kinds)], body)
 
 
 def number(value):

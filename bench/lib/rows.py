@@ -6,6 +6,8 @@ from operator import itemgetter
 from statistics import median
 
 JAVA, ETCD, FERRO, FLOOR = "java", "etcd", "ferrokeeper", "floor"
+# Ferrokeeper with `earlyCommits=true`.
+EARLY = "early"
 
 
 @dataclass(frozen=True)
@@ -49,9 +51,10 @@ class Bound:
     base: str | None = None
     at_least: float | None = None
     at_most: float | None = None
+    kind: str = FERRO
 
     def value(self, measured):
-        own = self.metric.of(measured.get(FERRO))
+        own = self.metric.of(measured.get(self.kind))
         base = self.metric.of(measured.get(self.base)) if self.base else 1
         return own / base if own is not None and base else None
 
@@ -122,8 +125,8 @@ def across_zones(name, workload, role):
         f"links of 25 ms: a {name} at {'the' if role == 'leader' else 'a'} {role}",
         load(workload, 1, 1, "--nodes", "1"),
         (DELAYS,),
-        (Bound(DELAYS, at_most=2.4),) if role == "follower" else (),
-        WITH_ETCD,
+        (Bound(DELAYS, at_most=2.4, kind=EARLY),) if role == "follower" else (),
+        (*WITH_ETCD, EARLY) if role == "follower" else WITH_ETCD,
         delay_ms=25,
         is_at_leader=role == "leader",
     )
@@ -163,7 +166,8 @@ ROWS = [
         "links of 1 ms: a lock with 20 contenders",
         LOCK,
         (THROUGHPUT, P50),
-        (Bound(THROUGHPUT, JAVA, at_least=1.4),),
+        (Bound(THROUGHPUT, JAVA, at_least=1.4, kind=EARLY),),
+        (JAVA, FERRO, EARLY),
         delay_ms=1,
     ),
     Row("ensemble/set-synchronous", "set, 50 x 1", load("set", 50, 1), kinds=WITH_ETCD),

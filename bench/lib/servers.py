@@ -94,6 +94,7 @@ class ZooKeeper(Member):
 
     def arguments(self):
         config = ZOO_CFG.format(data=self.data, port=self.port)
+        config += "".join(f"{setting}\n" for setting in self.cluster.settings)
         if len(self.cluster.members) > 1:
             (self.data / "myid").write_text(f"{self.number}\n")
             for member in self.cluster.members:
@@ -154,8 +155,8 @@ class Etcd(Member):
 class Cluster:
     """One server or an ensemble. Leaving the `with` block ends the processes and removes their files."""
 
-    def __init__(self, kind, command, directory, size):
-        self.command, self.directory = command, directory
+    def __init__(self, kind, command, directory, size, settings=()):
+        self.command, self.directory, self.settings = command, directory, settings
         shutil.rmtree(directory, ignore_errors=True)
         member = {FLOOR: Bare, ETCD: Etcd}.get(kind, ZooKeeper)
         self.members = [member(self, number) for number in range(1, size + 1)]

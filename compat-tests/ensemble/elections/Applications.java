@@ -67,7 +67,7 @@ public class Applications {
                 writers.forEach(Thread::start);
                 break;
             case "reset-pauses":
-                writers.forEach(writer -> writer.longestPauseNanos = 0);
+                writers.forEach(writer -> writer.longestPauseNanos = writer.longestRequestNanos = 0);
                 break;
             case "stop":
                 isStopping = true;
@@ -129,7 +129,7 @@ public class Applications {
         final AtomicInteger acknowledged = new AtomicInteger(), disconnects = new AtomicInteger();
         final AtomicInteger events = new AtomicInteger(), recoveries = new AtomicInteger();
         volatile int sent;
-        volatile long acknowledgedAt = System.nanoTime(), longestPauseNanos;
+        volatile long acknowledgedAt = System.nanoTime(), longestPauseNanos, longestRequestNanos;
         volatile boolean isConnected, hasExpired;
 
         Writer(String path, String servers, int sessionMs, int intervalMs, List<String> options) throws Exception {
@@ -175,14 +175,16 @@ public class Applications {
         }
 
         void send(int number) throws InterruptedException {
+            long sentAt = System.nanoTime();
             window.acquire();
             zk.create(path + "/" + number + "-", new byte[0], Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_SEQUENTIAL,
-                (code, requested, context, created) -> onResponse(number, code), null);
+                (code, requested, context, created) -> onResponse(number, code, sentAt), null);
         }
 
-        void onResponse(int number, int code) {
+        void onResponse(int number, int code, long sentAt) {
+            long now = System.nanoTime();
+            longestRequestNanos = Math.max(longestRequestNanos, now - sentAt);
             if (code == Code.OK.intValue()) {
-                long now = System.nanoTime();
                 longestPauseNanos = Math.max(longestPauseNanos, now - acknowledgedAt);
                 acknowledgedAt = now;
                 acknowledged.incrementAndGet();
@@ -236,9 +238,10 @@ public class Applications {
         String toJson() {
             return String.format(
                 "{\"path\":\"%s\",\"sent\":%s,\"acknowledged\":%s,\"failed\":%s,\"absent\":%s,\"disconnects\":%s,"
-                    + "\"events\":%s,\"recoveries\":%s,\"has_expired\":%b,\"longest_pause_ms\":%s}",
+                    + "\"events\":%s,\"recoveries\":%s,\"has_expired\":%b,\"longest_pause_ms\":%s,"
+                    + "\"longest_request_ms\":%s}",
                 path, sent, acknowledged, failed, absent, disconnects, events, recoveries, hasExpired,
-                longestPauseNanos / 1_000_000);
+                longestPauseNanos / 1_000_000, longestRequestNanos / 1_000_000);
         }
     }
 

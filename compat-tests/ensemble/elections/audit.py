@@ -21,6 +21,7 @@ class Writes:
     # Watch events for the znodes of all writers.
     events: int = 0
     longest_pause_ms: int = 0
+    longest_request_ms: int = 0
 
 
 def applied(member, path):
