@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import json
 import select
 
 import pytest
@@ -17,8 +16,8 @@ HOUR_MS = 3_600_000
 # No timeout and no lease ends while a disk is stalled.
 SETTINGS = {"syncLimit": 10_000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
 IDS = {"follower": 1, "leader": 3, "observer": 4}
-# Time for a wrong response, or a wrong commit mark. No length of this wait fails a correct server.
-WRONG_STEP_S = 1
+# Time for a wrong response. No length of this wait fails a correct server.
+WRONG_RESPONSE_S = 1
 
 with_and_without_early_commits = pytest.mark.parametrize("early_commits", ["false", "true"], ids=["default", "early"])
 
@@ -93,7 +92,7 @@ def test_two_stalled_disks_of_three_acknowledge_nothing(start, early_commits):
             last = working.zxid() + len(paths)
             xids = [writer.send(CREATE, create_body(path, b"", 0)) for writer, path in zip(writers, paths)]
             eventually("the writes on the working disk", lambda: working.logged_zxid() >= last)
-            assert select.select([writer.socket for writer in writers], [], [], WRONG_STEP_S)[0] == []
+            assert select.select([writer.socket for writer in writers], [], [], WRONG_RESPONSE_S)[0] == []
             assert not any(reader.exists(path) for reader in readers for path in paths)
         assert {writer.receive(xid)[0] for writer, xid in zip(writers, xids)} == {0}
 
@@ -137,7 +136,7 @@ def apply_without_logging(member, path):
     """The write comes behind a stalled fsync, and so is not even in the page cache. Returns the client."""
     client = member.connect(HOUR_MS)
     unsynced = member.zxid()
-    eventually("a stalled write", lambda: json.loads(member.four_letter("rprt"))["log_wait_ms"] > 1000 * WRONG_STEP_S)
+    member.wait_log_stalled()
     client.create(path)
     assert member.logged_zxid() < unsynced and not member.on_disk(path.encode())
     return client

@@ -175,6 +175,10 @@ class Server:
             if zxid % 2**32:  # The start of an epoch is no transaction.
                 eventually(f"{self} to log {zxid:#x}", lambda: self.logged_zxid() >= zxid)
 
+    def wait_log_stalled(self):
+        """Waits until one write to Ferrokeeper's log has taken over a second."""
+        eventually(f"the log of {self} to stall", lambda: json.loads(self.four_letter("rprt"))["log_wait_ms"] > 1000)
+
     def set_disk_faults(self, slow_ms=0, error=0):
         """Delays or fails every fsync from now on. The first call must come before `start`."""
         with open(self.disk_faults, "r+b" if self.disk_faults.exists() else "wb") as file:

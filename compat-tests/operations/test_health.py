@@ -186,8 +186,8 @@ def test_lagging_member_is_not_healthy(sandbox):
     ensemble.wait_equal_zxid()
     ensemble[1].set_disk_faults(slow_ms=10 * PATIENCE * 1000)
     client.ensure("/after")
-    result = shown(sandbox, ensemble[3].connect_string, "degraded", ["lagging", "serving", "serving"])
-    assert result["members"][0]["lag"] >= 1
+    assert ensemble[1].connect(60_000).exists("/after"), "only the disk lags"
+    shown(sandbox, ensemble[3].connect_string, "degraded", ["lagging", "serving", "serving"])
 
 
 @pytest.mark.java

@@ -90,6 +90,8 @@ def test_lagging_voter_does_not_count(sandbox):
     ensemble[1].set_disk_faults()
     ensemble.start()
     ensemble[1].set_disk_faults(slow_ms=3_600_000)
+    ensemble[3].connect().close()
+    ensemble[1].wait_log_stalled()
     tool = Tool(sandbox, ensemble[3])
     tool.refuses("these ids are down, lagging or drained: 1.", "drain", 2)
     tool.refuses("lagging or drained: 1.", "remove", 2)

@@ -49,7 +49,7 @@ pub(crate) struct Member {
     pub is_stale: bool,
     /// How many transactions the member is behind the leader.
     pub lag: Option<u64>,
-    /// The member still lacks what the leader had in the previous round.
+    /// The member still lacks what the leader had in the previous round, or its disk is stalled.
     pub is_lagging: bool,
     pub requests_per_s: Option<f64>,
 }
@@ -258,13 +258,16 @@ impl Survey {
     }
 
     pub(super) fn compare_with(&mut self, earlier: &Survey) {
+        const DISK_LAG_MS_MAX: u64 = 1000;
         let earlier_zxid = earlier.leader_report().and_then(|report| report.zxid);
         for member in &mut self.members {
             let Ok(now) = &member.report else { continue };
             let behind = earlier_zxid
                 .zip(now.zxid)
                 .map(|(leader, own)| lag(leader, own));
-            member.is_lagging = member.lag.is_some() && behind > Some(0);
+            // The tree keeps up without the disk, but the acknowledgements do not.
+            let is_disk_behind = now.log_wait_ms > DISK_LAG_MS_MAX;
+            member.is_lagging = member.lag.is_some() && (behind > Some(0) || is_disk_behind);
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
             let before = earlier.members.iter().find(is_same);
