@@ -137,7 +137,7 @@ def test_read_only_until_the_quorum_returns(start_read_only):
 
 def has_persisted_commit(server, zxid):
     """Whether the server would know after a restart that `zxid` is committed. Java assumes that of its whole log."""
-    marks = (int.from_bytes(path.read_bytes()[4:12], "big") for path in server.data.rglob("commit-mark"))
+    marks = (int.from_bytes(path.read_bytes()[:8], "big") for path in server.data.rglob("commit-mark"))
     return server.kind != "ferrokeeper" or any(mark >= zxid for mark in marks)
 
 

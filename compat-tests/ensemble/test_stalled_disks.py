@@ -7,6 +7,7 @@ import select
 import pytest
 
 from harness import trees
+from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
 from harness.session import DELETED, EPHEMERAL, Unknown
 from harness.waiting import PATIENCE, eventually
@@ -169,4 +170,4 @@ def test_member_that_is_stopped_ahead_of_its_log_keeps_what_it_has_applied(sandb
         member.process.terminate()
     assert member.wait_exit() == 0
     ferrokeeper("backup", member.config, backup)
-    assert "/unlogged" in ferrokeeper("tree", "dump", "--from", backup)
+    assert "/unlogged" in sandbox.run([FERROKEEPER, "tree", "dump", "--from", backup]).stdout

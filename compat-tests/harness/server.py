@@ -166,7 +166,7 @@ class Server:
         """How far Ferrokeeper's log reaches at least. The commit mark comes later, but also without any fsync."""
         logs = Path((self.default_settings() | self.settings).get("dataLogDir") or self.data)
         marks = (logs / "ferrokeeper/log/ack-mark", self.data / "ferrokeeper/state/commit-mark")
-        return max((int.from_bytes(mark.read_bytes()[4:12], "big") for mark in marks if mark.is_file()), default=0)
+        return max((int.from_bytes(mark.read_bytes()[:8], "big") for mark in marks if mark.is_file()), default=0)
 
     def wait_logged(self):
         """Waits until a serving Ferrokeeper member has logged what it has applied, which a response does not prove."""

@@ -70,12 +70,12 @@ def let_the_fault_last():
 
 
 @contextlib.contextmanager
-def slow_disks(ensemble, *sids):
+def slow_disks(ensemble, delays_ms):
     ensemble.wait_equal_zxid()
-    for sid in sids:
-        ensemble[sid].set_disk_faults(slow_ms=FAULT_MS)
+    for sid, delay_ms in delays_ms.items():
+        ensemble[sid].set_disk_faults(slow_ms=delay_ms)
     yield
-    for sid in sids:
+    for sid in delays_ms:
         ensemble[sid].set_disk_faults()
 
 
@@ -84,7 +84,8 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
         member.set_disk_faults()
     ensemble.start()
     client = calls.Caller(ensemble[1].port, calls.ALICE)
-    with slow_disks(ensemble, 1, 2):
+    # A client waits for its member's disk only if the quorum needs that disk.
+    with slow_disks(ensemble, {1: FAULT_MS, 2: HOUR_MS}):
         client.create("/own", bytes(5000))
     request, _ = recorded(ensemble[2], client, path="/own")
     assert (request["cause"], request["server"], request["operation"]) == ("disk", 1, "CREATE")
@@ -94,7 +95,7 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
     output = tool(lambda done: "/own" in done.stdout, ensemble[2], "slow").stdout
     assert output.splitlines()[-1].startswith("Likely cause")
 
-    with slow_disks(ensemble, 2, 3):
+    with slow_disks(ensemble, {2: FAULT_MS, 3: FAULT_MS}):
         client.call(MULTI, calls.multi(("create", calls.create("/others"))))
     assert recorded(ensemble[2], client, path="/others")[0]["cause"] == "quorum"
     assert ask(ensemble[1], "slow", "--since", "2999-01-01")["requests"] == []
