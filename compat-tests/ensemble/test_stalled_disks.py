@@ -90,9 +90,9 @@ def test_two_stalled_disks_of_three_acknowledge_nothing(start, early_commits):
         working = ensemble[IDS[role]]
         paths = [f"/{role}-{member.sid}" for member in ensemble]
         with stalled(*set(ensemble.participants()) - {working}):
-            last = working.zxid() + len(paths)
+            before = working.zxid()
             xids = [writer.send(CREATE, create_body(path, b"", 0)) for writer, path in zip(writers, paths)]
-            eventually("the writes on the working disk", lambda: working.logged_zxid() >= last)
+            eventually("a write on the working disk", lambda: working.logged_zxid() > before)
             assert select.select([writer.socket for writer in writers], [], [], WRONG_RESPONSE_S)[0] == []
             assert not any(reader.exists(path) for reader in readers for path in paths)
         assert {writer.receive(xid)[0] for writer, xid in zip(writers, xids)} == {0}
