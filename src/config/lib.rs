@@ -274,7 +274,7 @@ pub struct Ensemble {
     pub sync_limit_ticks: u32,
     /// `election.failureTimeoutMs`: after this long without a response, a Ferrokeeper member counts as failed.
     pub failure_timeout_ms: u32,
-    /// `earlyCommits`.
+    /// `earlyCommits`: a follower that forms a quorum with the leader commits after its own fsync.
     pub early_commits: bool,
     /// `election.seamless`. If false, an election closes all client connections and only `syncLimit` detects a silent
     /// member, as in ZooKeeper.

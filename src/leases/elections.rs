@@ -98,11 +98,12 @@ impl Leases {
         if !self.leads() {
             return;
         }
-        if self.unleased.remove(&server) {
+        let was_awaited = self.unleased.remove(&server);
+        if was_awaited && self.unleased.is_empty() {
             self.restart_timeouts(ctx);
-        } else if !terms.is_leased {
+        } else if !terms.is_leased && !was_awaited {
             self.tell_followers(&self.silences(ctx), ctx);
-        } else if terms.is_follower {
+        } else if terms.is_leased && terms.is_follower {
             ctx.out.push(Output::Update(link, self.silences(ctx)));
         }
     }

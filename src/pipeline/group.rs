@@ -71,7 +71,7 @@ impl Group {
     }
 
     /// Appends the transactions of the next group, without their completions.
-    pub(crate) fn copy_from(&mut self, next: &Group) {
+    pub(crate) fn extend_from(&mut self, next: &Group) {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&next.bytes);
         self.txns.extend(next.txns.iter().map(|txn| Queued {

@@ -190,7 +190,7 @@ impl Pipeline {
         if state.blocked != Some(Blocked::Quorum) || gate.has_lease(timeout_ms) {
             return deadline_ms;
         }
-        let since_ms = *state.unleased_since_ms.get_or_insert(now_ms);
+        let since_ms = *state.lease_lapsed_at_ms.get_or_insert(now_ms);
         deadline_ms.min(since_ms + 3 * lease_ms(timeout_ms))
     }
 

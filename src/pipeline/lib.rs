@@ -1,9 +1,10 @@
 //! The request pipeline. Corresponds to Java's `ZooKeeperServer` and its chain of request processors.
 //!
 //! ```text
-//! standalone, leader   intake -> prep -> sync -> commit -> finalize -> connection
-//! learner              intake -> forward -> (the leader) -> sync -> commit -> finalize -> connection
-//! a read               intake -> read -> connection
+//! standalone   intake -> prep -> sync -> commit -> finalize -> connection
+//! leader       intake -> prep -> sync and commit -> finalize -> connection
+//! learner      intake -> forward -> (the leader) -> sync and commit -> finalize -> connection
+//! a read       intake -> read -> connection
 //! ```
 //!
 //! Each stage is a folder with one type that owns the stage's state. [`Pipeline::new`] wires the stages, and
@@ -190,14 +191,14 @@ impl Pipeline {
                 self.prep.start_after(applied);
                 Role::Standalone
             }
-            // prep -> sync, which proposes -> commit, once a quorum has acknowledged -> finalize
+            // prep -> sync and commit in parallel -> finalize, once a quorum has acknowledged
             NewRole::Leading(epoch) => {
                 self.begin_term(Role::Leading, &mut tree, Zxid::new(epoch, 0));
                 self.stats.proposal_bytes.reset();
                 self.prep.start_epoch(epoch);
                 Role::Leading
             }
-            // forward -> the leader -> sync -> commit, once the leader has committed -> finalize
+            // forward -> the leader -> sync and commit in parallel -> finalize, once the leader has committed
             NewRole::Learner(epoch) => {
                 self.begin_term(Role::Learner, &mut tree, Zxid::new(epoch, 0));
                 Role::Learner

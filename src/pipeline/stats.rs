@@ -45,7 +45,7 @@ impl Default for ProposalBytes {
 const NOTHING_PROPOSED: i64 = -1;
 
 impl ProposalBytes {
-    /// Not safe for concurrent callers: call only while holding `proposing`.
+    /// Not safe for concurrent callers: call only under the member's core lock.
     pub fn proposed(&self, sizes: impl Iterator<Item = usize>) {
         let (mut min, mut max) = (
             self.min.load(Ordering::Relaxed),

@@ -25,7 +25,7 @@ pub(super) struct Disk {
     /// The log is known to be committed up to here, and has been delivered.
     committed: Zxid,
     /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and before any later zxid.
-    upward: VecDeque<(Zxid, Output)>,
+    after_delivery: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
     /// The server started without a history or with an imported one, and no current epoch has become durable since.
     is_empty: bool,
@@ -63,7 +63,7 @@ impl Disk {
             log: durable.log,
             durable: last,
             committed: durable.delivered,
-            upward: VecDeque::new(),
+            after_delivery: VecDeque::new(),
             may_have_lost_data: durable.may_have_lost_data || durable.record.has_lost_data,
             is_empty: durable.record.is_imported
                 || (durable.current_epoch == Epoch(0) && last == Zxid::ZERO),
@@ -318,7 +318,9 @@ impl Disk {
             zxid <= self.committed || self.log.contains(zxid),
             "{zxid} is committed and not in the log"
         );
-        while let Some((after, response)) = pop_if(&mut self.upward, |(after, _)| *after <= zxid) {
+        while let Some((after, response)) =
+            pop_if(&mut self.after_delivery, |(after, _)| *after <= zxid)
+        {
             self.deliver(after, out);
             assert_eq!(after, self.committed, "a delivery overtook a sync response");
             out.push(response);
@@ -336,15 +338,17 @@ impl Disk {
 
     /// Emits the response to a sync after `zxid`, which may not be in the log yet, and before any later commit: the
     /// client may have pipelined more requests after the sync, and gets all responses in order.
-    pub(super) fn upward_at(&mut self, zxid: Zxid, answer: Output, out: &mut Vec<Output>) {
-        let at = self.upward.partition_point(|(after, _)| *after <= zxid);
-        self.upward.insert(at, (zxid, answer));
+    pub(super) fn emit_after(&mut self, zxid: Zxid, output: Output, out: &mut Vec<Output>) {
+        let at = self
+            .after_delivery
+            .partition_point(|(after, _)| *after <= zxid);
+        self.after_delivery.insert(at, (zxid, output));
         self.commit(self.committed, out);
     }
 
     /// Drops the queued sync responses when the role ends.
     pub(super) fn drop_sync_responses(&mut self) {
-        self.upward.clear();
+        self.after_delivery.clear();
     }
 
     pub(super) fn purge(&mut self, zxid: Zxid) {

@@ -181,7 +181,7 @@ struct Round {
 }
 
 impl Round {
-    /// The first word of a voter ends the backoff. After an outage the others may decide before this server's proposal
+    /// A voter's first notification ends the backoff. After an outage the others may decide before this server's proposal
     /// arrives, or respond while their epochs still differ, and they say no more unless they are asked again.
     fn hear(&mut self, now: Timestamp, voter: ServerId, resend_ms_min: u64) {
         if self.heard.insert(voter) && self.resend_ms > resend_ms_min {

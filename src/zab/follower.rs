@@ -41,7 +41,12 @@ impl Follower {
         while let Some(zxid) = pop_if(&mut self.unacked, |zxid| *zxid <= durable) {
             ctx.send(link, simple(PacketKind::ACK, zxid));
         }
-        ctx.disk.commit(self.early_commit.min(durable), ctx.out);
+        self.apply_early_commit(ctx);
+    }
+
+    fn apply_early_commit(&self, ctx: &mut Ctx<'_>) {
+        ctx.disk
+            .commit(self.early_commit.min(ctx.disk.durable()), ctx.out);
     }
 
     pub(super) fn packet(
@@ -62,7 +67,7 @@ impl Follower {
                 }
                 let is_new = zxid > ctx.disk.log().last();
                 if let Some(observers) = observers.as_mut().filter(|_| is_new) {
-                    observers.proposed(&txn, ctx.now);
+                    observers.proposed(&txn);
                 }
                 take(txn, self.epoch, ctx).map_err(End::Look)?;
                 self.unacked.push_back(zxid);
@@ -77,7 +82,7 @@ impl Follower {
             }
             PacketKind::EARLYCOMMIT if ctx.disk.log().contains(Zxid(packet.zxid)) => {
                 self.early_commit = Zxid(packet.zxid);
-                self.persisted(link, ctx);
+                self.apply_early_commit(ctx);
             }
             PacketKind::COMMITANDACTIVATE => {
                 let zxid = Zxid(packet.zxid);

@@ -103,10 +103,8 @@ impl ObserverMaster {
     }
 
     /// Records a proposal from the leader that is being appended to the log.
-    pub(super) fn proposed(&mut self, txn: &Txn, now: Timestamp) {
-        self.recent.propose(now, std::slice::from_ref(txn));
-        // Observers acknowledge nothing.
-        self.recent.acked_by_all(txn.zxid);
+    pub(super) fn proposed(&mut self, txn: &Txn) {
+        self.recent.propose(std::slice::from_ref(txn));
     }
 
     /// Forwards the committed transactions. Call after a commit or a completed log write.

@@ -12,7 +12,7 @@ mod voters;
 
 use std::collections::BTreeMap;
 
-use backlog::Backlog;
+use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::additions::identity::{Identity, MemberRecord};
@@ -41,7 +41,7 @@ use crate::{
 pub struct Peer {
     config: PeerConfig,
     disk: Disk,
-    backlog: Backlog,
+    disk_lag: DiskLag,
     configs: Configs,
     election: Election,
     detector: FailureDetector,
@@ -142,7 +142,7 @@ impl Peer {
         Peer {
             config,
             disk,
-            backlog: Backlog::Empty,
+            disk_lag: DiskLag::None,
             configs,
             election,
             detector: FailureDetector::new(now),
@@ -186,7 +186,7 @@ impl Peer {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
-        self.watch_backlog(now, self.backlog_age_ms_max(), out);
+        self.watch_disk_lag(now, self.disk_lag_ms_max(), out);
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             self.end_role(end, out);
         }
@@ -258,7 +258,7 @@ impl Peer {
             Input::HandOver { to, ticket } => {
                 self.request_hand_over(now, to, Requester { link: None, ticket }, out);
             }
-            Input::BacklogFull => self.watch_backlog(now, backlog::BLOCKING_MS_MAX, out),
+            Input::BacklogFull => self.watch_disk_lag(now, backlog::BLOCKING_MS_MAX, out),
             Input::DataDir(health) => self.check_data_dir(now, health, out),
             Input::Stopping => self.hand_over_before_stop(now, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {

@@ -1,14 +1,11 @@
-//! The proposals that a leader still needs in memory, and how far its followers lag.
-//!
-//! Works on batches for efficiency: an ACK covers everything up to a zxid, and times are tracked per batch.
-//! Corresponds to Java's `Leader.outstandingProposals`, `toBeApplied` and `SyncLimitCheck`.
+//! The proposals that a leader still needs in memory. Corresponds to Java's `Leader.outstandingProposals` and `toBeApplied`.
 
 use std::collections::VecDeque;
 
 use base::ids::Zxid;
 
 use super::pop_if;
-use crate::{Timestamp, Txn};
+use crate::Txn;
 
 #[derive(Debug)]
 pub(super) struct Proposals {
@@ -18,14 +15,6 @@ pub(super) struct Proposals {
     kept_bytes: usize,
     last: Zxid,
     committed: Zxid,
-    /// Batches that some follower may not have acknowledged.
-    batches: VecDeque<Batch>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Batch {
-    last: Zxid,
-    at: Timestamp,
 }
 
 impl Proposals {
@@ -35,7 +24,6 @@ impl Proposals {
             kept: VecDeque::new(),
             last: history,
             committed: history,
-            batches: VecDeque::new(),
             kept_bytes: 0,
         }
     }
@@ -53,14 +41,10 @@ impl Proposals {
         self.kept_bytes
     }
 
-    pub(super) fn propose(&mut self, now: Timestamp, txns: &[Txn]) {
+    pub(super) fn propose(&mut self, txns: &[Txn]) {
         let Some(last) = txns.last() else { return };
         assert!(txns[0].zxid > self.last, "proposals are in zxid order");
         self.last = last.zxid;
-        self.batches.push_back(Batch {
-            last: last.zxid,
-            at: now,
-        });
         self.kept_bytes += txns.iter().map(|txn| txn.bytes.len()).sum::<usize>();
         self.kept.extend(txns.iter().cloned());
     }
@@ -84,17 +68,6 @@ impl Proposals {
             self.kept_bytes -= txn.bytes.len();
         }
     }
-
-    /// Every follower has acknowledged everything up to here.
-    pub(super) fn acked_by_all(&mut self, zxid: Zxid) {
-        while pop_if(&mut self.batches, |batch| batch.last <= zxid).is_some() {}
-    }
-
-    /// When the oldest batch that `acked` does not fully cover was proposed.
-    pub(super) fn waits_since(&self, acked: Zxid) -> Option<Timestamp> {
-        let first = self.batches.partition_point(|batch| batch.last <= acked);
-        self.batches.get(first).map(|batch| batch.at)
-    }
 }
 
 #[cfg(test)]
@@ -110,13 +83,13 @@ mod tests {
 
     fn proposed(batches: &[std::ops::RangeInclusive<u32>]) -> Proposals {
         let mut proposals = Proposals::after(Zxid::new(Epoch(2), 9));
-        for (at, batch) in batches.iter().enumerate() {
+        for batch in batches {
             let txn = |counter| Txn {
                 zxid: z(counter),
                 bytes: vec![0; 10].into(),
             };
             let txns: Vec<Txn> = batch.clone().map(txn).collect();
-            proposals.propose(Timestamp(at as u64), &txns);
+            proposals.propose(&txns);
         }
         proposals
     }
@@ -140,17 +113,5 @@ mod tests {
         assert_eq!(proposals.bytes(), 20);
         proposals.forget(z(4));
         assert_eq!(between(&proposals, z(0), z(9)), [4]);
-    }
-
-    #[test]
-    fn lag_is_measured_per_batch() {
-        let mut proposals = proposed(&[1..=3, 4..=4, 5..=6]);
-        assert_eq!(proposals.waits_since(z(0)), Some(Timestamp(0)));
-        assert_eq!(proposals.waits_since(z(2)), Some(Timestamp(0)));
-        assert_eq!(proposals.waits_since(z(3)), Some(Timestamp(1)));
-        assert_eq!(proposals.waits_since(z(6)), None);
-        proposals.acked_by_all(z(4));
-        assert_eq!(proposals.waits_since(z(4)), Some(Timestamp(2)));
-        proposals.acked_by_all(z(6));
     }
 }

@@ -182,7 +182,7 @@ pub(super) fn handle_control_packet(
             // The zxid is 0, except for a partner.
             let after = ctx.disk.committed().max(Zxid(packet.zxid));
             ctx.disk
-                .upward_at(after, Output::Forwarded(link, packet), ctx.out);
+                .emit_after(after, Output::Forwarded(link, packet), ctx.out);
         }
         PacketKind::NEWLEADER | PacketKind::UPTODATE => {
             return End::look(format!("{} while serving", packet.kind));

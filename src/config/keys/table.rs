@@ -145,6 +145,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         direct("weight.*").default_is("1"),
         direct("initLimit").default_is(NONE),
         direct("syncLimit").default_is(NONE),
+        prop("earlyCommits"),
         prop("connectToLearnerMasterLimit").default_is("initLimit"),
         direct("reconfigEnabled"),
         direct("dynamicConfigFile"),
@@ -162,7 +163,6 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
     ]),
     ("Elections", &[
         prop("election.failureTimeoutMs"),
-        prop("earlyCommits"),
         prop("election.seamless"),
         direct("electionAlg"),
         prop("electionPortBindRetry"),

@@ -1,5 +1,5 @@
 //! The commit stage: holds transactions until they are committed, and then passes them to finalize in zxid
-//! order. Corresponds to Java's `ProposalRequestProcessor`, `AckRequestProcessor` and `CommitProcessor`.
+//! order. Corresponds to Java's `AckRequestProcessor` and `CommitProcessor`.
 //!
 //! On a standalone server a durable group is committed. If nothing else is waiting to be written, the log writer
 //! applies the group itself, which saves a thread wake-up. Otherwise the apply thread does, in parallel with the next
@@ -180,15 +180,15 @@ impl CommitProcessor {
     }
 
     /// A snapshot at `zxid` is going to replace the log. Call in order with the appends.
-    pub fn start_after(&self, zxid: Zxid) {
-        self.continue_after(Zxid::ZERO);
-        self.continue_after(zxid);
+    pub fn reset_to(&self, zxid: Zxid) {
+        self.truncate_after(Zxid::ZERO);
+        self.truncate_after(zxid);
     }
 
     /// The log is going to be truncated after `zxid`. Call in order with the appends, when all earlier ones are durable.
-    pub fn continue_after(&self, zxid: Zxid) {
+    pub fn truncate_after(&self, zxid: Zxid) {
         if let Some(member) = self.member.get() {
-            member.uncommitted.continue_after(zxid);
+            member.uncommitted.truncate_after(zxid);
         }
     }
 

@@ -134,7 +134,7 @@ impl Uncommitted {
         Ok(group)
     }
 
-    pub(crate) fn continue_after(&self, zxid: Zxid) {
+    pub(crate) fn truncate_after(&self, zxid: Zxid) {
         let mut cache = self.cache.lock();
         cache.entries.retain(|entry| entry.group.last <= zxid);
         cache.last = zxid;

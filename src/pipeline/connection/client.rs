@@ -86,7 +86,7 @@ pub(crate) struct State {
     /// Set while the task is waiting for something other than its socket.
     pub blocked: Option<Blocked>,
     /// Since when the gate is known to have held the connection for lack of a lease, on the session clock.
-    pub unleased_since_ms: Option<i64>,
+    pub lease_lapsed_at_ms: Option<i64>,
     pub waits: Waits,
     /// Set while memory is reserved for a large request.
     transfer: Option<Transfer>,
@@ -160,7 +160,7 @@ impl Client {
             lifecycle: Lifecycle::Open,
             end_reason: None,
             blocked: None,
-            unleased_since_ms: None,
+            lease_lapsed_at_ms: None,
             waits: Waits::default(),
             transfer: None,
             waker: None,
@@ -284,7 +284,7 @@ impl Client {
                 .timeout_ms()
                 .is_none_or(|ms| self.gate.poll_open(self.id, ms, waker).is_ready());
         if is_released {
-            state.unleased_since_ms = None;
+            state.lease_lapsed_at_ms = None;
             state.blocked = None;
         }
         let (next, blocked) = match (state.lifecycle, state.output.status()) {

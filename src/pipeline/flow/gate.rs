@@ -42,9 +42,9 @@ pub struct Gate {
     /// When leases last began to apply. The contact is then still that of a much earlier role.
     leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
+    leaderless_since_ms: AtomicI64,
+    /// When the gate was shut, which may be later than `leaderless_since_ms`. [`NEVER`] while the gate is open.
     shut_at_ms: AtomicI64,
-    /// When the gate was shut, which may be later than `shut_at_ms`. [`NEVER`] while the gate is open.
-    noticed_at_ms: AtomicI64,
     /// The lowest zxid that a handshake waits for, or [`NEVER`].
     awaited_zxid: AtomicI64,
     /// When the member last got a leader.
@@ -63,8 +63,8 @@ impl Gate {
             clock,
             contact_ms: AtomicI64::new(NEVER),
             leased_at_ms: AtomicI64::new(0),
+            leaderless_since_ms: AtomicI64::new(NEVER),
             shut_at_ms: AtomicI64::new(NEVER),
-            noticed_at_ms: AtomicI64::new(NEVER),
             awaited_zxid: AtomicI64::new(NEVER),
             opened_at_ms: AtomicI64::new(0),
             silence_hold_ms: AtomicI64::new(0),
@@ -119,29 +119,29 @@ impl Gate {
 
     /// Makes requests wait. The earliest time counts if the gate is already shut.
     pub(crate) fn shut(&self, since_ms: i64) {
-        self.shut_at_ms.fetch_min(since_ms, Ordering::AcqRel);
-        self.noticed_at_ms
-            .fetch_min(self.now_ms(), Ordering::AcqRel);
+        self.leaderless_since_ms
+            .fetch_min(since_ms, Ordering::AcqRel);
+        self.shut_at_ms.fetch_min(self.now_ms(), Ordering::AcqRel);
     }
 
     /// For how long the gate has been shut. `None` if it is open.
     pub(crate) fn shut_for(&self) -> Option<Duration> {
-        let noticed_at_ms = self.noticed_at_ms.load(Ordering::Acquire);
-        let ms = u64::try_from(self.now_ms() - noticed_at_ms).ok()?;
+        let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
+        let ms = u64::try_from(self.now_ms() - shut_at_ms).ok()?;
         Some(Duration::from_millis(ms))
     }
 
     /// Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub(crate) fn open(&self) {
         self.opened_at_ms.store(self.now_ms(), Ordering::Release);
+        self.leaderless_since_ms.store(NEVER, Ordering::Release);
         self.shut_at_ms.store(NEVER, Ordering::Release);
-        self.noticed_at_ms.store(NEVER, Ordering::Release);
         self.silence_hold_ms.store(0, Ordering::Release);
     }
 
     /// Whether the member was without a leader, or was handing over, at any time after `since_ms`.
     pub(crate) fn was_shut_since(&self, since_ms: i64) -> bool {
-        self.shut_at_ms.load(Ordering::Acquire) != NEVER
+        self.leaderless_since_ms.load(Ordering::Acquire) != NEVER
             || self.opened_at_ms.load(Ordering::Acquire) > since_ms
     }
 
@@ -154,7 +154,8 @@ impl Gate {
     /// Whether the requests of a session with this timeout may run.
     #[inline]
     pub(crate) fn is_open(&self, timeout_ms: i32, now_ms: i64) -> bool {
-        now_ms < self.shut_at_ms.load(Ordering::Acquire) && now_ms < self.lease_end_ms(timeout_ms)
+        now_ms < self.leaderless_since_ms.load(Ordering::Acquire)
+            && now_ms < self.lease_end_ms(timeout_ms)
     }
 
     /// Whether output may be sent to a session with this timeout. Reads the clock only if a lease applies.
@@ -209,11 +210,13 @@ impl Gate {
     pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
         let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
         let hold_ms = hold_ms.max(self.silence_hold_ms.load(Ordering::Acquire));
-        let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
+        let leaderless_since_ms = self.leaderless_since_ms.load(Ordering::Acquire);
         let lease_end_ms = self.lease_end_ms(timeout_ms);
         let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));
         let without_lease_ms = lapsed_at_ms.saturating_add(2 * lease_ms(timeout_ms));
-        shut_at_ms.saturating_add(hold_ms).min(without_lease_ms)
+        leaderless_since_ms
+            .saturating_add(hold_ms)
+            .min(without_lease_ms)
     }
 
     #[inline]

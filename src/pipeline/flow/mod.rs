@@ -11,7 +11,8 @@
 //!    [`input_budget`] has reserved its length. The read-ahead shrinks while that budget is exhausted.
 //! 2. **The wait queues** of [`input_budget`], `admission`, `scheduler` and `throttle` hold connections, not
 //!    requests, and a connection is in at most one. The number of connections is limited.
-//! 3. **The write path** (prep, log, quorum, apply, and a learner's link to the leader) has no limits of its own. Every
+//! 3. **The write path** (prep, log, quorum, apply, and a learner's link to the leader) is bounded by admission, and a
+//!    member's backlog by `sync::proposals`. Every
 //!    write holds an admission permit until the transaction is applied or dropped, even if the connection closes first.
 //!    Beyond the limit, a connection gets one small write in at a time, and large writes are admitted one by one. The
 //!    total therefore exceeds the limit by at most one batch for each connection. A leader cannot stop reading a

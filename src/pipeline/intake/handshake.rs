@@ -67,7 +67,7 @@ pub(crate) fn connect(
     };
     let pending = PendingHandshake {
         session: id,
-        has_password: password::matches(id, request.passwd.or_empty()),
+        is_password_valid: password::matches(id, request.passwd.or_empty()),
         allows_read_only: request.read_only.0 == Some(true),
         zxid_seen: Zxid(request.last_zxid_seen),
         terms,
@@ -234,7 +234,7 @@ impl Handshake<'_> {
         if context.role() == Role::ReadOnly && batch.tree.session_timeout(id).is_some() {
             tracing::info!("Refusing global session reconnection in RO mode {remote}");
             self.state.finish();
-        } else if !pending.has_password {
+        } else if !pending.is_password_valid {
             tracing::warn!(%remote, "wrong password for session {id}");
             refuse_session(context, self.state, self.terms);
         } else if lacks_space_for_fence(batch, id) {

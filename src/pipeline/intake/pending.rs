@@ -16,12 +16,12 @@ use crate::role::Role;
 /// A handshake waits for at most this part of its session timeout, so that the client has time to try all members.
 const WAIT_DIVISOR: u32 = 10;
 /// Java's client gives a handshake up after its session timeout divided by the number of members.
-const PATIENCE_DIVISOR: u32 = 5;
+const CONNECT_TIMEOUT_DIVISOR: u32 = 5;
 
 #[derive(Clone, Copy)]
 pub(crate) struct PendingHandshake {
     pub session: SessionId,
-    pub has_password: bool,
+    pub is_password_valid: bool,
     pub allows_read_only: bool,
     pub zxid_seen: Zxid,
     pub terms: SessionTerms,
@@ -54,7 +54,7 @@ impl PendingHandshake {
     }
 
     pub(crate) fn may_be_abandoned(&self) -> bool {
-        self.arrived_at.elapsed() >= self.timeout() / PATIENCE_DIVISOR
+        self.arrived_at.elapsed() >= self.timeout() / CONNECT_TIMEOUT_DIVISOR
     }
 
     fn timeout(&self) -> Duration {

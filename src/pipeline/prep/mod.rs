@@ -48,7 +48,7 @@ pub enum Wake {
     Nobody,
     /// The sync thread.
     Disk,
-    /// The calling thread, if the disk is fast and idle.
+    /// The calling thread, if the disk is fast and idle. On a leader that thread only proposes.
     WriteHere,
 }
 

@@ -100,9 +100,9 @@ impl Queue {
                     && !group.is_prepared
                     && !prep.group.is_empty() =>
             {
-                prep.group.copy_from(group);
+                prep.group.extend_from(group);
             }
-            _ => self.proposed.copy_from(group),
+            _ => self.proposed.extend_from(group),
         }
     }
 

@@ -1,5 +1,5 @@
 //! The sync stage: takes groups of transactions from prep's queue, makes each durable with one write and one fsync, and
-//! passes it to commit. Corresponds to Java's `SyncRequestProcessor`.
+//! reports that to commit. Corresponds to Java's `SyncRequestProcessor`.
 //!
 //! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
 //! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
@@ -110,7 +110,7 @@ impl SyncProcessor {
             Wake::WriteHere => self.may_write_inline(),
             Wake::Disk => false,
         };
-        if is_inline && self.may_block_caller() && self.write_inline() {
+        if is_inline && self.may_block_caller() && self.write_inline() && !self.is_member() {
             return;
         }
         if let Some(quorum) = self.commit.quorum() {
@@ -224,7 +224,7 @@ impl SyncProcessor {
             || is_enabled(InjectedBug::LinkWaitsForDisk)
     }
 
-    /// Writes on this thread, unless another thread is writing. Returns whether the sync thread has nothing to do.
+    /// Writes on this thread, unless another thread is writing. Returns whether that succeeded.
     fn write_inline(&self) -> bool {
         let Some(mut log) = self.log.try_lock().filter(|log| log.is_some()) else {
             return false;
@@ -236,9 +236,7 @@ impl SyncProcessor {
             *self.inline_error.lock() = Some(error);
             return false;
         }
-        drop(log);
-        // On a member a sealed item may have been written first, so there may be work left.
-        !self.is_member() || !self.prep.queue().has_work()
+        true
     }
 
     /// Handles the next item of the queue. The log stays locked throughout, which keeps groups in order. After an error

@@ -14,7 +14,7 @@ use proto::Txn;
 use super::SyncProcessor;
 use crate::group::Group;
 
-/// Transactions that prep has given up. A server that no longer leads drops them.
+/// Transactions taken from prep for one proposal. A server that no longer leads drops them.
 pub struct Proposal(Group);
 
 /// The driver takes and appends under one lock, which keeps the proposals in order.
@@ -26,7 +26,7 @@ impl SyncProcessor {
             return None;
         }
         let mut queue = self.prep.queue();
-        // The sync thread may have exited.
+        // Once stopping, only a busy log writer is sure to look at the queue again.
         if queue.is_stopping && !queue.is_writer_busy {
             return None;
         }

@@ -208,7 +208,7 @@ fn connection_whose_leases_all_arrive_too_late_is_closed() {
     pipeline.close_overdue_at(now_ms);
     assert!(!has_ended(&peer));
     // Three leases later, the contact is just as old.
-    *peer.client.state().unleased_since_ms.as_mut().unwrap() -= 3000;
+    *peer.client.state().lease_lapsed_at_ms.as_mut().unwrap() -= 3000;
     pipeline.close_overdue_at(now_ms);
     assert!(has_ended(&peer));
 }

@@ -327,8 +327,8 @@ impl QuorumPeer {
     fn persist(&self, core: &mut Core, write: Write) {
         match write {
             Write::Record(_) => self.records.report_lost_data(&core.peer),
-            Write::Truncate(zxid) => self.pipeline.commit.continue_after(zxid),
-            Write::Snapshot { zxid, .. } => self.pipeline.commit.start_after(zxid),
+            Write::Truncate(zxid) => self.pipeline.commit.truncate_after(zxid),
+            Write::Snapshot { zxid, .. } => self.pipeline.commit.reset_to(zxid),
             _ => {}
         }
         let member = self.feed.member();

@@ -19,7 +19,7 @@ use bytes::BytesMut;
 use net::peer_stream::PeerStream;
 use net::quorum::{self, Events};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use zab::Peer;
 
 use super::{Addresses, Links, addresses};
@@ -88,9 +88,9 @@ impl Links {
 
     /// Tries the voters, until one accepts or the timeout expires.
     async fn connect_to_one(self: &Arc<Self>, masters: Vec<Addresses>) -> io::Result<Connection> {
-        let attempt = |place: usize| {
+        let attempt = |index: usize| {
             let links = self.clone();
-            let addresses = masters[place].clone();
+            let addresses = masters[index].clone();
             async move {
                 let log = |e: &io::Error| {
                     tracing::debug!("cannot connect to the observer master at {addresses:?}: {e}");
@@ -100,8 +100,8 @@ impl Links {
         };
         let jitter_ms_max = self.settings.observer_reconnect_ms_max;
         let first = first_to_accept(masters.len(), jitter_ms_max, attempt);
-        if let Ok((place, connected)) = timeout(self.settings.dialling.limit, first).await {
-            self.masters.lock().chose(place);
+        if let Ok((index, connected)) = timeout(self.settings.dialling.limit, first).await {
+            self.masters.lock().chose(index);
             return Ok(connected);
         }
         self.masters.lock().visits_next = true;
@@ -148,7 +148,7 @@ impl Links {
     }
 }
 
-/// Makes attempts for `count` places in rounds. An attempt that outlasts its head start goes on beside the later ones.
+/// Makes attempts to `count` addresses in rounds. An attempt that outlasts its head start goes on beside the later ones.
 async fn first_to_accept<T, F>(
     count: usize,
     jitter_ms_max: u64,
@@ -161,12 +161,12 @@ where
     let mut attempts = JoinSet::new();
     let mut running = BTreeSet::new();
     loop {
-        for place in 0..count {
-            if running.insert(place) {
-                let attempt = attempt(place);
-                attempts.spawn(async move { (place, attempt.await) });
+        for index in 0..count {
+            if running.insert(index) {
+                let attempt = attempt(index);
+                attempts.spawn(async move { (index, attempt.await) });
             }
-            while running.contains(&place)
+            while running.contains(&index)
                 && let Ok(Some(Ok((ended, result)))) =
                     timeout(HEAD_START, attempts.join_next()).await
             {
@@ -176,7 +176,16 @@ where
                 running.remove(&ended);
             }
         }
-        sleep(ROUND_PAUSE + Duration::from_millis(random_below(jitter_ms_max))).await;
+        let next_round =
+            Instant::now() + ROUND_PAUSE + Duration::from_millis(random_below(jitter_ms_max));
+        while let Ok(Some(Ok((ended, result)))) = timeout_at(next_round, attempts.join_next()).await
+        {
+            if let Some(connected) = result {
+                return (ended, connected);
+            }
+            running.remove(&ended);
+        }
+        sleep_until(next_round).await;
     }
 }
 
@@ -208,10 +217,10 @@ impl Masters {
         &self.order
     }
 
-    /// The voter at index `place` accepted this observer. Rotates that voter to the front, so that the next attempt
+    /// The voter at `index` accepted this observer. Rotates that voter to the front, so that the next attempt
     /// starts with the following one.
-    fn chose(&mut self, place: usize) {
-        let count = place.min(self.order.len());
+    fn chose(&mut self, index: usize) {
+        let count = index.min(self.order.len());
         self.order.rotate_left(count);
     }
 }
@@ -231,10 +240,10 @@ mod tests {
     #[tokio::test]
     async fn dead_host_does_not_keep_an_observer_from_a_follower_that_serves_later() {
         let counts = [const { std::cell::Cell::new(0) }; 2];
-        let attempt = |place: usize| {
-            let earlier = counts[place].replace(counts[place].get() + 1);
+        let attempt = |index: usize| {
+            let earlier = counts[index].replace(counts[index].get() + 1);
             async move {
-                if place == 0 {
+                if index == 0 {
                     std::future::pending::<()>().await;
                 }
                 (earlier > 0).then_some(())
@@ -242,6 +251,15 @@ mod tests {
         };
         assert_eq!(first_to_accept(2, 0, attempt).await, (1, ()));
         assert_eq!(counts.map(|count| count.get()), [1, 2]);
+    }
+
+    #[tokio::test]
+    async fn attempt_that_succeeds_between_rounds_ends_the_pause() {
+        let slow = |_| async {
+            tokio::time::sleep(2 * HEAD_START).await;
+            Some(())
+        };
+        assert_eq!(first_to_accept(1, u64::from(u32::MAX), slow).await, (0, ()));
     }
 
     #[test]

@@ -28,7 +28,8 @@ const NO_QUORUM: &str = "the server is running but has no quorum: start more mem
                          help recovery`";
 const NO_VOTE: &str = "the server has no quorum, and no vote after the loss of its data: bring back the members that \
                        still have data, or see `ferrokeeper help recovery`";
-const STALLED: &str = "the server stays out until the disk of dataLogDir has caught up: check that disk";
+const STALLED: &str =
+    "the server stays out until the disk of dataLogDir has caught up: check that disk";
 const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble";
 const NOT_A_MEMBER: &str = "this server was removed from the ensemble, or has yet to be added. It has no vote, but \
                             still serves clients: stop it, or run `ferrokeeper ensemble add`";

@@ -27,7 +27,7 @@ impl Leader {
                 ctx.disk.log().last(),
                 "the leader logs exactly what it proposes"
             );
-            self.proposals.propose(ctx.now, &txns);
+            self.proposals.propose(&txns);
             for link in links_where(&self.links, |one| one.is_live() && !one.is_observer) {
                 let packets = txns.iter().map(|txn| with_txn(PacketKind::PROPOSAL, txn));
                 ctx.out

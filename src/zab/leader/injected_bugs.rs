@@ -23,9 +23,10 @@ impl Leader {
             }
             (InjectedBug::LateFromProposal, _) => {
                 for learner in self.links.values_mut() {
-                    if let LinkPhase::Live { acked, ack_due } = &mut learner.phase {
-                        let proposed_at = self.proposals.waits_since(*acked);
-                        *ack_due = proposed_at.map(|at| (acked.next(), at));
+                    if let LinkPhase::Live { acked, ack_due } = &mut learner.phase
+                        && *acked < self.proposals.last()
+                    {
+                        ack_due.get_or_insert((self.proposals.last(), ctx.now));
                     }
                 }
             }

@@ -1,7 +1,7 @@
 //! Monitors the learners: which are alive, which lag, and whether there is still a quorum. Corresponds to the loop in
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 //!
-//! Heartbeats add frequent pings, and a quick end without one. See [`crate::heartbeat`].
+//! Heartbeats add frequent pings, and make a leader without a quorum step down quickly. See [`crate::heartbeat`].
 
 use base::ids::{LinkId, ServerId, Zxid};
 
@@ -126,22 +126,14 @@ impl Leader {
 
     /// Disconnects followers whose ACKs are overdue by `syncLimit`.
     pub(super) fn disconnect_laggards(&mut self, ctx: &mut Ctx<'_>) {
-        let mut all_acked = self.proposals.last().min(ctx.disk.durable());
-        let mut laggards = Vec::new();
-        for (link, learner) in &self.links {
-            let LinkPhase::Live { acked, ack_due } = learner.phase else {
-                continue;
-            };
-            if learner.is_observer {
-                continue;
-            }
-            all_acked = all_acked.min(acked);
-            if ack_due.is_some_and(|(_, since)| ctx.now > since.after(ctx.sync_ms())) {
-                laggards.push(*link);
-            }
-        }
-        self.proposals.acked_by_all(all_acked);
-        for link in laggards {
+        let is_overdue = |learner: &LearnerLink| match learner.phase {
+            LinkPhase::Live {
+                ack_due: Some((_, since)),
+                ..
+            } => !learner.is_observer && ctx.now > since.after(ctx.sync_ms()),
+            _ => false,
+        };
+        for link in links_where(&self.links, is_overdue) {
             self.disconnect(link, "timed out waiting for an ACK", ctx);
         }
     }

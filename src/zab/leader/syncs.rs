@@ -70,7 +70,7 @@ impl Syncs {
         while let Some(sync) = pop_if(queue, &is_due) {
             match source {
                 Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
-                None => ctx.disk.upward_at(sync.after, Output::SyncedHere, ctx.out),
+                None => ctx.disk.emit_after(sync.after, Output::SyncedHere, ctx.out),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A member serves ahead of its own disk, but not without end: "A quorum of disks" in `PROTOCOL.md`.
+//! Bounds how far a member's tree may run ahead of its log: "A quorum of disks" in `PROTOCOL.md`.
 //!
 //! A disk counts as stalled only if other disks have committed what this one lacks. If all disks are slow, no member
 //! could serve the clients better.
@@ -17,10 +17,10 @@ const STALLED: &str = "the disk of dataLogDir does not keep up with the other me
 
 /// The part of the backlog that other disks have committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Backlog {
-    Empty,
+pub(super) enum DiskLag {
+    None,
     /// `last` was committed at that time. Only one commit at a time is watched.
-    Waiting {
+    Behind {
         last: Zxid,
         since: Timestamp,
     },
@@ -31,29 +31,34 @@ pub(super) enum Backlog {
 impl Peer {
     /// Whether this member has given up on its disk, so that its clients are better off elsewhere.
     pub fn is_disk_stalled(&self) -> bool {
-        self.backlog == Backlog::Stalled
+        self.disk_lag == DiskLag::Stalled
     }
 
-    pub(super) fn backlog_age_ms_max(&self) -> u64 {
+    pub(super) fn disk_lag_ms_max(&self) -> u64 {
         match self.role {
             Role::Settling(..) => BLOCKING_MS_MAX,
             _ => self.sync_ms(),
         }
     }
 
-    pub(super) fn watch_backlog(&mut self, now: Timestamp, age_ms_max: u64, out: &mut Vec<Output>) {
+    pub(super) fn watch_disk_lag(
+        &mut self,
+        now: Timestamp,
+        age_ms_max: u64,
+        out: &mut Vec<Output>,
+    ) {
         let durable = self.disk.durable();
         let committed = self.disk.committed();
-        match self.backlog {
-            _ if durable >= committed => self.backlog = Backlog::Empty,
-            Backlog::Stalled => {}
-            Backlog::Waiting { last, since } if durable < last => {
+        match self.disk_lag {
+            _ if durable >= committed => self.disk_lag = DiskLag::None,
+            DiskLag::Stalled => {}
+            DiskLag::Behind { last, since } if durable < last => {
                 if now.ms_since(since) >= age_ms_max {
                     self.give_up_on_disk(now, out);
                 }
             }
-            Backlog::Empty | Backlog::Waiting { .. } => {
-                self.backlog = Backlog::Waiting {
+            DiskLag::None | DiskLag::Behind { .. } => {
+                self.disk_lag = DiskLag::Behind {
                     last: committed,
                     since: now,
                 };
@@ -70,7 +75,7 @@ impl Peer {
             (Role::Settling(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
             _ => {}
         }
-        self.backlog = Backlog::Stalled;
+        self.disk_lag = DiskLag::Stalled;
     }
 
     pub(super) fn leave_if_stalled(&self) -> Result<(), End> {

@@ -205,8 +205,8 @@ impl Peer {
             // The start of an epoch is no entry of the log: see `commit_point`.
             0 => self
                 .disk
-                .upward_at(self.disk.committed(), Output::MeasureTree(zxid), out),
-            _ => self.disk.upward_at(zxid, Output::MeasureTree(zxid), out),
+                .emit_after(self.disk.committed(), Output::MeasureTree(zxid), out),
+            _ => self.disk.emit_after(zxid, Output::MeasureTree(zxid), out),
         }
     }
 
