@@ -2,7 +2,6 @@
 
 import select
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
