@@ -85,7 +85,7 @@ fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
             return Ok(view);
         }
         if Instant::now() >= deadline {
-            note(&format!(
+            note(format!(
                 "this member's disk lags, so the backup ends at zxid {logged}: back up another member"
             ));
             return Ok(view);
