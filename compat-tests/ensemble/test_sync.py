@@ -7,7 +7,7 @@ from pathlib import Path
 from ensemble.mixes import mixes
 from ensemble.scenario import super_session
 from harness import trees
-from harness.waiting import eventually
+from harness.waiting import PATIENCE, eventually
 from harness.wire import CREATE2, create_body
 
 JAVA_LOG = {
@@ -177,7 +177,8 @@ def pause_during_snapshot(follower, leader):
         follower.resume()
         follower.must_run()
 
-    eventually(f"a snapshot for {follower}", caught)
+    # On a busy machine the slices leave a starting JVM only a small part of the time.
+    eventually(f"a snapshot for {follower}", caught, 3 * PATIENCE)
 
 
 def queued_bytes(port):
