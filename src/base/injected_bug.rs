@@ -190,6 +190,8 @@ injected_bugs! {
         EarlierLeasesIgnored,
         /// Only the leader of the time knows that a session has resumed.
         FenceIsNoTouch,
+        /// A restarted member's reports replace those of its previous process.
+        RestartKeepsLessee,
     }
     // Only tests that control the interleaving of two threads detect these.
     OF_THREADS {

@@ -51,7 +51,7 @@ impl Leases {
             self.contact_ms
         };
         for (link, learner) in &mut self.learners {
-            if learner.terms.is_leased && is_due(&learner.grant, contact_ms) {
+            if learner.greeting.is_leased() && is_due(&learner.grant, contact_ms) {
                 let lease = Lease {
                     interval_ms,
                     responses: learner.grant.cover(contact_ms),
@@ -62,11 +62,16 @@ impl Leases {
     }
 
     pub(crate) fn update_leaders_contact(&mut self, ctx: &Context<'_>) {
-        let followers = || self.learners.values().filter(|one| one.terms.is_follower);
+        let followers = || {
+            self.learners
+                .values()
+                .filter(|one| one.greeting.is_follower)
+        };
         let is_confirmed = |at_ms: &i64| {
             ctx.voters.is_quorum(&|id| {
                 id == ctx.settings.id
-                    || followers().any(|one| one.server == id && one.grant.confirmed_ms >= *at_ms)
+                    || followers()
+                        .any(|one| one.greeting.server == id && one.grant.confirmed_ms >= *at_ms)
             })
         };
         // A member that is a quorum by itself cannot be replaced.

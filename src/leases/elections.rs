@@ -11,7 +11,7 @@ use proto::additions::lease::{SessionUpdate, Silence};
 
 use crate::contact::{Grant, Responses};
 use crate::reports::repeat_touches;
-use crate::{Context, Learner, Leases, Output, Role, Terms};
+use crate::{Context, Greeting, Learner, Leases, Output, Role, Terms};
 
 /// Whether the times at which sessions were last heard are of use to another member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -80,16 +80,9 @@ impl Leases {
         }
     }
 
-    pub(crate) fn joined(
-        &mut self,
-        link: LinkId,
-        server: ServerId,
-        terms: Terms,
-        ctx: &mut Context<'_>,
-    ) {
+    pub(crate) fn joined(&mut self, link: LinkId, greeting: Greeting, ctx: &mut Context<'_>) {
         let learner = Learner {
-            server,
-            terms,
+            greeting,
             grant: Grant::default(),
             observers: Vec::new(),
             ages_ms: None,
@@ -98,19 +91,19 @@ impl Leases {
         if !self.leads() {
             return;
         }
-        let was_awaited = self.unleased.remove(&server);
+        let was_awaited = self.unleased.remove(&greeting.server);
         if was_awaited && self.unleased.is_empty() {
             self.restart_timeouts(ctx);
-        } else if !terms.is_leased && !was_awaited {
+        } else if !greeting.is_leased() && !was_awaited {
             self.tell_followers(&self.silences(ctx), ctx);
-        } else if terms.is_leased && terms.is_follower {
+        } else if greeting.is_leased && terms.is_follower {
             ctx.out.push(Output::Update(link, self.silences(ctx)));
         }
     }
 
     pub(crate) fn left(&mut self, link: LinkId, ctx: &mut Context<'_>) {
         let learner = self.learners.remove(&link);
-        if self.leads() && learner.is_some_and(|learner| !learner.terms.is_leased) {
+        if self.leads() && learner.is_some_and(|learner| !learner.greeting.is_leased()) {
             self.tell_followers(&self.silences(ctx), ctx);
         }
     }
@@ -144,7 +137,7 @@ impl Leases {
             return;
         };
         let is_absent = |id: &ServerId| {
-            *id != ctx.settings.id && self.learners.values().all(|one| one.server != *id)
+            *id != ctx.settings.id && self.learners.values().all(|one| one.greeting.server != *id)
         };
         self.unleased.extend(unleased.filter(is_absent));
         from.insert(server);
@@ -200,9 +193,9 @@ impl Leases {
     /// A follower's observers do not count, because the follower closes their links when it loses the leader.
     fn all_unleased(&self) -> impl Iterator<Item = ServerId> {
         let learners = self.learners.values();
-        let joined = learners.filter(|one| self.leads() && !one.terms.is_leased);
+        let joined = learners.filter(|one| self.leads() && !one.greeting.is_leased());
         let awaited = self.unleased.iter().copied();
-        awaited.chain(joined.map(|learner| learner.server))
+        awaited.chain(joined.map(|learner| learner.greeting.server))
     }
 }
 

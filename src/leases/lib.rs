@@ -28,7 +28,7 @@ use bounds::LastReport;
 pub use bounds::{latest_expiry_ms, lease_ms, timeout_ms_min};
 use contact::{Grant, Responses};
 use elections::Knowledge;
-use proto::additions::lease::{Lease, ReportAge, SessionUpdate};
+use proto::additions::lease::{Lease, Lessee, ReportAge, SessionUpdate};
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
 use reports::AgedTouch;
 pub use table::{PlainTable, SessionTable, SessionTimes};
@@ -44,8 +44,8 @@ pub struct Leases {
     /// When this member last answered a leader that grants no leases.
     answered_ms: i64,
     learners: BTreeMap<LinkId, Learner>,
-    /// Of the members that have taken leases in this role, directly or through a follower.
-    reports: BTreeMap<ServerId, LastReport>,
+    /// Of the processes that have taken leases in this role, directly or through a follower.
+    reports: BTreeMap<Lessee, LastReport>,
     /// What learners have reported since the last ping. On a follower only the sessions that its table lacks.
     relayed: Vec<AgedTouch>,
     knowledge: Knowledge,
@@ -70,8 +70,7 @@ enum Role {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Learner {
-    server: ServerId,
-    terms: Terms,
+    greeting: Greeting,
     grant: Grant,
     /// Applies once the next ping response arrives, which has the observers' touches.
     observers: Vec<ReportAge>,
@@ -79,7 +78,22 @@ struct Learner {
     ages_ms: Option<Vec<i32>>,
 }
 
-/// How a learner is served on its link.
+/// What a learner says about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Greeting {
+    pub server: ServerId,
+    pub is_follower: bool,
+    /// `None` for a Java server, and with `election.seamless=false`.
+    pub lessee: Option<Lessee>,
+}
+
+impl Greeting {
+    fn is_leased(self) -> bool {
+        self.lessee.is_some()
+    }
+}
+
+/// How this member is served by its leader or observer master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Terms {
     pub is_follower: bool,
@@ -125,7 +139,7 @@ pub enum Input {
     /// The role is over, with all its links.
     RoleEnded,
     /// A learner was sent UPTODATE.
-    Joined(LinkId, ServerId, Terms),
+    Joined(LinkId, Greeting),
     Left(LinkId),
     /// Leader or observer master: the leases are due for renewal.
     Heartbeat,
@@ -177,7 +191,7 @@ impl Leases {
             Input::Lead => self.lead(ctx),
             Input::Learn(upstream, terms) => self.learn(upstream, terms, ctx),
             Input::RoleEnded => self.end_role(),
-            Input::Joined(link, server, terms) => self.joined(link, server, terms, ctx),
+            Input::Joined(link, greeting) => self.joined(link, greeting, ctx),
             Input::Left(link) => self.left(link, ctx),
             Input::Heartbeat => {
                 self.give_up_on_unleased(ctx);
@@ -244,7 +258,7 @@ impl Leases {
     /// Whether this member grants leases on the link.
     pub fn grants(&self, link: LinkId) -> bool {
         let learner = self.learners.get(&link);
-        learner.is_some_and(|learner| learner.terms.is_leased)
+        learner.is_some_and(|learner| learner.greeting.is_leased())
     }
 
     fn read_update(&mut self, link: LinkId, update: SessionUpdate, ctx: &mut Context<'_>) {
@@ -252,7 +266,7 @@ impl Leases {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;
             learner.ages_ms = update.ages_ms.0;
-            let server = learner.server;
+            let server = learner.greeting.server;
             if let Some(silences) = update.silences {
                 self.collect_silences(server, &silences, unleased, ctx);
             }
@@ -272,7 +286,7 @@ impl Leases {
 
     fn tell_followers(&self, update: &SessionUpdate, ctx: &mut Context<'_>) {
         for (link, learner) in &self.learners {
-            if learner.terms.is_follower && learner.terms.is_leased {
+            if learner.greeting.is_follower && learner.greeting.is_leased() {
                 ctx.out.push(Output::Update(*link, update.clone()));
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! A report also proves that its member has heard no other client. So a report must never arrive without its touches.
 
-use base::ids::{LinkId, ServerId, SessionId};
+use base::ids::{LinkId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
 use proto::Trailing;
 use proto::additions::lease::{ReportAge, SessionUpdate};
@@ -33,8 +33,8 @@ impl Leases {
             };
             if is_response {
                 responses.sent(ctx.now_ms);
-                let ages = self.reports.iter().map(|(server, last)| ReportAge {
-                    server_id: server.0,
+                let ages = self.reports.iter().map(|(lessee, last)| ReportAge {
+                    lessee: *lessee,
                     asked_ms: ctx.age_ms(last.complete_ms),
                     arrived_ms: ctx.age_ms(last.arrived_ms),
                 });
@@ -75,16 +75,19 @@ impl Leases {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
-        let is_leased = learner.terms.is_leased;
+        let is_leased = learner.greeting.is_leased();
         let mut asked_ms = learner.grant.responded(is_waiting, is_leased, now_ms);
-        if !is_leased || is_enabled(InjectedBug::MissingReportsIgnored) {
+        let Some(lessee) = learner.greeting.lessee else {
+            return;
+        };
+        if is_enabled(InjectedBug::MissingReportsIgnored) {
             return;
         }
         if is_enabled(InjectedBug::ReportCompleteUpToItsArrival) {
             asked_ms = now_ms;
         }
         let own = ReportAge {
-            server_id: learner.server.0,
+            lessee,
             asked_ms: 0,
             arrived_ms: 0,
         };
@@ -93,7 +96,7 @@ impl Leases {
                 complete_ms: asked_ms - i64::from(age.asked_ms),
                 arrived_ms: now_ms - i64::from(age.arrived_ms),
             };
-            let last = self.reports.entry(ServerId(age.server_id));
+            let last = self.reports.entry(age.lessee);
             let last = last.or_insert(report);
             last.complete_ms = last.complete_ms.max(report.complete_ms);
             last.arrived_ms = last.arrived_ms.max(report.arrived_ms);

@@ -14,11 +14,12 @@ const FOLLOWER: Terms = Terms {
     is_leased: true,
 };
 const JAVA_LINK: LinkId = LinkId(4);
-const JAVA_OBSERVER: Terms = Terms {
+const JAVA_OBSERVER: Greeting = Greeting {
+    server: ServerId(4),
     is_follower: false,
-    is_leased: false,
+    lessee: None,
 };
-const JAVA_JOINS: Input = Input::Joined(JAVA_LINK, ServerId(4), JAVA_OBSERVER);
+const JAVA_JOINS: Input = Input::Joined(JAVA_LINK, JAVA_OBSERVER);
 
 struct Three;
 
@@ -78,7 +79,12 @@ impl Member {
     fn lead(&mut self, now_ms: i64, follower: &mut Member) {
         self.step(now_ms, Input::RoleEnded);
         self.step(now_ms, Input::Lead);
-        self.step(now_ms, Input::Joined(LINK, follower.id, FOLLOWER));
+        let greeting = Greeting {
+            server: follower.id,
+            is_follower: true,
+            lessee: Some(Lessee(0)),
+        };
+        self.step(now_ms, Input::Joined(LINK, greeting));
         follower.step(now_ms, Input::RoleEnded);
         follower.step(now_ms, Input::Learn(LINK, FOLLOWER));
         follower.tell(now_ms, self);
@@ -134,11 +140,11 @@ fn java_member_is_awaited_until_sync_limit() {
 
 #[test]
 fn neither_a_leased_member_nor_a_java_member_that_had_left_is_awaited() {
-    let terms = Terms {
-        is_leased: true,
+    let greeting = Greeting {
+        lessee: Some(Lessee(4)),
         ..JAVA_OBSERVER
     };
-    let leased = successors(&[Input::Joined(JAVA_LINK, ServerId(4), terms)]);
+    let leased = successors(&[Input::Joined(JAVA_LINK, greeting)]);
     let left = successors(&[JAVA_JOINS, Input::Left(JAVA_LINK)]);
     for mut leader in leased.into_iter().chain(left) {
         let expected_ms = ELECTED_MS + TIMEOUT_MS;

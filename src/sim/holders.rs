@@ -14,6 +14,8 @@ use crate::world::{Event, World};
 
 const TIMEOUT_MS: i32 = TIMEOUT_MS_MIN as i32;
 const TIMEOUT: Time = TIMEOUT_MS_MIN * MS;
+/// Each server on the way of a touch counts whole milliseconds.
+const ROUNDING: Time = 10 * MS;
 
 #[derive(Default)]
 pub(crate) struct Holder {
@@ -63,7 +65,9 @@ impl World {
                 }
             }
         }
-        let pause = self.rng.between(TIMEOUT / 3, TIMEOUT / 2);
+        // Half the timeout on the fastest clock.
+        let pause_max = TIMEOUT / 2 * 1_000_000 / (1_000_000 + self.scenario.clock_skew_ppm);
+        let pause = self.rng.between(TIMEOUT / 3, pause_max - ROUNDING);
         self.schedule(self.now + pause, Event::Touch(node));
     }
 

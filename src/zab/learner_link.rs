@@ -16,7 +16,7 @@ use std::fmt;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::identity::Trailer;
-use proto::additions::lease::Lease;
+use proto::additions::lease::{Lease, Lessee};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
@@ -136,7 +136,7 @@ impl LearnerLink {
         heartbeat: Option<Heartbeat>,
         ctx: &mut Ctx<'_>,
     ) {
-        if let Some(heartbeat) = heartbeat.filter(|_| self.takes_leases()) {
+        if let Some(heartbeat) = heartbeat.filter(|_| self.lessee().is_some()) {
             let lease = Lease {
                 interval_ms: heartbeat.interval_ms as i64,
                 responses: 0,
@@ -146,17 +146,17 @@ impl LearnerLink {
         let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
         ctx.send(link, self.stamped(packet, ctx.disk));
         if heartbeat.is_some() {
-            let terms = leases::Terms {
+            let greeting = leases::Greeting {
+                server: self.server,
                 is_follower: !self.is_observer,
-                is_leased: self.takes_leases(),
+                lessee: self.lessee(),
             };
-            ctx.tell_leases(leases::Input::Joined(link, self.server, terms));
+            ctx.tell_leases(leases::Input::Joined(link, greeting));
         }
     }
 
-    fn takes_leases(&self) -> bool {
-        let trailer = self.trailer.as_ref();
-        trailer.is_some_and(|trailer| !trailer.declines_leases)
+    fn lessee(&self) -> Option<Lessee> {
+        self.trailer.as_ref()?.lessee
     }
 
     pub(super) fn ping(&mut self, link: LinkId, zxid: Zxid, ctx: &mut Ctx<'_>) {
@@ -171,7 +171,7 @@ impl LearnerLink {
             return false;
         };
         let before = self.responded_at.replace(ctx.now);
-        let is_waiting = self.takes_leases()
+        let is_waiting = self.lessee().is_some()
             && before
                 .is_none_or(|at| ctx.now >= at.after(SILENT_INTERVALS * heartbeat.interval_ms));
         ctx.tell_leases(leases::Input::Responded { link, is_waiting });

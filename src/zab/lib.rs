@@ -110,6 +110,7 @@ pub struct PeerConfig {
     /// `None` the leader waits until `init_limit`.
     pub epoch_wait_ms_max: Option<u64>,
     /// A random number from the driver. Becomes the identity of an ensemble that has none when this server leads.
+    /// Also names this process in its leases.
     pub fresh_identity: EnsembleId,
 }
 

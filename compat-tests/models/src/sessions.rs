@@ -52,6 +52,10 @@ enum Client {
         sent_ms: i64,
     },
     Disconnected,
+    /// Has not noticed the crash of its member, which had that contact.
+    Orphaned {
+        contact_ms: i64,
+    },
     /// Was connected when an outage began, which ended at that time.
     Reconnecting {
         since_ms: i64,
@@ -114,6 +118,12 @@ const SCENARIOS: &[Scenario] = {
                     LostTouchesNotRepeated,
                 ],
             ),
+            ..USUAL
+        },
+        Scenario {
+            name: "client's member restarts",
+            events: &[Stall(B, Up), Restart(B), Rejoin(B)],
+            finds: (ONE_HOLDER, &[RestartKeepsLessee]),
             ..USUAL
         },
         Scenario {

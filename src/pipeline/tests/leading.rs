@@ -137,14 +137,18 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
     let pipeline = leader.pipeline();
     let (session, heard_ms) = (pipeline.sessions().get(id).unwrap(), pipeline.now_ms());
     pipeline.sessions().touch(&session, heard_ms);
-    let joined = leases::Input::Joined(LINK, base::ids::ServerId(2), member::LEASED);
+    let greeting = leases::Greeting {
+        server: base::ids::ServerId(2),
+        is_follower: true,
+        lessee: Some(proto::additions::lease::Lessee(2)),
+    };
     let responded = leases::Input::Responded {
         link: LINK,
         is_waiting: false,
     };
     for (after_ms, input) in [
         (0, leases::Input::Lead),
-        (0, joined),
+        (0, leases::Input::Joined(LINK, greeting)),
         (1000, leases::Input::Ping(LINK)),
         (1500, responded),
     ] {

@@ -29,7 +29,7 @@ impl leases::Voters for MockQuorum {
     }
 }
 
-pub(super) const LEASED: leases::Terms = leases::Terms {
+const LEASED: leases::Terms = leases::Terms {
     is_follower: false,
     is_leased: true,
 };

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, ServerId, Zxid};
 
+use super::lease::Lessee;
 use crate::membership::ListenAddress;
 use crate::membership::address::listen_address;
 use crate::quorum::QuorumPacket;
@@ -91,8 +92,8 @@ pub struct Trailer {
     pub fenced_since: Option<Epoch>,
     /// In FOLLOWERINFO: the sender acts on a COMMIT only once the transaction is on the sender's own disk.
     pub takes_early_commits: bool,
-    /// In a greeting: the sender has `election.seamless=false`.
-    pub declines_leases: bool,
+    /// In a greeting: the sender takes leases.
+    pub lessee: Option<Lessee>,
     /// In notifications. Only for tools: `zab` does not look at this.
     pub clients: ClientAddresses,
 }
@@ -178,7 +179,7 @@ impl Trailer {
         lines.flag("refusal", self.is_refusal);
         lines.value("fenced-since", self.fenced_since.map(|epoch| epoch.0));
         lines.flag("early-commits", self.takes_early_commits);
-        lines.flag("no-leases", self.declines_leases);
+        lines.value("lessee", self.lessee.map(|lessee| lessee.0));
         lines.value("client", self.clients.plain.as_ref());
         lines.value("secure-client", self.clients.secure.as_ref());
         lines.0
@@ -201,7 +202,7 @@ impl Trailer {
             "counts-lost" => self.counts_lost_voters = value.parse().ok()?,
             "fenced-since" => self.fenced_since = Some(Epoch(value.parse().ok()?)),
             "early-commits" => self.takes_early_commits = value.parse().ok()?,
-            "no-leases" => self.declines_leases = value.parse().ok()?,
+            "lessee" => self.lessee = Some(Lessee(value.parse().ok()?)),
             "refusal" => self.is_refusal = value.parse().ok()?,
             _ => self.record.read(key, value)?,
         }
@@ -281,7 +282,7 @@ mod tests {
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
         standalone=0000000000000002,7\nhad-data=-1,3\nreached=1:8,3:9\nlost-data=true\nrecovering=true\n\
         history=9\nempty=true\ncounts-lost=true\nlossless=true\nrefusal=true\nfenced-since=4\n\
-        early-commits=true\nno-leases=true\nclient=0.0.0.0:2181\nsecure-client=zk1:2281\n";
+        early-commits=true\nlessee=5\nclient=0.0.0.0:2181\nsecure-client=zk1:2281\n";
 
     #[test]
     fn all_fields_round_trip() {

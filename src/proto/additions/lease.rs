@@ -25,6 +25,12 @@ impl Lease {
     }
 }
 
+/// A random name of a process that takes leases. The server's id would not do, because a restarted member must not vouch
+/// for the touches that its previous process has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Lessee(pub i64);
+
 /// The data of SESSIONS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionUpdate {
@@ -49,7 +55,7 @@ pub struct Silence {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReportAge {
-    pub server_id: i64,
+    pub lessee: Lessee,
     /// How long ago the ping was sent, and how long ago the response arrived.
     pub asked_ms: i32,
     pub arrived_ms: i32,

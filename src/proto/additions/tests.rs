@@ -102,7 +102,7 @@ fn sessions() {
         }]),
         unleased: vec![9],
         observers: vec![ReportAge {
-            server_id: 5,
+            lessee: Lessee(5),
             asked_ms: 6,
             arrived_ms: 7,
         }],

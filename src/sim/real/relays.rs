@@ -18,7 +18,7 @@ const STEP_LIMIT: Time = 30_000 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RelayFault {
-    /// A touch reaches the master late, and is lost with the master's link to the leader.
+    /// The observer repeats an old touch to a new master, and the touch is lost with that master's link.
     LostTouch,
     /// The same, and the master is read-only before it rejoins.
     ReadOnlyMaster,
@@ -41,6 +41,7 @@ enum Step {
     Connect,
     DelayReports,
     PingAgain,
+    LeaveMaster,
     LoseReports,
     IsolateMaster,
     Rejoin,
@@ -63,9 +64,7 @@ impl World {
             self.drivers[client].client.timeout_ms = (LONG_TIMEOUT / MS) as i32;
         }
         for driver in &mut self.drivers {
-            driver.is_protected &= driver
-                .server()
-                .is_some_and(|at| at < observer && at != master);
+            driver.is_protected &= driver.server() == Some(leader);
         }
         self.sessions.relay = Some(RelayScript {
             fault,
@@ -91,7 +90,7 @@ impl World {
             self.nemesis_at = self.now + PAUSE;
             return Ok(());
         }
-        if let Some((next, pause)) = self.take_relay_step(&script) {
+        if let Some((next, pause)) = self.take_relay_step(&mut script) {
             trace!("{:?}: {:?}", script.fault, script.next);
             script.next = next;
             script.due = self.now + pause;
@@ -103,7 +102,7 @@ impl World {
     }
 
     /// Returns the next step and the pause before that step. `None` if this step has to wait.
-    fn take_relay_step(&mut self, script: &RelayScript) -> Option<(Step, Time)> {
+    fn take_relay_step(&mut self, script: &mut RelayScript) -> Option<(Step, Time)> {
         let RelayScript {
             fault,
             leader,
@@ -127,10 +126,16 @@ impl World {
             }
             Step::PingAgain => {
                 self.ping_in(script.client, 0);
-                (Step::LoseReports, PAUSE)
+                (Step::LeaveMaster, PAUSE)
+            }
+            Step::LeaveMaster => {
+                self.wires.cut(observer, || true);
+                self.isolate(&[]);
+                (Step::LoseReports, 0)
             }
             Step::LoseReports => {
-                self.wires.block([(master, leader)].into());
+                script.master = self.wires.master_of(observer)?;
+                self.wires.block([(script.master, leader)].into());
                 (Step::IsolateMaster, PAUSE)
             }
             Step::IsolateMaster => {

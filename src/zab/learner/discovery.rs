@@ -3,6 +3,7 @@
 //! Corresponds to Java's `Learner.registerWithLeader`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use proto::additions::lease::Lessee;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::syncing::Sync;
@@ -35,7 +36,8 @@ impl Learner {
         let mut trailer = ctx.disk.trailer();
         trailer.takes_early_commits =
             ctx.config.early_commits && !self.is_observer && !ctx.config.serves_observers;
-        trailer.declines_leases = ctx.config.heartbeat.is_none();
+        let lessee = Lessee(ctx.config.fresh_identity.0 as i64);
+        trailer.lessee = ctx.config.heartbeat.map(|_| lessee);
         ctx.send(link, greeting.with_trailer(&trailer));
     }
 

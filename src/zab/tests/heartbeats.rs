@@ -343,7 +343,7 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     script.step(Input::Accepted(OBSERVER));
     script.step(Input::Packet(
         OBSERVER,
-        greeting.with_trailer(&Trailer::default()),
+        greeting.with_trailer(&Trailer::decode("lessee=4").unwrap()),
     ));
     script.ack_epoch(4, 1, z(1, 3));
     let out = script.from(4, PacketKind::ACK, z(2, 0));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
-use leases::{Context, Input, Leases, Output, PlainTable, Settings, Terms, Voters};
-use proto::additions::lease::{Lease, SessionUpdate};
+use leases::{Context, Greeting, Input, Leases, Output, PlainTable, Settings, Terms, Voters};
+use proto::additions::lease::{Lease, Lessee, SessionUpdate};
 use proto::quorum::Touch;
 
 use super::{A, B, C, Client, Event, OBSERVER, Scenario, TICK_MS, TIMEOUT_MS};
@@ -31,6 +31,7 @@ pub(super) struct Ensemble {
 struct Member {
     leases: Leases,
     sessions: PlainTable,
+    has_restarted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -113,12 +114,19 @@ impl Ensemble {
 
     /// The client gets a byte at the very end of the lease, as late as A1 allows, and gives up as late as A2 allows.
     fn check_holders(&mut self) {
-        if let Client::Connected { member, .. } = self.client
-            && let Some(contact_ms) = self.members[member].leases.contact_ms()
+        if let Some(contact_ms) = self.clients_contact_ms()
             && let Some(expiry_ms) = self.expiry_ms()
         {
             let received_ms = contact_ms + leases::lease_ms(TIMEOUT_MS as i32) + TIMEOUT_MS / 12;
             self.had_two_holders |= expiry_ms.max(self.now_ms) < received_ms + TIMEOUT_MS * 2 / 3;
+        }
+    }
+
+    fn clients_contact_ms(&self) -> Option<i64> {
+        match self.client {
+            Client::Connected { member, .. } => self.members[member].leases.contact_ms(),
+            Client::Orphaned { contact_ms } => Some(contact_ms),
+            _ => None,
         }
     }
 
@@ -168,7 +176,14 @@ impl Ensemble {
             }
             Event::Restart(follower) => {
                 self.end_role(follower);
-                self.members[follower] = Arc::default();
+                if matches!(self.client, Client::Connected { member, .. } if member == follower) {
+                    let contact_ms = self.clients_contact_ms()?;
+                    self.client = Client::Orphaned { contact_ms };
+                }
+                self.members[follower] = Arc::new(Member {
+                    has_restarted: true,
+                    ..Member::default()
+                });
                 self.apply(follower);
             }
             Event::Observe(master) => {
@@ -241,10 +256,14 @@ impl Ensemble {
             is_follower: learner != OBSERVER,
             is_leased: true,
         };
-        self.step(
-            upstream,
-            Input::Joined(link, ServerId(learner as i64), terms),
-        );
+        let is_new =
+            self.members[learner].has_restarted && !is_enabled(InjectedBug::RestartKeepsLessee);
+        let greeting = Greeting {
+            server: ServerId(learner as i64),
+            is_follower: terms.is_follower,
+            lessee: Some(Lessee(2 * learner as i64 + i64::from(is_new))),
+        };
+        self.step(upstream, Input::Joined(link, greeting));
         self.step(learner, Input::Learn(link, terms));
     }
 
