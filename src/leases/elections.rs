@@ -96,7 +96,7 @@ impl Leases {
             self.restart_timeouts(ctx);
         } else if !greeting.is_leased() && !was_awaited {
             self.tell_followers(&self.silences(ctx), ctx);
-        } else if greeting.is_leased && terms.is_follower {
+        } else if greeting.is_leased() && greeting.is_follower {
             ctx.out.push(Output::Update(link, self.silences(ctx)));
         }
     }
