@@ -99,6 +99,9 @@ impl World {
         let limit = limit.filter(|limit| *limit < SILENCE_MAX || !self.detects_slowly);
         let limit = limit.filter(|_| is_planned || self.rng.chance(800));
         let hits_leader = limit.is_some();
+        // Until an observer notices that its master is silent, the observer is cut off too.
+        let cuts_off_observers =
+            self.detects_slowly && !matches!(failure, Failure::Killed | Failure::Terminated);
         // A follower that has suspected a live leader is more patient afterwards.
         self.detects_slowly |=
             !hits_leader && matches!(failure, Failure::CutOff | Failure::CannotReceive);
@@ -107,15 +110,16 @@ impl World {
             "{failure:?} at server {}; leader: {hits_leader}",
             victim + 1
         );
+        let loses_master = |server| self.wires.master_of(server) == Some(victim);
+        // An observer that returns to the same epoch is more patient afterwards, too.
+        self.detects_slowly |= (voters..self.nodes.len()).any(loses_master);
         for driver in &mut self.drivers {
             let survives = |server| is_planned || server != victim;
             // An observer that changes its master within an epoch cannot know what became of a write.
-            let is_in_doubt = |server| {
-                driver.client.role == Role::Worker && self.wires.master_of(server) == Some(victim)
-            };
+            let needs_master = cuts_off_observers || driver.client.role == Role::Worker;
             driver.is_protected = driver
                 .server()
-                .is_some_and(|server| survives(server) && !is_in_doubt(server));
+                .is_some_and(|server| survives(server) && !(needs_master && loses_master(server)));
         }
         // Some failures outlast the sessions of clients that cannot reach another member.
         let ends_at = if is_planned {
