@@ -9,7 +9,7 @@ pub trait Quorum: Send + Sync {
     fn propose(&self);
     /// Reports that everything up to `zxid` is on disk.
     fn durable(&self, zxid: Zxid);
-    /// Whether this server acknowledges what it logs. An observer does not.
+    /// Whether this server acknowledges what it logs. An observer does not. May be called under the prep lock.
     fn acknowledges(&self) -> bool;
     /// Called before the log is purged. Returns false if a member still needs that part, which is then kept unless disk
     /// space is short.

@@ -37,6 +37,8 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SPACE_POLL: Duration = Duration::from_millis(20);
 /// How often the idle sync thread wakes up to poll the free disk space.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
+/// Nobody waits for an observer's log. So an observer applies first, and writes larger groups after this delay.
+const OBSERVER_FLUSH_DELAY: Duration = Duration::from_millis(5);
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
 pub struct SyncProcessor {
@@ -187,6 +189,9 @@ impl SyncProcessor {
         }
         if self.context.settings.group_commit.flush_delay_ms > 0 {
             self.delay_flush(&mut queue);
+        } else if queue.sealed.is_empty() && self.is_observer() {
+            drop(queue);
+            std::thread::sleep(OBSERVER_FLUSH_DELAY);
         }
         true
     }
@@ -212,6 +217,12 @@ impl SyncProcessor {
 
     fn is_member(&self) -> bool {
         self.commit.quorum().is_some()
+    }
+
+    fn is_observer(&self) -> bool {
+        self.commit
+            .quorum()
+            .is_some_and(|quorum| !quorum.acknowledges())
     }
 
     fn may_write_inline(&self) -> bool {
