@@ -9,7 +9,7 @@ import pytest
 from ensemble.mixes import mixes
 from ensemble.scenario import connected, super_session
 from harness import trees
-from harness.session import EPHEMERAL, SESSION_MOVED, SessionLost, set_body
+from harness.session import EPHEMERAL, SESSION_MOVED, SessionLost, Unknown, set_body
 from harness.waiting import eventually
 from harness.wire import SET, Lost
 
@@ -56,15 +56,23 @@ def test_leader_disk_stalls(start_mix):
     for path, writer in writers.items():
         writer.create(path, b"0")
     leader.set_disk_faults(slow_ms=HOUR_MS)
-    # Few writes, so that they complete long before the leader steps down.
+
+    def write(writer, path, value):
+        def attempt():
+            # The leader may step down meanwhile.
+            with contextlib.suppress(Unknown):
+                return writer.set(path, value)
+
+        eventually(f"a write to {path}", attempt)
+
     for value in range(10):
         for path, writer in writers.items():
-            writer.set(path, str(value).encode())
+            write(writer, path, str(value).encode())
     if leader.kind == "ferrokeeper":
         eventually("another leader", lambda: ensemble.leader() is not leader)
         for path, writer in writers.items():
             writer.get(path)  # waits for the new leader, and reconnects if the connection was closed
-            writer.set(path, b"9")
+            write(writer, path, b"9")
     leader.set_disk_faults()
     ensemble.wait_serving()
     for path, writer in writers.items():

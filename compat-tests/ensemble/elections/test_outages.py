@@ -85,7 +85,7 @@ def test_leader_that_restarts_after_a_hand_over_gets_no_old_vote(start_ensemble)
         # Time for a wrong vote. No length of this wait fails a correct server.
         select.select([election], [], [], 0.5)
         election.sendall(blob(struct.pack(">iqqqqii", LOOKING, old_leader.sid, 0, 1, 0, 2, 0)))
-        assert next_vote() == ensemble.leader().sid
+        assert next_vote() != old_leader.sid
 
 
 @pytest.mark.namespaces

@@ -10,7 +10,7 @@ from harness.waiting import eventually
 from harness.wire import PATIENCE, PING
 
 SETTINGS = {"syncLimit": 10_000, "election.failureTimeoutMs": 4000}
-SESSION_S = 6
+SESSION_S = 10
 
 
 @pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
@@ -29,8 +29,13 @@ def test_sessions_live_until_their_member_notices_the_election(start_ensemble, k
     frozen.pause()
 
     voters = [member for member in ensemble.participants() if member is not frozen]
-    eventually("another leader", lambda: any(member.mode() == "leader" for member in voters))
-    ensemble.wait_serving(*voters)
+
+    def has_elected():
+        # Java closes a connection that is idle for its session timeout.
+        assert holder.special(-2, PING, b"")[0] == 0
+        return {member.mode() for member in voters} == {"leader", "follower"}
+
+    eventually("another leader", has_elected, interval=0.2)
     beyond_timeout = time.monotonic() + SESSION_S + 1
     while time.monotonic() < beyond_timeout:
         assert holder.special(-2, PING, b"")[0] == 0

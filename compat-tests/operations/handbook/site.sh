@@ -85,7 +85,7 @@ ferrokeeper() {
   local output
   case "$1 ${2-}" in
     "ensemble drain" | "ensemble leader" | "ensemble add" | "ensemble remove" | "log-level "*)
-      for _ in 1 2; do
+      for _ in 1 2 3 4; do
         output=$(command ferrokeeper "$@") && echo "$output" && return
         command ferrokeeper ensemble --wait 10s >&2 || true
       done

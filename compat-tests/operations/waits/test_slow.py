@@ -85,7 +85,7 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
     ensemble.start()
     client = calls.Caller(ensemble[1].port, calls.ALICE)
     # A client waits for its member's disk only if the quorum needs that disk.
-    with slow_disks(ensemble, {1: FAULT_MS, 2: HOUR_MS}):
+    with slow_disks(ensemble, {1: 3 * FAULT_MS, 2: HOUR_MS}):
         client.create("/own", bytes(5000))
     request, _ = recorded(ensemble[2], client, path="/own")
     assert (request["cause"], request["server"], request["operation"]) == ("disk", 1, "CREATE")
@@ -95,8 +95,14 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
     output = tool(lambda done: "/own" in done.stdout, ensemble[2], "slow").stdout
     assert output.splitlines()[-1].startswith("Likely cause")
 
-    with slow_disks(ensemble, {2: FAULT_MS, 3: FAULT_MS}):
-        client.call(MULTI, calls.multi(("create", calls.create("/others"))))
+    with slow_disks(ensemble, {2: HOUR_MS, 3: HOUR_MS}):
+        before = ensemble[1].zxid()
+        began = time.monotonic()
+        xid = client.send(MULTI, calls.multi(("create", calls.create("/others"))))
+        eventually("the member's own fsync", lambda: ensemble[1].logged_zxid() > before)
+        time.sleep(2 * (time.monotonic() - began))  # That fsync must be the smaller part of the wait.
+        let_the_fault_last()
+    client.receive(xid)
     assert recorded(ensemble[2], client, path="/others")[0]["cause"] == "quorum"
     assert ask(ensemble[1], "slow", "--since", "2999-01-01")["requests"] == []
 

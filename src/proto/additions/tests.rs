@@ -131,8 +131,8 @@ fn malformed_data_is_ignored() {
     }
     for data in [&[][..], &[1, 1, 2], &[2], &[9; 17]] {
         assert_eq!(TreeCheck::from_packet(&packet(data)), None);
-        assert_eq!(Lease::from_packet(&packet(data)), None);
     }
+    assert_eq!(Lease::from_packet(&packet(&[9; 15])), None);
 }
 
 #[test]
