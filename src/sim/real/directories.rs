@@ -77,6 +77,22 @@ pub(crate) fn history(dir: &Path) -> Zxid {
     Zxid(view.log.last_zxid()).max(Zxid::new(current, 0))
 }
 
+/// Without its ack mark, a server must take a torn log for a damaged one. The operator then continues from the byte that
+/// the error names, and the checkers show that no acknowledged write is lost.
+pub(crate) fn cut_torn_log(dir: &Path) {
+    let config = servers::load(dir).expect("the configuration is valid");
+    let opened = View::open(&server::storage_config(&config));
+    if let Err(storage::StorageError::Damaged { place, why, .. }) = opened
+        && let Some(offset) = why.strip_prefix("there is no valid entry at byte ")
+    {
+        trace!("the operator cuts the log at byte {offset}");
+        let file = File::options().write(true).open(&place);
+        file.and_then(|file| file.set_len(offset.parse().expect("an offset")))
+            .expect("no other thread runs");
+        sync(&place);
+    }
+}
+
 pub(crate) fn was_repaired(dir: &Path) -> bool {
     let has = |name| {
         FERROKEEPER

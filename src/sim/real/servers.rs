@@ -33,6 +33,8 @@ pub(crate) struct Node {
     /// How often the server was started.
     starts: usize,
     pub data: Data,
+    /// The ack mark was deleted, and the server has not started since.
+    lacks_mark: bool,
     /// The operator's copy of the directory.
     pub copy: Option<PathBuf>,
     /// The last applied zxid, and the epoch of the server's tree.
@@ -118,6 +120,7 @@ impl World {
         for (at, event) in hooks::take_events() {
             match event {
                 Event::Started(own) => {
+                    self.nodes[at].lacks_mark = false;
                     self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own)));
                     if directories::was_repaired(&self.nodes[at].dir) {
                         self.check_is_harmed(at, "repairs itself")?;
@@ -235,10 +238,14 @@ impl World {
         if matches!(node.data, Data::Deleted(_)) {
             node.data = Data::Damaged;
         }
+        if power_fails && node.lacks_mark && !node.data.is_harmed() {
+            directories::cut_torn_log(&node.dir);
+        }
         if rng.chance(self.scenario.state_losses) {
             base::hooks::reached("accident: lost state");
             // Only the ack mark tells a torn log from a damaged one.
             let keeps_marks = may_be_torn || node.data.is_harmed() || rng.chance(700);
+            node.lacks_mark |= !keeps_marks;
             directories::remove(
                 &node.dir,
                 if keeps_marks {
