@@ -310,7 +310,8 @@ impl Ensemble {
         vote::is_stale(
             subject.history(),
             Some(&witness.position),
-            witness.history(),
+            // A crash would leave no more.
+            vote::history(Epoch(witness.current), witness.zxid_at(witness.durable())),
         )
     }
 
