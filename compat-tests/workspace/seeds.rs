@@ -110,6 +110,11 @@ fn injected_server_bugs_are_detected() {
 }
 
 #[test]
+fn new_leader_counts_the_touches_that_it_has_not_reported() {
+    assert_eq!(run(58_001_220, Options::default()).violation, None);
+}
+
+#[test]
 fn protocol_passes_under_faults() {
     let (seeds, mut accidents) = (count("SIM_SEEDS", 4000), 0);
     for seed in 0..seeds {

@@ -30,6 +30,7 @@ pub(crate) enum Knowledge {
 impl Leases {
     pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) {
         let confirmed_ms = self.confirmed_ms(ctx);
+        hear_own_touches(ctx);
         repeat_touches(confirmed_ms, ctx);
         let own = self.silences(ctx).silences.unwrap_or_default();
         self.role = Role::Leading {
@@ -197,6 +198,16 @@ impl Leases {
         let awaited = self.unleased.iter().copied();
         awaited.chain(joined.map(|learner| learner.greeting.server))
     }
+}
+
+/// The last leader's silences may have replaced a touch that this member had yet to report, and a leader sends no report
+/// to itself.
+fn hear_own_touches(ctx: &mut Context<'_>) {
+    let sessions = ctx.sessions.all();
+    ctx.sessions.set_heard(&|id, heard_ms| {
+        let at = sessions.binary_search_by_key(&id, |session| session.id);
+        at.map_or(heard_ms, |at| heard_ms.max(sessions[at].touched_ms))
+    });
 }
 
 /// `combine` gets this member's time and the other member's. A missing session counts as just heard.
