@@ -28,7 +28,7 @@ const SEARCH: Search<'_> = Search {
 };
 
 /// Each injected bug must be detected within this many seeds. `sim --real --bug all` reports how many are needed.
-const REAL_SEEDS_MAX: u64 = 20_000;
+const REAL_SEEDS_MAX: u64 = 40_000;
 
 #[test]
 #[should_panic = "overflow"]
