@@ -359,18 +359,18 @@ mod tests {
             "bench get --server a:1 -d 4 --tls",
             "status a:1 --output json",
             "backup z.cfg to --full",
-            "ensemble recover z.cfg --keep 3,4 --yes",
+            "ensemble recover z.cfg --voters 3,4 --yes",
             "recover z.cfg --empty --yes",
             "recover z.cfg --quarantine damaged --dry-run",
             "export z.cfg to",
             "ensemble",
             "ensemble --wait 5m --server a:1 --cacert ca.pem --output json",
-            "ensemble leader",
-            "ensemble leader --to 2 --server a:1 --auth digest:super:x",
+            "ensemble move-leader",
+            "ensemble move-leader --to 2 --server a:1 --auth digest:super:x",
             "restore from --verify",
             "restore from z.cfg --zxid 0x100000007",
             "restore from z.cfg --time 2h",
-            "log z.cfg --below /a --session 0x1 --since 1d --zxid 0x1..0x5",
+            "history z.cfg --below /a --session 0x1 --since 1d --zxid 0x1..0x5",
         ] {
             assert!(matches!(parse(line), Ok(Command::Tool { .. })), "{line}");
         }
@@ -378,14 +378,14 @@ mod tests {
             "backup",
             "export z.cfg",
             "recover z.cfg --empty --quarantine damaged",
-            "ensemble recover z.cfg --keep all",
+            "ensemble recover z.cfg --voters all",
             "ensemble --wait 5",
-            "ensemble --wait 5m leader",
-            "ensemble leader --to=-1",
-            "ensemble leader --auth password",
+            "ensemble --wait 5m move-leader",
+            "ensemble move-leader --to=-1",
+            "ensemble move-leader --auth password",
             "restore from",
             "restore from z.cfg --zxid 1 --time 1h",
-            "log z.cfg --since yesterday",
+            "history z.cfg --since yesterday",
             "status --output xml",
         ] {
             assert_eq!(parse(line).unwrap_err().exit_code, 2, "{line}");
@@ -403,10 +403,10 @@ mod tests {
             assert_eq!(parse(line).unwrap(), expected, "{line}");
         }
         assert!(
-            parse("ensemble leder")
+            parse("ensemble move-leder")
                 .unwrap_err()
                 .text
-                .contains("'leader'")
+                .contains("'move-leader'")
         );
         assert!(parse("status --server a:1").is_ok());
     }

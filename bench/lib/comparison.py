@@ -190,7 +190,7 @@ class Comparison(contextlib.AbstractContextManager):
         return self.trees / kind
 
     def fill(self):
-        args = ["fill", "--nodes", str(self.options.znodes), "--batch", "100", "--connections", "8", "--keep"]
+        args = ["fill", "--nodes", str(self.options.znodes), "--batch", "100", "--connections", "8", "--no-cleanup"]
         with Cluster(FERRO, self.programs.command(FERRO), self.options.dir / "fill", 1) as cluster:
             cluster.start()
             print(f"  fill: {brief(load.zkload(self.programs, cluster, args, 0, 0.1))}", flush=True)

@@ -104,7 +104,7 @@ pub struct Load {
     #[arg(long, default_value = "/zkload")]
     root: String,
     /// Leave the nodes
-    #[arg(long)]
+    #[arg(long = "no-cleanup")]
     keep: bool,
     #[arg(long, default_value_t = 30000)]
     session_timeout: i32,

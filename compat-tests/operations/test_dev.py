@@ -183,7 +183,7 @@ def test_tools_work_with_the_connect_string(sandbox):
     assert hex(connection.session.id) in dev.tool("top", "--once", "--sort", "ephemerals")
     assert hex(connection.session.id) in dev.tool("lock", "/held")
     dev.tool("slow")
-    dev.tool("ensemble", "leader", "--to", "1")
+    dev.tool("ensemble", "move-leader", "--to", "1")
     assert dev.post("restart leader")["members"] == [1]
     with contextlib.closing(http.client.HTTPConnection(urlsplit(dev.printed["dashboard"]).netloc)) as browser:
         browser.request("GET", "/")
@@ -240,7 +240,8 @@ def test_tour_of_the_readme(sandbox):
     """On free ports, and shorter."""
     [tour] = (block.code for block in blocks(ROOT / "README.md") if block.section == "kill-the-leader")
     dev = Dev(sandbox, *PATIENT)
-    tour = tour.replace("127.0.0.1:2181", dev.addresses[0]).replace("--seconds 20", "--seconds 2 --nodes 1 --keep")
+    tour = tour.replace("127.0.0.1:2181", dev.addresses[0])
+    tour = tour.replace("--seconds 20", "--seconds 2 --nodes 1 --no-cleanup")
     start, bench, kill = (shlex.split(line, comments=True)[1:] for line in tour.splitlines())
     assert start == ["dev", "--port", "2181"]
     load, observer = sandbox.spawn([FERROKEEPER, *bench], log="bench"), dev.connect()

@@ -224,7 +224,7 @@ def test_tls_options_and_an_expiring_certificate(sandbox):
 def test_credentials_come_from_the_environment_and_are_never_shown(sandbox):
     ensemble = sandbox.ensemble(OURS)
     environment = {"FERROKEEPER_AUTH": f"digest:other:x\ndigest:{SUPER_PASSWORD}\n"}
-    arguments = ["leader", "--to", 1, "--server", ensemble[2].config, "--output", "json"]
+    arguments = ["move-leader", "--to", 1, "--server", ensemble[2].config, "--output", "json"]
     output = eventually("a hand-over", lambda: run(sandbox, *arguments, env=environment).stdout)
     assert json.loads(output) == {"leader": 1}
     assert SUPER_PASSWORD not in run(sandbox, "--help", env=environment).stdout

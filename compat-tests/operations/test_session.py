@@ -131,7 +131,7 @@ def test_faults_of_clients_are_told_apart_also_after_a_restart(sandbox):
 
     for server in ensemble:
         server.stop()
-    log = ferrokeeper("log", member.config)
+    log = ferrokeeper("history", member.config)
     assert f"expireSession (1 ephemeral nodes) of {frozen.address}\n" in log
     assert f"closeSession (1 ephemeral nodes) by {closed.address}\n" in log
     ensemble.wait_serving(*(server.spawn() for server in ensemble))

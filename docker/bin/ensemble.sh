@@ -158,7 +158,7 @@ admin() {
 
 run_recover() {
   login
-  ferrokeeper ensemble recover "$ZOO_CONF_DIR/zoo.cfg" --keep $((ENSEMBLE_FIRST_ID + ${POD_NAME##*-})) "$@"
+  ferrokeeper ensemble recover "$ZOO_CONF_DIR/zoo.cfg" --voters $((ENSEMBLE_FIRST_ID + ${POD_NAME##*-})) "$@"
 }
 
 # The server must be stopped for a recovery, and the container ends with the server. So the next start recovers.

@@ -53,7 +53,7 @@ pub(crate) fn write_files(
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(
-                "cannot write the client log in {}: {e}; `ferrokeeper log` and `ferrokeeper session` will not know some clients",
+                "cannot write the client log in {}: {e}; `ferrokeeper history` and `ferrokeeper session` will not know some clients",
                 data_dir.display()
             );
         }

@@ -26,7 +26,7 @@ use crate::progress::note;
 use crate::{arguments, text, time};
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct LogArgs {
+pub struct HistoryArgs {
     /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's logs
     source: PathBuf,
     #[command(flatten)]
@@ -57,7 +57,7 @@ struct Filter {
     zxid: Option<(i64, i64)>,
 }
 
-pub(crate) fn run(arguments: &LogArgs, environment: &Environment) -> Result<()> {
+pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
     let (source, wanted) = (&arguments.source, &arguments.filter);
     let json = arguments.output.is_json();
     let config = (!source.is_dir()).then(|| environment.load(source));
@@ -255,7 +255,7 @@ pub(crate) fn zxid_at(config: &Config, ms: i64) -> Result<Zxid> {
     let Some(zxid) = found else {
         let time = timestamp::iso_date(ms);
         bail!(
-            "{time} is not in the retained logs, which `ferrokeeper log zoo.cfg` shows. Use another member, or a backup"
+            "{time} is not in the retained logs, which `ferrokeeper history zoo.cfg` shows. Use another member, or a backup"
         );
     };
     Ok(zxid)

@@ -63,7 +63,7 @@ pub enum Tool {
     /// Write the data of a stopped server into a new directory, from which Java or Ferrokeeper can start
     Export(export::ExportArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
-    Log(history::LogArgs),
+    History(history::HistoryArgs),
     /// Make the digest of a password, for superDigest or an ACL
     Digest(digest::DigestArgs),
     /// Show why a session ended and whose it was, or list the sessions that expired
@@ -114,7 +114,7 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Restore(arguments) => restore::run(arguments, environment),
         Tool::Recover(arguments) => recover::files::run(arguments, environment),
         Tool::Digest(arguments) => digest::run(arguments),
-        Tool::Log(arguments) => history::run(arguments, environment),
+        Tool::History(arguments) => history::run(arguments, environment),
         Tool::Session(arguments) => session::run(arguments, environment),
         Tool::Top(arguments) => top::run(arguments, environment),
         Tool::LogLevel(arguments) => log_level::run(arguments, environment),

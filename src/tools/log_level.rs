@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::ids::ServerId;
 use base::logging::level::RAISED_MAX;
-use clap::Args;
+use clap::{Args, Subcommand};
 use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
 use serde_json::{Value, json};
 
@@ -15,22 +15,39 @@ use crate::remote::{Remote, RemoteArgs, in_parallel};
 use crate::text::escaped;
 use crate::time;
 
-const RESET: &str = "reset";
-
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
-    after_help = "Example: ferrokeeper log-level debug --for 15m --member 2\n\n\
+    args_conflicts_with_subcommands = true,
+    after_help = "Example: ferrokeeper log-level set debug --for 15m --member 2\n\n\
     Needs all permissions on the root znode, which everybody has by default, and members that serve. A member never \
     logs less than it was started with (RUST_LOG), and returns to that level at a restart.\n\n\
     Exit codes: 0 done; 1 failed for at least one member; 2 wrong arguments."
 )]
 pub struct LogLevelArgs {
-    /// The new level, or `reset` for the configured one. Without this, shows the level
-    #[arg(value_parser = ["info", "debug", "trace", RESET])]
-    level: Option<String>,
-    /// How long the level applies, at most 24h
-    #[arg(long = "for", value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "level")]
-    duration: Duration,
+    #[command(subcommand)]
+    change: Option<Change>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+enum Change {
+    /// Raise the log level for a limited time
+    Set {
+        #[arg(value_parser = ["info", "debug", "trace"])]
+        level: String,
+        /// How long the level applies, at most 24h
+        #[arg(long = "for", value_name = "DURATION", default_value = "10m", value_parser = duration)]
+        duration: Duration,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Return to the configured log level
+    Reset(Target),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+struct Target {
     /// Only this member, instead of all
     #[arg(long, value_name = "ID")]
     member: Option<i64>,
@@ -47,14 +64,18 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result<()> {
-    let remote = arguments.remote.open(environment)?;
-    let survey = Survey::take(&remote);
-    let members = select(&survey, arguments.member.map(ServerId))?;
-    let (level, duration) = match arguments.level.as_deref() {
-        None => ("", Duration::ZERO),
-        Some(RESET) => ("info", Duration::ZERO),
-        Some(level) => (level, arguments.duration),
+    let (target, level, duration) = match &arguments.change {
+        None => (&arguments.target, "", Duration::ZERO),
+        Some(Change::Reset(target)) => (target, "info", Duration::ZERO),
+        Some(Change::Set {
+            target,
+            level,
+            duration,
+        }) => (target, level.as_str(), *duration),
     };
+    let remote = target.remote.open(environment)?;
+    let survey = Survey::take(&remote);
+    let members = select(&survey, target.member.map(ServerId))?;
     let request = LogLevelRequest {
         level: level.to_owned(),
         for_ms: duration.as_millis() as i64,

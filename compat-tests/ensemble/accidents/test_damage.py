@@ -105,7 +105,7 @@ def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensem
     assert_nodes(ensemble, NODES)
     assert "the log" in damaged.wait_alarm("repaired")
     assert prometheus.scrape(damaged).samples["ferrokeeper_repairs_total"] == 1
-    assert "/node-49" in tool(sandbox, "log", quarantine(damaged) / "damaged").stdout
+    assert "/node-49" in tool(sandbox, "history", quarantine(damaged) / "damaged").stdout
     assert not quarantine(lagging).exists()
 
     damaged.kill()
@@ -335,7 +335,7 @@ def test_committed_writes_that_the_leader_lacks_are_kept_aside(start_ensemble, s
     assert_nodes(ensemble, {"before", "after"})
     copy = quarantine(old_leader) / "replaced"
     assert "the leader lacks" in (copy / "reason").read_text()
-    assert "/node-99" in ferrokeeper("log", copy)
+    assert "/node-99" in ferrokeeper("history", copy)
 
 
 def test_snapshot_that_loses_nothing_leaves_no_copy(start_ensemble):

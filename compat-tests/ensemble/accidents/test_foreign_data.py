@@ -37,7 +37,7 @@ def assert_stays_out(member, path):
     """Returns the advice of the alarm."""
     advice = member.wait_alarm("foreign_data")
     assert member.mode() is None
-    assert path in ferrokeeper("log", member.config)
+    assert path in ferrokeeper("history", member.config)
     return advice
 
 

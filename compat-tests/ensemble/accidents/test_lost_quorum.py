@@ -138,7 +138,7 @@ def test_unused_members_yield_with_an_uncommitted_session_and_after_an_absence(s
     client = leader.connect()
     follower.pause()
     client.send(CLOSE)
-    eventually("the transaction in the log", lambda: "closeSession" in ferrokeeper("log", leader.config))
+    eventually("the transaction in the log", lambda: "closeSession" in ferrokeeper("history", leader.config))
     ensemble[1].spawn()
     leader.wait_log("replaces this one")
     wait_znodes([ensemble[1], leader], "kept")
@@ -175,8 +175,8 @@ def test_refusals(sandbox):
     assert "will continue from" in recover(ensemble[2], "--dry-run")
 
     ensemble[2].stop()
-    assert "server 1 may be ahead" in refusal(sandbox, ensemble[2], "--keep", "1,2")
-    assert "must name this server" in refusal(sandbox, ensemble[2], "--keep", "1")
+    assert "server 1 may be ahead" in refusal(sandbox, ensemble[2], "--voters", "1,2")
+    assert "must name this server" in refusal(sandbox, ensemble[2], "--voters", "1")
     identity = ensemble[2].data / "version-2/ferrokeeper.identity"
     before = identity.read_bytes()
     for answer in ("", "no\n"):
@@ -211,7 +211,7 @@ def test_old_members_form_no_quorum_while_they_hear_of_a_recovery(sandbox):
 
     old.spawn().wait_alarm("foreign_data")
     wait_znodes([survivor, replaced], "kept", "new")
-    assert "/lost" in ferrokeeper("log", old.config)
+    assert "/lost" in ferrokeeper("history", old.config)
 
     # The two old members are a majority, but hear from the recovered member.
     replaced.kill()
@@ -232,11 +232,11 @@ def test_observers_at_a_second_site_become_the_ensemble(sandbox, settings):
     lose(*ensemble.participants())
     wait_looking(second)
     first.stop()
-    assert "--keep 4" in refusal(sandbox, first)
-    recover(first, "--keep", "4,5")
+    assert "--voters 4" in refusal(sandbox, first)
+    recover(first, "--voters", "4,5")
     wait_looking(first.spawn())
     second.stop()
-    assert "will join" in recover(second, "--keep", "4,5")
+    assert "will join" in recover(second, "--voters", "4,5")
     second.spawn()
     wait_znodes([first, second], "kept")
     create(ensemble, "/new")
@@ -251,7 +251,7 @@ def test_sole_survivor_grows_again_by_reconfiguration(sandbox):
     ensemble = start(sandbox, settings={"reconfigEnabled": "true"})
     survivor, empty = ensemble[1], ensemble[2]
     ensemble.kill()
-    recover(survivor, "--keep", "1")
+    recover(survivor, "--voters", "1")
     wait_znodes([survivor.spawn()], "kept")
     empty.wipe()
     empty.configure([survivor, empty])

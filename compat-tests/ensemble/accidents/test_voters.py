@@ -98,7 +98,7 @@ def test_observer_that_is_ahead_of_all_voters_keeps_a_copy_and_raises_an_alarm(s
     assert "quarantine/replaced" in observer.wait_alarm("data_may_be_lost")
     copy = observer.data / "ferrokeeper/quarantine/replaced"
     eventually("the write in the copy", lambda: copy.exists() and observer.mode())
-    assert "/acknowledged" in ferrokeeper("log", copy)
+    assert "/acknowledged" in ferrokeeper("history", copy)
 
 
 def test_ids_that_were_removed_from_zoo_cfg_are_free_for_new_servers(sandbox):

@@ -1,4 +1,4 @@
-"""Planned hand-overs of leadership: by `ferrokeeper ensemble leader`, by four-letter commands, and on SIGTERM."""
+"""Planned hand-overs of leadership: by `ferrokeeper ensemble move-leader`, by four-letter commands, and on SIGTERM."""
 
 import subprocess
 
@@ -19,7 +19,7 @@ FOLLOWS_SUCCESSOR = "the leader hands over to server"
 
 def ask(member, *options):
     """Runs the command at this member. Returns the exit code and all output."""
-    command = [FERROKEEPER, "ensemble", "leader", "--server", member.connect_string, *map(str, options)]
+    command = [FERROKEEPER, "ensemble", "move-leader", "--server", member.connect_string, *map(str, options)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=3 * PATIENCE)
     return done.returncode, done.stdout + done.stderr
 

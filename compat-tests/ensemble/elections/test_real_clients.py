@@ -100,7 +100,7 @@ def test_clients_of_survivors_notice_nothing(role, fault, timing):
 
 def hand_over(sandbox, successor):
     """Repeats the command if the leader refuses: on a starved machine the successor may lag."""
-    command = [FERROKEEPER, "ensemble", "leader", "--server", successor.connect_string, "--to", successor.sid]
+    command = [FERROKEEPER, "ensemble", "move-leader", "--server", successor.connect_string, "--to", successor.sid]
     command += ["--auth", f"digest:{SUPER_PASSWORD}"]
     eventually(
         f"{successor} to lead",

@@ -78,7 +78,7 @@ def test_members_take_turns_under_load(sandbox, start_ensemble):
     moment, zxid = acknowledged.time, int(runs[1]["last_zxid"], 16)
     assert restored_tree(sandbox, directory, "--time", moment) == writer.tree(lambda write: write.time <= moment)
     assert restored_tree(sandbox, directory, "--zxid", hex(zxid)) == writer.tree(lambda write: write.zxid <= zxid)
-    assert f"zxid {acknowledged.zxid:#x} setData {acknowledged.path}" in succeeds(sandbox, "log", directory)
+    assert f"zxid {acknowledged.zxid:#x} setData {acknowledged.path}" in succeeds(sandbox, "history", directory)
 
 
 def test_snapshot_and_log_of_several_chunks(sandbox, server):
@@ -148,7 +148,7 @@ def test_protected_znodes_need_the_super_user(sandbox, server):
     assert connection.call(calls.OP["setACL"], calls.set_acl("/", calls.NOBODY))[0] == 0
     assert "all permissions on the root" in refusal(sandbox, server)
     back_up(server, directory, *AS_SUPER_USER)
-    assert "create /secret" in succeeds(sandbox, "log", directory)
+    assert "create /secret" in succeeds(sandbox, "history", directory)
 
 
 def test_snapshot_ends_with_its_connection(sandbox, server):

@@ -124,7 +124,7 @@ def test_session_ids_are_hexadecimal(run, start_server):
         for command in (
             ["cli", *options, "stat", "/owned"],
             ["tree", "find", "/", "--long", "--owner", session.id, *options],
-            ["log", server.config, "--session", session.id, "--output", output],
+            ["history", server.config, "--session", session.id, "--output", output],
         ):
             printed = run(*command).stdout
             assert hex(session.id) in printed and str(session.id) not in printed, command

@@ -94,7 +94,7 @@ def test_backup_of_format_1_is_restored(sandbox):
 def test_standalone_server_opens_old_data(sandbox, recorded):
     server = sandbox.server(SETTINGS, "ferrokeeper", start=False)
     install(recorded, "standalone", server)
-    assert "/after/data" in ferrokeeper("log", server.config)
+    assert "/after/data" in ferrokeeper("history", server.config)
     assert tree_of(server.start()) == json.loads((recorded / "standalone.json").read_text())
     assert REBUILDS not in server.log()
     server.connect().create("/new")

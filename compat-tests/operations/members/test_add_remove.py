@@ -65,7 +65,7 @@ def test_three_to_five_and_back_under_load(sandbox):
     scenario.members += [fourth, fifth]
     scenario.compare_trees()
 
-    tool.succeeds("leader", "--to", 5)
+    tool.succeeds("move-leader", "--to", 5)
     assert tool.succeeds("remove", 5).stdout.startswith("server 5 is removed: ")
     assert ensemble.leader() is not fifth
     # On a starved machine the successor lags, and the removal itself moves leadership.

@@ -54,7 +54,7 @@ def test_leadership_and_clients_move_away(sandbox):
     assert SUPER_PASSWORD not in drained.log()
     tool.until([], lambda done: done.returncode == 1 and "drained" in done.stdout)
 
-    tool.refuses(f"server {drained.sid} is drained", "leader", "--to", drained.sid)
+    tool.refuses(f"server {drained.sid} is drained", "move-leader", "--to", drained.sid)
 
     # Every session survives, also the one that knows only the drained member.
     for number, session in enumerate(movable):

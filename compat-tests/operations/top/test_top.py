@@ -134,7 +134,7 @@ def test_rights(start_server, top, tool):
         assert "closed/" not in json.dumps(view)
 
     root.do("setACL", calls.set_acl("/", calls.acl((calls.ALL & ~calls.ADMIN, "world", "anyone"))))
-    for command in (["top", "--once"], ["log-level", "debug"]):
+    for command in (["top", "--once"], ["log-level", "set", "debug"]):
 
         def refusal(command=command):
             done = tool(server, *command)
@@ -200,7 +200,7 @@ def test_log_level_is_raised_for_a_limited_time(start_ensemble, tool):
 
     def levels(*arguments):
         def attempt():
-            done = tool(ensemble[1], "log-level", "--output", "json", *arguments)
+            done = tool(ensemble[1], "log-level", *arguments, "--output", "json")
             return done.returncode == 0 and json.loads(done.stdout)["members"]
 
         members = eventually("all members to respond", attempt)
@@ -212,18 +212,18 @@ def test_log_level_is_raised_for_a_limited_time(start_ensemble, tool):
         eventually("a response", lambda: member.four_letter("ruok") == "imok")
         return member.log().count(DEBUG_LINE) > before
 
-    assert levels("debug", "--member", "2", *AS_SUPERUSER) == {2: "debug"}
+    assert levels("set", "debug", "--member", "2", *AS_SUPERUSER) == {2: "debug"}
     assert levels() == {1: "info", 2: "debug", 3: "info"}
     eventually("debug lines", lambda: logs_debug_lines(ensemble[2]))
     assert not logs_debug_lines(ensemble[1])
     ensemble[2].wait_log("raises the log level to DEBUG for 600 s")
     assert set(levels("reset").values()) == {"info"}
 
-    levels("debug", "--for", "1s")
+    levels("set", "debug", "--for", "1s")
     for member in ensemble:
         member.wait_log("the time of the log level DEBUG is over")
     eventually("the configured level", lambda: set(levels().values()) == {"info"})
     assert not logs_debug_lines(ensemble[3])
 
-    assert tool(ensemble[1], "log-level", "debug", "--for", "2d").returncode == 2
-    assert tool(ensemble[1], "log-level", "debug", "--member", "9").returncode == 1
+    assert tool(ensemble[1], "log-level", "set", "debug", "--for", "2d").returncode == 2
+    assert tool(ensemble[1], "log-level", "set", "debug", "--member", "9").returncode == 1

@@ -168,7 +168,7 @@ def test_du_and_find_show_what_fills_the_tree(site):
     size = 5000 + len("/big/big/value/big/lock")
     assert du()[1] == {"path": "/big", "bytes": size, "data_bytes": 5000, "znodes": 3, "ephemerals": 1}
     assert [row["path"] for row in du("--sort", "znodes", "--limit", "2")] == ["/", "/many"]
-    assert [row["path"] for row in du("--depth", "2", "--limit", "3")] == ["/", "/big", "/big/value"]
+    assert [row["path"] for row in du("--max-depth", "2", "--limit", "3")] == ["/", "/big", "/big/value"]
     assert du("/big", "--from", site.back_up()) == du("/big")
     assert site.tree("du").stdout.splitlines()[2].split()[-3:] == ["3", "1", "/big"]
 
@@ -181,7 +181,7 @@ def test_du_and_find_show_what_fills_the_tree(site):
     assert find("--min-children", "30") == ["/many"]
     assert find("--name", "n?9") == ["/many/n19", "/many/n29"]
     assert find("--owner", hex(site.zk.client_id[0] % 2**64)) == ["/big/lock"]
-    assert find("--depth", "1", "--newer", "1d") == ["/big", "/many"]
+    assert find("--max-depth", "1", "--newer", "1d") == ["/big", "/many"]
     assert find("/big", "--older", "1d") == []
     assert json.loads(site.tree("find", "/big/value", "--output", "json").stdout)["stat"]["dataLength"] == 5000
     assert "/none does not exist" in site.tree("du", "/none", status=FAILED).stderr
@@ -246,7 +246,7 @@ def test_overwrite_never_puts_protected_data_under_the_old_acl(site):
     assert "do not have their final ACL" in errors
     assert site.zk.get("/b")[0] == b"secret"
     assert {entry.id.scheme for entry in site.zk.get_acls("/b")[0]} == {"digest"}
-    log = site.sandbox.run([FERROKEEPER, "log", site.server.config, "--path", "/b", "--output", "json"]).stdout
+    log = site.sandbox.run([FERROKEEPER, "history", site.server.config, "--path", "/b", "--output", "json"]).stdout
     assert [json.loads(line)["op"] for line in log.splitlines()][1:3] == ["setAcl", "setData"]
 
     site.load(dump, *options)

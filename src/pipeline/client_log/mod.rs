@@ -1,5 +1,5 @@
 //! The client log: who had each session, how its connections and the session ended, and when this server could not
-//! respond. `ferrokeeper session` and `ferrokeeper log` read the log. Transactions cannot carry these facts without
+//! respond. `ferrokeeper session` and `ferrokeeper history` read the log. Transactions cannot carry these facts without
 //! diverging from Java's format, and Java has no equivalent.
 //!
 //! Nothing is recorded per request. Entries wait in memory, under a leaf lock, for a thread that no client waits for.

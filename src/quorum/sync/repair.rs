@@ -93,7 +93,7 @@ impl Synchroniser {
         let identity = epochs.read(|epochs| epochs.record().identity);
         if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
             let text = format!(
-                "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper log` \
+                "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper history` \
                  whether the applications need any of those writes"
             );
             let alarm = Alarm::new(AlarmKind::DataMayBeLost, text);

@@ -59,7 +59,7 @@ pub(crate) enum EnsembleTool {
     /// Remove a member, unless that leaves no quorum
     Remove(remove::RemoveArgs),
     /// Hand leadership over to another member, without an election. The exit code is 1 if the leader refuses
-    Leader(LeaderArgs),
+    MoveLeader(LeaderArgs),
     /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
     Recover(RecoverArgs),
 }
@@ -72,7 +72,7 @@ pub(crate) fn run(arguments: &EnsembleArgs, environment: &Environment) -> Result
         EnsembleTool::Drain(arguments) => drain::run(arguments, environment),
         EnsembleTool::Add(arguments) => add::run(arguments, environment),
         EnsembleTool::Remove(arguments) => remove::run(arguments, environment),
-        EnsembleTool::Leader(arguments) => leader::run(arguments, environment),
+        EnsembleTool::MoveLeader(arguments) => leader::run(arguments, environment),
         EnsembleTool::Recover(arguments) => recover::run(arguments, environment),
     }
 }

@@ -1,4 +1,4 @@
-//! `--keep`: the smaller membership, and the configuration files for it.
+//! `--voters`: the smaller membership, and the configuration files for it.
 
 use std::fs;
 use std::io;
@@ -22,7 +22,7 @@ pub(super) fn shrink(config: &Config, keep: &[ServerId]) -> Result<Membership> {
     for id in keep {
         let own = config.own_line().filter(|own| own.id == *id);
         let line = config.membership.servers.get(id).or(own).cloned();
-        let line = line.ok_or_else(|| format!("--keep: server {id} is not a member"))?;
+        let line = line.ok_or_else(|| format!("--voters: server {id} is not a member"))?;
         let role = Role::Participant;
         kept.servers.insert(*id, ServerLine { role, ..line });
     }
@@ -32,7 +32,7 @@ pub(super) fn shrink(config: &Config, keep: &[ServerId]) -> Result<Membership> {
 /// Makes `members` the committed membership of the stopped server, and discards a proposed one.
 pub(super) fn write(config: &Config, id: ServerId, members: &Membership) -> Result<()> {
     let path = config.source.path.as_deref();
-    let path = path.ok_or_else(|| Error::failed("--keep needs a configuration file"))?;
+    let path = path.ok_or_else(|| Error::failed("--voters needs a configuration file"))?;
     let is_sole_voter = members.servers.len() == 1 && config.standalone_enabled;
     keeping_the_owner(path, || replace(config, path, id, members, is_sole_voter)).map_err(|e| {
         let setting = if is_sole_voter {

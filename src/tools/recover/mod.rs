@@ -1,7 +1,7 @@
 //! `ferrokeeper ensemble recover`: starts a new ensemble from the data of one stopped member, after the quorum is lost.
 //!
 //! The whole log is kept, because its uncommitted end may have been acknowledged. The command only changes the member's
-//! record (`zab::recovery`), the epochs and, for `--keep`, the list of members. The next start does the rest. On a
+//! record (`zab::recovery`), the epochs and, for `--voters`, the list of members. The next start does the rest. On a
 //! second survivor the same command joins the recovered ensemble. Every step can be repeated after a crash.
 //! Damaged files are salvaged first. `ferrokeeper recover`, in `files`, does only that.
 
@@ -52,7 +52,7 @@ pub(crate) struct RecoverArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct Options {
     /// Shrink the ensemble to these members, and make them voters: 3,4
-    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = |id: &str| id.parse().map(ServerId))]
+    #[arg(long = "voters", value_name = "IDS", value_delimiter = ',', value_parser = |id: &str| id.parse().map(ServerId))]
     pub keep: Vec<ServerId>,
     /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
     #[arg(long)]
@@ -188,7 +188,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
     let mut kept = match options.keep.as_slice() {
         [] => None,
         keep if keep.contains(&id) => Some(members::shrink(config, keep)?),
-        _ => bail!("--keep must name this server, {id}"),
+        _ => bail!("--voters must name this server, {id}"),
     };
     let current_epoch = Epoch(epochs.current().unwrap_or(0)).max(last.epoch());
     let own = HistoryReport {
@@ -230,7 +230,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         let quorum = Quorum::new(kept.as_ref().unwrap_or(&config.membership));
         if !quorum.is_voter(id) || !quorum.has_weight(id) {
             bail!(
-                "this server has no vote, and so cannot lead: name the new voters, as in --keep {id}"
+                "this server has no vote, and so cannot lead: name the new voters, as in --voters {id}"
             );
         }
     }

@@ -70,7 +70,7 @@ impl Survey {
         epochs.fold(self.own.accepted_epoch, Epoch::max)
     }
 
-    /// The reason not to recover from this server's data. `kept` is the membership after `--keep`.
+    /// The reason not to recover from this server's data. `kept` is the membership after `--voters`.
     pub(crate) fn objection(
         &self,
         members: &Membership,
@@ -116,7 +116,7 @@ impl Survey {
         self.others.iter().find(is_silent).map(|(id, _)| {
             format!(
                 "server {id} may be ahead of this server, and sends no report. Start that member if it is stopped. If \
-                 it is a Java server, compare with `ferrokeeper log`, and stop it"
+                 it is a Java server, compare with `ferrokeeper history`, and stop it"
             )
         })
     }

@@ -15,7 +15,7 @@ use crate::text;
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct DuArgs {
     /// Show subtrees down to this many levels below PATH
-    #[arg(long, default_value_t = 1, value_name = "LEVELS")]
+    #[arg(long = "max-depth", default_value_t = 1, value_name = "LEVELS")]
     depth: usize,
     /// What "largest" means
     #[arg(long, value_enum, default_value_t = Sort::Size)]

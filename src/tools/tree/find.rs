@@ -17,7 +17,7 @@ pub struct FindArgs {
     #[command(flatten)]
     filter: Filter,
     /// Search only this many levels below PATH
-    #[arg(long, value_name = "LEVELS")]
+    #[arg(long = "max-depth", value_name = "LEVELS")]
     depth: Option<usize>,
     /// Also show the size of the data, the number of children, the time of the last change, and the owning session
     #[arg(long, short)]

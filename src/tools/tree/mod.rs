@@ -45,7 +45,7 @@ fn epilogue(examples: &str) -> String {
 pub enum TreeTool {
     /// Show the largest subtrees. SIZE counts paths and data
     #[command(after_help = epilogue(
-        "  ferrokeeper tree du\n  ferrokeeper tree du /kafka --depth 2 --sort znodes"
+        "  ferrokeeper tree du\n  ferrokeeper tree du /kafka --max-depth 2 --sort znodes"
     ))]
     Du(du::DuArgs),
     /// List the znodes that meet all given conditions

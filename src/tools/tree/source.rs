@@ -155,7 +155,7 @@ impl Source {
             None => bail!("{top} does not exist"),
             Some(zxid) => bail!(
                 "{top} does not exist in the backup or the files at zxid {zxid}. Choose another --time or --zxid: \
-                 `ferrokeeper log DIR|FILE --path {top}` shows when the znode was created and deleted"
+                 `ferrokeeper history DIR|FILE --path {top}` shows when the znode was created and deleted"
             ),
         }
     }

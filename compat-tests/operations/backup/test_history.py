@@ -1,4 +1,4 @@
-"""`ferrokeeper log`: who changed what, from a server's transaction log or from a backup."""
+"""`ferrokeeper history`: who changed what, from a server's transaction log or from a backup."""
 
 import json
 import re
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.xdist_group("backup-log")
 
 class History(NamedTuple):
     server: Server
-    sessions: list  # two ids, as `log` prints them
+    sessions: list  # two ids, as `history` prints them
     first_zxid: int
     backup: Path  # begun before the writes
 
@@ -38,7 +38,7 @@ def history(module_sandbox):
 
 
 def log(sandbox, source, *options):
-    return sandbox.run([FERROKEEPER, "log", source, *options]).stdout
+    return sandbox.run([FERROKEEPER, "history", source, *options]).stdout
 
 
 def test_filters(sandbox, history):
