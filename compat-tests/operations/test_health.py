@@ -10,9 +10,10 @@ from harness.ports import free_port
 from harness.project import FERROKEEPER, ROOT
 from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
+from operations.admin.helpers import HOUR_MS, under_load
 
 OURS = ["ferrokeeper"] * 3
-EXIT_CODES = {"healthy": 0, "degraded": 1, "unavailable": 3}
+EXIT_CODES = {"healthy": 0, "slow": 1, "degraded": 1, "unavailable": 3}
 CERTIFICATES = ROOT / "src/security/tls/testdata"
 
 
@@ -152,6 +153,45 @@ def test_stalled_disk_of_the_leader_is_not_healthy(sandbox):
     eventually("a verdict that names the disk", names_the_disk)
 
 
+def test_slow_disks_count_only_if_clients_wait(sandbox):
+    settings = {"syncLimit": 1000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
+    ensemble = sandbox.ensemble(OURS, settings=settings, start=False)
+    for member in ensemble:
+        member.set_disk_faults()
+    ensemble.start()
+    leader, (first, second) = ensemble.leader(), ensemble.followers()
+    for path in ("/app", "/app/config"):
+        leader.session().ensure(path)
+
+    def result_that(condition):
+        def attempt():
+            done = run(sandbox, "--server", leader.connect_string, "--output", "json")
+            result = json.loads(done.stdout)
+            assert done.returncode == EXIT_CODES[result["health"]]
+            return condition(result) and result
+
+        return eventually(lambda: f"another result than {run(sandbox, '--server', leader.connect_string)}", attempt)
+
+    with under_load(leader):
+        first.set_disk_faults(slow_ms=300)
+        is_noted = lambda result: any("the disk is slow" in note["text"] for note in result["notes"])
+        result = result_that(lambda result: is_noted(result) and result["health"] == "healthy")
+        assert result["members"][first.sid - 1]["fsync_latency_us"] >= 300_000
+
+        for member in (first, second):
+            member.set_disk_faults(slow_ms=1100)
+        result = result_that(lambda result: result["health"] == "slow" and result["summary"].count("The disk") == 2)
+        assert f"Writes at server {leader.sid} take" in result["summary"]
+        assert f"The disk of server {leader.sid}" not in result["summary"]
+        assert result["members"][leader.sid - 1]["write_latency_us"] >= 1_000_000
+        done = run(sandbox, "--server", leader.connect_string, "--wait", f"{PATIENCE}s")
+        assert done.returncode == 0 and done.stdout.startswith("SLOW")
+
+        for member in (first, second):
+            member.set_disk_faults()
+        result_that(lambda result: result["health"] == "healthy")
+
+
 def test_wait_is_the_only_step_between_restarts(sandbox):
     ensemble = sandbox.ensemble(OURS, cls=UsualEnsemble)
     for member in (ensemble[1], ensemble[3]):
@@ -161,7 +201,7 @@ def test_wait_is_the_only_step_between_restarts(sandbox):
         assert member.mode() in ("follower", "leader")
     verdict, headings, *rows = output.splitlines()
     assert verdict == "HEALTHY  3 of 3 voters serve."
-    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S MEMORY DISK FREE VERSION"
+    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S WRITE FSYNC MEMORY DISK FREE VERSION"
     assert [row.split()[:2] for row in rows[:3]] == [[str(member.sid), member.connect_string] for member in ensemble]
 
     leader = ensemble.leader()

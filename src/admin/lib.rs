@@ -7,8 +7,10 @@
 mod access;
 mod admin_server;
 mod backup;
+mod clients;
 mod commands;
 mod duplicate;
+pub mod ensemble;
 mod error;
 mod four_letter;
 mod gauges;
@@ -34,7 +36,7 @@ pub use error::OpenError;
 pub use metrics_port::open as open_metrics_port;
 pub use status::Status;
 
-/// Responds to the status queries of other members and to administrative requests, on the current runtime.
+/// Responds to the status queries and relayed requests of other members, and to administrative requests, on the current runtime.
 pub fn serve(status: &Arc<Status>) {
     if let Some(member) = &status.member {
         let status = Arc::downgrade(status);
@@ -47,6 +49,7 @@ pub fn serve(status: &Arc<Status>) {
         member.respond_with(Arc::new(move || response().unwrap_or_default()));
     }
     requests::serve(status);
+    admin_server::relay::serve(status);
     if status.config.ensemble.listen_on_all_addresses {
         tokio::spawn(duplicate::watch(status.clone()));
     }

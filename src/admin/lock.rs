@@ -3,24 +3,29 @@
 //! A lock is a convention among clients, so this module infers the recipe from the names of the znodes. Every member
 //! knows the queue, but only its own clients and watches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 
-use base::ids::SessionId;
+use base::ids::{ConnId, SessionId};
 use base::timestamp::wall_ms;
 use datatree::auth::{Id, perm};
 use datatree::tree::watch::Modes;
-use datatree::tree::{Kind, Node, Tree, path};
+use datatree::tree::{Kind, Node, NodeId, Tree, path};
 use pipeline::Pipeline;
-use pipeline::admin::AdminRequest;
 use pipeline::connection::client::Client;
-use proto::additions::admin::AdminError;
+use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
 
 use crate::access::users;
+use crate::ensemble::responses::{Members, NoResponse, Responses, Sourced};
 
 /// The children are sorted while the tree is locked.
 const CHILDREN_MAX: u32 = 20_000;
+/// The znodes and ACL entries that a search for locks visits while the tree is locked.
+const SEARCH_WORK_MAX: usize = 50_000;
 /// Limits on the size of a report.
+const LOCKS_BELOW_MAX: usize = 100;
+const PATH_BYTES_MAX: usize = 1024;
 const LISTED_MAX: usize = 200;
 const TEXT_BYTES_MAX: usize = 128;
 const SEQUENCE_DIGITS: usize = 10;
@@ -30,7 +35,7 @@ const RECIPES: [(&str, &str, bool); 10] = [
     ("__READ__", "Curator read-write lock", true),
     ("__WRIT__", "Curator read-write lock", false),
     ("latch-", "Curator leader latch", false),
-    ("lease-", "semaphore; the last lease may still wait", true),
+    ("lease-", "Semaphore; the last lease may still wait", true),
     ("lock-", "Curator or ZooKeeper lock", false),
     ("__rlock__", "Kazoo lock", true),
     ("__lock__", "Kazoo lock", false),
@@ -39,23 +44,20 @@ const RECIPES: [(&str, &str, bool); 10] = [
     ("n_", "ZooKeeper election", false),
 ];
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct LockReport {
-    /// The last transaction that the queue reflects.
-    pub zxid: i64,
+/// A path's contenders and watchers, according to all members.
+#[derive(Serialize)]
+pub struct Lock {
+    pub exists: bool,
     pub summary: String,
-    /// The front of the queue, in order.
-    pub contenders: Vec<Participant>,
-    pub watchers: Vec<Participant>,
-    pub watcher_count: usize,
-    /// By session: those of the contenders and watchers that are connected to this server.
-    pub clients: BTreeMap<String, Connection>,
+    /// The holders, the waiters in order, and then those who only watch.
+    pub participants: Vec<Participant>,
+    pub locks_below: Vec<LockBelow>,
+    pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Participant {
-    /// `holds`, `waits` or `watches`.
-    pub state: String,
+    pub state: State,
     /// `shared` or `exclusive`, or the modes of a watch.
     pub mode: String,
     /// A contender's name, or a watched path.
@@ -65,12 +67,55 @@ pub struct Participant {
     pub age_ms: Option<i64>,
     /// The beginning of the data, where recipes put a participant's name.
     pub data: Option<String>,
+    /// `None` unless the session is connected to a member that has responded.
+    pub client: Option<Sourced<Connection>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Holds,
+    Waits,
+    Watches,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
+pub struct LockBelow {
+    pub path: String,
+    /// The first, if the lock is shared.
+    pub holder: Participant,
+    pub waiting: usize,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Connection {
     pub address: String,
     pub users: Vec<String>,
+}
+
+/// What one member knows.
+#[derive(Default, Serialize, Deserialize)]
+struct LockReport {
+    /// The last transaction that the queue reflects.
+    zxid: i64,
+    exists: bool,
+    summary: String,
+    /// The front of the queue, in order.
+    contenders: Vec<Participant>,
+    locks_below: Vec<LockBelow>,
+    /// The sessions of the contenders and of the holders below, if the user may know them.
+    owners: Vec<i64>,
+    /// Without the contenders, who watch each other.
+    watchers: Vec<Participant>,
+    watcher_count: usize,
+    /// By session: those of the owners and watchers that are connected to this server.
+    clients: BTreeMap<String, Connection>,
 }
 
 /// A contender's znode, and what its name means.
@@ -81,14 +126,47 @@ struct Entry<'a> {
     shares: bool,
 }
 
-pub(crate) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
-    let (path, sessions) = jute::from_slice(&request.body)?;
-    let report = report(pipeline, path, sessions, &request.ids).map_err(AdminError::Refused)?;
+/// Joins the newest queue that a member has with the clients and watchers of all members.
+pub fn gather(members: &dyn Members, path: &str) -> Result<Lock, NoResponse> {
+    let ask = |owners: &[i64]| {
+        Responses::<LockReport>::collect(members, AdminCommand::LOCK, &(path, owners))
+    };
+    let queues = ask(&[])?.reports.into_iter().map(|(_, queue)| queue);
+    let mut queue = queues.max_by_key(|queue| queue.zxid).unwrap_or_default();
+    // Each member sees a busy lock at another moment, so a second round asks for the owners of this very queue.
+    let Responses { reports, warnings } = ask(&queue.owners)?;
+
+    let mut participants = queue.contenders;
+    let mut clients = BTreeMap::new();
+    let mut watcher_count = 0;
+    for (server, report) in reports {
+        let connections = report.clients.into_iter();
+        clients.extend(connections.map(|(session, record)| (session, Sourced { server, record })));
+        participants.extend(report.watchers);
+        watcher_count += report.watcher_count;
+    }
+    let holders_below = queue.locks_below.iter_mut().map(|lock| &mut lock.holder);
+    for participant in participants.iter_mut().chain(holders_below) {
+        let session = participant.session.as_ref();
+        participant.client = session.and_then(|session| clients.get(session)).cloned();
+    }
+    Ok(Lock {
+        exists: queue.exists,
+        summary: format!("{}, {watcher_count} watching.", queue.summary),
+        participants,
+        locks_below: queue.locks_below,
+        warnings,
+    })
+}
+
+pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
+    let (path, sessions) = jute::from_slice(body)?;
+    let report = report(pipeline, path, sessions, ids).map_err(AdminError::Refused)?;
     Ok(serde_json::json!(report).to_string().into())
 }
 
 /// Also describes the connections of `sessions`. The caller has checked that the user may operate the server.
-pub(crate) fn report(
+fn report(
     pipeline: &Pipeline,
     path: &str,
     mut sessions: Vec<i64>,
@@ -97,50 +175,65 @@ pub(crate) fn report(
     if !path::is_valid(path) {
         return Err(format!("{path} is not a valid path"));
     }
-    let (tree, providers) = (pipeline.tree(), &pipeline.rules().providers);
+    let tree = pipeline.tree();
+    let providers = &pipeline.rules().providers;
     let may_read = |node: &Node| providers.check(tree.acl(node), perm::READ, ids);
     // Clients may watch a path that does not exist. The nearest ancestor's ACL applies then.
     let nearest = ancestors(path).find_map(|above| tree.get(above));
     if !tree.get(path).or(nearest).is_some_and(may_read) {
         return Err(format!("this user has no permission to read {path}"));
     }
-    let queue = queue(&tree, path)?;
+    let id = tree.find(path);
+    let queue = match id {
+        Some(id) => queue(&tree, id).map_err(|why| format!("{path} {why}"))?,
+        None => Vec::new(),
+    };
     let holders = holders(&queue);
-    let (recipe, waiters) = (recipe(tree.get(path), &queue), queue.len() - holders);
+    let waiters = queue.len() - holders;
     let mut report = LockReport {
         zxid: tree.applied_zxid().0,
-        summary: format!("{path} ({recipe}): {holders} holding, {waiters} waiting"),
+        exists: id.is_some(),
+        summary: match queue.first() {
+            Some(first) => format!("{}: {holders} holding, {waiters} waiting", first.kind()),
+            None => "No contenders".to_owned(),
+        },
         ..LockReport::default()
     };
-    let (mut watched, parent) = (vec![path.to_owned()], path.trim_end_matches('/'));
+    let mut watched = vec![path.to_owned()];
     for (position, entry) in queue.iter().take(LISTED_MAX).enumerate() {
-        let node = entry.node;
-        let mode = if entry.shares { "shared" } else { "exclusive" };
-        let mut contender = Participant {
-            state: if position < holders { "holds" } else { "waits" }.to_owned(),
-            mode: mode.to_owned(),
-            znode: beginning(node.name().as_bytes()),
-            ..Participant::default()
+        let state = if position < holders {
+            State::Holds
+        } else {
+            State::Waits
         };
-        if may_read(node) {
-            let owner = is_ephemeral(&tree, node).then_some(node.owner);
-            contender.age_ms = Some(wall_ms().saturating_sub(node.ctime).max(0));
-            contender.session = owner.map(|id| SessionId(id).to_string());
-            contender.data = node.data().map(beginning);
-            sessions.extend(owner);
-            watched.push(format!("{parent}/{}", contender.znode));
+        let is_readable = may_read(entry.node);
+        let contender = report.describe(&tree, entry, state, is_readable);
+        if is_readable {
+            watched.push(format!(
+                "{}/{}",
+                path.trim_end_matches('/'),
+                contender.znode
+            ));
         }
         report.contenders.push(contender);
     }
+    if let Some(id) = id.filter(|_| !is_lock(&queue)) {
+        report.add_locks_below(&tree, id, may_read);
+    }
+    let contenders = Vec::from_iter(queue.iter().map(|entry| entry.node.owner));
     drop(tree);
 
-    for path in &watched {
-        report.add_watchers(pipeline, path, Modes::ANY);
-    }
-    for path in ancestors(path) {
-        report.add_watchers(pipeline, path, Modes::RECURSIVE);
-    }
     let conn_of = |id| pipeline.sessions().get(SessionId(id))?.conn();
+    let contenders = BTreeSet::from_iter(contenders.into_iter().filter_map(conn_of));
+    let direct = watched.iter().map(|path| (&**path, Modes::ANY));
+    for (path, wanted) in direct.chain(ancestors(path).map(|path| (path, Modes::RECURSIVE))) {
+        for (conn, modes) in pipeline.connections.watchers_of(path, wanted) {
+            if !contenders.contains(&conn) {
+                report.add_watcher(pipeline, conn, path, modes);
+            }
+        }
+    }
+    sessions.extend(&report.owners);
     let conns = sessions.into_iter().filter_map(conn_of);
     for client in conns.filter_map(|conn| pipeline.connections.get(conn)) {
         report.add_client(&client);
@@ -149,21 +242,86 @@ pub(crate) fn report(
 }
 
 impl LockReport {
-    fn add_watchers(&mut self, pipeline: &Pipeline, path: &str, wanted: Modes) {
-        for (conn, modes) in pipeline.connections.watchers_of(path, wanted) {
-            self.watcher_count += 1;
-            if self.watchers.len() < LISTED_MAX
-                && let Some(client) = pipeline.connections.get(conn)
-                && let Some(session) = self.add_client(&client)
-            {
-                self.watchers.push(Participant {
-                    state: "watches".to_owned(),
-                    mode: Vec::from_iter(modes.names()).join(","),
-                    znode: path.to_owned(),
-                    session: Some(session),
-                    ..Participant::default()
-                });
+    /// Also notes the contender's owner.
+    fn describe(
+        &mut self,
+        tree: &Tree,
+        entry: &Entry<'_>,
+        state: State,
+        is_readable: bool,
+    ) -> Participant {
+        let readable = Some(entry.node).filter(|_| is_readable);
+        let ephemeral = readable.filter(|node| is_ephemeral(tree, node));
+        self.owners.extend(ephemeral.map(|node| node.owner));
+        Participant {
+            state,
+            mode: if entry.shares { "shared" } else { "exclusive" }.to_owned(),
+            znode: beginning(entry.node.name().as_bytes()),
+            session: ephemeral.map(|node| SessionId(node.owner).to_string()),
+            age_ms: readable.map(|node| wall_ms().saturating_sub(node.ctime).max(0)),
+            data: readable.and_then(Node::data).map(beginning),
+            client: None,
+        }
+    }
+
+    /// Searches breadth first, and only where the user could list the children.
+    fn add_locks_below(&mut self, tree: &Tree, top: NodeId, may_read: impl Fn(&Node) -> bool) {
+        let mut parents = VecDeque::from([top]);
+        let mut work = 0;
+        let mut is_complete = true;
+        while let Some(id) = parents.pop_front() {
+            let node = tree.node(id);
+            work += node.child_count() as usize + tree.acl(node).len();
+            if work > SEARCH_WORK_MAX || self.locks_below.len() == LOCKS_BELOW_MAX {
+                is_complete = false;
+                break;
             }
+            if !may_read(node) {
+                continue;
+            }
+            let queue = queue(tree, id).unwrap_or_default();
+            if is_lock(&queue) {
+                let first = &queue[0];
+                work += tree.acl(first.node).len();
+                let holder = self.describe(tree, first, State::Holds, may_read(first.node));
+                let mut path = tree.path_of(id);
+                path.truncate(path.floor_char_boundary(PATH_BYTES_MAX));
+                self.locks_below.push(LockBelow {
+                    path,
+                    holder,
+                    waiting: queue.len() - holders(&queue),
+                });
+            } else {
+                let inner = tree
+                    .children(id)
+                    .filter(|(_, child)| child.child_count() > 0);
+                parents.extend(inner.map(|(id, _)| id));
+            }
+        }
+        self.locks_below.sort_by(|a, b| a.path.cmp(&b.path));
+        match (self.locks_below.len(), is_complete) {
+            (0, true) => {}
+            (1, true) => self.summary += ", 1 lock below",
+            (count, true) => self.summary += &format!(", {count} locks below"),
+            (count, false) => self.summary += &format!(", {count} or more locks below"),
+        }
+    }
+
+    fn add_watcher(&mut self, pipeline: &Pipeline, conn: ConnId, path: &str, modes: Modes) {
+        self.watcher_count += 1;
+        if self.watchers.len() < LISTED_MAX
+            && let Some(client) = pipeline.connections.get(conn)
+            && let Some(session) = self.add_client(&client)
+        {
+            self.watchers.push(Participant {
+                state: State::Watches,
+                mode: Vec::from_iter(modes.names()).join(","),
+                znode: path.to_owned(),
+                session: Some(session),
+                age_ms: None,
+                data: None,
+                client: None,
+            });
         }
     }
 
@@ -178,20 +336,18 @@ impl LockReport {
 }
 
 /// The contenders in order: the sequential children, or else the ephemeral children, or the ephemeral znode itself.
-fn queue<'a>(tree: &'a Tree, path: &str) -> Result<Vec<Entry<'a>>, String> {
-    let Some(id) = tree.find(path) else {
-        return Ok(Vec::new());
-    };
+/// An error completes a sentence about the path.
+fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Entry<'_>>, String> {
     let node = tree.node(id);
     if is_ephemeral(tree, node) {
         let entry = Entry::of(node);
         if entry.recipe.is_some() {
-            return Err(format!("{path} is one contender: the lock is its parent"));
+            return Err("is one contender: the lock is its parent".to_owned());
         }
         return Ok(vec![entry]);
     }
     if node.child_count() > CHILDREN_MAX {
-        return Err(format!("{path} has more than {CHILDREN_MAX} children"));
+        return Err(format!("has more than {CHILDREN_MAX} children"));
     }
     let mut queue = Vec::from_iter(tree.children(id).map(|(_, child)| Entry::of(child)));
     queue.retain(|entry| entry.recipe.is_some() || is_ephemeral(tree, entry.node));
@@ -226,6 +382,14 @@ impl Entry<'_> {
             shares,
         }
     }
+
+    fn kind(&self) -> &'static str {
+        match (self.recipe, self.sequence) {
+            (Some(recipe), _) => recipe,
+            (None, Some(_)) => "Unknown recipe; assuming that the lowest number holds",
+            (None, None) => "Plain ephemeral",
+        }
+    }
 }
 
 /// `thread-` does not end with the word `read-`.
@@ -242,17 +406,9 @@ fn holders(queue: &[Entry<'_>]) -> usize {
     queue.iter().take_while(holds).count()
 }
 
-fn recipe(node: Option<&Node>, queue: &[Entry<'_>]) -> &'static str {
-    match queue.first().map(|first| (first.recipe, first.sequence)) {
-        Some((Some(recipe), _)) => recipe,
-        Some((None, Some(_))) => "unknown recipe; assuming that the lowest number holds",
-        Some((None, None)) => "plain ephemeral",
-        None if node.is_some_and(|node| node.child_count() > 0) => {
-            "no lock itself, but its children may be locks: `ferrokeeper cli ls` lists them"
-        }
-        None if node.is_some() => "no contenders",
-        None => "no such znode",
-    }
+/// Whether the contenders take turns.
+fn is_lock(queue: &[Entry<'_>]) -> bool {
+    queue.first().is_some_and(|first| first.sequence.is_some())
 }
 
 /// The nearest first.

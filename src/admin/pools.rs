@@ -1,9 +1,9 @@
-//! The two pools in which operators' requests run: four-letter commands, AdminServer commands, the dashboard and
+//! The pools in which operators' requests run: four-letter commands, AdminServer commands, the dashboard and
 //! Prometheus scrapes. Most of these need no authentication, so anybody can ask for any amount of such work.
 //!
 //! The work runs on blocking threads, never on a thread that serves clients or members. Requests wait for a permit, one
-//! request per connection, and waiting addresses are served round-robin. There are two pools so that monitoring keeps
-//! working while a listing is built or a disk hangs. Probes bypass both: `/live`, `/ready`, and the four-letter
+//! request per connection, and waiting addresses are served round-robin. There are several pools so that monitoring keeps
+//! working while a listing is built, a disk hangs or a member is frozen. Probes bypass all: `/live`, `/ready`, and the four-letter
 //! commands that take constant time.
 //!
 //! Clients determine the size of a listing, and its reader may be slow. Large listings are therefore charged to the
@@ -20,6 +20,7 @@ use net::fair_semaphore::FairSemaphore;
 /// Few threads, because the allocator retains megabytes for each thread that has built a response.
 const CHEAP_THREADS: usize = 2;
 const EXPENSIVE_THREADS: usize = 1;
+const ENSEMBLE_THREADS: usize = 2;
 /// Smaller listings are never refused, so that operators can inspect a server that is short of memory.
 const LARGE_BYTES_MIN: usize = 1 << 20;
 /// Limit on the paths in one listing of watches or ephemerals, however much memory there is.
@@ -30,6 +31,8 @@ pub(crate) struct Pools {
     pub cheap: Arc<FairSemaphore>,
     /// For work that reads the disk, or scans watches, ephemerals or children.
     pub expensive: Arc<FairSemaphore>,
+    /// For work that waits for all members, and so for the other two pools of this member.
+    pub ensemble: Arc<FairSemaphore>,
     output: Account,
 }
 
@@ -42,6 +45,7 @@ impl Pools {
         Pools {
             cheap: Arc::new(FairSemaphore::new(CHEAP_THREADS, 0)),
             expensive: Arc::new(FairSemaphore::new(EXPENSIVE_THREADS, 0)),
+            ensemble: Arc::new(FairSemaphore::new(ENSEMBLE_THREADS, 0)),
             output,
         }
     }

@@ -55,6 +55,12 @@ pub struct Report {
     pub disk_total_bytes: Option<u64>,
     /// How long the current write to the log has taken so far.
     pub log_wait_ms: u64,
+    /// The mean latency of this server's writes in the last few seconds that had any, the newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub write_us: Vec<u64>,
+    /// The same for the fsyncs of the log.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fsync_us: Vec<u64>,
     pub alarms: Vec<Alarm>,
     pub id: Option<i64>,
     /// A member has its role before it serves. Never [`Role::ReadOnly`].
@@ -170,8 +176,10 @@ pub struct Alarm {
 
 impl Alarm {
     pub(crate) fn named(name: &str) -> Alarm {
+        let kind = AlarmKind::ALL.iter().find(|kind| kind.name() == name);
         Alarm {
             name: name.to_owned(),
+            severity: kind.map_or("", |kind| kind.severity().name()).to_owned(),
             ..Alarm::default()
         }
     }
@@ -230,6 +238,14 @@ impl Report {
         let (version, zxid) = (base::version::FULL, self.zxid.unwrap_or_default());
         let mut text = format!("Zookeeper version: {version}\nZxid: {zxid}\n");
         text += &format!("Mode: {}\n", self.mode());
+        text += &format!(
+            "State: {}\nLog wait: {}\n",
+            self.state.name(),
+            self.log_wait_ms
+        );
+        text.extend(self.epoch.map(|epoch| format!("Epoch: {epoch}\n")));
+        text.extend(self.write_us.iter().map(|us| format!("Write: {us}\n")));
+        text.extend(self.fsync_us.iter().map(|us| format!("Fsync: {us}\n")));
         if let Some((id, instance)) = self.id.zip(self.instance) {
             text += &format!("Process: {id} {instance}\n");
         }
@@ -278,7 +294,14 @@ impl Report {
         let (disk_free_bytes, disk_total_bytes) = value("Disk").and_then(pair).unzip();
         let absence = |(id, age_ms)| Some((ServerId(id), wall_ms().checked_sub_unsigned(age_ms)?));
         let absences = values("Absent").filter_map(pair).filter_map(absence);
+        let numbers = |name| Vec::from_iter(values(name).filter_map(|text| text.parse().ok()));
+        let brief = Report::from(summary);
         Some(Report {
+            state: value("State").map_or(brief.state, |name| name.to_owned().into()),
+            epoch: value("Epoch").map_or(brief.epoch, |text| text.parse().ok()),
+            log_wait_ms: number("Log wait"),
+            write_us: numbers("Write"),
+            fsync_us: numbers("Fsync"),
             id,
             instance,
             disk_free_bytes,
@@ -288,7 +311,7 @@ impl Report {
             alarms: values("Alarm").map(Alarm::named).collect(),
             absences: absences.collect(),
             history: HistoryReport::find(text),
-            ..summary.into()
+            ..brief
         })
     }
 }
@@ -385,7 +408,8 @@ mod tests {
         let report: Report = serde_json::from_str(json).unwrap();
         assert_eq!(serde_json::to_string(&report).unwrap(), json);
         let lines = format!(
-            "Zookeeper version: {}\nZxid: 0x1\nMode: looking\nProcess: 1 7\nDisk: 5 10\n\
+            "Zookeeper version: {}\nZxid: 0x1\nMode: looking\nState: looking\nLog wait: 3\nEpoch: 2\n\
+             Write: 900\nWrite: 700\nFsync: 400\nProcess: 1 7\nDisk: 5 10\n\
              Dashboard: https://[::]:8080/\nDrained: true\nAlarm: no_quorum\n",
             base::version::FULL
         );

@@ -6,33 +6,59 @@ use std::collections::BTreeMap;
 use base::events::EventKind;
 use datatree::auth::Id;
 use pipeline::Pipeline;
-use pipeline::admin::AdminRequest;
 use pipeline::slow::{Cause, SlowRequest};
-use proto::additions::admin::AdminError;
+use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
 
 use crate::access::history_filter;
+use crate::ensemble::responses::{Members, NoResponse, Responses, Sourced};
 
 /// Keeps a response below a client's `jute.maxbuffer`.
 const REQUESTS_MAX: usize = 100;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct SlowReport {
+struct SlowReport {
     /// The slowest requests.
-    pub requests: Vec<SlowRequest>,
+    requests: Vec<SlowRequest>,
     /// Includes the requests that are not listed.
-    pub counts: BTreeMap<Cause, u64>,
+    counts: BTreeMap<Cause, u64>,
     /// The reason for the election that delayed a request longest.
-    pub election: Option<String>,
+    election: Option<String>,
 }
 
-pub(crate) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
-    let report = report(pipeline, jute::from_slice(&request.body)?, &request.ids);
+/// The slow requests of all members.
+#[derive(Serialize)]
+pub struct SlowRequests {
+    /// The slowest first.
+    pub requests: Vec<Sourced<SlowRequest>>,
+    pub summary: String,
+    pub warnings: Vec<String>,
+}
+
+pub fn gather(members: &dyn Members, since_unix_ms: i64) -> Result<SlowRequests, NoResponse> {
+    let Responses { reports, warnings } =
+        Responses::<SlowReport>::collect(members, AdminCommand::SLOW, &since_unix_ms)?;
+    let summary = summary(reports.iter().map(|(_, report)| report));
+    let mut requests = Vec::new();
+    for (server, report) in reports {
+        let records = report.requests.into_iter();
+        requests.extend(records.map(|record| Sourced { server, record }));
+    }
+    requests.sort_by_key(|request| Reverse(request.record.waited_ms));
+    Ok(SlowRequests {
+        requests,
+        summary,
+        warnings,
+    })
+}
+
+pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
+    let report = report(pipeline, jute::from_slice(body)?, ids);
     Ok(serde_json::json!(report).to_string().into())
 }
 
 /// The waits that ended after that time. The caller has checked that the user may operate the server.
-pub(crate) fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
+fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
     let (mut requests, mut counts) = (pipeline.context.slow_log.requests(), BTreeMap::new());
     requests.retain(|request| request.unix_ms >= since_unix_ms);
     for request in &requests {
@@ -63,7 +89,7 @@ fn election_before(pipeline: &Pipeline, unix_ms: i64) -> Option<String> {
 }
 
 /// A sentence about the cause that delayed the most requests.
-pub fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
+fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
     let mut counts = BTreeMap::<Cause, u64>::new();
     let reports = Vec::from_iter(reports);
     let election = reports.iter().find_map(|report| report.election.as_deref());

@@ -17,6 +17,7 @@ use storage::{LogHandle, disk_space};
 
 use crate::access::is_public;
 use crate::backup::Backup;
+use crate::clients::RecentRequests;
 use crate::pools::Pools;
 use crate::report::{Alarm, Announced, Report, Role, State, Summary};
 
@@ -33,6 +34,7 @@ pub struct Status {
     pub(crate) log: LogHandle,
     pub(crate) backup: Arc<Backup>,
     pub(crate) pools: Arc<Pools>,
+    pub(crate) recent_requests: RecentRequests,
     pub(crate) trace_mask: AtomicI64,
     /// The tree's digest mismatches that are already counted in the metric.
     mismatches: AtomicU64,
@@ -59,6 +61,7 @@ impl Status {
             member,
             log,
             backup: Arc::new(backup),
+            recent_requests: RecentRequests::default(),
             trace_mask: AtomicI64::new(TRACE_MASK),
             mismatches: AtomicU64::new(0),
             dashboard: OnceLock::new(),
@@ -126,7 +129,13 @@ impl Status {
         let absences = self.member.iter().flat_map(|member| member.absences());
         let since = |(id, age): (_, Duration)| (id, wall_ms() - age.as_millis() as i64);
         let alarms = self.pipeline.alarms.list();
+        let position = self.member.as_ref().map(|member| member.position());
         Report {
+            state: self.state(role, position.as_ref()),
+            epoch: position.and_then(|position| Some(position.epoch?.0)),
+            log_wait_ms: self.pipeline.sync.is_busy_for().as_millis() as u64,
+            write_us: self.pipeline.stats.recent_writes.means_us(),
+            fsync_us: self.pipeline.stats.recent_syncs.means_us(),
             id: self.member.is_some().then(|| self.server_id()),
             instance: Some(self.instance),
             disk_free_bytes,
@@ -146,22 +155,19 @@ impl Status {
     pub(crate) fn report(&self) -> Report {
         let pipeline = &self.pipeline;
         let position = self.member.as_ref().map(|member| member.position());
-        let role = self.role();
-        let brief = self.brief_report(role);
+        let brief = self.brief_report(self.role());
         let connections = pipeline.connections.all();
         let clients = connections.iter().filter_map(|client| client.session());
         let memory = &pipeline.sample_memory().tree;
         let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
         let report = Report {
             is_tls_only: has_secure.then_some(!has_plain),
-            state: self.state(role, position.as_ref()),
             outage: self.outage(),
             // Without Java's second root.
             nodes: brief.nodes.map(|nodes| nodes - 1),
             clients: Some(clients.count() as u64),
             memory_used_bytes: Some(memory.used() as u64),
             memory_limit_bytes: Some(memory.limit() as u64),
-            log_wait_ms: pipeline.sync.is_busy_for().as_millis() as u64,
             alarms: self.alarms(),
             ..brief
         };
@@ -177,7 +183,6 @@ impl Status {
         Report {
             role: position.role,
             leader: position.leader.map(|id| id.0),
-            epoch: position.epoch.map(|epoch| epoch.0),
             ensemble: position.ensemble.map(|id| id.to_string()),
             snapshot_nodes: position.snapshot_nodes.map(|nodes| nodes as u64),
             reconfig_enabled: Some(position.is_reconfig_enabled),

@@ -8,6 +8,7 @@
 
 mod cells;
 mod histogram;
+pub mod recent_latency;
 mod sets;
 mod slot;
 mod stages;

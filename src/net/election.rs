@@ -13,6 +13,7 @@ mod dial;
 mod inbox;
 mod listen;
 mod peers;
+mod relay;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,6 +31,7 @@ use peers::Peers;
 pub(crate) use peers::UNLISTED_MAX;
 use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
+pub use relay::Executor;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -112,6 +114,8 @@ struct Shared {
     about: OnceLock<Arc<About>>,
     /// Limits concurrent calls of `about`.
     answering: FairSemaphore,
+    executor: OnceLock<Arc<Executor>>,
+    offers: relay::Offers,
     /// Limits concurrent DNS lookups of host names from greetings.
     lookups: Arc<FairSemaphore>,
     /// The runtime on which all election tasks are spawned, since any thread may send a message.
@@ -162,6 +166,8 @@ impl ElectionNet {
             is_stopped: AtomicBool::new(false),
             about: OnceLock::new(),
             answering: FairSemaphore::new(ask::ANSWERING_MAX, 0),
+            executor: OnceLock::new(),
+            offers: Mutex::default(),
             lookups: Arc::new(FairSemaphore::new(dial::LOOKUPS_MAX, dial::LOOKUPS_MAX)),
             runtime: Handle::current(),
             config,

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use base::metrics::recent_latency::RecentLatency;
 use base::metrics::{Counter, Metrics, Stages, Summary};
 use proto::OpCode;
 
@@ -23,6 +24,8 @@ pub struct Stats {
     pub proposal_bytes: ProposalBytes,
     pub metrics: Arc<Metrics>,
     pub stages: Stages,
+    pub recent_writes: RecentLatency,
+    pub recent_syncs: RecentLatency,
 }
 
 /// Proposal sizes while leading; -1 before the first proposal. Corresponds to Java's `BufferStats`.
@@ -91,6 +94,12 @@ impl Stats {
         ] {
             counter.add(txns as u64);
         }
+    }
+
+    /// Call about once a second.
+    pub fn end_interval(&self, now: Instant) {
+        self.recent_writes.end_interval(&self.stages.write, now);
+        self.recent_syncs.end_interval(&self.stages.sync, now);
     }
 
     pub fn reset(&self) {

@@ -16,6 +16,9 @@ pub const ANONYMOUS: i64 = i64::MAX;
 /// Sent instead of the initial message to query another server's status. Servers without this extension see an unknown
 /// protocol version.
 pub const QUESTION: [u8; 8] = *b"\xffhow are";
+/// Sent instead of the initial message to relay a request: see `net::election::relay`.
+pub const OFFER: [u8; 8] = *b"\xffoffer  ";
+pub const FETCH: [u8; 8] = *b"\xfffetch  ";
 
 /// The initial message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -135,6 +135,7 @@ impl Housekeeper {
         }
         pipeline.scan_large_nodes();
         pipeline.hot_paths.end_interval(&pipeline.stats.received);
+        pipeline.stats.end_interval(now);
         logging::level::revert_if_due(now);
         pipeline.check_memory();
         self.alarms

@@ -1,32 +1,27 @@
-//! `ferrokeeper lock`: joins the newest queue that a member has with the clients and watchers of all members.
+//! `ferrokeeper lock`: prints who holds, awaits and watches a lock, or the locks below a path.
 
-use std::collections::BTreeMap;
-
-use admin::lock::{LockReport, Participant};
+use admin::lock::{Lock, Participant, State};
 use clap::Args;
+use client::path::is_within;
 use jiff::SignedDuration;
-use proto::additions::admin::AdminCommand;
-use serde_json::json;
 
 use crate::arguments::{self, Environment};
-use crate::ensemble::survey::Survey;
-use crate::error::Result;
+use crate::error::{Result, bail};
 use crate::remote::RemoteArgs;
-use crate::responses::{Responses, cell, with_server};
+use crate::responses::{RemoteMembers, cell};
 use crate::text::Table;
 
-const HEADINGS: [&str; 8] = [
-    "STATE", ">QUEUED", "SESSION", "SERVER", "CLIENT", "USER", "DATA", "ZNODE",
-];
+/// Longer paths, addresses, users and data are cut short. JSON has all of them.
+const WIDTH: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
     after_help = "Example: ferrokeeper lock /locks/orders --server zk1:2181\n\n\
     Needs all permissions on the root znode. See `ferrokeeper help tools find-who-holds-a-lock`.\n\n\
-    Exit codes: 0 done, perhaps with warnings; 1 no member answered; 2 wrong arguments."
+    Exit codes: 0 done, perhaps with warnings; 1 no such znode, or no member answered; 2 wrong arguments."
 )]
 pub struct LockArgs {
-    /// The path of a lock, a leader election or any other znode, including the application's chroot
+    /// The path of a lock, a leader election or any other znode. For a parent, the locks below are listed
     #[arg(value_parser = arguments::path)]
     path: String,
     #[command(flatten)]
@@ -35,43 +30,85 @@ pub struct LockArgs {
 
 pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
-    let survey = Survey::take(&remote);
-    let ask = |sessions: Vec<i64>| {
-        let request = (&arguments.path, sessions);
-        Responses::<LockReport>::collect(&remote, &survey, AdminCommand::LOCK, &request)
+    let chroot = remote.servers.chroot.as_deref().unwrap_or_default();
+    let path = match &*arguments.path {
+        "/" if !chroot.is_empty() => chroot.to_owned(),
+        path => format!("{chroot}{path}"),
     };
-    let queues = ask(Vec::new())?.reports.into_iter().map(|(_, queue)| queue);
-    let queue = queues.max_by_key(|queue| queue.zxid).unwrap_or_default();
-    // Each member sees a busy lock at another moment, so a second round asks for the owners of this very queue.
-    let owner = |contender: &Participant| arguments::hex(contender.session.as_ref()?);
-    let responses = ask(queue.contenders.iter().filter_map(owner).collect())?;
+    let members = RemoteMembers::find(&remote);
+    let mut lock = admin::lock::gather(&members, &path)?;
+    strip_chroot(&mut lock, chroot);
+    // Clients may watch a path that does not exist.
+    if lock.exists || !lock.participants.is_empty() {
+        members.print(&as_text(&lock), &lock, &lock.warnings)?;
+    }
+    if !lock.exists {
+        bail!("{}: no such znode", arguments.path);
+    }
+    Ok(())
+}
 
-    let (mut clients, mut participants) = (BTreeMap::new(), Vec::from_iter(&queue.contenders));
-    let mut watcher_count = 0;
-    for (server, report) in &responses.reports {
-        clients.extend(report.clients.iter().map(|(id, at)| (id, (*server, at))));
-        participants.extend(&report.watchers);
-        watcher_count += report.watcher_count;
+/// A recursive watch above the chroot is a watch on the root, as far as the application can tell.
+fn strip_chroot(lock: &mut Lock, chroot: &str) {
+    let participants = lock.participants.iter_mut();
+    let watchers = participants.filter(|participant| participant.state == State::Watches);
+    let below = lock.locks_below.iter_mut().map(|lock| &mut lock.path);
+    for path in watchers.map(|watcher| &mut watcher.znode).chain(below) {
+        *path = if path != chroot && is_within(path, chroot) {
+            path.split_off(chroot.len())
+        } else {
+            "/".to_owned()
+        };
     }
-    let (mut table, mut rows) = (Table::new(&HEADINGS), Vec::new());
-    for participant in participants {
-        let client = participant.session.as_ref().and_then(|id| clients.get(id));
-        let age = |ms| format!("{:#}", SignedDuration::from_secs(ms / 1000));
-        table.row(vec![
-            format!("{} ({})", participant.state, participant.mode),
-            cell(participant.age_ms.map(age)),
-            cell(participant.session.as_ref()),
-            cell(client.and_then(|(server, _)| *server)),
-            cell(client.map(|(_, connection)| &connection.address)),
-            cell(client.map(|(_, connection)| connection.users.join(","))),
-            cell(participant.data.as_ref()),
-            participant.znode.clone(),
+}
+
+fn as_text(lock: &Lock) -> String {
+    let mut text = String::new();
+    if !lock.participants.is_empty() {
+        let mut table = Table::new(&[
+            "STATE", ">QUEUED", "SESSION", "SERVER", "~CLIENT", "~USER", "~DATA",
         ]);
-        let mut row = json!(participant);
-        row["client"] = json!(client.map(with_server));
-        rows.push(row);
+        for participant in &lock.participants {
+            let Participant { state, mode, .. } = participant;
+            let client = participant.client.as_ref();
+            table.row(vec![
+                match &**mode {
+                    "shared" => format!("{state} (shared)"),
+                    _ => state.to_string(),
+                },
+                age(participant),
+                cell(participant.session.as_ref()),
+                cell(client.and_then(|client| client.server)),
+                cell(client.map(|client| &client.record.address)),
+                cell(client.map(|client| client.record.users.join(","))),
+                match state {
+                    State::Watches => format!("({mode} watch on {})", participant.znode),
+                    _ if participant.session.is_none() => format!("(znode {})", participant.znode),
+                    State::Holds | State::Waits => cell(participant.data.as_ref()),
+                },
+            ]);
+        }
+        text += &format!("{}\n", table.fit(WIDTH));
     }
-    let summary = format!("{}, {watcher_count} watching.", queue.summary);
-    let json = json!({ "participants": rows, "summary": summary });
-    responses.print(&remote, &format!("{table}\n{summary}"), json)
+    if !lock.locks_below.is_empty() {
+        let mut table = Table::new(&["~LOCK", ">WAITING", ">QUEUED", "HOLDER", "~CLIENT", "~DATA"]);
+        for below in &lock.locks_below {
+            let holder = &below.holder;
+            table.row(vec![
+                below.path.clone(),
+                below.waiting.to_string(),
+                age(holder),
+                cell(holder.session.as_ref()),
+                cell(holder.client.as_ref().map(|client| &client.record.address)),
+                cell(holder.data.as_ref()),
+            ]);
+        }
+        text += &format!("{}\n", table.fit(WIDTH));
+    }
+    text + &lock.summary
+}
+
+fn age(participant: &Participant) -> String {
+    let text = |ms| format!("{:#}", SignedDuration::from_secs(ms / 1000));
+    cell(participant.age_ms.map(text))
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub(crate) use admin::ensemble::{Address, in_parallel};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Args, ValueHint};
@@ -18,7 +19,7 @@ use client::tls::{ClientTls, Properties};
 use client::{Client, Options, State, four_letter};
 use config::Config;
 use proto::ErrorCode;
-use proto::membership::{HostText, Membership};
+use proto::membership::Membership;
 
 use crate::arguments::Environment;
 use crate::error::{Error, Result, bail};
@@ -195,19 +196,6 @@ impl TypedValueParser for CredentialsParser {
     }
 }
 
-/// A client port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Address {
-    pub host: String,
-    pub port: u16,
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", HostText(&self.host), self.port)
-    }
-}
-
 /// How to reach the servers.
 #[derive(Default)]
 pub(crate) struct Remote {
@@ -217,7 +205,7 @@ pub(crate) struct Remote {
     pub auth: Vec<(String, String)>,
     pub servers: ConnectString,
     /// The members in the configuration file, if a member's file was given.
-    membership: Option<Membership>,
+    pub membership: Option<Membership>,
     /// For `servers`.
     pub given_tls: Option<Arc<ClientTls>>,
     /// For all other addresses.
@@ -269,11 +257,6 @@ impl Remote {
     pub(crate) fn addresses(&self) -> Vec<Address> {
         let servers = self.servers.servers.iter().cloned();
         servers.map(|(host, port)| Address { host, port }).collect()
-    }
-
-    /// The members according to the configuration file, if the operator gave a member's file.
-    pub(crate) fn membership_of_file(&self) -> Option<&Membership> {
-        self.membership.as_ref()
     }
 
     /// Opens a session at any of the given addresses, with the chroot of the connect string.
@@ -393,22 +376,6 @@ fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {
     };
     let advice = remedy.or_else(diagnosis);
     advice.unwrap_or_else(|| error.to_string())
-}
-
-/// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the order.
-pub(crate) fn in_parallel<T: Send, R: Send>(
-    items: impl IntoIterator<Item = T>,
-    work: impl Fn(T) -> R + Sync,
-) -> Vec<R> {
-    thread::scope(|scope| {
-        let work = &work;
-        let spawn = |item| scope.spawn(move || work(item));
-        let threads: Vec<_> = items.into_iter().map(spawn).collect();
-        let results = threads.into_iter().map(|thread| thread.join());
-        results
-            .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    })
 }
 
 #[cfg(test)]

@@ -1,69 +1,60 @@
-//! Sends one administrative request to all members, and collects the responses, which are JSON.
+//! Reaches all members on their client ports, and prints what `admin` makes of their responses.
 
 use std::io::{self, Write};
 
+use admin::ensemble::in_parallel;
+use admin::ensemble::responses::{Members, NoResponse};
+use admin::ensemble::survey::{Member, Survey};
 use proto::additions::admin::AdminCommand;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::ensemble::survey::Survey;
-use crate::error::{Error, Result, bail};
-use crate::remote::{Remote, in_parallel};
+use crate::error::{Error, Result};
+use crate::remote::Remote;
 use crate::text::escaped;
 
-pub(crate) struct Responses<T> {
-    /// Never empty. Each report has the id of its member, unless the server is standalone.
-    pub reports: Vec<(Option<i64>, T)>,
-    /// Why each of the other members has not answered.
-    warnings: Vec<String>,
+pub(crate) struct RemoteMembers<'a> {
+    remote: &'a Remote,
+    survey: Survey,
 }
 
-impl<T: DeserializeOwned + Send> Responses<T> {
-    /// Fails unless some member answers.
-    pub(crate) fn collect(
-        remote: &Remote,
-        survey: &Survey,
-        command: AdminCommand,
-        request: &impl Serialize,
-    ) -> Result<Self> {
-        let body = jute::to_vec(request)?;
-        let results = in_parallel(&survey.members, |member| -> Result<T> {
-            if member.is_java() {
-                bail!("a Java server cannot answer this question");
-            }
-            let client = remote.session_at(std::slice::from_ref(member.serving_address()?))?;
-            let response = client.admin(command, &body).map_err(Error::failed)?;
-            serde_json::from_slice(&response).map_err(Error::failed)
-        });
-        let (mut reports, mut warnings) = (Vec::new(), Vec::new());
-        for (member, result) in survey.members.iter().zip(results) {
-            match result {
-                Ok(report) => reports.push((member.id.map(|id| id.0), report)),
-                Err(why) => warnings.push(escaped(&format!("{}: {why}", member.name()))),
-            }
-        }
-        if reports.is_empty() {
-            return Err(Error::failed(warnings.join("\n")));
-        }
-        Ok(Responses { reports, warnings })
+impl RemoteMembers<'_> {
+    pub(crate) fn find(remote: &Remote) -> RemoteMembers<'_> {
+        let survey = Survey::take(remote);
+        RemoteMembers { remote, survey }
     }
 
-    /// Prints the result with the warnings.
-    pub(crate) fn print(&self, remote: &Remote, text: &str, mut json: Value) -> Result<()> {
-        json["warnings"] = json!(self.warnings);
-        for warning in &self.warnings {
-            let _ = writeln!(io::stderr(), "warning: {warning}");
+    /// Prints the warnings, and the result as text or as JSON.
+    pub(crate) fn print(
+        &self,
+        text: &str,
+        result: &impl Serialize,
+        warnings: &[String],
+    ) -> Result<()> {
+        for warning in warnings {
+            let _ = writeln!(io::stderr(), "warning: {}", escaped(warning));
         }
-        remote.output.print(text, json)
+        self.remote.output.print(text, json!(result))
     }
 }
 
-/// A record as JSON, with the id of the member that it came from.
-pub(crate) fn with_server((server, record): &(Option<i64>, impl Serialize)) -> Value {
-    let mut json = json!(record);
-    json["server"] = json!(server);
-    json
+impl Members for RemoteMembers<'_> {
+    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, String>)> {
+        let ask = |member: &Member| {
+            member.check_not_java()?;
+            let address = std::slice::from_ref(member.serving_address()?);
+            let client = self.remote.session_at(address).map_err(|e| e.to_string())?;
+            client.admin(command, body).map_err(|e| e.to_string())
+        };
+        in_parallel(&self.survey.members, |member| (member, ask(member)))
+    }
+}
+
+impl From<NoResponse> for Error {
+    fn from(error: NoResponse) -> Error {
+        let lines = Vec::from_iter(error.to_string().lines().map(escaped));
+        Error::failed(lines.join("\n"))
+    }
 }
 
 /// A table's cell for a value that may be missing.

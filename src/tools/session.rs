@@ -1,16 +1,13 @@
 //! `ferrokeeper session`: asks all members about sessions, and prints what `admin::sessions` concludes.
 
-use admin::sessions::{Evidence, Match, Request, SESSIONS_MAX, SessionReport, explain, keep_best};
+use admin::sessions::{Request, SESSIONS_MAX, SessionReport};
 use base::timestamp::{iso_date, local};
 use clap::Args;
-use proto::additions::admin::AdminCommand;
-use serde_json::json;
 
 use crate::arguments::Environment;
-use crate::ensemble::survey::Survey;
 use crate::error::Result;
 use crate::remote::RemoteArgs;
-use crate::responses::{Responses, cell};
+use crate::responses::{RemoteMembers, cell};
 use crate::text::{Table, count, escaped};
 use crate::time;
 
@@ -34,39 +31,22 @@ pub struct SessionArgs {
 
 pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
-    let survey = Survey::take(&remote);
-    let mut request = Request {
+    let members = RemoteMembers::find(&remote);
+    let request = Request {
         who: arguments.who.clone().unwrap_or_default(),
         until_unix_ms: arguments.until.unwrap_or(i64::MAX),
         sessions: Vec::new(),
     };
-    let found =
-        Responses::<Vec<Match>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
-    let mut matches = Vec::from_iter(found.reports.iter().flat_map(|(_, some)| some.clone()));
-    keep_best(&mut matches);
-    if matches.is_empty() {
-        let text = match &arguments.who {
-            Some(who) => format!("No session with the id, IP address or user {who} is on record."),
-            None => "No expired session is on record.".to_owned(),
-        };
-        return found.print(&remote, &text, json!({ "sessions": [] }));
-    }
-
-    request.sessions = matches.iter().map(|one| one.session).collect();
-    let responses =
-        Responses::<Vec<_>>::collect(&remote, &survey, AdminCommand::SESSION, &request)?;
-    let mut evidence = Vec::new();
-    for (server, entries) in responses.reports.iter().cloned() {
-        evidence.extend(entries.into_iter().map(|entry| Evidence { entry, server }));
-    }
-    let is_partial = responses.reports.len() < survey.members.len();
-    let report = |one: &Match| explain(one.session, &evidence, is_partial);
-    let reports = Vec::from_iter(matches.iter().map(report));
-    let text = match &reports[..] {
-        [report] => details(report),
-        _ => list(&reports),
+    let found = admin::sessions::gather(&members, request)?;
+    let text = match (&found.sessions[..], &arguments.who) {
+        ([], Some(who)) => {
+            format!("No session with the id, IP address or user {who} is on record.")
+        }
+        ([], None) => "No expired session is on record.".to_owned(),
+        ([report], _) => details(report),
+        (reports, _) => list(reports),
     };
-    responses.print(&remote, &text, json!({ "sessions": reports }))
+    members.print(&text, &found, &found.warnings)
 }
 
 fn list(reports: &[SessionReport]) -> String {

@@ -1,18 +1,12 @@
 //! `ferrokeeper slow`: merges the slow logs of all members, and names the likely cause.
 
-use std::cmp::Reverse;
-
-use admin::slow::{SlowReport, summary};
 use base::timestamp;
 use clap::Args;
-use proto::additions::admin::AdminCommand;
-use serde_json::json;
 
 use crate::arguments::Environment;
-use crate::ensemble::survey::Survey;
 use crate::error::Result;
 use crate::remote::RemoteArgs;
-use crate::responses::{Responses, cell, with_server};
+use crate::responses::{RemoteMembers, cell};
 use crate::text::{self, Table};
 use crate::time;
 
@@ -38,24 +32,16 @@ pub struct SlowArgs {
 
 pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
-    let survey = Survey::take(&remote);
-    let responses = Responses::collect(&remote, &survey, AdminCommand::SLOW, &arguments.since)?;
-    let summary = summary(responses.reports.iter().map(|(_, report)| report));
-    let mut rows = Vec::new();
-    for (server, SlowReport { requests, .. }) in &responses.reports {
-        rows.extend(requests.iter().map(|request| (*server, request)));
-    }
-    rows.sort_by_key(|(_, request)| Reverse(request.waited_ms));
-    let requests = Vec::from_iter(rows.iter().map(with_server));
-    let json = json!({ "requests": requests, "summary": summary });
-
-    rows.truncate(ROWS_MAX);
-    rows.sort_by_key(|(_, request)| request.unix_ms);
+    let members = RemoteMembers::find(&remote);
+    let slow = admin::slow::gather(&members, arguments.since)?;
+    let mut rows = Vec::from_iter(slow.requests.iter().take(ROWS_MAX));
+    rows.sort_by_key(|row| row.record.unix_ms);
     let mut table = Table::new(&HEADINGS);
-    for (server, request) in rows {
+    for row in rows {
+        let request = &row.record;
         table.row(vec![
             timestamp::local(request.unix_ms, "%FT%T"),
-            cell(server),
+            cell(row.server),
             format!("{} ms", request.waited_ms),
             request.cause.to_string(),
             request.address.to_string(),
@@ -66,5 +52,5 @@ pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()>
             cell(request.path.as_ref()),
         ]);
     }
-    responses.print(&remote, &format!("{table}\n{summary}"), json)
+    members.print(&format!("{table}\n{}", slow.summary), &slow, &slow.warnings)
 }

@@ -24,15 +24,19 @@ pub(crate) fn bytes(count: u64) -> String {
 /// Aligned columns under a line of headings. `Display` ends each line with a newline.
 pub(crate) struct Table {
     is_right_aligned: Vec<bool>,
+    may_shrink: Vec<bool>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// A heading that begins with `>` makes a right-aligned column.
+    /// A heading that begins with `>` makes a right-aligned column, and one with `~` a column that `fit` may narrow.
     pub(crate) fn new(headings: &[&str]) -> Table {
-        let names = headings.iter().map(|name| name.trim_start_matches('>'));
+        let names = headings
+            .iter()
+            .map(|name| name.trim_start_matches(['>', '~']));
         Table {
             is_right_aligned: headings.iter().map(|name| name.starts_with('>')).collect(),
+            may_shrink: headings.iter().map(|name| name.starts_with('~')).collect(),
             rows: vec![names.map(str::to_owned).collect()],
         }
     }
@@ -43,16 +47,47 @@ impl Table {
         self.rows
             .push(cells.iter().map(|cell| escaped(cell)).collect());
     }
-}
 
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Narrows the widest of the `~` columns until the table fits, by cutting the middle out of their cells.
+    pub(crate) fn fit(mut self, line_width: usize) -> Table {
+        const WIDTH_MIN: usize = 8;
+        let mut widths = self.widths();
+        while widths.iter().sum::<usize>() + 2 * (widths.len() - 1) > line_width {
+            let columns = widths.iter_mut().zip(&self.may_shrink);
+            let shrinking = columns.filter(|(width, may)| **may && **width > WIDTH_MIN);
+            let Some((widest, _)) = shrinking.max() else {
+                break;
+            };
+            *widest -= 1;
+        }
+        for (cell, &width) in self
+            .rows
+            .iter_mut()
+            .flat_map(|row| row.iter_mut().zip(&widths))
+        {
+            let mut characters = Vec::from_iter(cell.chars());
+            if let excess @ 1.. = characters.len().saturating_sub(width) {
+                characters.splice(width / 2..=width / 2 + excess, ['…']);
+                *cell = String::from_iter(characters);
+            }
+        }
+        self
+    }
+
+    fn widths(&self) -> Vec<usize> {
         let mut widths = vec![0; self.is_right_aligned.len()];
         for row in &self.rows {
             for (width, cell) in widths.iter_mut().zip(row) {
                 *width = cell.chars().count().max(*width);
             }
         }
+        widths
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let widths = self.widths();
         for row in &self.rows {
             let mut line = String::new();
             for ((cell, width), is_right) in row.iter().zip(&widths).zip(&self.is_right_aligned) {
@@ -79,6 +114,18 @@ mod tests {
     fn sizes_have_at_least_two_digits() {
         let shown = [0, 1023, 1536, 68 << 30, u64::MAX].map(bytes);
         assert_eq!(shown, ["0 B", "1023 B", "1.5 KiB", "68 GiB", "16 EiB"]);
+    }
+
+    #[test]
+    fn only_the_widest_of_the_marked_columns_shrinks() {
+        let mut table = Table::new(&["ID", "~USER", "~PATH"]);
+        table.row(vec![
+            "0123456789ab".into(),
+            "alice".into(),
+            "/löcks/orders/41".into(),
+        ]);
+        let expected = "ID            USER   PATH\n0123456789ab  alice  /löc…s/41\n";
+        assert_eq!(table.fit(30).to_string(), expected);
     }
 
     #[test]

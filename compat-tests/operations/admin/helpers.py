@@ -4,6 +4,8 @@ import base64
 import contextlib
 import hashlib
 import struct
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -73,3 +75,25 @@ def restrict(session, path, user="root", password="secret", world_readable=False
     acl = b"".join(struct.pack(">i", permissions) + text(scheme) + text(id) for permissions, scheme, id in entries)
     error, _ = session.write(SET_ACL, text(path) + struct.pack(">i", len(entries)) + acl + struct.pack(">i", -1))
     assert error == 0, f"setACL {path}: error {error}"
+
+
+@contextlib.contextmanager
+def under_load(server):
+    """Alternates writes and reads of /app/config in the background."""
+    stop = threading.Event()
+
+    def load():
+        session, count = open_session(server), 0
+        while not stop.is_set():
+            session.set("/app/config", b"retries=%d\ncolour=blue\n" % count)
+            session.get("/app/config")
+            count += 1
+        session.close()
+
+    with ThreadPoolExecutor() as pool:
+        task = pool.submit(load)
+        try:
+            yield
+        finally:
+            stop.set()
+            task.result()

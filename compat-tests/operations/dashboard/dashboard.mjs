@@ -28,6 +28,15 @@ const shot = (name) => page.screenshot({ path: `${screenshots}/${scenario}-${nam
 const tab = (name) => page.getByRole("tab", { name }).click();
 const shows = (selector, pattern) => page.locator(selector).filter({ hasText: pattern }).first().waitFor();
 
+async function signIn() {
+  await tab("Tree");
+  await page.locator("#auth").fill("root:secret");
+  await page.getByRole("button", { name: "Read as this user" }).click();
+}
+
+// Loading a new page would forget the credentials.
+const visit = (path) => page.evaluate((path) => (location.hash = "#" + path), path);
+
 async function everyTabFitsAPhone() {
   await page.setViewportSize(phone);
   for (const name of ["Overview", "Events", "Sessions", "Tree", "Hot paths", "Slow", "Transactions"]) {
@@ -92,15 +101,16 @@ const scenarios = {
     },
     async "sessions are listed, the busiest first"() {
       await tab("Sessions");
-      await page.waitForFunction(() => document.querySelectorAll("#sessions tbody tr").length === 2);
+      await page.waitForFunction(() => document.querySelectorAll("#sessions tbody tr").length === 3);
       const cells = (row) => page.locator(`#sessions tbody tr:nth-child(${row}) td`).allInnerTexts();
       // Address, requests per second, watches, ephemerals.
-      const [busy, idle] = [await cells(1), await cells(2)];
+      const [busy, ...others] = [await cells(1), await cells(2), await cells(3)];
+      const [idle, watcher] = others.sort((a, b) => b[1].length - a[1].length);
       assert.match(busy[0], /^127\.0\.0\.1:\d+$/);
-      assert.deepEqual([busy.slice(3, 5), idle.slice(3, 5)], [["0", "0"], ["1", "1"]]);
+      assert.deepEqual([busy, idle, watcher].map((row) => row.slice(3, 5).join()), ["0,0", "0,1", "1,0"]);
       assert.equal(idle[1], "root");
       await page.getByRole("button", { name: "watches" }).click();
-      await page.waitForFunction((address) => document.querySelector("#sessions tbody td").textContent === address, idle[0]);
+      await page.waitForFunction((address) => document.querySelector("#sessions tbody td").textContent === address, watcher[0]);
       await shot("sessions");
       await page.fill("#why-who", idle[0]);
       await page.getByRole("button", { name: "Explain" }).click();
@@ -180,8 +190,7 @@ const scenarios = {
       assert.match(await text("#node"), /digest:root:…:cdrwa/);
     },
     async "an authorized user can edit data and ACLs"() {
-      // Loading a new page would forget the credentials.
-      await page.evaluate(() => (location.hash = "#/edited"));
+      await visit("/edited");
       await page.waitForFunction(() => document.querySelector("#node pre")?.textContent === "before");
       await page.locator("#edit-data").fill("after\n<b>it</b>");
       await page.getByRole("button", { name: "Save data" }).click();
@@ -206,9 +215,9 @@ const scenarios = {
       await shot("hot");
     },
     async "the holder and the watchers of a znode are listed"() {
-      await page.evaluate(() => (location.hash = "#/app/lock"));
+      await visit("/app/lock");
       await shows("#lock tbody tr", /^holds.*127\.0\.0\.1:\d+root0x/);
-      await shows("#lock tbody tr", /^watches \(data\).*\/app\/lock$/);
+      await shows("#lock tbody tr", /^watches data.*\/app\/lock$/);
       await shot("lock");
     },
     async "slow requests are listed with their cause"() {
@@ -242,7 +251,7 @@ const scenarios = {
     async "the state of every member is shown"() {
       await page.goto(url);
       // Followers may need a moment until they serve.
-      await page.waitForFunction(() => document.querySelector("#quorum").textContent.startsWith("Quorum: 3 of 3"));
+      await page.waitForFunction(() => document.querySelector("#verdict").textContent.startsWith("HEALTHY3 of 3 voters serve."));
       for (const id of [1, 2, 3]) {
         const card = page.locator(`#member-${id}`);
         assert.equal(await card.locator(".pill").innerText(), id === parameters.leader ? "leader" : "follower");
@@ -263,16 +272,73 @@ const scenarios = {
     async "a member's card links to its dashboard"() {
       await page.locator("#members a").first().click();
       await page.waitForURL((address) => address.href !== url);
-      await page.waitForFunction(() => document.querySelector("#quorum").textContent.startsWith("Quorum: 3 of 3"));
+      await page.waitForFunction(() => document.querySelector("#verdict").textContent.startsWith("HEALTHY3 of 3 voters serve."));
       const there = page.url();
       assert.notEqual(there, url);
       foreignRequests.splice(0).forEach((asked) => assert.ok(asked.startsWith(there), asked));
     },
   },
+  whole: {
+    async "a stranger learns nothing about the clients of other members"() {
+      const responses = [];
+      const keep = (response) => /api\/(sessions?|slow|lock)\?/.test(response.url()) && responses.push(response.text());
+      page.on("response", keep);
+      const lock = page.waitForResponse(/api\/lock/);
+      await page.goto(url + "#/locks/orders");
+      await lock;
+      await tab("Slow");
+      await shows("#slow-note", /Sign in/);
+      await tab("Sessions");
+      await shows("#sessions .warnings", /the clients of other members/);
+      await shows("#why-list", /Sign in/);
+      assert.equal(await text("#sessions-note"), "1 connected");
+      page.off("response", keep);
+      assert.doesNotMatch((await Promise.all(responses)).join(), /billing|shipping|worker|stalled/);
+    },
+    async "the sessions of all members are listed and explained"() {
+      await signIn();
+      await tab("Sessions");
+      await shows("#sessions-note", /^3 connected$/);
+      for (const user of ["billing", "shipping", "reports"]) await shows("#sessions tbody tr", user);
+      await page.fill("#why-who", "billing");
+      await page.getByRole("button", { name: "Explain" }).click();
+      await shows("#why-list", new RegExp(`connected to server ${parameters.holder}`));
+      await shot("sessions");
+    },
+    async "a slow request at another member is listed"() {
+      await tab("Slow");
+      await shows("#slow tbody tr", new RegExp(`^[^/]*\\d\\d:\\d\\d${parameters.holder}.*/stalled.*billing`));
+    },
+    async "a parent lists its locks, and the holder is at the top with its data"() {
+      await visit("/locks");
+      await page.locator("#locks-below").getByRole("link", { name: "/locks/orders" }).click();
+      await shows("#participants tbody tr:nth-child(1)", new RegExp(`^holdsworker-1.example.com.*billing${parameters.holder}0x`));
+      await shows("#participants tbody tr:nth-child(2)", /^waitsworker-2.*shipping/);
+      assert.equal(await page.locator("#participants tbody tr").count(), 3);
+      const [lock, node] = [await page.locator("#lock").boundingBox(), await page.locator("#node").boundingBox()];
+      assert.ok(lock.y < node.y);
+      await page.screenshot({ path: `${screenshots}/whole-lock.png`, clip: { x: 0, y: 0, width: 1200, height: lock.y + lock.height + 12 } });
+    },
+  },
+  partial: {
+    async "a frozen member is named"() {
+      const frozen = new RegExp(`^server ${parameters.frozen}: No response`);
+      await page.goto(url + "#/locks/orders");
+      await signIn();
+      await shows("#lock .warnings", frozen);
+      await shows("#participants tbody tr:nth-child(1)", /^holdsworker-1.*unknown/);
+      await tab("Slow");
+      await shows("#slow .warnings", frozen);
+      await tab("Sessions");
+      await shows("#sessions .warnings", frozen);
+      await shows("#sessions-note", /^2 connected$/);
+      await shot("sessions");
+    },
+  },
   degraded: {
     async "a stopped member is shown as down, and the quorum holds"() {
       await page.goto(url);
-      await page.waitForFunction(() => document.querySelector("#quorum").textContent.startsWith("Quorum: 2 of 3"));
+      await page.waitForFunction(() => document.querySelector("#verdict").textContent.startsWith("DEGRADED2 of 3 voters serve."));
       assert.equal(await text(`#member-${parameters.stopped} .pill`), "down");
       assert.deepEqual((await page.locator("#members .pill").allInnerTexts()).sort(), ["down", "follower", "leader"]);
       await shows(`#member-${parameters.stopped} .since`, /\d\d:\d\d:\d\d, .* ago$/);
@@ -284,9 +350,9 @@ const scenarios = {
   leaderless: {
     async "the loss of the quorum is shown"() {
       await page.goto(url);
-      await page.waitForFunction(() => document.querySelector("#quorum.bad")?.textContent.startsWith("No quorum"));
+      await page.waitForFunction(() => document.querySelector("#verdict.bad")?.textContent.startsWith("UNAVAILABLE"));
       await page.waitForFunction(() => [...document.querySelectorAll("#members .pill")].filter((pill) => pill.textContent === "down").length === 2);
-      assert.match(await text("#quorum"), /1 of 3 voters responds/);
+      await shows("#verdict", /0 of 3 voters serve. There is no quorum./);
       await shot("overview");
     },
     async "events are shown on a time line, the newest first"() {

@@ -1,19 +1,17 @@
 """The dashboard in headless Chromium. This module sets up the servers; the checks are in dashboard.mjs.
 
 SCREENSHOTS names a directory that keeps the screenshots. BUSY_S is how many seconds the ensemble is under load before
-the browser opens. To renew the README's picture, from the top of the repository:
+the browser opens. To renew the README's pictures, from the top of the repository:
 
     SCREENSHOTS=/tmp/shots BUSY_S=600 compat-tests/run operations/dashboard -k test_ensemble
     pngquant - < /tmp/shots/busy-overview.png > compat-tests/operations/dashboard/desktop.png
+    pngquant - < /tmp/shots/whole-lock.png > compat-tests/operations/dashboard/lock.png
 """
 
-import contextlib
 import json
 import os
 import shutil
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -21,10 +19,10 @@ import pytest
 from harness import cases
 from harness.ensemble import Ensemble, Member
 from harness.node import node_modules
-from harness.session import multi_body
+from harness.session import EPHEMERAL, SEQUENTIAL, multi_body
 from harness.waiting import eventually
 from harness.wire import CREATE2, MULTI, create_body
-from operations.admin.helpers import HOUR_MS, command, open_session, restrict
+from operations.admin.helpers import HOUR_MS, command, open_session, restrict, under_load
 
 pytestmark = [pytest.mark.node, pytest.mark.chromium]
 
@@ -67,28 +65,6 @@ def browse(sandbox, subtests):
     return run
 
 
-@contextlib.contextmanager
-def under_load(server):
-    """Alternates writes and reads of /app/config in the background."""
-    stop = threading.Event()
-
-    def load():
-        session, count = open_session(server), 0
-        while not stop.is_set():
-            session.set("/app/config", b"retries=%d\ncolour=blue\n" % count)
-            session.get("/app/config")
-            count += 1
-        session.close()
-
-    with ThreadPoolExecutor() as pool:
-        task = pool.submit(load)
-        try:
-            yield
-        finally:
-            stop.set()
-            task.result()
-
-
 def create_tree(session):
     session.ensure("/app")
     session.ensure("/app/config", b"retries=3\ncolour=blue\n")
@@ -104,7 +80,6 @@ def create_tree(session):
         error, _ = session.write(MULTI, multi_body(creates))
         assert error == 0
     session.create("/app/lock", flags=1)
-    session.get("/app/lock", watch=True)
     restrict(session, "/secret")
 
 
@@ -118,6 +93,8 @@ def test_standalone(start_server, browse):
     server.set_disk_faults(slow_ms=1000)
     session.ensure("/stalled")
     server.set_disk_faults()
+    watcher = open_session(server)
+    watcher.get("/app/lock", watch=True)
     with under_load(server):
         browse("standalone", server, children=CHILDREN)
     session.close()
@@ -145,3 +122,32 @@ def test_ensemble(start_ensemble, browse):
     browse("degraded", survivor, stopped=victim.sid)
     leader.stop()
     browse("leaderless", survivor)
+
+
+def test_any_member_answers_for_all(start_ensemble, browse):
+    settings = {"syncLimit": 1000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, start=False)
+    for member in ensemble:
+        member.set_disk_faults()
+    ensemble.start()
+    leader, (viewed, other) = ensemble.leader(), ensemble.followers()
+    holder, *waiters = sessions = [
+        open_session(member, auth=f"{user}:secret")
+        for member, user in [(other, "billing"), (leader, "shipping"), (viewed, "reports")]
+    ]
+    holder.ensure("/locks")
+    holder.ensure("/locks/orders")
+    for number, session in enumerate(sessions, 1):
+        session.create("/locks/orders/lock-", b"worker-%d.example.com" % number, flags=EPHEMERAL | SEQUENTIAL)
+    for number, session in enumerate(waiters):
+        session.exists(f"/locks/orders/lock-{number:010d}", watch=True)
+    for member in ensemble:
+        member.set_disk_faults(slow_ms=500)
+    holder.ensure("/stalled")
+    for member in ensemble:
+        member.set_disk_faults()
+    restrict(holder, "/", world_readable=True)
+    ensemble.wait_equal_zxid()
+    browse("whole", viewed, holder=other.sid)
+    other.pause()
+    browse("partial", viewed, frozen=other.sid)

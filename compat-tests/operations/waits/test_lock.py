@@ -16,6 +16,7 @@ from harness.server import SUPER_DIGEST, SUPER_PASSWORD
 from harness.session import EPHEMERAL, RECURSIVE, SEQUENTIAL
 from harness.waiting import PATIENCE, eventually
 from security import calls
+from security.servers import LONG_TIMEOUT_MS
 
 
 def column(answer, field):
@@ -36,7 +37,7 @@ def acquire(lock):
 
 
 def test_kazoo_locks_across_members(sandbox, start_ensemble, ask, tool):
-    ensemble = start_ensemble(["ferrokeeper"] * 3)
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"maxSessionTimeout": LONG_TIMEOUT_MS}, admin=True)
     clients = []
     for member in ensemble:
         client = KazooClient(member.connect_string, timeout=60, auth_data=[("digest", f"user{member.sid}:secret")])
@@ -55,16 +56,29 @@ def test_kazoo_locks_across_members(sandbox, start_ensemble, ask, tool):
             threading.Thread(target=acquire, args=locks[-1:], daemon=True).start()
             eventually("the contender's znode", lambda: locks[-1].node)
         eventually("the holders", lambda: [lock.is_acquired for lock in locks] == holds)
-        is_settled = lambda answer: not answer["warnings"] and len(watching(answer)) == holds.count(False)
-        answer = ask(ensemble[1], "lock", path, until=is_settled)
+        ensemble.wait_equal_zxid()
+        answer = ask(ensemble[1], "lock", path)
         assert holding(answer) == holds and "Kazoo" in answer["summary"]
         assert column(answer, "session") == [hex(client.client_id[0]) for client in clients]
         assert column(answer, "data") == ["worker0", "worker1", "worker2"]
         found = [(client["server"], client["users"]) for client in column(answer, "client")]
         assert found == [(1, ["user1"]), (2, ["user2"]), (3, ["user3"])]
 
-    watchers = [(watcher["client"]["server"], watcher["znode"]) for watcher in watching(answer)]
-    assert watchers == [(2, f"/mutex/{locks[0].node}"), (3, f"/mutex/{locks[1].node}")]
+    # Each waiter watches its predecessor, and is listed once all the same.
+    eventually("the last waiter's watch", lambda: f"/mutex/{locks[1].node}" in ensemble[3].four_letter("wchp"))
+    clients[1].get_children("/mutex", watch=lambda event: None)
+    onlooker = calls.Caller(ensemble[2].port)
+    onlooker.do("getChildren", calls.watched("/mutex", watch=True))
+    answer = ask(ensemble[1], "lock", "/mutex")
+    assert [(row["session"], row["client"]["server"]) for row in watching(answer)] == [(hex(onlooker.session.id), 2)]
+
+    def without_ages(answer):
+        return answer | {"participants": [row | {"age_ms": None} for row in answer["participants"]]}
+
+    for member in ensemble:
+        dashboard = lambda: without_ages(member.http("GET", "/dashboard/api/lock?path=/mutex").json())
+        eventually("the same answer from the dashboard", lambda: dashboard() == without_ages(answer))
+
     ensemble[1].kill()
     done = tool(lambda done: "user2" in done.stdout, ensemble[3], "lock", "/mutex")
     holder = done.stdout.splitlines()[1]
@@ -99,8 +113,8 @@ def test_names_of_zookeepers_recipes(start_server, ask, tool):
         ("/lock", "ZooKeeper lock", ["x-9-", "x-1-"], [True, False]),
         ("/election", "ZooKeeper election", ["n_", "n_"], [True, False]),
         ("/shared", "shared lock", ["read-", "read-", "write-"], [True, True, False]),
-        ("/threads", "unknown recipe", ["thread-", "thread-"], [True, False]),
-        ("/other", "unknown recipe", ["é", ""], [True, False]),
+        ("/threads", "Unknown recipe", ["thread-", "thread-"], [True, False]),
+        ("/other", "Unknown recipe", ["é", ""], [True, False]),
     ]:
         client.create(path)
         client.create(f"{path}/ééééééa")
@@ -115,10 +129,10 @@ def test_names_of_zookeepers_recipes(start_server, ask, tool):
     client.do("multi", calls.multi(*[("create", calls.create("/long/lock-", flags=EPHEMERAL | SEQUENTIAL))] * 300))
     lines = tool(lambda done: done.returncode == 0, server, "lock", "/long").stdout.splitlines()
     assert "1 holding, 300 waiting" in lines[-1] and len(lines) == 203
-    assert lines[1].startswith("holds") and "0x" not in lines[1]
+    assert lines[1].startswith("holds") and "0x" not in lines[1] and "lock-0000000000" in lines[1]
 
 
-def test_plain_ephemeral_and_its_watchers(start_server, ask):
+def test_plain_ephemeral_and_its_watchers(start_server, ask, tool):
     server = start_server(kind="ferrokeeper")
     owner, rival, cache = (calls.Caller(server.port) for _ in range(3))
     owner.create("/controller", flags=EPHEMERAL)
@@ -126,12 +140,40 @@ def test_plain_ephemeral_and_its_watchers(start_server, ask):
     cache.do("addWatch", calls.numbered("/", RECURSIVE))
     for path, sessions in [("/controller", [hex(owner.session.id)]), ("/not/there", [])]:
         rival.request("exists", calls.watched(path, watch=True))
-        answer = ask(server, "lock", path)
+        done = tool(lambda done: done.stdout, server, "lock", path, "--output", "json")
+        answer = json.loads(done.stdout)
+        assert done.returncode == (0 if sessions else 1)
         assert column(answer, "session") == sessions and all(holding(answer))
         assert [(watcher["session"], watcher["znode"], watcher["mode"]) for watcher in watching(answer)] == [
             (hex(rival.session.id), path, "data"),
             (hex(cache.session.id), "/", "recursive"),
         ]
+
+
+def test_parent_lists_the_locks_below_within_the_chroot(start_server, ask, tool):
+    server = start_server({"DigestAuthenticationProvider.superDigest": SUPER_DIGEST}, "ferrokeeper")
+    root = calls.superuser(server.port)
+    assert root.auth("digest", b"a-user-with-a-rather-long-name:pw") == 0
+    long = "/locks/" + "orders-" * 20
+    for path in ("/app", "/app/locks", f"/app{long}", "/app/locks/deep", "/app/locks/deep/er", "/app/locks/free"):
+        root.create(path)
+    root.do("create", calls.create("/app/locks/closed", calls.NOBODY))
+    for path in (long, long, "/locks/deep/er", "/locks/closed"):
+        name = f"/app{path}/_c_5f0c7a1e-41d7-4b5e-9a63-0d2c8e7f1b34-__READ__"
+        root.do("create", calls.create(name, flags=EPHEMERAL | SEQUENTIAL, data=b"worker-" * 30))
+    root.create(f"/app{long}/__WRIT__", flags=EPHEMERAL | SEQUENTIAL)
+    chrooted = f"{server.connect_string}/app"
+
+    for parent in ("/", "/locks"):
+        below = ask(chrooted, "lock", parent)["locks_below"]
+        assert [(lock["path"], lock["waiting"]) for lock in below] == [("/locks/deep/er", 0), (long, 1)]
+        assert below[0]["holder"]["session"] == hex(root.session.id) and below[0]["holder"]["client"]
+    for path, first in [("/locks", "/locks/deep/er "), (long, "holds (shared) ")]:
+        lines = tool(lambda done: done.returncode == 0, chrooted, "lock", path).stdout.splitlines()
+        assert max(map(len, lines)) == 100
+        assert lines[1].startswith(first) and hex(root.session.id) in lines[1] and "worker" in lines[1]
+    done = tool(lambda done: "/app: no such znode" in done.stderr, chrooted, "lock", "/app")
+    assert (done.returncode, done.stdout) == (1, "")
 
 
 def test_rights(start_server, ask, tool):
@@ -145,7 +187,7 @@ def test_rights(start_server, ask, tool):
         root.do("exists", calls.watched(child, watch=True))
         assert column(ask(server, "lock", path, "--auth", f"digest:{SUPER_PASSWORD}"), "session") == [session]
     answer, page = ask(server, "lock", "/open"), dashboard("/open")
-    assert holding(answer) == [True] and len(page["contenders"]) == 1
+    assert holding(answer) == [True] and len(page["participants"]) == 1
     assert not any(word in json.dumps([answer, page]) for word in (session, "secret", "super"))
 
     def assert_refused(path, why):

@@ -66,12 +66,12 @@ pub(super) fn identities(status: &Status, request: &Request) -> Result<Vec<Id>, 
 }
 
 /// Whether this user could connect to a client port. No one else may read or write data over HTTP.
-pub(super) fn serves(status: &Status, request: &Request, ids: &[Id]) -> bool {
+pub(super) fn serves(status: &Status, has_certificate: bool, ids: &[Id]) -> bool {
     let [plain_port, _] = status.client_ports();
     let only_tls = status.config.client_tls.as_ref().filter(|_| plain_port < 0);
     let needs_certificate = only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);
-    let has_certificate = !needs_certificate || !request.certificates.is_empty();
-    access::is_super(ids) || has_certificate && access::is_served(&status.pipeline, ids)
+    let passes_tls = has_certificate || !needs_certificate;
+    access::is_super(ids) || passes_tls && access::is_served(&status.pipeline, ids)
 }
 
 /// Splits the header into a scheme and an optional credential, separated by one space.

@@ -1,5 +1,6 @@
 //! The dashboard's HTTP API. Data, children and ACLs are shown only to identities that may read them, according to the
-//! request's `Authorization` header; without one, the permissions of `world:anyone` apply. For writes see `edit`.
+//! request's `Authorization` header; without one, the permissions of `world:anyone` apply. For writes see `edit`,
+//! and for the views of all members `relay`.
 //!
 //! Every response is bounded, and locks the tree no longer than a batch of requests does. The page itself is compiled
 //! in from `dashboard/page`. Java has no dashboard.
@@ -8,8 +9,7 @@ mod children;
 mod edit;
 mod history;
 mod members;
-mod recent_requests;
-mod sessions;
+pub(crate) mod relay;
 mod view_request;
 
 use std::sync::Arc;
@@ -26,14 +26,17 @@ use history::History;
 use jute::Text;
 use net::http::{Body, Request, Response};
 use proto::txn::TxnHeader;
-use recent_requests::RecentRequests;
+use relay::RelayedMembers;
+use serde::Serialize;
 use serde_json::{Value, json};
 use view_request::ViewRequest;
 
 use super::auth;
 use super::response::{HTML, error, hex, json, not_allowed};
+use crate::ensemble::responses::{Members, NoResponse};
 use crate::report::Role;
 use crate::status::Status;
+use crate::{clients, lock, sessions, slow};
 
 /// A single document, so that one request loads everything.
 const PAGE: &str = concat!(
@@ -71,7 +74,6 @@ pub(super) struct Dashboard {
     status: Arc<Status>,
     members: members::Poller,
     history: History,
-    lately: RecentRequests,
 }
 
 impl Dashboard {
@@ -80,10 +82,13 @@ impl Dashboard {
             status,
             members: Default::default(),
             history: Default::default(),
-            lately: Default::default(),
         });
         let own = dashboard.clone();
-        tokio::spawn(async move { own.history.record(&own.status.pipeline, &own.lately).await });
+        tokio::spawn(async move {
+            own.history
+                .record(&own.status.pipeline, &own.status.recent_requests)
+                .await
+        });
         dashboard
     }
 
@@ -120,13 +125,13 @@ impl Dashboard {
                     .show(asked.argument("after").parse().unwrap_or(0))
             },
             "events" => |_, asked, _| events(asked),
-            "sessions" => |own, asked, _| sessions::sessions(asked, &own.lately),
-            "session" => |_, asked, _| sessions::explain(asked),
+            "sessions" => |_, asked, poll| sessions(asked, poll),
+            "session" => |_, asked, poll| session(asked, poll),
             "node" => |_, asked, _| node(asked),
             "transactions" => |_, asked, _| transactions(asked),
             "hot" => |_, asked, _| hot(asked),
-            "slow" => |_, asked, _| slow(asked),
-            "lock" => |_, asked, _| lock(asked),
+            "slow" => |_, asked, poll| slow(asked, poll),
+            "lock" => |_, asked, poll| lock(asked, poll),
             "children" => {
                 return Some(match self.children(request).await {
                     Ok(list) => json(200, &list),
@@ -140,14 +145,18 @@ impl Dashboard {
             Ok(asked) => asked,
             Err(denied) => return Some(json(denied.status(), &error(denied.text()))),
         };
-        let poll = match rest {
-            "overview" => self.members.look(&self.status).await,
-            _ => members::Poll::default(),
+        let asks_all = matches!(rest, "sessions" | "session" | "slow" | "lock");
+        let poll = if asks_all || rest == "overview" {
+            self.members.look(&self.status, asked.remote).await
+        } else {
+            members::Poll::default()
         };
         let own = self.clone();
         let show = move || json(200, &view(&own, &asked, &poll));
         let pools = &self.status.pools;
-        let pool = if matches!(rest, "transactions" | "session") {
+        let pool = if asks_all {
+            &pools.ensemble
+        } else if rest == "transactions" {
             &pools.expensive
         } else {
             &pools.cheap
@@ -271,22 +280,47 @@ fn hot(asked: &ViewRequest) -> Value {
     })
 }
 
-fn slow(asked: &ViewRequest) -> Value {
+/// The views of the whole ensemble need the right that their commands need.
+fn of_all_members<T: Serialize>(
+    asked: &ViewRequest,
+    poll: &members::Poll,
+    gather: impl FnOnce(&dyn Members) -> Result<T, NoResponse>,
+) -> Value {
     if !asked.may_operate() {
         return error(NOT_AN_OPERATOR);
     }
-    let since_unix_ms = wall_ms() - SLOW_WINDOW_MS;
-    let report = crate::slow::report(&asked.status.pipeline, since_unix_ms, &asked.ids);
-    json!({ "requests": report.requests, "summary": crate::slow::summary([&report]) })
+    let members = RelayedMembers {
+        viewer: asked,
+        members: &poll.survey.members,
+    };
+    gather(&members).map_or_else(|why| error(&why.to_string()), |result| json!(result))
 }
 
-fn lock(asked: &ViewRequest) -> Value {
+fn sessions(asked: &ViewRequest, poll: &members::Poll) -> Value {
+    let order = asked.argument("order");
+    let offset = asked.argument("offset").parse().unwrap_or(0);
     if !asked.may_operate() {
-        return error(NOT_AN_OPERATOR);
+        return json!(clients::public_page(&asked.status, order, offset));
     }
-    let path = asked.argument("path");
-    let report = crate::lock::report(&asked.status.pipeline, path, Vec::new(), &asked.ids);
-    report.map_or_else(|why| error(&why), |report| json!(report))
+    of_all_members(asked, poll, |all| clients::gather(all, order, offset))
+}
+
+fn session(asked: &ViewRequest, poll: &members::Poll) -> Value {
+    let request = sessions::Request {
+        who: asked.argument("who").to_owned(),
+        until_unix_ms: i64::MAX,
+        sessions: Vec::new(),
+    };
+    of_all_members(asked, poll, |all| sessions::gather(all, request))
+}
+
+fn slow(asked: &ViewRequest, poll: &members::Poll) -> Value {
+    let since_unix_ms = wall_ms() - SLOW_WINDOW_MS;
+    of_all_members(asked, poll, |all| slow::gather(all, since_unix_ms))
+}
+
+fn lock(asked: &ViewRequest, poll: &members::Poll) -> Value {
+    of_all_members(asked, poll, |all| lock::gather(all, asked.argument("path")))
 }
 
 fn events(asked: &ViewRequest) -> Value {
@@ -436,13 +470,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("there is room");
         let dashboard = Dashboard::new(standalone(dir.path()));
         let pools = &dashboard.status.pools;
-        let cheap = [
-            "overview", "history", "events", "sessions", "hot", "node", "slow", "lock",
-        ]
-        .map(|view| (view, &pools.cheap));
-        let expensive =
-            ["transactions", "session", "children"].map(|view| (view, &pools.expensive));
-        for (view, pool) in cheap.into_iter().chain(expensive) {
+        let cheap =
+            ["overview", "history", "events", "hot", "node"].map(|view| (view, &pools.cheap));
+        let expensive = ["transactions", "children"].map(|view| (view, &pools.expensive));
+        let of_all = ["sessions", "session", "slow", "lock"].map(|view| (view, &pools.ensemble));
+        for (view, pool) in cheap.into_iter().chain(expensive).chain(of_all) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
             let parsed = head::parse(text.as_bytes()).expect("it is valid");
             let request = Request {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use auth::Denied;
 use base::alarms::AlarmKind;
 use dashboard::Dashboard;
+pub(crate) use dashboard::relay;
 use datatree::access::{Forbidden, Right};
 use host::Hosts;
 use limiter::Limiter;
@@ -244,7 +245,7 @@ impl AdminServer {
         let pipeline = self.status.pipeline.clone();
         let ids = auth::identities(&self.status, request)?;
         let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
-        if !auth::serves(&self.status, request, &ids) {
+        if !auth::serves(&self.status, !request.certificates.is_empty(), &ids) {
             return refused;
         }
         let check = move || pipeline.user(&ids).authorize(right, pipeline.tree());

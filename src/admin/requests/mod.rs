@@ -11,6 +11,8 @@ mod top;
 use std::sync::{Arc, Weak};
 
 use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
+use datatree::auth::Id;
+use net::fair_semaphore::FairSemaphore;
 use pipeline::admin::{AdminRequest, Administration};
 use pipeline::job::{self, Job};
 use proto::ErrorCode;
@@ -19,7 +21,7 @@ use tokio::runtime::Handle;
 
 use self::backup::RemoteBackups;
 use crate::status::Status;
-use crate::{lock, sessions, slow};
+use crate::{clients, lock, sessions, slow};
 
 /// Executes the pipeline's administrative requests on the current runtime.
 pub(crate) fn serve(status: &Arc<Status>) {
@@ -48,10 +50,7 @@ async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRe
     let Some(status) = status.upgrade() else {
         return;
     };
-    let pool = match request.command {
-        AdminCommand::BACKUP | AdminCommand::SESSION => status.pools.expensive.clone(),
-        _ => status.pools.cheap.clone(),
-    };
+    let pool = pool_for(&status, request.command);
     let remote = request.client.remote.ip();
     let respond = move || {
         let result = execute(&status, &backups, &request);
@@ -59,6 +58,13 @@ async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRe
     };
     // Fails only while the server stops, which closes the connection.
     let _ = pool.run(remote, respond).await;
+}
+
+pub(crate) fn pool_for(status: &Status, command: AdminCommand) -> Arc<FairSemaphore> {
+    match command {
+        AdminCommand::BACKUP | AdminCommand::SESSION => status.pools.expensive.clone(),
+        _ => status.pools.cheap.clone(),
+    }
 }
 
 fn execute(
@@ -81,11 +87,24 @@ fn execute(
         AdminCommand::BACKUP => backups.execute(status, request, applied),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
-        AdminCommand::SESSION => sessions::execute(status, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
-        AdminCommand::LOCK => lock::execute(&status.pipeline, request),
-        AdminCommand::SLOW => slow::execute(&status.pipeline, request),
+        command => query(status, command, &request.body, &request.ids),
+    }
+}
+
+/// The commands that change nothing, and that the dashboard sends too. The caller has checked [`Right::Operate`].
+pub(crate) fn query(
+    status: &Status,
+    command: AdminCommand,
+    body: &[u8],
+    ids: &[Id],
+) -> Result<Vec<u8>, AdminError> {
+    match command {
+        AdminCommand::SESSION => sessions::execute(status, body, ids),
+        AdminCommand::CLIENTS => clients::execute(status, body),
+        AdminCommand::LOCK => lock::execute(&status.pipeline, body, ids),
+        AdminCommand::SLOW => slow::execute(&status.pipeline, body, ids),
         _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
     }
 }

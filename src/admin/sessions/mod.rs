@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::SessionId;
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
-use pipeline::admin::AdminRequest;
 use pipeline::client_log::{ConnectionState, Entry, Event, SessionRecord, SessionState};
-use proto::additions::admin::AdminError;
+use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
 use serde::{Deserialize, Serialize};
 
 use crate::access::history_filter;
+use crate::ensemble::responses::{Members, NoResponse, Responses};
 use crate::status::Status;
 
 pub const SESSIONS_MAX: usize = 50;
@@ -33,44 +33,63 @@ pub struct Request {
     /// An id, an address or a user; or nothing, for the sessions that expired.
     pub who: String,
     pub until_unix_ms: i64,
-    /// Empty in the first round, whose response is a list of [`Match`]. The second gets a list of [`Entry`].
+    /// Empty in the first round, whose response is a list of matches. The second gets a list of [`Entry`].
     pub sessions: Vec<i64>,
 }
 
 /// A greater match is more likely the session in question.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Match {
+struct Match {
     /// The session is connected, or has lost a connection.
     is_notable: bool,
     unix_ms: i64,
-    pub session: i64,
+    session: i64,
+}
+
+/// The sessions that match a question, according to all members.
+#[derive(Serialize)]
+pub struct Sessions {
+    pub sessions: Vec<SessionReport>,
+    pub warnings: Vec<String>,
+}
+
+pub fn gather(members: &dyn Members, mut request: Request) -> Result<Sessions, NoResponse> {
+    let found = Responses::<Vec<Match>>::collect(members, AdminCommand::SESSION, &request)?;
+    let mut matches = Vec::from_iter(found.reports.into_iter().flat_map(|(_, some)| some));
+    keep_best(&mut matches);
+    if matches.is_empty() {
+        return Ok(Sessions {
+            sessions: Vec::new(),
+            warnings: found.warnings,
+        });
+    }
+    request.sessions = matches.iter().map(|one| one.session).collect();
+    let Responses { reports, warnings } =
+        Responses::<Vec<Entry>>::collect(members, AdminCommand::SESSION, &request)?;
+    let mut evidence = Vec::new();
+    for (server, entries) in reports {
+        evidence.extend(entries.into_iter().map(|entry| Evidence { entry, server }));
+    }
+    let report = |one: &Match| explain(one.session, &evidence, !warnings.is_empty());
+    let sessions = matches.iter().map(report).collect();
+    Ok(Sessions { sessions, warnings })
 }
 
 /// Keeps the best match of the best [`SESSIONS_MAX`] sessions, the best first.
-pub fn keep_best(matches: &mut Vec<Match>) {
+fn keep_best(matches: &mut Vec<Match>) {
     let mut seen = BTreeSet::new();
     matches.sort_unstable_by(|a, b| b.cmp(a));
     matches.retain(|one| seen.len() < SESSIONS_MAX && seen.insert(one.session));
 }
 
-pub(crate) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
-    let asked: Request = jute::from_slice(&request.body)?;
+pub(crate) fn execute(status: &Status, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
+    let asked: Request = jute::from_slice(body)?;
     let response = if asked.sessions.is_empty() {
         serde_json::to_vec(&find(status, &asked.who, asked.until_unix_ms))
     } else {
-        serde_json::to_vec(&entries(status, &asked.sessions, &request.ids))
+        serde_json::to_vec(&entries(status, &asked.sessions, ids))
     };
     response.map_err(|e| AdminError::Refused(e.to_string()))
-}
-
-/// The answer from this member's entries alone. The user must have the right to operate the server.
-pub(crate) fn explain_locally(status: &Status, who: &str, ids: &[Id]) -> Vec<SessionReport> {
-    let sessions = Vec::from_iter(find(status, who, i64::MAX).iter().map(|one| one.session));
-    let server = status.member.as_ref().and(status.config.server_id);
-    let entries = entries(status, &sessions, ids).into_iter();
-    let evidence = Vec::from_iter(entries.map(|entry| Evidence { entry, server }));
-    let report = |session| explain(session, &evidence, server.is_some());
-    sessions.into_iter().map(report).collect()
 }
 
 fn find(status: &Status, who: &str, until_unix_ms: i64) -> Vec<Match> {

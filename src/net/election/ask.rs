@@ -51,19 +51,30 @@ impl ElectionNetConfig {
 }
 
 async fn ask_at(config: &ElectionNetConfig, addresses: &[String]) -> io::Result<String> {
+    let answer = exchange(config, addresses, &QUESTION, RESPONSE_BYTES_MAX).await?;
+    String::from_utf8(answer).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+}
+
+/// Sends a message in place of the greeting, and reads the response until the connection closes.
+pub(super) async fn exchange(
+    config: &ElectionNetConfig,
+    addresses: &[String],
+    message: &[u8],
+    response_bytes_max: u64,
+) -> io::Result<Vec<u8>> {
     let check = config.reachability_check;
     let mut tries = Tries::begin(addresses, check, config.connect_timeout).await;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     while let Some((address, connected)) = tries.next().await {
         let answer = async {
             let mut stream = dial::secured(config, address, connected?).await?;
-            stream.write_all(&QUESTION).await?;
+            stream.write_all(message).await?;
             if let Some(auth) = &config.auth {
                 dial::prove(auth, &mut stream, address).await?;
             }
-            let mut answer = String::new();
-            let mut stream = stream.take(RESPONSE_BYTES_MAX);
-            stream.read_to_string(&mut answer).await?;
+            let mut answer = Vec::new();
+            let mut stream = stream.take(response_bytes_max);
+            stream.read_to_end(&mut answer).await?;
             Ok(answer)
         };
         match answer.await {

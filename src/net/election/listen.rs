@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use base::ids::ServerId;
 use base::logging::RepeatFilter;
 use bytes::BytesMut;
-use proto::election::{Greeting, QUESTION};
+use proto::election::{FETCH, Greeting, OFFER, QUESTION};
 use proto::membership::PeerAddress;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peers::Tie;
-use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial};
+use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial, relay};
 use crate::peer_stream::is_probe;
 use crate::{listener, names};
 
@@ -128,6 +128,9 @@ async fn read_greeting(
     let greeting = loop {
         if bytes.starts_with(&QUESTION) {
             return ask::answer(shared, stream, bytes, remote).await;
+        }
+        if bytes.starts_with(&OFFER) || bytes.starts_with(&FETCH) {
+            return relay::answer(shared, stream, bytes, remote).await;
         }
         if let Some(greeting) = Greeting::decode(&mut bytes).map_err(io::Error::other)? {
             break greeting;

@@ -30,6 +30,8 @@ impl AdminCommand {
     pub const LOCK: AdminCommand = AdminCommand(7);
     /// The earliest time of interest, in Unix milliseconds. The response is a `SlowReport` in JSON.
     pub const SLOW: AdminCommand = AdminCommand(8);
+    /// The name of an order, and the offset of a page. The response ranks the member's clients, in JSON.
+    pub const CLIENTS: AdminCommand = AdminCommand(11);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,10 +16,9 @@ pub(crate) use acks::Acks;
 use base::ids::ServerId;
 pub(crate) use metrics::{Heard, LearnerQueueMetrics};
 pub(crate) use monitor::Monitor;
-use net::election::About;
+use net::election::{About, Executor};
 use proto::membership::ServerLine;
 use zab::Status;
-use zab::quorum::is_quorum;
 
 use crate::QuorumPeer;
 use crate::view::{Position, Role};
@@ -116,12 +115,6 @@ impl QuorumPeer {
         servers.values().map(view).collect()
     }
 
-    /// Whether these members are a quorum.
-    pub fn are_quorum(&self, serving: &[ServerId]) -> bool {
-        let core = self.core.lock();
-        is_quorum(core.peer.committed_config(), &|id| serving.contains(&id))
-    }
-
     /// Queries another member's status. See [`ElectionNet::ask`](net::election::ElectionNet::ask).
     pub async fn ask(&self, other: ServerId) -> std::io::Result<String> {
         self.election.net.ask(other).await
@@ -134,5 +127,14 @@ impl QuorumPeer {
     /// Sets the callback that responds to other members' status queries.
     pub fn respond_with(&self, about: Arc<About>) {
         self.election.net.respond_with(about);
+    }
+
+    /// See [`ElectionNet::relay`](net::election::ElectionNet::relay).
+    pub async fn relay(&self, other: ServerId, request: Vec<u8>) -> std::io::Result<Vec<u8>> {
+        self.election.net.relay(other, request).await
+    }
+
+    pub fn execute_relayed_with(&self, executor: Arc<Executor>) {
+        self.election.net.execute_relayed_with(executor);
     }
 }

@@ -4,13 +4,13 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use admin::ensemble::verdict::{Health, Verdict, latency};
 use base::ids::ServerId;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::report::{Report, State};
 use super::survey::{Member, Survey};
-use super::verdict::{Health, Verdict};
 use crate::error::{Error, FAILED, Result};
 use crate::progress::Progress;
 use crate::remote::{Address, Remote};
@@ -50,7 +50,8 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<()> {
     }
     let exit_code = match verdict.health {
         Health::Healthy if timed_out.is_none() => return Ok(()),
-        Health::Healthy | Health::Degraded => FAILED,
+        Health::Slow if wait.is_some() && timed_out.is_none() => return Ok(()),
+        Health::Healthy | Health::Slow | Health::Degraded => FAILED,
         Health::Unavailable => UNAVAILABLE,
     };
     let text = timed_out.map(|limit| format!("gave up after {limit:?}: {}", obstacle(&survey)));
@@ -67,7 +68,7 @@ fn obstacle(survey: &Survey) -> String {
     let (states, verdict) = (Vec::from_iter(states), survey.verdict());
     if !states.is_empty() {
         states.join(", ")
-    } else if verdict.health == Health::Healthy {
+    } else if verdict.health <= Health::Slow {
         "the ensemble is healthy, but must stay so for a second".to_owned()
     } else {
         verdict.summary
@@ -83,6 +84,8 @@ fn as_text(survey: &Survey, verdict: &Verdict) -> String {
         ">LAG",
         ">CLIENTS",
         ">REQ/S",
+        ">WRITE",
+        ">FSYNC",
         ">MEMORY",
         ">DISK FREE",
         "VERSION",
@@ -98,6 +101,8 @@ fn as_text(survey: &Survey, verdict: &Verdict) -> String {
             member.lag.map(|lag| lag.to_string()),
             report.clients.map(|clients| clients.to_string()),
             member.requests_per_s.map(|rate| format!("{rate:.0}")),
+            report.write_us.first().copied().map(latency),
+            report.fsync_us.first().copied().map(latency),
             memory_percent(report).map(|percent| format!("{percent} %")),
             report.disk_free_bytes.map(text::bytes),
             version(report),
@@ -133,6 +138,8 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
             "lag": member.lag,
             "clients": report.clients,
             "requests_per_second": member.requests_per_s.map(|rate| rate.round() as u64),
+            "write_latency_us": report.write_us.first(),
+            "fsync_latency_us": report.fsync_us.first(),
             "memory_percent": memory_percent(report),
             "memory_used_bytes": report.memory_used_bytes,
             "memory_limit_bytes": report.memory_limit_bytes,
@@ -244,6 +251,13 @@ fn notes(survey: &Survey) -> Vec<Note> {
                 }
             }
         }
+        if let Some(fsync) = member.slow_fsync_us().map(latency) {
+            add(
+                "warning",
+                member.name(),
+                format!("the disk is slow: an fsync takes {fsync}"),
+            );
+        }
         if is_nobody_known {
             let text = "other members may serve: add their addresses to --server, or give a member's zoo.cfg";
             add("note", member.name(), text.to_owned());
@@ -299,7 +313,8 @@ mod tests {
         let reports = [
             format!(
                 r#"{{"state":"serving","role":"follower","zxid":"0x3","clients":212,"memory_used_bytes":31,
-                    "memory_limit_bytes":100,"disk_free_bytes":2048,"version":"0.1.0",{alarms}}}"#
+                    "memory_limit_bytes":100,"disk_free_bytes":2048,"write_us":[1440],"fsync_us":[25000],
+                    "version":"0.1.0",{alarms}}}"#
             ),
             format!(
                 r#"{{"state":"syncing","role":"follower","leader":3,"snapshot_nodes":410,{alarms}}}"#
@@ -321,10 +336,10 @@ mod tests {
             .with_members(membership, reports.iter().zip(1..).map(member).collect());
         let expected = "\
 DEGRADED  2 of 3 voters serve. One more failure stops the ensemble.
-ID  ADDRESS  ROLE      STATE         LAG  CLIENTS  REQ/S  MEMORY  DISK FREE  VERSION
-1   -        follower  serving         2      212      -    31 %    2.0 KiB  0.1.0
-2   -        follower  syncing 41 %    -        -      -       -          -  -
-3   -        leader    serving         -        -      -       -          -  Java 3.10.0
+ID  ADDRESS  ROLE      STATE         LAG  CLIENTS  REQ/S   WRITE  FSYNC  MEMORY  DISK FREE  VERSION
+1   -        follower  serving         2      212      -  1.4 ms  25 ms    31 %    2.0 KiB  0.1.0
+2   -        follower  syncing 41 %    -        -      -       -      -       -          -  -
+3   -        leader    serving         -        -      -       -      -       -          -  Java 3.10.0
 warning  server 1, server 2: low\\u{1b} (`ferrokeeper help alarms disk_low`)
 ";
         assert_eq!(as_text(&survey, &survey.verdict()), expected);

@@ -2,7 +2,6 @@
 
 mod add;
 mod change;
-mod directory;
 mod drain;
 mod enable_reconfig;
 mod health;
@@ -10,11 +9,10 @@ pub mod java_members;
 mod new_settings;
 mod remove;
 pub(crate) mod report;
-pub(crate) mod survey;
-mod verdict;
 
 use std::time::Duration;
 
+pub(crate) use admin::ensemble::survey;
 use clap::{Args, Subcommand};
 
 use crate::arguments::Environment;
@@ -26,11 +24,12 @@ use crate::time;
 
 const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
-quorum. MEMORY is the share of the limit for znodes. LAG counts transactions behind the leader.
+quorum. MEMORY is the share of the limit for znodes. LAG counts transactions behind the leader. WRITE and FSYNC are
+the mean latencies of the last second that had any.
 
 Exit codes:
   0  healthy: every member serves, keeps up with the leader, and has no stalled disk or critical alarm
-  1  degraded
+  1  degraded; or slow, which --wait accepts: writes have been taking over a second
   2  wrong arguments
   3  unavailable: there is no quorum, or no member responds
 

@@ -3,7 +3,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-pub(crate) use admin::report::{Alarm, Report, Role, State};
+use admin::ensemble::survey::{Given, Probe};
+pub(crate) use admin::report::{Report, Role, State};
 use base::ids::ServerId;
 use proto::membership::Membership;
 
@@ -11,6 +12,34 @@ use crate::remote::{Address, Remote};
 
 /// What a frozen member costs.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Probe for Remote {
+    fn given(&self) -> Given {
+        Given {
+            addresses: self.addresses(),
+            uses_tls: self.uses_tls(),
+            membership: self.membership.clone(),
+        }
+    }
+
+    fn report(&self, address: &Address) -> Result<Report, String> {
+        fetch(self, address)
+    }
+
+    /// From `conf` if that is allowed, and otherwise in a session.
+    fn identify_java(&self, address: &Address) -> Option<(ServerId, Membership)> {
+        let conf = self.ask_within(address, "conf", TIMEOUT).ok()?;
+        of_conf(&conf).or_else(|| {
+            let client = self.session_at(std::slice::from_ref(address)).ok()?;
+            let text = String::from_utf8(client.get_config(false).ok()?.0?).ok()?;
+            let membership: Membership = text.parse().ok()?;
+            // The top byte of a session id is the low byte of the id of the server that created the session.
+            let creator = (client.session_id() >> 56) as u8;
+            let id = *membership.servers.keys().find(|id| id.0 as u8 == creator)?;
+            Some((id, membership))
+        })
+    }
+}
 
 /// Asks any server, member or not. The error says why there is no report.
 pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, String> {
@@ -31,20 +60,6 @@ pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, String
     Ok(Report {
         received_at: Some(Instant::now()),
         ..report
-    })
-}
-
-/// The id and the membership of a serving Java member: from `conf` if that is allowed, and otherwise in a session.
-pub(super) fn identify_java(remote: &Remote, address: &Address) -> Option<(ServerId, Membership)> {
-    let conf = remote.ask_within(address, "conf", TIMEOUT).ok()?;
-    of_conf(&conf).or_else(|| {
-        let client = remote.session_at(std::slice::from_ref(address)).ok()?;
-        let text = String::from_utf8(client.get_config(false).ok()?.0?).ok()?;
-        let membership: Membership = text.parse().ok()?;
-        // The top byte of a session id is the low byte of the id of the server that created the session.
-        let creator = (client.session_id() >> 56) as u8;
-        let id = *membership.servers.keys().find(|id| id.0 as u8 == creator)?;
-        Some((id, membership))
     })
 }
 

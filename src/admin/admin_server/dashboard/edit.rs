@@ -96,7 +96,7 @@ fn editor(status: &Status, request: &Request) -> Result<Vec<Id>, Refused> {
     }
     let ids = auth::identities(status, request)
         .or_else(|denied| refused(denied.status(), denied.text()))?;
-    if !auth::serves(status, request, &ids) {
+    if !auth::serves(status, !request.certificates.is_empty(), &ids) {
         return refused(403, NOT_SERVED);
     }
     Ok(ids)

@@ -11,7 +11,7 @@ use base::timestamp::wall_ms;
 use pipeline::Pipeline;
 use serde_json::{Value, json};
 
-use super::recent_requests::RecentRequests;
+use crate::clients::RecentRequests;
 
 const EVERY: Duration = Duration::from_secs(3);
 /// Ten minutes of history. The oldest sample is evicted.

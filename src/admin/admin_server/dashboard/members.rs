@@ -21,7 +21,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::report::Report;
+use crate::ensemble::survey::{Member, Survey};
+use crate::report::{Report, Role, State};
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -77,17 +78,25 @@ struct Failure {
     noticed_unix_ms: i64,
 }
 
-/// The result of querying each of the other members.
 #[derive(Clone, Default)]
-pub(super) struct Poll(HashMap<ServerId, Result<PolledMember, Failure>>);
+pub(super) struct Poll {
+    /// The result of querying each of the other members.
+    others: HashMap<ServerId, Result<PolledMember, Failure>>,
+    /// All members, as `ferrokeeper ensemble` judges them.
+    pub survey: Survey,
+}
 
 #[derive(Default)]
 pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
 
 impl Poller {
-    pub(crate) async fn look(&self, status: &Status) -> Poll {
+    pub(crate) async fn look(&self, status: &Arc<Status>, viewer: IpAddr) -> Poll {
+        let mut poll = Poll::default();
         let Some(own) = &status.member else {
-            return Poll::default();
+            poll.survey
+                .members
+                .push(Member::new(None, Ok(Report::default())));
+            return poll;
         };
         let mut last = self.0.lock().await;
         let (before, is_continuous) = match &*last {
@@ -101,7 +110,6 @@ impl Poller {
             let own = own.clone();
             asked.spawn(async move { (view.id, ask(&own, &view, way).await) });
         }
-        let mut poll = Poll::default();
         while let Some(finished) = asked.join_next().await {
             let Ok((id, result)) = finished else {
                 continue;
@@ -126,20 +134,64 @@ impl Poller {
                     })
                 }
             };
-            poll.0.insert(id, result);
+            poll.others.insert(id, result);
         }
+        let status = status.clone();
+        let pool = status.pools.cheap.clone();
+        let report = pool.run(viewer, move || status.brief_report(status.role()));
+        poll.survey = poll.survey(own, report.await.unwrap_or_default());
+        poll.survey.compare_with(&before.survey);
         *last = Some((Instant::now(), poll.clone()));
         poll
     }
 }
 
 impl Poll {
+    fn survey(&self, peer: &QuorumPeer, own: Report) -> Survey {
+        let member = |view: &MemberView| {
+            let report = match self.others.get(&view.id) {
+                _ if view.is_self => Ok(own.clone()),
+                Some(Ok(polled)) if matches!(polled.method, QueryMethod::Neither(_)) => {
+                    Ok(presumed_report(view, &own))
+                }
+                Some(Ok(polled)) => Ok(polled.report.clone()),
+                Some(Err(failure)) => Err(failure.why.clone()),
+                None => Err("The member has only just been added.".to_owned()),
+            };
+            Member {
+                is_voter: view.is_voter,
+                ..Member::new(Some(view.id), report)
+            }
+        };
+        let members = peer.members().iter().map(member).collect();
+        Survey::default().with_members(peer.position().membership, members)
+    }
+
     fn response(&self, id: ServerId) -> Option<&PolledMember> {
-        self.0.get(&id)?.as_ref().ok()
+        self.others.get(&id)?.as_ref().ok()
     }
 
     fn failure(&self, id: ServerId) -> Option<&Failure> {
-        self.0.get(&id)?.as_ref().err()
+        self.others.get(&id)?.as_ref().err()
+    }
+}
+
+/// A Java member whose client port is unknown or closed is up, and tells no more. The member is taken to serve while
+/// this server does.
+fn presumed_report(view: &MemberView, own: &Report) -> Report {
+    let serves = own.is_in_quorum() && view.state != Some("joining");
+    Report {
+        is_java: true,
+        state: if serves {
+            State::Serving
+        } else {
+            State::NotServing
+        },
+        role: Role::ALL
+            .into_iter()
+            .find(|role| Some(role.name()) == view.state),
+        epoch: own.epoch,
+        ..Report::default()
     }
 }
 
@@ -227,20 +279,8 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     let members = member.members();
     let up = members.iter().filter_map(|view| Some((view, seen(view)?)));
     let first = up.clone().filter_map(|(_, seen)| seen.ahead).max();
-    let leader = up.clone().find(|(view, seen)| seen.mode(view) == "leader");
-    let voters = up.clone().filter(|(view, _)| view.is_voter);
-    let serving = voters.clone().filter(|(view, seen)| match seen.mode(view) {
-        "up" => status.role().is_some(),
-        mode => matches!(mode, "leader" | "follower"),
-    });
-    let serving = Vec::from_iter(serving.map(|(view, _)| view.id));
-    out["quorum"] = json!({
-        "serving": serving.len(),
-        "voters": members.iter().filter(|view| view.is_voter).count(),
-        "up": voters.count(),
-        "holds": leader.is_some() && member.are_quorum(&serving),
-        "leader": leader.map(|(view, _)| view.id.0),
-    });
+    let verdict = poll.survey.verdict();
+    out["verdict"] = json!({ "health": verdict.health.name(), "summary": verdict.summary });
     let shown = members.iter().map(|view| {
         let mut one = json!({
             "id": view.id.0,
@@ -262,6 +302,8 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
         one["drained"] = json!(report.is_drained);
         one["zxid"] = json!(report.zxid.map(|zxid| zxid.to_string()));
         one["behind"] = json!(first.zip(*ahead).map(|(first, ahead)| first - ahead));
+        one["write_us"] = json!(report.write_us.first());
+        one["fsync_us"] = json!(report.fsync_us.first());
         one["version"] = json!(named_version(report));
         let kinds = report.alarm_kinds();
         one["alarms"] = kinds

@@ -1,5 +1,6 @@
 //! A request for one of the dashboard's views, and what its user may see.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use datatree::access::Right;
@@ -14,6 +15,8 @@ use crate::status::Status;
 
 pub(super) struct ViewRequest {
     pub status: Arc<Status>,
+    pub remote: IpAddr,
+    pub has_certificate: bool,
     pub ids: Vec<Id>,
     /// Whether this user could connect to a client port.
     pub is_served: bool,
@@ -29,9 +32,12 @@ impl ViewRequest {
             None => Vec::new(),
             Some(_) => auth::identities(status, request)?,
         };
+        let has_certificate = !request.certificates.is_empty();
         Ok(ViewRequest {
+            remote: request.remote.ip(),
+            has_certificate,
             status: status.clone(),
-            is_served: auth::serves(status, request, &ids),
+            is_served: auth::serves(status, has_certificate, &ids),
             ids,
             arguments: request.head.arguments.clone(),
         })

@@ -1,11 +1,7 @@
-function quorum({ voters, up, serving, holds }, members) {
-  const missing = members.filter(m => m.voter && !["leader", "follower", "up"].includes(m.state)).map(m => "server " + m.id);
-  const [tone, word, why] =
-    holds && serving === voters ? ["good", `Quorum: ${serving} of ${voters}`, "All voters serve."]
-    : holds ? ["warn", `Quorum: ${serving} of ${voters}`, `The ensemble works without ${missing.join(" and ")}.`]
-    : ["bad", "No quorum", `${up} of ${voters} voters ${up === 1 ? "responds" : "respond"}, and no leader has a quorum. Nothing can be written.`];
-  $("quorum").className = "banner " + tone;
-  $("quorum").replaceChildren(el("b", { textContent: word }), why);
+// The first line of `ferrokeeper ensemble`.
+function verdict({ health, summary }) {
+  $("verdict").className = "banner " + ({ healthy: "good", unavailable: "bad" }[health] || "warn");
+  $("verdict").replaceChildren(el("b", { textContent: health.toUpperCase() }), summary);
 }
 
 const alarmTone = severity => severity === "critical" ? "bad" : "warn";
@@ -20,6 +16,8 @@ function member(m) {
   if (since) rows.push(["since", m.down_since ? `${moment(since)}, ${ago(since)}` : `${moment(since)} or earlier`]);
   if (m.why) rows.push(["why", m.why]);
   if (m.zxid) rows.push(["lag", m.behind === null ? "in another epoch" : m.behind ? count(m.behind, "transaction") : "none"]);
+  const latency = [["write", m.write_us], ["fsync", m.fsync_us]].filter(([, us]) => us).map(([name, us]) => `${name} ${micro(us)}`);
+  if (m.zxid) rows.push(["latency", latency.join(", ") || "no recent writes"]);
   if (m.disk_total) {
     const used = m.disk_total - m.disk_free, tone = m.alarms.some(a => a.name === "disk_low") ? "bad" : "good";
     const bar = el("span", { className: "bar " + tone });
@@ -67,7 +65,7 @@ function mark(tone) {
 function overview(o) {
   edits = o.edits;
   clockOffset = o.unix_ms - Date.now();
-  const self = o.members && o.members.find(m => m.self), isWhole = !o.quorum || o.quorum.serving === o.quorum.voters;
+  const self = o.members && o.members.find(m => m.self), isWhole = !o.verdict || o.verdict.health === "healthy";
   const isWell = o.serving && o.state !== "read-only" && isWhole && !o.alarms.length;
   mark(isWell ? "good" : o.serving && o.alarms.every(a => a.severity !== "critical") ? "warn" : "bad");
   $("alarms").replaceChildren(...o.alarms.map(alarm));
@@ -79,7 +77,7 @@ function overview(o) {
   document.title = (self ? `Server ${self.id} · ` : "") + "Ferrokeeper";
   $("ensemble").hidden = !o.members;
   if (o.members) {
-    quorum(o.quorum, o.members);
+    verdict(o.verdict);
     $("members").replaceChildren(...o.members.map(member));
   }
   $("facts").replaceChildren(...facts(o).map(([name, value]) => el("div", {}, el("b", { textContent: value }), el("span", { className: "dim", textContent: name }))));

@@ -52,7 +52,7 @@ function timeAxis(from, to, most) {
 }
 
 const note = (text, name) => el("span", { className: "dim " + (name || ""), textContent: text });
-const tones = { leader: "leader", follower: "good", observer: "observer", drained: "warn", standalone: "good", down: "bad", looking: "warn", joining: "warn", "read-only": "warn", "not serving": "warn" };
+const tones = { holds: "good", leader: "leader", follower: "good", observer: "observer", drained: "warn", standalone: "good", down: "bad", looking: "warn", joining: "warn", "read-only": "warn", "not serving": "warn" };
 const pill = state => el("span", { className: "pill " + (tones[state] || ""), textContent: state });
 
 function table(where, heads, rows) {
@@ -61,6 +61,12 @@ function table(where, heads, rows) {
     el("thead", {}, el("tr", {}, ...heads.map(head => el("th", {}, head)))),
     el("tbody", {}, ...rows.map(row => el("tr", {}, ...row.map(cell)))));
 }
+
+// Names the members that a view of the whole ensemble lacks.
+function warn(card, warnings = []) {
+  $(card).querySelector(".warnings").replaceChildren(...warnings.map(text => el("p", { className: "alarm warn", textContent: text })));
+}
+const refusal = error => error.includes("all permissions") ? "Shown to users with all permissions on /. Sign in on the Tree tab." : error;
 
 // The user and password that requests carry; `null` is anonymous.
 let credential = null;

@@ -2,11 +2,12 @@
 async function explainSessions() {
   const who = $("why-who").value.trim();
   try {
-    const { sessions } = await ask("session", { who });
+    const { sessions, warnings, error } = await ask("session", { who });
     if (who !== $("why-who").value.trim()) return;
-    $("why-list").replaceChildren(...!sessions ? [note("Shown to users with all permissions on /. Sign in on the Tree tab.")]
+    warn("why-card", warnings);
+    $("why-list").replaceChildren(...error ? [note(refusal(error))]
       : sessions.length ? sessions.map(session => sessionReport(session, sessions.length === 1))
-      : [note(who ? "No such session is on record here." : "No expired session is on record.")]);
+      : [note(who ? "No such session is on record." : "No expired session is on record.")]);
   } catch (e) {
     $("why-list").replaceChildren(note(e.message));
   }

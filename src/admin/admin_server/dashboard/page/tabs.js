@@ -18,16 +18,17 @@ const pages = {
   slow: drawSlow,
   async sessions() {
     const s = await ask("sessions", { offset: from, order });
-    const all = s.sessions, perSecond = session => session.requests_lately / s.lately_s, most = Math.max(...all.map(perSecond));
+    warn("sessions", s.error ? [s.error] : s.warnings);
+    const all = s.sessions || [], perSecond = session => session.requests_per_hour / 3600, most = Math.max(...all.map(perSecond));
     const hasUsers = all.some(session => session.users && session.users.length);
-    $("sessions-note").textContent = `${number(s.connected)} connected here, ${number(s.known)} in all`;
+    $("sessions-note").textContent = s.error ? "" : `${number(s.connected)} connected`;
     const by = (name, text) => el("button", { className: "order", textContent: text, ariaPressed: order === name, onclick: () => { order = name; from = 0; tick(); } });
     table($("sessions").querySelector("table"),
-      ["client", ...hasUsers ? ["user"] : [], by("requests", "requests/s"), by("watches", "watches"), by("ephemerals", "ephemerals"), by("age", "connected for"), "queued", "max latency", "timeout", "TLS", "session"],
+      ["client", ...hasUsers ? ["user"] : [], by("requests", "requests/s"), by("watches", "watches"), by("ephemerals", "ephemerals"), by("age", "connected for"), "server", "queued", "max latency", "timeout", "TLS", "session"],
       all.map(x => [x.address, ...hasUsers ? [(x.users || []).join(", ")] : [], share(number(perSecond(x)), perSecond(x), most), number(x.watches), number(x.ephemerals),
-        span(serverNow() - x.since_unix_ms), x.queued, x.latency_max_ms + " ms", span(x.timeout_ms), x.secure ? "yes" : "no", x.id]));
+        span(serverNow() - x.since_unix_ms), x.server ?? "", x.queued, x.latency_max_ms + " ms", span(x.timeout_ms), x.secure ? "yes" : "no", x.id]));
     $("sessions-back").hidden = from === 0;
-    $("sessions-next").hidden = from + all.length >= s.connected;
+    $("sessions-next").hidden = !s.has_more;
   },
   async hot() {
     const total = x => x.reads_per_s + x.writes_per_s;

@@ -15,6 +15,7 @@ async function go(to) {
   path = to;
   $("path").value = to;
   if (isNew) $("needle").value = "";
+  if (isNew) $("lock").hidden = true;
   const parts = to.split("/").filter(Boolean);
   $("crumbs").replaceChildren(linkTo("/", "/"), ...parts.map((part, i) => linkTo("/" + parts.slice(0, i + 1).join("/"), part)));
   try {

@@ -1,22 +1,28 @@
 // What clients wait for: slow requests, and locks.
 
 async function drawSlow() {
-  const { requests = [], summary } = await ask("slow");
-  $("slow-note").textContent = summary || "Slow requests are shown to users with all permissions on /. Sign in on the Tree tab.";
+  const { requests = [], summary, warnings, error } = await ask("slow");
+  $("slow-note").textContent = summary || refusal(error);
+  warn("slow", warnings);
   requests.sort((a, b) => b.unix_ms - a.unix_ms);
-  table($("slow").querySelector("table"), ["time", "waited", "for", "request", "path", "size", "client", "user", "session"],
-    requests.map(x => [moment(x.unix_ms), micro(1000 * x.waited_ms), x.cause, x.operation,
+  table($("slow").querySelector("table"), ["time", "server", "waited", "for", "request", "path", "size", "client", "user", "session"],
+    requests.map(x => [moment(x.unix_ms), x.server ?? "", micro(1000 * x.waited_ms), x.cause, x.operation,
       x.path ? linkTo(x.path, x.path) : "", bytes(x.bytes), x.address, x.users.join(", "), x.session]));
 }
 
-// The contenders and watchers of the znode that the tree shows.
+// The holders, waiters and watchers of the znode that the tree shows, and the locks below that znode.
 async function drawLock(of) {
-  const lock = await ask("lock", { path: of });
+  const { participants = [], locks_below: below = [], summary, warnings } = await ask("lock", { path: of });
   if (path !== of) return;
-  $("lock").hidden = !lock.contenders?.length && !lock.watcher_count;
-  if ($("lock").hidden) return;
-  const client = session => [lock.clients[session]?.address || (session ? "not connected here" : ""), lock.clients[session]?.users.join(", ") || "", session || ""];
-  $("lock-note").textContent = `${lock.summary}, ${number(lock.watcher_count)} watching at this server. For the clients of all members, run ferrokeeper lock.`;
-  table($("lock").querySelector("table"), ["state", "age", "client", "user", "session", "znode"],
-    [...lock.contenders, ...lock.watchers].map(x => [`${x.state} (${x.mode})`, x.age_ms === null ? "" : span(x.age_ms), ...client(x.session), x.znode]));
+  $("lock").hidden = !participants.length && !below.length;
+  $("lock-note").textContent = summary || "";
+  warn("lock", warnings);
+  const heads = ["data", "queued", "client", "user", "server", "session"];
+  const cells = ({ data, age_ms, client, session }) => [data ?? "", age_ms === null ? "" : span(age_ms),
+    client?.address ?? (session ? (warnings.length ? "unknown" : "disconnected") : ""), client?.users.join(", ") ?? "", client?.server ?? "", session ?? ""];
+  const state = x => el("span", {}, pill(x.state), x.mode === "exclusive" ? "" : note(" " + x.mode));
+  $("participants").hidden = !participants.length;
+  table($("participants"), ["state", ...heads, "znode"], participants.map(x => [state(x), ...cells(x), x.znode]));
+  $("locks-below").hidden = !below.length;
+  table($("locks-below"), ["lock", "waiting", ...heads], below.map(x => [linkTo(x.path, x.path), x.waiting, ...cells(x.holder)]));
 }

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use base::ids::ConnId;
 use base::locks::{Mutex, Rank};
 use pipeline::Pipeline;
+use pipeline::connection::client::Client;
 
 const RECENT_WINDOW: Duration = Duration::from_secs(60);
 
 /// Each client's request count at two earlier times.
-pub(super) struct RecentRequests(pub Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);
+pub(crate) struct RecentRequests(Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);
 
 impl Default for RecentRequests {
     fn default() -> RecentRequests {
@@ -20,7 +21,14 @@ impl Default for RecentRequests {
 }
 
 impl RecentRequests {
-    /// Call every few seconds. Records each client's request count once a minute.
+    pub(super) fn per_hour(&self, client: &Client) -> i64 {
+        let (since, totals) = &self.0.lock()[0];
+        let before = totals.get(&client.id).copied().unwrap_or(0);
+        let received = client.stats.received.load(Ordering::Relaxed);
+        (received.saturating_sub(before) * 3600 / since.elapsed().as_secs().max(1)) as i64
+    }
+
+    /// The less often this is called, the longer the period of the rates. Records each client's request count once a minute.
     pub(crate) fn beat(&self, pipeline: &Pipeline) {
         let mut totals = self.0.lock();
         if totals[1].0.elapsed() < RECENT_WINDOW {

@@ -2,28 +2,37 @@
 
 use base::alarms::{AlarmKind, Severity};
 use base::ids::ServerId;
+use base::metrics::recent_latency::INTERVALS;
 use proto::membership::Membership;
 use zab::quorum::Quorum;
 
-use super::report::{Alarm, Role, State};
 use super::survey::{Member, Survey};
+use crate::report::{Alarm, Role, State};
 
 /// A write to the log that takes this long is a stall, which the member's clients notice.
 const LOG_WAIT_MS_MAX: u64 = 2000;
+/// Several times what the most distant zones cost, and more than a busy machine keeps up for seconds.
+const SLOW_WRITE_US: u64 = 1_000_000;
+/// A write waits for two fsyncs at most, so a much quicker disk cannot be what makes the write slow.
+const SLOW_FSYNC_US: u64 = SLOW_WRITE_US / 4;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
+/// From the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
     /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm.
     Healthy,
+    /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not enough.
+    Slow,
     Degraded,
     /// No quorum serves, or nobody responds.
     Unavailable,
 }
 
 impl Health {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Health::Healthy => "healthy",
+            Health::Slow => "slow",
             Health::Degraded => "degraded",
             Health::Unavailable => "unavailable",
         }
@@ -31,13 +40,13 @@ impl Health {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     pub health: Health,
     pub summary: String,
 }
 
 impl Survey {
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Verdict {
         let (mut health, mut summary) = match &self.membership {
             Some(membership) => self.judge_quorum(membership),
             None => self.judge_without_membership(),
@@ -51,12 +60,46 @@ impl Survey {
                 summary += &format!(" {name} {trouble}.");
             }
         }
+        if let Some(slowness) = self.slowness().filter(|_| health != Health::Unavailable) {
+            health = health.max(Health::Slow);
+            summary += &slowness;
+        }
         Verdict { health, summary }
     }
 
+    /// Sentences that say where writes are slow, and which member is to blame.
+    fn slowness(&self) -> Option<String> {
+        let serving = || self.members.iter().filter(|member| member.is_in_quorum());
+        let slow = serving().filter_map(|member| Some((member.slow_write_us()?, member)));
+        let (write_us, slowest) = slow.max_by_key(|(write_us, _)| *write_us)?;
+        let mut causes = String::new();
+        for member in serving() {
+            if let Some(fsync_us) = member.slow_fsync_us() {
+                let name = member.name();
+                causes += &format!(" The disk of {name} takes {}.", latency(fsync_us));
+            }
+        }
+        if causes.is_empty() {
+            // Every write passes through the leader, so one quick write clears the leader.
+            let latest = |member: &Member| member.reported()?.write_us.first().copied();
+            let is_any_quick = serving()
+                .filter_map(latest)
+                .any(|us| us < SLOW_WRITE_US / 2);
+            let suspect = self.leader().filter(|_| !is_any_quick).unwrap_or(slowest);
+            let name = suspect.name();
+            causes = format!(" No disk is slow: check the load and the network of {name}.");
+        }
+        let name = slowest.name();
+        Some(format!(
+            " Writes at {name} take {}.{causes}",
+            latency(write_us)
+        ))
+    }
+
     /// Whether the ensemble was healthy in both rounds, and nothing has restarted or changed roles in between. One
-    /// round is not enough: a member that was just told to stop may not have noticed yet.
-    pub(crate) fn has_settled_since(&self, earlier: &Survey) -> bool {
+    /// round is not enough: a member that was just told to stop may not have noticed yet. Slow writes are no
+    /// obstacle: they do not endanger the quorum, and a rolling restart may be their cure.
+    pub fn has_settled_since(&self, earlier: &Survey) -> bool {
         let marks = |survey: &Survey| {
             Vec::from_iter(survey.members.iter().map(|member| {
                 let report = member.reported();
@@ -66,12 +109,12 @@ impl Survey {
                 )
             }))
         };
-        let is_healthy = |survey: &Survey| survey.verdict().health == Health::Healthy;
+        let is_healthy = |survey: &Survey| survey.verdict().health <= Health::Slow;
         is_healthy(earlier) && is_healthy(self) && marks(earlier) == marks(self)
     }
 
     /// Whether a member serves although no quorum is seen. The others are out of reach, or have only just crashed.
-    pub(super) fn lacks_visible_quorum(&self) -> bool {
+    pub fn lacks_visible_quorum(&self) -> bool {
         let serves = |id| self.member(id).is_some_and(Member::is_in_quorum);
         let lacks_quorum = |membership| !Quorum::new(membership).met(serves);
         self.members.iter().any(Member::is_in_quorum)
@@ -79,7 +122,7 @@ impl Survey {
     }
 
     /// How many of the voters, or of the observers, serve, and how many there are.
-    pub(super) fn count(&self, voters: bool) -> (usize, usize) {
+    pub fn count(&self, voters: bool) -> (usize, usize) {
         let all = self
             .members
             .iter()
@@ -158,6 +201,34 @@ impl Survey {
     }
 }
 
+impl Member {
+    fn slow_write_us(&self) -> Option<u64> {
+        sustained(&self.reported()?.write_us, SLOW_WRITE_US)
+    }
+
+    pub fn slow_fsync_us(&self) -> Option<u64> {
+        sustained(&self.reported()?.fsync_us, SLOW_FSYNC_US)
+    }
+}
+
+/// The latest mean, if all have reached the threshold. A failover or a single stall is over sooner.
+fn sustained(means_us: &[u64], threshold_us: u64) -> Option<u64> {
+    let means_us = means_us.get(..INTERVALS)?;
+    means_us
+        .iter()
+        .all(|us| *us >= threshold_us)
+        .then(|| means_us[0])
+}
+
+/// `0.4 ms`, `25 ms`, `1.3 s`.
+pub fn latency(us: u64) -> String {
+    match us {
+        0..10_000 => format!("{:.1} ms", us as f64 / 1e3),
+        10_000..1_000_000 => format!("{} ms", us / 1000),
+        _ => format!("{:.1} s", us as f64 / 1e6),
+    }
+}
+
 fn nobody_responds() -> (Health, String) {
     (Health::Unavailable, "No server responds.".to_owned())
 }
@@ -187,9 +258,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use base::ids::Zxid;
 
-    use super::super::report::Report;
     use super::Health::*;
     use super::*;
+    use crate::report::Report;
 
     /// One letter per member: Leader, Follower, Observer; lagging (b), drained, alarmed, syncing, quitting, without
     /// contact (n), following a former leader (x), deposed (y), unreachable (-). Members from `voters` on observe.
@@ -259,6 +330,59 @@ mod tests {
         }
         assert_eq!(survey_of("LFFO", 3, "").verdict().health, Healthy);
         assert_eq!(survey_of("LFF-", 3, "").verdict().health, Degraded);
+    }
+
+    /// Server 1 leads. For each member, its recent writes and its fsync, in milliseconds.
+    fn with_latency(members: [(&[u64], u64); 3]) -> Survey {
+        let mut survey = survey("LFF");
+        for (member, (write_ms, fsync_ms)) in survey.members.iter_mut().zip(members) {
+            let report = member.report.as_mut().unwrap();
+            report.write_us = write_ms.iter().map(|ms| ms * 1000).collect();
+            report.fsync_us = vec![fsync_ms * 1000; INTERVALS];
+        }
+        survey
+    }
+
+    #[test]
+    fn slow_writes_name_the_member_to_blame() {
+        let slow = &[1300, 1400, 1200][..];
+        for (members, cause) in [
+            (
+                [(&[][..], 1), (slow, 1), (&[], 1300)],
+                "The disk of server 3 takes 1.3 s.",
+            ),
+            (
+                [(&[][..], 1), (slow, 1), (&[], 1)],
+                "the network of server 1.",
+            ),
+            (
+                [(&[][..], 1), (slow, 1), (&[2], 1)],
+                "the network of server 2.",
+            ),
+        ] {
+            let survey = with_latency(members);
+            let Verdict { health, summary } = survey.verdict();
+            assert_eq!(health, Slow);
+            assert!(
+                summary.contains("Writes at server 2 take 1.3 s.") && summary.ends_with(cause),
+                "{summary}"
+            );
+            assert!(survey.has_settled_since(&survey));
+        }
+    }
+
+    #[test]
+    fn ordinary_days_are_not_slow() {
+        for (day, write_ms, fsync_ms) in [
+            ("a failover", &[4000, 3000][..], 1),
+            ("a stall", &[4000, 3000, 2], 1),
+            ("a repair", &[2, 1300, 1300], 1),
+            ("another continent", &[650, 650, 650], 1),
+            ("a slow disk that nobody waits for", &[2, 2, 2], 900),
+        ] {
+            let survey = with_latency([(&[], 1), (write_ms, fsync_ms), (&[], 1)]);
+            assert_eq!(survey.verdict().health, Healthy, "{day}");
+        }
     }
 
     #[test]

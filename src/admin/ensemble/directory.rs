@@ -7,8 +7,8 @@ use base::ids::ServerId;
 use proto::additions::identity::ClientAddresses;
 use proto::membership::{ListenAddress, Membership};
 
-use super::report::{Report, Role};
-use crate::remote::Address;
+use super::Address;
+use crate::report::{Report, Role};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Directory {

@@ -8,8 +8,8 @@ use base::ids::{ServerId, Zxid};
 use proto::membership::Membership;
 
 use super::directory::Directory;
-use super::report::{self, Report, Role, State};
-use crate::remote::{Address, Remote, in_parallel};
+use super::{Address, in_parallel};
+use crate::report::{Report, Role, State};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -23,9 +23,28 @@ const UNKNOWN_PORT: &str = "its client address is unknown: the member is down, o
 
 type Responses = BTreeMap<Address, Result<Report, String>>;
 
+/// Asks single servers, at their client ports.
+pub trait Probe: Sync {
+    fn given(&self) -> Given;
+
+    /// The error says why there is no report.
+    fn report(&self, address: &Address) -> Result<Report, String>;
+
+    /// The id and the membership of a serving Java member.
+    fn identify_java(&self, address: &Address) -> Option<(ServerId, Membership)>;
+}
+
+/// What the operator has said about the ensemble.
+pub struct Given {
+    pub addresses: Vec<Address>,
+    pub uses_tls: bool,
+    /// From a member's configuration file.
+    pub membership: Option<Membership>,
+}
+
 /// One round of reports.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Survey {
+pub struct Survey {
     /// `None` for a standalone server, and if nobody has told.
     pub membership: Option<Membership>,
     /// By id. Without a membership, one for each given address.
@@ -37,7 +56,7 @@ pub(crate) struct Survey {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
+pub struct Member {
     pub id: Option<ServerId>,
     pub address: Option<Address>,
     /// Nobody has told the port, so that of the other members is assumed.
@@ -55,7 +74,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(id: Option<ServerId>, report: Result<Report, String>) -> Member {
+    pub fn new(id: Option<ServerId>, report: Result<Report, String>) -> Member {
         Member {
             id,
             address: None,
@@ -69,85 +88,94 @@ impl Member {
         }
     }
 
-    pub(crate) fn reported(&self) -> Option<&Report> {
+    pub fn reported(&self) -> Option<&Report> {
         self.report.as_ref().ok()
     }
 
-    pub(crate) fn role(&self) -> Option<Role> {
+    pub fn role(&self) -> Option<Role> {
         self.reported()?.role
     }
 
-    pub(crate) fn state(&self) -> Option<State> {
+    pub fn state(&self) -> Option<State> {
         self.reported().map(|report| report.state)
     }
 
     /// Whether the member is in step with the leader. Also true of observers.
-    pub(crate) fn is_in_quorum(&self) -> bool {
+    pub fn is_in_quorum(&self) -> bool {
         !self.is_stale && self.report.as_ref().is_ok_and(Report::is_in_quorum)
     }
 
     /// For messages: `server 2`, or the address of a server without an id.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match (self.id, &self.address) {
             (None, Some(address)) => address.to_string(),
-            (id, _) => id.map_or("a server".to_owned(), |id| format!("server {id}")),
+            (id, _) => id.map_or("the server".to_owned(), |id| format!("server {id}")),
         }
     }
 
     /// Where the member grants a session, or why the member does not.
-    pub(crate) fn serving_address(&self) -> Result<&Address, String> {
+    pub fn serving_address(&self) -> Result<&Address, String> {
         let report = self.report.as_ref().map_err(String::clone)?;
         let address = self.address.as_ref().filter(|_| report.is_in_quorum());
         address.ok_or_else(|| format!("does not serve clients ({})", report.state.name()))
     }
 
-    pub(crate) fn is_java(&self) -> bool {
+    /// Java knows no administrative request.
+    pub fn check_not_java(&self) -> Result<(), String> {
+        if self.is_java() {
+            return Err("a Java server cannot answer this question".to_owned());
+        }
+        Ok(())
+    }
+
+    pub fn is_java(&self) -> bool {
         self.report.as_ref().is_ok_and(|report| report.is_java)
     }
 }
 
 impl Survey {
-    pub(crate) fn take(remote: &Remote) -> Survey {
-        let given_port = remote.addresses().first().map_or(0, |given| given.port);
-        let mut directory = Directory::new(remote.uses_tls(), given_port);
-        if let Some(membership) = remote.membership_of_file() {
+    pub fn take(probe: &impl Probe) -> Survey {
+        let given = probe.given();
+        let given_port = given.addresses.first().map_or(0, |address| address.port);
+        let mut directory = Directory::new(given.uses_tls, given_port);
+        if let Some(membership) = &given.membership {
             directory.set_membership(membership);
         }
-        Survey::round(remote, directory, BTreeSet::new())
+        Survey::round(probe, directory, BTreeSet::new())
     }
 
     /// Waits until a second has passed, and takes the next round, which has rates. The given member may be gone by
     /// then.
-    pub(crate) fn again(&self, remote: &Remote) -> Survey {
+    pub fn again(&self, probe: &impl Probe) -> Survey {
         let reports = self.members.iter().filter_map(Member::reported);
         let latest = reports.filter_map(|report| report.received_at).max();
         thread::sleep(latest.map_or(INTERVAL, |at| INTERVAL.saturating_sub(at.elapsed())));
-        let mut next = Survey::round(remote, self.directory.clone(), self.identified_java.clone());
+        let mut next = Survey::round(probe, self.directory.clone(), self.identified_java.clone());
         next.compare_with(self);
         next
     }
 
-    pub(crate) fn member(&self, id: ServerId) -> Option<&Member> {
+    pub fn member(&self, id: ServerId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == Some(id))
     }
 
-    pub(crate) fn leader(&self) -> Option<&Member> {
+    pub fn leader(&self) -> Option<&Member> {
         let in_quorum = self.members.iter().filter(|member| member.is_in_quorum());
         in_quorum
             .filter(|member| member.role() == Some(Role::Leader))
             .max_by_key(|member| member.reported().map(|report| report.epoch))
     }
 
-    pub(super) fn leader_report(&self) -> Option<&Report> {
+    pub fn leader_report(&self) -> Option<&Report> {
         self.leader()?.reported()
     }
 
     fn round(
-        remote: &Remote,
+        probe: &impl Probe,
         mut directory: Directory,
         mut identified_java: BTreeSet<Address>,
     ) -> Survey {
-        let given = remote.addresses();
+        let given = probe.given().addresses;
         let mut responses = Responses::new();
         for _ in 0..WAVES_MAX {
             let located = directory.ids().filter_map(|id| directory.locate(id));
@@ -163,14 +191,14 @@ impl Survey {
                 break;
             }
             let wave = in_parallel(new, |address| {
-                let report = report::fetch(remote, &address);
+                let report = probe.report(&address);
                 let is_java_member = report.as_ref().is_ok_and(|report| {
                     report.id.is_none() && report.role.is_some_and(|role| role != Role::Standalone)
                 });
                 let is_unknown = is_java_member
                     && given.contains(&address)
                     && !identified_java.contains(&address);
-                let identity = is_unknown.then(|| report::identify_java(remote, &address));
+                let identity = is_unknown.then(|| probe.identify_java(&address));
                 (address, report, identity.flatten())
             });
             for (address, report, identity) in wave {
@@ -238,7 +266,7 @@ impl Survey {
     }
 
     /// Relates the members to the leader.
-    pub(super) fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
+    pub fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
         (self.membership, self.members) = (Some(membership), members);
         let Some(leader) = self.leader() else {
             return self;
@@ -257,7 +285,7 @@ impl Survey {
         self
     }
 
-    pub(super) fn compare_with(&mut self, earlier: &Survey) {
+    pub fn compare_with(&mut self, earlier: &Survey) {
         const DISK_LAG_MS_MAX: u64 = 1000;
         let earlier_zxid = earlier.leader_report().and_then(|report| report.zxid);
         for member in &mut self.members {
@@ -340,7 +368,7 @@ fn lag(leader: Zxid, own: Zxid) -> u64 {
 }
 
 fn rate(before: &Report, now: &Report) -> Option<f64> {
-    // Servers count the commands of `report::fetch` too.
+    // Servers count the probe's own commands too.
     let own = if now.is_java { 1 } else { 2 };
     let requests = now.requests?.checked_sub(before.requests?)?;
     let requests = requests.saturating_sub(own);

@@ -1,0 +1,114 @@
+"""A member's dashboard asks the other members with the viewer's rights, and with no others."""
+
+import json
+import socket
+import struct
+
+import pytest
+
+from harness import jaas
+from harness.authority import Authority
+from harness.server import SUPER_PASSWORD
+from harness.session import EPHEMERAL, SEQUENTIAL
+from harness.waiting import PATIENCE, eventually
+from operations.admin.helpers import wait_for_command
+from security import calls
+from security.calls import ALICE, ALL, BOB, acl, digest_of
+from security.servers import SETTINGS
+
+VIEWS = ["sessions", "session?who=holder", "slow", "lock?path=/lock"]
+REFUSAL = "all permissions on the root"
+
+
+def view(server, query, authorization=None, tls=None):
+    headers = {"Authorization": authorization} if authorization else {}
+    return server.http("GET", f"/dashboard/api/{query}", None, headers, tls).json()
+
+
+def complete(*arguments, warnings=()):
+    """The view, once all members have responded but those that `warnings` name."""
+
+    def attempt():
+        shown = view(*arguments)
+        return "error" not in shown and [text.split(":")[0] for text in shown["warnings"]] == [*warnings] and shown
+
+    return eventually(lambda: f"another view than {view(*arguments)}", attempt, interval=0.2)
+
+
+def hold_lock(member, node_acl):
+    holder = calls.Caller(member.port, "holder:pw")
+    holder.create("/lock")
+    holder.do("create", calls.create("/lock/lock-", node_acl, EPHEMERAL | SEQUENTIAL, b"secret"))
+    return holder
+
+
+def reveals(shown, holder):
+    address = "{}:{}".format(*holder.socket.getsockname())
+    return any(word in json.dumps(shown) for word in (hex(holder.session.id), f'"{address}"', "secret"))
+
+
+@pytest.mark.openssl
+def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
+    authority = Authority(sandbox)
+    store = authority.issue("member", "IP:127.0.0.1")
+    settings = SETTINGS | {
+        "sslQuorum": "true",
+        "admin.portUnification": "true",
+        "admin.needClientAuth": "true",
+        "authProvider.x": "org.apache.zookeeper.server.auth.X509AuthenticationProvider",
+    }
+    for prefix in ("ssl", "ssl.quorum"):
+        settings |= {f"{prefix}.keyStore.location": store, f"{prefix}.trustStore.location": authority.certificate}
+    settings |= {f"quorum.auth.{key}": "true" for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl")}
+    login = jaas.flag(
+        sandbox.path,
+        QuorumServer=jaas.digest(user_member="pw"),
+        QuorumLearner=jaas.digest(username="member", password="pw"),
+    )
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, flags=[login])
+    viewed = ensemble[1]
+    tls = authority.client_context(authority.issue("carol", "DNS:carol"))
+    wait_for_command(viewed, "/commands/ruok", tls)
+
+    of_members = [(ALL, "ip", "127.0.0.1"), (ALL, "x509", "CN=member")]
+    readers = [*of_members, (ALL, "digest", digest_of(ALICE)), (ALL, "x509", "CN=carol")]
+    holder = hold_lock(ensemble[2], acl(*readers))
+    holder.do("setACL", calls.set_acl("/", acl(*readers, (ALL, "digest", digest_of(BOB)))))
+    ensemble.wait_equal_zxid()
+
+    for reader in (f"digest {ALICE}", f"digest {SUPER_PASSWORD}", "x509"):
+        [first] = complete(viewed, "lock?path=/lock", reader, tls)["participants"]
+        assert (first["data"], first["client"]["server"], first["client"]["users"]) == ("secret", 2, ["holder"])
+    assert reveals(complete(viewed, "sessions", "x509", tls), holder)
+    assert reveals(complete(viewed, "session?who=holder", "x509", tls), holder)
+    # Bob operates the ensemble, but may not read the contender.
+    assert not reveals(complete(viewed, "lock?path=/lock", f"digest {BOB}", tls), holder)
+    for stranger in (None, "digest alice:wrong"):
+        for query in VIEWS:
+            shown = view(viewed, query, stranger, tls)
+            assert not reveals(shown, holder) and (query == "sessions" or REFUSAL in shown["error"])
+
+
+def test_each_member_applies_its_own_rules_and_trusts_only_members(start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, admin=True, start=False)
+    strict = ensemble[3]
+    strict.settings |= {"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest", "admin.enableServer": "false"}
+    strict.admin_port = None
+    ensemble.start()
+    holder = hold_lock(strict, calls.OPEN)
+    ensemble.wait_equal_zxid()
+
+    # The root is open, so a stranger operates the first two members. The third accepts only users.
+    assert reveals(complete(ensemble[1], "sessions", f"digest {ALICE}"), holder)
+    for query in ("sessions", "session?who=holder", "slow"):
+        eventually("the refusal", lambda: REFUSAL in "".join(view(ensemble[1], query).get("warnings", [])))
+        assert not reveals(complete(ensemble[1], query, warnings=["server 3"]), holder)
+
+    # Members do not authenticate here, so a stranger may claim any id, and append any request.
+    forged = {"remote": "127.0.0.1", "has_certificate": True, "ids": [["super", ""]], "command": 8, "body": [0] * 8}
+    for kind in (b"\xffoffer  ", b"\xfffetch  "):
+        for sender in (1, 3, 99):
+            with socket.create_connection(("127.0.0.1", strict.election_port), PATIENCE) as stranger:
+                stranger.sendall(kind + struct.pack(">q", sender) + bytes(16) + json.dumps(forged).encode())
+                assert stranger.recv(1) == b""
+    strict.wait_log("server 1 refused a relayed request")

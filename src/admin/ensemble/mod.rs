@@ -1,0 +1,40 @@
+//! The ensemble as a whole: the code that the command line and the dashboard share to ask all members, and to judge
+//! their reports. Knows no network: the tools ask on the client port, and the dashboard on the election port.
+
+mod directory;
+pub mod responses;
+pub mod survey;
+pub mod verdict;
+
+use std::{fmt, thread};
+
+use proto::membership::HostText;
+
+/// A client port.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Address {
+    pub host: String,
+    pub port: u16,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", HostText(&self.host), self.port)
+    }
+}
+
+/// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the order.
+pub fn in_parallel<T: Send, R: Send>(
+    items: impl IntoIterator<Item = T>,
+    work: impl Fn(T) -> R + Sync,
+) -> Vec<R> {
+    thread::scope(|scope| {
+        let work = &work;
+        let spawn = |item| scope.spawn(move || work(item));
+        let threads: Vec<_> = items.into_iter().map(spawn).collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results
+            .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
+}

@@ -1,0 +1,60 @@
+//! Sends one administrative request to all members, and collects the responses, which are JSON.
+
+use proto::additions::admin::AdminCommand;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::survey::Member;
+
+/// A way to reach all members with one user's rights.
+pub trait Members {
+    /// Blocks until each member has responded, or has failed to. An error says why.
+    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, String>)>;
+}
+
+pub struct Responses<T> {
+    /// Never empty. Each report has the id of its member, unless the server is standalone.
+    pub reports: Vec<(Option<i64>, T)>,
+    /// Names each of the other members, and says why the member has not responded.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum NoResponse {
+    #[error("{}", .0.join("\n"))]
+    Members(Vec<String>),
+    #[error(transparent)]
+    Request(#[from] jute::Error),
+}
+
+/// A record, and the member that it came from.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Sourced<T> {
+    /// `None` for a standalone server.
+    pub server: Option<i64>,
+    #[serde(flatten)]
+    pub record: T,
+}
+
+impl<T: DeserializeOwned> Responses<T> {
+    /// Fails unless some member responds.
+    pub fn collect(
+        members: &dyn Members,
+        command: AdminCommand,
+        request: &impl Serialize,
+    ) -> Result<Self, NoResponse> {
+        let mut reports = Vec::new();
+        let mut warnings = Vec::new();
+        for (member, response) in members.ask(command, &jute::to_vec(request)?) {
+            let parse = |json: Vec<u8>| serde_json::from_slice(&json).map_err(|e| e.to_string());
+            match response.and_then(parse) {
+                Ok(report) => reports.push((member.id.map(|id| id.0), report)),
+                Err(why) => warnings.push(format!("{}: {why}", member.name())),
+            }
+        }
+        if reports.is_empty() {
+            return Err(NoResponse::Members(warnings));
+        }
+        Ok(Responses { reports, warnings })
+    }
+}
