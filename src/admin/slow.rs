@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use base::events::EventKind;
+use base::slow_log::{Cause, SlowRequest};
 use datatree::auth::Id;
 use pipeline::Pipeline;
-use pipeline::slow::{Cause, SlowRequest};
 use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
 
@@ -82,10 +81,9 @@ fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
 }
 
 fn election_before(pipeline: &Pipeline, unix_ms: i64) -> Option<String> {
-    let mut events = pipeline.alarms.events.list().into_iter();
-    let event =
-        events.rfind(|event| event.kind == EventKind::Election && event.unix_ms <= unix_ms)?;
-    Some(event.text)
+    let mut records = pipeline.context.events.list().into_iter();
+    let record = records.rfind(|one| one.event.ends_role() && one.unix_ms <= unix_ms)?;
+    Some(format!("The server {}", record.event))
 }
 
 /// A sentence about the cause that delayed the most requests.
@@ -106,7 +104,8 @@ fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
         Cause::Quorum => "The other members were slow: check their disks, and the network",
         Cause::Disk => "The server's disk stalled: see `ferrokeeper help alarms slow_disk`",
         Cause::Client => "The client did not read its responses: check the client and its network",
-        Cause::Cpu => "The server was busy or paused: look for large requests and CPU limits",
+        Cause::Cpu => "The server was busy: look for large requests and CPU limits",
+        Cause::Pause => "The process did not run: look for SIGSTOP, swapping and CPU limits",
     };
     format!("Likely cause: {cause} ({count} of {all} slow requests). {explanation}.")
 }

@@ -6,9 +6,11 @@
 //! belongs on the request path.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::events::{EventKind, Events};
+pub use crate::events::Severity;
+use crate::events::{Event, Events, Text};
 use crate::ids::ServerId;
 use crate::locks::{Mutex, Rank};
 
@@ -16,22 +18,6 @@ use crate::locks::{Mutex, Rank};
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
 /// Other servers choose their ids, so the alarms about them need a bound.
 const PER_KIND_MAX: usize = 16;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Severity {
-    /// Clients are affected, or data is at risk.
-    Critical,
-    Warning,
-}
-
-impl Severity {
-    pub fn name(self) -> &'static str {
-        match self {
-            Severity::Critical => "critical",
-            Severity::Warning => "warning",
-        }
-    }
-}
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident: $name:literal, $severity:ident;)*) => {
@@ -162,17 +148,8 @@ impl Alarm {
 /// The alarms of one server.
 pub struct Alarms {
     raised: Mutex<BTreeMap<(AlarmKind, Option<ServerId>), Raised>>,
-    /// The history in which the start and the end of each alarm are recorded.
-    pub events: Events,
-}
-
-impl Default for Alarms {
-    fn default() -> Alarms {
-        Alarms {
-            raised: Rank::AboveLeaves.mutex(BTreeMap::new()),
-            events: Events::default(),
-        }
-    }
+    /// Where the start and the end of each alarm are recorded.
+    events: Arc<Events>,
 }
 
 struct Raised {
@@ -182,6 +159,13 @@ struct Raised {
 }
 
 impl Alarms {
+    pub fn new(events: Arc<Events>) -> Alarms {
+        Alarms {
+            raised: Rank::AboveLeaves.mutex(BTreeMap::new()),
+            events,
+        }
+    }
+
     /// Logs the alarm if new. Otherwise replaces the text, and keeps the start time.
     pub fn raise(&self, mut alarm: Alarm) {
         let (key, now) = ((alarm.kind, alarm.member), Instant::now());
@@ -191,9 +175,11 @@ impl Alarms {
             (raised.alarm, raised.raised_at) = (alarm, now);
         } else if all.keys().filter(|(kind, _)| *kind == alarm.kind).count() < PER_KIND_MAX {
             alarm.log();
-            let text = format!("Alarm {}: {}", alarm.kind.name(), alarm.text);
-            self.events
-                .record(EventKind::Alarm(alarm.kind.severity()), text);
+            self.events.record(Event::AlarmRaised {
+                alarm: alarm.kind.name().to_owned(),
+                severity: alarm.kind.severity(),
+                why: Text::new(&alarm.text),
+            });
             let raised = Raised {
                 alarm,
                 raised_at: now,
@@ -251,8 +237,10 @@ impl Alarms {
             }
             let about = member.map_or_else(String::new, |id| format!(" about server {id}"));
             tracing::info!("the alarm {}{about} has ended", kind.name());
-            let text = format!("Alarm {}{about} has ended", kind.name());
-            self.events.record(EventKind::AlarmEnded, text);
+            self.events.record(Event::AlarmEnded {
+                alarm: kind.name().to_owned(),
+                member: *member,
+            });
             false
         });
     }
@@ -269,7 +257,7 @@ mod tests {
 
     #[test]
     fn raising_again_replaces_the_text_and_keeps_the_start_time() {
-        let alarms = Alarms::default();
+        let alarms = Alarms::new(Arc::default());
         alarms.raise(Alarm::new(DiskLow, "9 MiB").since(1));
         alarms.raise(Alarm::new(DiskLow, "8\nMiB").since(2));
         assert_eq!(texts(&alarms), ["8 MiB"]);
@@ -281,7 +269,7 @@ mod tests {
 
     #[test]
     fn alarms_about_members_are_separate_and_bounded() {
-        let alarms = Alarms::default();
+        let alarms = Alarms::new(Arc::default());
         for id in 0..1000 {
             alarms.raise(Alarm::new(ForeignMember, id.to_string()).about(ServerId(id)));
         }
@@ -295,7 +283,7 @@ mod tests {
 
     #[test]
     fn only_alarms_with_a_lifetime_end_by_themselves() {
-        let (alarms, before) = (Alarms::default(), Instant::now());
+        let (alarms, before) = (Alarms::new(Arc::default()), Instant::now());
         alarms.raise(Alarm::new(Repaired, "event").lasting(LOG_INTERVAL));
         alarms.raise(Alarm::new(DiskLow, "condition"));
         alarms.sweep(before + LOG_INTERVAL / 2);
@@ -306,15 +294,18 @@ mod tests {
 
     #[test]
     fn start_and_end_are_events_without_paths() {
-        let alarms = Alarms::default();
+        let alarms = Alarms::new(Arc::default());
         for _ in 0..2 {
             alarms.raise(Alarm::new(LargeNode, "large").with_paths(vec!["/a".into()]));
         }
         alarms.clear(LargeNode);
-        let texts = Vec::from_iter(alarms.events.list().into_iter().map(|event| event.text));
+        let texts = Vec::from_iter(alarms.events.list().iter().map(|one| one.event.to_string()));
         assert_eq!(
             texts,
-            ["Alarm large_node: large", "Alarm large_node has ended"]
+            [
+                "raised the alarm large_node: large",
+                "cleared the alarm large_node"
+            ]
         );
     }
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
@@ -51,7 +53,10 @@ impl fmt::Display for Zxid {
 }
 
 /// An epoch number. Each leader starts a new epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct Epoch(pub i64);
 
 /// A client's session, which can outlive its connections.
@@ -90,7 +95,10 @@ impl Xid {
 pub struct ConnId(pub u32);
 
 /// The id of a member: N of `server.N`, and the content of `myid`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct ServerId(pub i64);
 
 impl fmt::Display for ServerId {

@@ -1,8 +1,9 @@
-//! What every other crate may use: identifiers, locks, logging, metrics, and the simulator's hooks. Knows nothing of
-//! requests or transactions.
+//! What every other crate may use: identifiers, locks, logging, metrics, the record of events, and the simulator's
+//! hooks. Knows nothing of how requests or transactions are processed.
 
 pub mod alarms;
 pub mod atomic_file;
+pub mod client_log;
 pub mod events;
 pub mod hashing;
 pub mod hooks;
@@ -15,6 +16,7 @@ pub mod memory;
 pub mod metrics;
 pub mod process;
 pub mod prometheus;
+pub mod slow_log;
 pub mod time_slice;
 pub mod timestamp;
 pub mod version;

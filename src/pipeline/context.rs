@@ -4,8 +4,10 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use base::events::{Event, Events};
 use base::ids::SessionId;
 use base::locks::{Mutex, Rank, RwLock};
+use base::slow_log::SlowLog;
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
@@ -14,7 +16,6 @@ use datatree::tree::Tree;
 use leases::Leases;
 
 use crate::admin::Administration;
-use crate::client_log::ClientLog;
 use crate::clock::SessionClock;
 use crate::drain::Drain;
 use crate::flow::admission::Admission;
@@ -28,7 +29,6 @@ use crate::hand_over::Leadership;
 use crate::role::{CurrentRole, Role};
 use crate::sasl::SaslPool;
 use crate::settings::Settings;
-use crate::slow::SlowLog;
 use crate::stats::Stats;
 
 pub struct Context {
@@ -50,7 +50,7 @@ pub struct Context {
     pub slow_log: SlowLog,
     pub limits: Limits,
     pub stats: Arc<Stats>,
-    pub client_log: ClientLog,
+    pub events: Arc<Events>,
 }
 
 impl Context {
@@ -63,6 +63,8 @@ impl Context {
             sessions.track(id, timeout_ms, 0);
         }
         let clock = SessionClock::start();
+        let events = Arc::new(Events::default());
+        events.record(Event::Started);
         Context {
             gate: Arc::new(Gate::new(clock)),
             drain: Drain::default(),
@@ -80,7 +82,7 @@ impl Context {
             administration: OnceLock::new(),
             sasl_pool: OnceLock::new(),
             stats: Arc::default(),
-            client_log: ClientLog::default(),
+            events,
         }
     }
 

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::client_log::ConnectionState;
 use base::ids::SessionId;
 use base::locks::Mutex;
 use proto::additions::drain::{DrainResponse, TOOL_PASSWORD};
 use proto::client::ConnectRequest;
 
 use crate::Pipeline;
-use crate::client_log::ConnectionState;
 use crate::connection::client::Phase;
 
 /// At this limit the refusals are forgotten, which costs a returning client one more attempt.

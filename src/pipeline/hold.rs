@@ -11,13 +11,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use base::client_log::{ConnectionState, Outage};
+use base::events::Event;
 use base::locks::Mutex;
 use datatree::session::Session;
 use datatree::tree::Tree;
 use leases::lease_ms;
 
 use crate::Pipeline;
-use crate::client_log::{ConnectionState, Outage};
 use crate::connection::client::{Client, Phase};
 use crate::flow::Blocked;
 use crate::forward::resend;
@@ -139,7 +140,10 @@ impl Pipeline {
             return;
         };
         let (metrics, ms) = (&self.stats.metrics, self.now_ms() - cost.since_ms);
-        self.context.client_log.outage(Outage::Election, ms);
+        self.context.events.record(Event::Outage {
+            outage: Outage::Election,
+            length_ms: ms,
+        });
         metrics.election_hold_time.record(ms);
         metrics.election_held_connections.add(cost.held);
         tracing::info!(

@@ -16,7 +16,7 @@
 
 pub mod admin;
 pub mod checkpoint;
-pub mod client_log;
+mod client_log;
 mod clock;
 pub mod commit;
 mod completion;
@@ -42,7 +42,7 @@ pub mod role;
 pub mod sasl;
 mod session_tracker;
 pub mod settings;
-pub mod slow;
+mod slow;
 mod stages;
 mod stats;
 mod sync;
@@ -75,6 +75,7 @@ use storage::{LogHandle, State};
 
 use checkpoint::recovery::remove_orphans;
 use checkpoint::{Checkpointer, Checkpoints, Pending};
+use client_log::Disconnects;
 use commit::{CommitProcessor, Quorum};
 use connection::client::Client;
 use connection::connections::Connections;
@@ -104,6 +105,7 @@ pub struct Pipeline {
     pub context: Arc<Context>,
     pub stats: Arc<Stats>,
     pub alarms: Alarms,
+    disconnects: Disconnects,
     pub connections: Arc<Connections>,
     pub prep: Arc<PrepProcessor>,
     pub sync: SyncProcessor,
@@ -147,7 +149,8 @@ impl Pipeline {
         let (checkpoints, pending) = checkpoint::channel(context.stats.clone());
         let pipeline = Pipeline {
             stats: context.stats.clone(),
-            alarms: Alarms::default(),
+            alarms: Alarms::new(context.events.clone()),
+            disconnects: Disconnects::default(),
             connections,
             prep,
             sync,
@@ -549,8 +552,8 @@ impl Pipeline {
     /// Closes the connection and detaches the session. `Connections::forget_some` does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
         let shared = || self.connections.get(client.id);
-        let client_log = &self.context.client_log;
-        client_log.disconnected(client, shared, self.now_ms());
+        let log = &self.context.events.client_log;
+        self.disconnects.record(log, client, shared, self.now_ms());
         client.give_up();
         self.context.gate.forget(client.id);
         if let Some(session) = client.session() {
@@ -562,6 +565,12 @@ impl Pipeline {
             }
         }
         self.stats.metrics.connection_drop_count.increment();
+    }
+
+    /// Finds out why the clients of expired sessions were silent. Call about once a second.
+    pub fn check_probes(&self) {
+        let log = &self.context.events.client_log;
+        self.disconnects.check_probes(log, self.now_ms());
     }
 
     /// Probability that a handshake is rejected before the token bucket is consulted.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use base::client_log::{ConnectionState, SessionState};
 use base::ids::{LinkId, SessionId};
 use base::timestamp::wall_ms;
 use datatree::ops::Write;
@@ -11,7 +12,6 @@ use datatree::session::{Owner, Session};
 use leases::{SessionTable, SessionTimes};
 use proto::quorum::Touch;
 
-use crate::client_log::{ConnectionState, Outage, SessionRecord, SessionState};
 use crate::connection::client::Client;
 use crate::flow::liveness::{Expiry, Liveness};
 use crate::role::Role;
@@ -81,7 +81,6 @@ impl SessionTracker<'_> {
         let (now, now_ms) = (Instant::now(), self.0.context.now_ms());
         let (context, input) = (self.0.context, &self.0.context.limits.input);
         self.0.connections.output.check();
-        self.0.context.client_log.check_probes(now_ms);
         for client in self.0.connections.all() {
             context.waits(&client, &mut client.state(), now).output();
             client.outbox().watermark.ask(now_ms);
@@ -113,9 +112,7 @@ impl SessionTracker<'_> {
 
     pub fn expire_sessions(self) {
         let now_ms = self.0.context.now_ms();
-        if let Some(length_ms) = self.0.context.liveness.detect_process_pause(now_ms) {
-            self.0.context.client_log.outage(Outage::Pause, length_ms);
-        }
+        self.0.context.liveness.detect_process_pause(now_ms);
         self.check_sessions(now_ms);
     }
 
@@ -141,10 +138,8 @@ impl SessionTracker<'_> {
             match context.liveness.expire(&session, role_before) {
                 Expiry::EndLocal => {
                     self.log_expiry(&session);
-                    let record = SessionRecord::new(&session, SessionState::Expired);
-                    context
-                        .client_log
-                        .session_ended(&session, record, wall_ms());
+                    let record = session.record(SessionState::Expired);
+                    session.log_end(&context.events.client_log, record, wall_ms());
                     self.forget(&session, ConnectionState::Silent);
                 }
                 Expiry::Forget => self.forget(&session, ConnectionState::NoQuorum),

@@ -49,7 +49,7 @@ pub(crate) fn write_files(
         }
         // The last free space is for deletes and a restart. Meanwhile the entries wait in memory.
         if !pipeline.prep.disk_space.is_low()
-            && let Err(e) = pipeline.context.client_log.write(data_dir)
+            && let Err(e) = pipeline.context.events.client_log.write(data_dir)
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(
@@ -99,7 +99,9 @@ impl Housekeeper {
         pipeline.session_tracker().expire_sessions();
         while !stop.load(Ordering::Relaxed) {
             let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
-            std::thread::park_timeout(self.until_due(pipeline).min(until_overdue));
+            let wait = self.until_due(pipeline).min(until_overdue);
+            let events = &pipeline.context.events;
+            events.sleep(Instant::now() + wait, || std::thread::park_timeout(wait));
             pipeline.session_tracker().expire_sessions();
             let now = Instant::now();
             if now >= self.next_sweep {
@@ -126,6 +128,7 @@ impl Housekeeper {
         pipeline
             .session_tracker()
             .check_connections(self.handshake_timeout);
+        pipeline.check_probes();
         let applied = pipeline.tree().applied_zxid();
         let data_dir = self.data_dir.poll(applied, now);
         if let Some(member) = member {

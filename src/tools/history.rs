@@ -7,12 +7,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use base::client_log::{self, Event, SessionState};
 use base::ids::Zxid;
 use base::timestamp;
 use clap::Args;
 use config::Config;
 use jute::{Text, from_slice};
-use pipeline::client_log::{self, Event, SessionState};
 use proto::txn::*;
 use proto::{Acl, OpCode};
 use serde_json::json;

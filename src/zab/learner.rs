@@ -227,7 +227,7 @@ impl Learner {
 
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         match self.silent_at(ctx.config) {
-            Some(at) if at <= ctx.now => return End::look("nothing heard from the leader"),
+            Some(at) if at <= ctx.now => return End::no_contact("nothing heard from the leader"),
             _ => {}
         }
         self.check_heartbeats(ctx)?;
@@ -253,7 +253,7 @@ impl Learner {
             if self.schedule_redial(ctx) {
                 return Ok(());
             }
-            End::look("the connection to the leader is lost")
+            End::no_contact("the connection to the leader is lost")
         } else {
             if let Some(observers) = &mut self.observers {
                 observers.down(link);

@@ -475,42 +475,27 @@ impl Peer {
             Role::Learning(learner) if learner.serving().is_some() => Some(learner.leader()),
             _ => None,
         };
-        self.last_end = Some(end.summary());
-        if let (Role::Leading(_), End::Look(_)) = (&role, &end) {
+        self.last_end = Some(end.summary(self.detector.role_timed_out));
+        if let (Role::Leading(_), End::Look(_) | End::NoContact(_)) = (&role, &end) {
             self.election.failed_to_lead(self.attempts, &self.config);
         }
         let next = match (&role, end) {
-            (Role::Learning(learner), End::Resync(reason)) => {
-                tracing::warn!("a snapshot is needed: {reason}");
-                Next::Resync(learner.leader())
-            }
-            (_, End::Look(reason) | End::Resync(reason)) => {
-                tracing::warn!("looking for a leader: {reason}");
+            (Role::Learning(learner), End::Resync(_)) => Next::Resync(learner.leader()),
+            (_, End::Look(_) | End::NoContact(_) | End::Resync(_)) => {
                 if self.configs.is_observer() {
                     Next::LookIn(self.config.observer_election_delay_ms)
                 } else {
                     Next::Look
                 }
             }
-            (_, End::LookLater(reason)) => {
-                tracing::warn!("looking for a leader after a delay: {reason}");
-                Next::LookIn(self.config.min_notification_ms)
-            }
+            (_, End::LookLater(_)) => Next::LookIn(self.config.min_notification_ms),
             // The network may return at any moment, so this server takes part in the election, but not as a candidate.
-            (_, End::StepDown(why)) if self.detector.role_timed_out => {
-                tracing::warn!("{why}: giving up leadership");
+            (_, End::StepDown(_)) if self.detector.role_timed_out => {
                 self.election.lost_followers();
                 Next::Look
             }
-            (_, End::StepDown(why)) => {
-                tracing::warn!("{why}: giving up leadership");
-                Next::LookIn(STEP_DOWN_PAUSE_MS)
-            }
+            (_, End::StepDown(_)) => Next::LookIn(STEP_DOWN_PAUSE_MS),
             (_, End::Outdated(epoch)) => {
-                tracing::warn!(
-                    "looking for a leader: epoch {} was accepted elsewhere",
-                    epoch.0
-                );
                 self.accepted_elsewhere = self.accepted_elsewhere.max(epoch);
                 Next::Look
             }
@@ -680,9 +665,9 @@ impl Peer {
         }
     }
 
-    /// Why the previous role has ended.
-    pub fn last_end(&self) -> Option<&RoleEnd> {
-        self.last_end.as_ref()
+    /// Why the previous role has ended, once. The driver logs the reason, because only the driver knows of pauses.
+    pub fn take_role_end(&mut self) -> Option<RoleEnd> {
+        self.last_end.take()
     }
 
     pub fn is_observer(&self) -> bool {

@@ -97,6 +97,8 @@ impl Ctx<'_> {
 pub(super) enum End {
     /// Start an election.
     Look(String),
+    /// The same, because other members are silent or have closed their links.
+    NoContact(String),
     /// Start an election after a pause. Without the pause the same unsuitable leader would be found again.
     LookLater(String),
     /// Leave the election to the other servers, which form a quorum.
@@ -115,16 +117,19 @@ pub(super) enum End {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleEnd {
     Failure(String),
+    /// A failure that a pause of this process would explain.
+    NoContact(String),
     /// Leadership moves to this server as planned.
     Successor(ServerId),
 }
 
 impl End {
-    pub(super) fn summary(&self) -> RoleEnd {
+    pub(super) fn summary(&self, has_timed_out: bool) -> RoleEnd {
         match self {
-            End::Look(why) | End::LookLater(why) | End::Resync(why) => {
-                RoleEnd::Failure(why.clone())
-            }
+            End::Look(why) | End::LookLater(why) => RoleEnd::Failure(why.clone()),
+            End::Resync(why) => RoleEnd::Failure(format!("a snapshot is needed: {why}")),
+            End::NoContact(why) => RoleEnd::NoContact(why.clone()),
+            End::StepDown(why) if has_timed_out => RoleEnd::NoContact((*why).to_owned()),
             End::StepDown(why) => RoleEnd::Failure((*why).to_owned()),
             End::Outdated(epoch) => {
                 RoleEnd::Failure(format!("epoch {} was accepted elsewhere", epoch.0))
@@ -135,6 +140,10 @@ impl End {
 
     pub(super) fn look<T>(reason: impl Into<String>) -> Result<T, End> {
         Err(End::Look(reason.into()))
+    }
+
+    pub(super) fn no_contact<T>(reason: impl Into<String>) -> Result<T, End> {
+        Err(End::NoContact(reason.into()))
     }
 }
 

@@ -1,5 +1,6 @@
 """A member whose tree differs: a quorum tells who is wrong, and only that member replaces the tree."""
 
+import re
 import shutil
 import subprocess
 
@@ -98,7 +99,7 @@ def test_leader_steps_down_and_no_follower_takes_the_wrong_tree(start_ensemble):
 
     second.spawn()
     check_only_repair(ensemble, odd)
-    assert "most members have another tree: giving up leadership" in odd.log()
+    assert re.search("(gave up leadership|looking for a leader): most members have another tree", odd.log())
 
 
 @pytest.mark.parametrize("master", ["leader", "follower"])

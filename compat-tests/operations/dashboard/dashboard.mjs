@@ -357,9 +357,9 @@ const scenarios = {
     },
     async "events are shown on a time line, the newest first"() {
       await tab("Events");
-      await shows("#all-events .event-critical", /Alarm no_quorum/);
-      await shows("#all-events .event-election", /Lost the leader|Leadership moves/);
-      assert.match(await text("#all-events li:last-child"), /This server started/);
+      await shows("#all-events .event-critical", /raised the alarm no_quorum/);
+      await shows("#all-events .event-departure", /lost the (leader|connection)/);
+      assert.match(await text("#all-events li:last-child"), /erver.* started/);
       const [dots, rows] = await page.evaluate(() => ["#timeline .dot", "#all-events li"].map((all) => document.querySelectorAll(all).length));
       assert.equal(dots, rows);
       await shot("events");

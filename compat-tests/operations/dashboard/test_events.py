@@ -40,14 +40,15 @@ def test_failover_and_reconfiguration_are_events(start_ensemble):
     ensemble = start_ensemble(THREE, settings=ReconfigScenario.SETTINGS, admin=True)
     old = ensemble.leader()
     for follower in ensemble.followers():
-        wait_event(old, "join", f"Server {follower.sid} joined")
-        wait_event(follower, "leader", f"Joined server {old.sid}, the leader of epoch")
+        wait_event(old, "join", f"brought server {follower.sid} up to date")
+        wait_event(follower, "join", f"joined server {old.sid}, the leader of epoch")
 
     old.kill()
     new, (follower,) = ensemble.leader(), ensemble.followers()
-    wait_event(follower, "election", f"Lost the leader, server {old.sid}: .")
-    wait_event(new, "leader", "This server is the leader of epoch .* s without a leader")
-    wait_event(new, "warning", "Alarm no_spare_voter")
+    wait_event(follower, "departure", f"lost the leader, server {old.sid}: .")
+    wait_event(new, "election", "became the leader of epoch")
+    wait_event(new, "no_leader", "had no leader for")
+    wait_event(new, "warning", "raised the alarm no_spare_voter")
 
     def is_removed():
         with contextlib.suppress(Unknown):
@@ -55,7 +56,7 @@ def test_failover_and_reconfiguration_are_events(start_ensemble):
 
     eventually("the reconfiguration", is_removed)
     wait_event(follower, "reconfiguration", f"removes server.{old.sid}=")
-    wait_event(new, "resolved", "no_spare_voter has ended")
+    wait_event(new, "resolved", "cleared the alarm no_spare_voter")
 
 
 def test_card_says_since_when_and_why_a_member_is_down(start_ensemble):
@@ -65,7 +66,7 @@ def test_card_says_since_when_and_why_a_member_is_down(start_ensemble):
     # A follower does not notice that another follower freezes, and no dashboard is open yet.
     before = time.time()
     victim.pause()
-    wait_event(leader, "departure", f"Server {victim.sid} left")
+    wait_event(leader, "departure", f"lost the connection to server {victim.sid}")
     assert wait_down(viewer, victim, "frozen") > before - ROUNDING_S
 
     victim.resume()
@@ -83,8 +84,8 @@ def test_planned_stop_is_told_from_a_crash(start_ensemble):
     first.session().sync()
     before = leader.log()
     first.stop()
-    wait_event(leader, "departure", f"A planned stop of server {first.sid}")
-    wait_event(leader, "departure", f"Server {first.sid} left")
+    wait_event(leader, "departure", f"a planned stop of server {first.sid}")
+    wait_event(leader, "departure", f"lost the connection to server {first.sid}")
     logged = leader.log().removeprefix(before)
     assert f"server {first.sid} is stopping, as planned" in logged and f"server {first.sid} left" not in logged
     leader.stop()

@@ -50,7 +50,7 @@ def test_leadership_and_clients_move_away(sandbox):
     assert ensemble.leader() is not drained
     assert readiness(drained) == (503, b"drained")
     assert not accepts_sessions(drained)
-    drained.wait_log("Drained: this server takes no new clients, on request of ")
+    drained.wait_log("this server was drained, and takes no new clients, on request of ")
     assert SUPER_PASSWORD not in drained.log()
     tool.until([], lambda done: done.returncode == 1 and "drained" in done.stdout)
 

@@ -141,7 +141,7 @@ def test_election(ensemble, recorded):
     assert recorded(ensemble[1], writer, operation="CREATE")[0]["cause"] == "election"
     request, answer = recorded(ensemble[1], latecomer, path="/held")
     assert (request["cause"], likely_cause(answer)) == ("election", "election")
-    assert "Lost the leader, server 3" in answer["summary"]
+    assert "lost the leader, server 3" in answer["summary"]
     assert any(warning.startswith("server 3: ") for warning in answer["warnings"])
 
 

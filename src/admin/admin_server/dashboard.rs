@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::alarms::Alarm;
-use base::events::Event;
+use base::events::Record;
 use base::ids::Zxid;
 use base::timestamp::wall_ms;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -325,18 +325,15 @@ fn lock(asked: &ViewRequest, poll: &members::Poll) -> Value {
 
 fn events(asked: &ViewRequest) -> Value {
     let pipeline = &asked.status.pipeline;
-    let shown = |event: Event| {
+    let shown = |Record { unix_ms, event }| {
         json!({
-            "unix_ms": event.unix_ms,
-            "kind": event.kind.name(),
-            "text": event.text,
+            "unix_ms": unix_ms,
+            "kind": event.kind(),
+            "text": format!("This server {event}"),
         })
     };
-    let events = pipeline.alarms.events.list().into_iter().map(shown);
-    json!({
-        "started_unix_ms": wall_ms() - pipeline.now_ms(),
-        "events": events.collect::<Vec<_>>(),
-    })
+    let events = pipeline.context.events.list().into_iter().map(shown);
+    json!({ "events": events.collect::<Vec<_>>() })
 }
 
 fn node(asked: &ViewRequest) -> Value {

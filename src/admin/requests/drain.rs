@@ -1,6 +1,6 @@
 //! The request of `ferrokeeper ensemble drain`.
 
-use base::events::EventKind;
+use base::events::Event;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
 use proto::additions::admin::AdminError;
@@ -14,13 +14,13 @@ pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec
         close_max,
     } = jute::from_slice(&request.body)?;
     if pipeline.set_drained(is_drained) {
-        let text = if is_drained {
-            "Drained: this server takes no new clients"
+        let event = if is_drained {
+            Event::Drained
         } else {
-            "No longer drained: this server takes clients again"
+            Event::Undrained
         };
-        tracing::info!("{text}, on request of {}", who(request));
-        pipeline.alarms.events.record(EventKind::Maintenance, text);
+        tracing::info!("this server {event}, on request of {}", who(request));
+        pipeline.context.events.record(event);
     }
     let counts = if is_drained {
         pipeline.shed_clients(close_max)

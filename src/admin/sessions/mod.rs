@@ -11,10 +11,10 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::client_log::{ConnectionState, Entry, Event, SessionState};
 use base::ids::SessionId;
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
-use pipeline::client_log::{ConnectionState, Entry, Event, SessionRecord, SessionState};
 use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
 use serde::{Deserialize, Serialize};
@@ -162,12 +162,12 @@ fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<
     }
     let living = |id: &i64| pipeline.sessions().get(SessionId(*id));
     for session in sessions.iter().filter_map(living) {
-        let mut record = SessionRecord::new(&session, SessionState::Alive);
+        let mut record = session.record(SessionState::Alive);
         let tree = pipeline.tree();
         let paths = tree.ephemerals_of(session.id).map(|id| tree.path_of(id));
         record.set_ephemerals(tree.ephemerals_size(session.id).0, paths);
         present.push(Entry::new(wall_ms(), session.id.0, Event::Session(record)));
     }
-    let client_log = &pipeline.context.client_log;
+    let client_log = &pipeline.context.events.client_log;
     client_log.entries(&status.config.data_dir).chain(present)
 }

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use base::client_log::{ConnectionRecord, Entry, Event, SessionRecord, SessionState};
 use base::ids::SessionId;
-use pipeline::client_log::{ConnectionRecord, Entry, Event, Outage, SessionRecord, SessionState};
 use serde::Serialize;
 
 use super::verdict::{Facts, verdict};
@@ -148,14 +148,7 @@ impl Evidence {
             }
             Event::Session(_) => "the session was closed".to_owned(),
             Event::Refused => format!("{} came back to {server}, too late", entry.address?),
-            Event::Outage(outage, length_ms) => {
-                let what = match outage {
-                    Outage::Pause => "was paused",
-                    Outage::DiskStall => "had a stalled disk",
-                    Outage::Election => "had no leader",
-                };
-                format!("{server} {what} for {:.2} s", *length_ms as f64 / 1000.0)
-            }
+            Event::Outage(outage, length_ms) => format!("{server} {}", outage.describe(*length_ms)),
             Event::Started => format!("{server} started"),
         };
         let unix_ms = entry.unix_ms;

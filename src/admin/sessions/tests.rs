@@ -1,7 +1,7 @@
 //! Verdicts for coincidences that are hard to stage with real servers.
 
-use pipeline::client_log::ConnectionState::*;
-use pipeline::client_log::{ConnectionRecord, Outage};
+use base::client_log::ConnectionState::*;
+use base::client_log::{ConnectionRecord, Outage, SessionRecord};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Says whose fault the end of a session probably was. Where the facts fit several causes, the sentence names them all.
 
-use pipeline::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
+use base::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
 
 use super::report::Evidence;
 

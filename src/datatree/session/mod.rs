@@ -14,6 +14,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
 
+use base::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
 use base::hashing::RandomState;
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
@@ -54,7 +55,7 @@ pub struct Session {
     /// A [`Scope`].
     scope: AtomicU8,
     /// The client log's entry about the last connection to this server, in case the session expires.
-    pub last_connection: Mutex<Option<Box<dyn std::any::Any + Send>>>,
+    last_connection: Mutex<Option<Box<Entry>>>,
 }
 
 /// Which servers know a session. Within a role, changes at most once, and only from [`Scope::Local`]. The thread that
@@ -104,6 +105,31 @@ impl Owner {
 }
 
 impl Session {
+    /// Without the ephemerals, which only the tree knows.
+    pub fn record(&self, state: SessionState) -> SessionRecord {
+        SessionRecord {
+            state,
+            timeout_ms: self.timeout_ms(),
+            ..SessionRecord::default()
+        }
+    }
+
+    pub fn set_last_connection(&self, entry: Entry) {
+        *self.last_connection.lock() = Some(Box::new(entry));
+    }
+
+    /// Call before the session's connection is closed.
+    pub fn log_end(&self, log: &ClientLog, record: SessionRecord, unix_ms: i64) {
+        let last_connection = self.last_connection.lock().take();
+        if record.state == SessionState::Expired
+            && self.conn().is_none()
+            && let Some(entry) = last_connection
+        {
+            log.push_expired(*entry);
+        }
+        log.push(Entry::new(unix_ms, self.id.0, Event::Session(record)));
+    }
+
     pub fn set_owner(&self, owner: Owner) {
         self.owner.store(owner.code(), Ordering::Release);
     }

@@ -14,9 +14,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use base::client_log::ConnectionState;
 use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
+use base::slow_log::Cause;
 use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::session::Session;
@@ -27,7 +29,6 @@ use super::outbox::Outbox;
 use super::request_queue::{RequestQueue, Waiting};
 use super::send_buffer::{SendBuffer, SendStatus};
 pub use super::sink::Sink;
-use crate::client_log::ConnectionState;
 use crate::drain::DrainClass;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
@@ -36,7 +37,6 @@ use crate::flow::input_budget::Transfer;
 use crate::flow::liveness::{self, PollWatermark};
 use crate::intake::pending::PendingHandshake;
 use crate::sasl::Exchange;
-use crate::slow::observe::Waits;
 
 /// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,15 @@ enum Lifecycle {
 pub(crate) struct Oversized {
     pub xid: i32,
     pub left_bytes: usize,
+}
+
+/// A connection's waits that have not ended yet, for the slow log.
+#[derive(Default)]
+pub(crate) struct Waits {
+    /// Why the request at the front of the receive buffer waits, and since when.
+    pub input: Option<(Cause, Instant)>,
+    /// The bytes sent when the socket was last found full, and when that was. No time once the stall is recorded.
+    pub output: (u64, Option<Instant>),
 }
 
 pub(crate) struct State {

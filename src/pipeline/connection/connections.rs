@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use base::client_log::ConnectionState;
 use base::hashing::RandomState;
 use base::ids::ConnId;
 use base::locks::{Mutex, MutexGuard, Rank};
@@ -18,7 +19,6 @@ use hashbrown::HashMap;
 use super::client::{Client, Sink};
 use super::outbox::Outbox;
 use super::request_queue::Overrun;
-use crate::client_log::ConnectionState;
 use crate::flow::buffer_budget::BufferBudget;
 use crate::flow::gate::Gate;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::client_log::Event;
 use base::ids::SessionId;
 use datatree::ops::put_frame;
 use datatree::session::{Owner, Session, password};
@@ -11,7 +12,7 @@ use proto::{OpCode, Trailing};
 
 use super::client::{Client, Phase, State};
 use super::request_queue::SessionTerms;
-use crate::client_log::Event;
+use crate::client_log::client_entry;
 use crate::context::Context;
 use crate::role::Role;
 
@@ -45,7 +46,8 @@ pub(crate) fn welcome(
     }
     put_response(context, state, Some(id), terms);
     client.mark_heard(context.now_ms());
-    context.client_log.note(id, Event::Connected, client, state);
+    let entry = client_entry(id, Event::Connected, client, state);
+    context.events.client_log.push(entry);
     // The connect response counts as a packet like any other.
     context.stats.sent.increment();
     client.stats.sent.fetch_add(1, Ordering::Relaxed);

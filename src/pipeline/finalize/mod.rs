@@ -11,6 +11,7 @@ mod watches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::client_log::{ConnectionState, SessionState};
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Applied};
@@ -18,7 +19,6 @@ use datatree::tree::Tree;
 use proto::OpCode;
 use proto::txn::{CloseSessionTxn, TxnHeader};
 
-use crate::client_log::{ConnectionState, SessionRecord, SessionState};
 use crate::commit::Final;
 use crate::completion::Completion;
 use crate::connection::client::Client;
@@ -245,15 +245,14 @@ impl FinalProcessor {
             None if header.cxid == 0 => (SessionState::Expired, ConnectionState::Silent),
             _ => (SessionState::Closed, ConnectionState::Moved),
         };
-        let mut record = SessionRecord::new(&session, state);
+        let mut record = session.record(state);
         let decoded = jute::from_slice::<(TxnHeader, CloseSessionTxn<'_>)>(txn);
         let paths = decoded.iter().flat_map(|(_, body)| &body.paths2_delete);
         record.set_ephemerals(ephemerals, paths.map(|path| path.or_empty().to_owned()));
         // A close without consequences is recorded only by the client's own members.
         let is_own = requester.is_some() || id.0.to_be_bytes()[0] == self.context.sessions.server();
         if is_own || state == SessionState::Expired || record.ephemerals > 0 {
-            let client_log = &self.context.client_log;
-            client_log.session_ended(&session, record, header.time);
+            session.log_end(&self.context.events.client_log, record, header.time);
         }
         let conn = session.conn();
         let other = conn.filter(|conn| requester.is_none_or(|client| client.id != *conn));

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use base::client_log::ConnectionState;
 use base::hashing::RandomState;
 use base::ids::ConnId;
 use base::locks::MutexGuard;
@@ -19,7 +20,6 @@ use datatree::tree::watch::Table;
 use hashbrown::HashMap;
 use proto::EventType;
 
-use crate::client_log::ConnectionState;
 use crate::connection::client::{Client, State};
 use crate::connection::connections::Watchers;
 use crate::connection::events::{EventCollector, EventCursor};

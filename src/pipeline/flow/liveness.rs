@@ -153,8 +153,8 @@ impl Liveness {
         });
     }
 
-    /// Call before each check of the sessions, and at least every second. Returns the length of a pause.
-    pub(crate) fn detect_process_pause(&self, now_ms: i64) -> Option<i64> {
+    /// Call before each check of the sessions, and at least every second. A check that was blocked counts as a pause too.
+    pub(crate) fn detect_process_pause(&self, now_ms: i64) {
         let before_ms = self.checked_at_ms.swap(now_ms.max(1), Ordering::Relaxed);
         if before_ms != 0 && now_ms - before_ms >= PROCESS_PAUSE_MS {
             self.record(Pause {
@@ -162,9 +162,7 @@ impl Liveness {
                 length_ms: now_ms - before_ms,
                 is_whole_process: true,
             });
-            return Some(now_ms - before_ms);
         }
-        None
     }
 
     fn record(&self, pause: Pause) {

@@ -21,6 +21,7 @@ use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::client_log::ConnectionState;
 use base::ids::{Epoch, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::Id;
@@ -32,7 +33,6 @@ use proto::quorum::NO_ZXID;
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, Synced, Syncer};
-use crate::client_log::ConnectionState;
 use crate::completion::Completion;
 use crate::connection::client::{Client, State};
 use crate::connection::request_queue::Waiting;

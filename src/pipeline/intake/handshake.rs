@@ -7,6 +7,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use base::client_log::{ConnectionState, Event};
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use datatree::ops::Write;
 use datatree::session::{Session, password};
@@ -15,7 +16,7 @@ use proto::client::ConnectRequest;
 
 use super::batch::Batch;
 use super::pending::PendingHandshake;
-use crate::client_log::{ConnectionState, Event};
+use crate::client_log::client_entry;
 use crate::completion::Completion;
 use crate::connection::client::{Client, Phase, State};
 use crate::connection::request_queue::{SessionTerms, Waiting};
@@ -275,8 +276,8 @@ impl Handshake<'_> {
                 None
             }
             None => {
-                let client_log = &context.client_log;
-                client_log.note(id, Event::Refused, self.client, self.state);
+                let entry = client_entry(id, Event::Refused, self.client, self.state);
+                context.events.client_log.push(entry);
                 refuse_session(context, self.state, self.terms);
                 None
             }
@@ -328,7 +329,8 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
     };
     if !is_alive {
         let state = client.state();
-        context.client_log.note(id, Event::Refused, &client, &state);
+        let entry = client_entry(id, Event::Refused, &client, &state);
+        context.events.client_log.push(entry);
     }
     if let Some(resumed) = finish_revalidation(context, &client, session.as_ref()) {
         take_over(stages, &client, resumed);

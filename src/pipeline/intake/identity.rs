@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::client_log::Event;
 use base::ids::SessionId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::{AuthOutcome, Id, scheme};
@@ -11,7 +12,7 @@ use proto::client::{AuthPacket, GetSaslRequest, ReplyHeader, RequestHeader, SetS
 use proto::{ErrorCode, OpCode};
 
 use crate::Pipeline;
-use crate::client_log::Event;
+use crate::client_log::client_entry;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
 use crate::connection::request_queue::Waiting;
@@ -172,9 +173,8 @@ fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id])
     }
     state.ids = all().cloned().collect();
     if let Some(session) = &state.session {
-        context
-            .client_log
-            .note(session.id, Event::Authenticated, client, state);
+        let entry = client_entry(session.id, Event::Authenticated, client, state);
+        context.events.client_log.push(entry);
     }
     true
 }

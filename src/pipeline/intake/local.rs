@@ -5,6 +5,7 @@
 //! [`Session`] alone decides whether a session is upgraded or closed, at the moment a request is accepted. So requests
 //! that follow the upgrading request always see a global session.
 
+use base::client_log::SessionState;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::timestamp::wall_ms;
 use datatree::ops::{self, Write};
@@ -13,7 +14,6 @@ use datatree::tree::Tree;
 use proto::{ErrorCode, OpCode};
 
 use super::batch::Batch;
-use crate::client_log::{SessionRecord, SessionState};
 use crate::connection::client::{Client, State};
 use crate::connection::connections::Connections;
 use crate::connection::request_queue::Waiting;
@@ -76,9 +76,9 @@ pub(crate) fn forgets_upgrade(context: &Context, session: &Session, tree: &Tree)
 /// Closes a local session, after the client's earlier requests.
 pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut State, xid: i32) {
     if let Some(session) = &state.session {
-        let record = SessionRecord::new(session, SessionState::Closed);
-        let client_log = &batch.stages.context.client_log;
-        client_log.session_ended(session, record, wall_ms());
+        let record = session.record(SessionState::Closed);
+        let client_log = &batch.stages.context.events.client_log;
+        session.log_end(client_log, record, wall_ms());
     }
     let (is_first, since) = (state.queue.is_empty(), batch.now);
     state.queue.push_back(Waiting::CloseLocal { xid, since });

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::client_log::ConnectionState;
 use base::hooks;
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Read, Route, Write, Written};
@@ -14,7 +15,6 @@ use smallvec::SmallVec;
 use super::batch::Batch;
 use super::identity;
 use super::local::{self, NoUpgrade};
-use crate::client_log::ConnectionState;
 use crate::completion::Completion;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;

@@ -14,23 +14,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use base::client_log::Outage;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
+use base::slow_log::STALL_FRACTION;
 use storage::{Log, StorageError};
 
 use crate::checkpoint::stored_bytes;
-use crate::client_log::Outage;
 use crate::commit::CommitProcessor;
 use crate::context::Context;
 use crate::group::Group;
 use crate::prep::{LogJob, PrepProcessor, Queue, Sealed, Wake};
-use crate::slow::STALL_FRACTION;
 use disk::DiskTimer;
 
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// A write that takes this long is an outage in the client log.
+/// A write that takes this long is recorded as an outage.
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// How long a member waits for disk space, and how often it polls.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -349,8 +349,11 @@ impl SyncProcessor {
             self.context.liveness.record_disk_stall(now_ms, took_ms);
         }
         if took >= OUTAGE_MIN {
-            let took_ms = took.as_millis() as i64;
-            self.context.client_log.outage(Outage::DiskStall, took_ms);
+            let events = &self.context.events;
+            let stalled = took - events.paused_during(began..began + took);
+            if stalled >= OUTAGE_MIN {
+                events.record_outage(Outage::DiskStall, stalled);
+            }
         }
         (done, took)
     }

@@ -50,6 +50,9 @@ impl QuorumPeer {
 
     pub(super) fn became(&self, core: &mut Core, status: Status) {
         core.monitor.became(&core.peer, status);
+        if let Some(end) = core.peer.take_role_end() {
+            core.monitor.recorder.role_ended(end);
+        }
         // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration makes this server a
         // voter.
         self.wait_for_the_disk(core, true);
@@ -187,7 +190,7 @@ impl QuorumPeer {
         let Some((server, _)) = learner_on(&core.peer, link) else {
             return;
         };
-        core.monitor.learner_joined(server);
+        core.monitor.recorder.learner_joined(server);
         if let Some(old) = core.role.joined(server, link) {
             core.outbox.defer(Deferred::DropBacklog(old));
         }
@@ -281,9 +284,7 @@ impl QuorumPeer {
 
     pub(super) fn configure(&self, core: &mut Core, new: &Membership, seen: Option<&Membership>) {
         self.election.net.reconfigure(new, seen);
-        core.monitor
-            .recorder
-            .configured(new, &self.pipeline.alarms.events);
+        core.monitor.recorder.configured(new);
         self.pipeline
             .prep
             .change_members(|members| members.commit(new));

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::events::EventKind;
+use base::events::{Event, Text};
 use base::ids::{LinkId, ServerId, Zxid};
 use net::quorum::Link;
 use proto::additions::hand_over::HandOverMessage;
@@ -83,8 +83,11 @@ impl QuorumPeer {
             && !link.is_stopping.swap(true, Ordering::Relaxed)
         {
             tracing::info!("{link} is stopping, as planned");
-            let events = &self.pipeline.alarms.events;
-            events.record(EventKind::Departure, format!("A planned stop of {link}"));
+            let peer = Text::new(&link.to_string());
+            self.pipeline
+                .context
+                .events
+                .record(Event::PlannedStop { peer });
         }
     }
 

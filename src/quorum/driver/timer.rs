@@ -35,10 +35,15 @@ impl QuorumPeer {
         let mut core = self.core.lock();
         while !self.leaving.load(Ordering::Relaxed) {
             core.wake_at = core.peer.deadline();
-            match core.wake_at.map(|at| at.ms_since(self.clock.now())) {
-                Some(0) => return true,
-                Some(ms) => {
-                    self.timer.wait_for(&mut core, Duration::from_millis(ms));
+            match core.wake_at.map(|at| (at, at.ms_since(self.clock.now()))) {
+                Some((_, 0)) => return true,
+                Some((at, ms)) => {
+                    self.pipeline
+                        .context
+                        .events
+                        .sleep(self.clock.instant(at), || {
+                            self.timer.wait_for(&mut core, Duration::from_millis(ms));
+                        })
                 }
                 None => self.timer.wait(&mut core),
             }

@@ -4,19 +4,24 @@
 //! A leader sees its learners come and go. A learner sees only its leader, and the election connections of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use base::events::{EventKind, Events};
+use base::events::{Event, Events, Text};
 use base::ids::{Epoch, ServerId};
 use proto::membership::Membership;
 use proto::membership::change::describe;
 use zab::{RoleEnd, Status};
 
+/// How long a server may take to find out, after a pause, that the others have gone on without it.
+const AFTERMATH: Duration = Duration::from_secs(3);
+
 pub(crate) struct Recorder {
+    events: Arc<Events>,
     /// The role in which this server serves.
     serving: Option<Status>,
-    /// When this server last stopped serving.
-    interrupted: Option<Instant>,
+    /// When this server last began to serve, or left a role. An earlier pause explains nothing more.
+    role_changed_at: Instant,
     committed: Membership,
     /// The members that had an election connection at the last poll.
     connected: BTreeSet<ServerId>,
@@ -25,59 +30,81 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new(committed: Membership) -> Recorder {
+    pub(crate) fn new(committed: Membership, events: Arc<Events>) -> Recorder {
         Recorder {
+            events,
             serving: None,
-            interrupted: None,
+            role_changed_at: Instant::now(),
             committed,
             connected: BTreeSet::new(),
             absent: BTreeMap::new(),
         }
     }
 
-    /// A role in which this server never served leaves no event, so that futile attempts do not flood the history.
-    pub(crate) fn role_ended(&mut self, end: &RoleEnd, events: &Events) {
-        let Some(status) = self.serving.take() else {
-            return;
+    /// A role in which this server never served is only logged, so that futile attempts do not flood the record.
+    pub(crate) fn role_ended(&mut self, end: RoleEnd) {
+        let served = self.serving.take();
+        let was_just_paused = self.was_just_paused();
+        self.role_changed_at = Instant::now();
+        let event = match (end, served) {
+            (RoleEnd::NoContact(_), _) if was_just_paused => Event::DroppedOut,
+            (RoleEnd::Successor(_), None) => return,
+            (RoleEnd::Successor(successor), _) => Event::HandedOver { successor },
+            (RoleEnd::Failure(why) | RoleEnd::NoContact(why), _) => match served {
+                None => return tracing::warn!("looking for a leader: {why}"),
+                Some(Status::Following(leader) | Status::Observing(leader)) => {
+                    self.note_absence(leader);
+                    let why = Text::new(&why);
+                    Event::LostLeader { leader, why }
+                }
+                Some(Status::Leading | Status::Looking) => Event::SteppedDown {
+                    why: Text::new(&why),
+                },
+            },
         };
-        self.interrupted = Some(Instant::now());
-        let text = match (end, status) {
-            (RoleEnd::Successor(next), _) => format!("Leadership moves to server {next}"),
-            (RoleEnd::Failure(why), Status::Following(leader) | Status::Observing(leader)) => {
-                self.note_absence(leader);
-                format!("Lost the leader, server {leader}: {why}")
-            }
-            (RoleEnd::Failure(why), _) => format!("This server gave up leadership: {why}"),
-        };
-        events.record(EventKind::Election, text);
+        self.events.record(event);
     }
 
-    pub(crate) fn serves(&mut self, status: Status, epoch: Epoch, events: &Events) {
+    /// Whether the others may have given up on this server, and not the other way round.
+    fn was_just_paused(&self) -> bool {
+        let now = Instant::now();
+        let pause = self.events.last_pause(now);
+        pause.is_some_and(|pause| pause.end > self.role_changed_at && now < pause.end + AFTERMATH)
+    }
+
+    pub(crate) fn serves(&mut self, status: Status, epoch: Epoch) {
         self.serving = Some(status);
-        let role = match status {
+        self.role_changed_at = Instant::now();
+        let event = match status {
             Status::Following(leader) | Status::Observing(leader) => {
                 self.heard_from(leader);
-                format!("Joined server {leader}, the leader")
+                Event::JoinedLeader { leader, epoch }
             }
-            Status::Leading | Status::Looking => "This server is the leader".to_owned(),
+            Status::Leading | Status::Looking => Event::Elected { epoch },
         };
-        let mut text = format!("{role} of epoch {}", epoch.0);
-        if let Some(pause) = self.interrupted.take().map(|since| since.elapsed()) {
-            text += &format!(", after {:.2} s without a leader", pause.as_secs_f64());
-        }
-        events.record(EventKind::Leader, text);
+        self.events.record(event);
     }
 
-    pub(crate) fn configured(&mut self, committed: &Membership, events: &Events) {
+    pub(crate) fn configured(&mut self, committed: &Membership) {
         let change = describe(&self.committed, committed);
         // The first leader gives the operator's configuration a version, and changes nothing else.
         if change != describe(committed, committed) {
-            let text = format!("A reconfiguration {change}");
-            events.record(EventKind::Reconfiguration, text);
+            let change = Text::new(&change);
+            self.events.record(Event::Reconfigured { change });
         }
         self.committed = committed.clone();
         self.absent
             .retain(|id, _| committed.servers.contains_key(id));
+    }
+
+    pub(crate) fn learner_joined(&mut self, member: ServerId) {
+        self.heard_from(member);
+        self.events.record(Event::LearnerJoined { member });
+    }
+
+    pub(super) fn lost(&mut self, member: ServerId) {
+        self.note_absence(member);
+        self.events.record(Event::Disconnected { member });
     }
 
     pub(crate) fn heard_from(&mut self, server: ServerId) {
@@ -85,29 +112,26 @@ impl Recorder {
     }
 
     /// Only members are remembered, because an observer may choose any id.
-    pub(super) fn note_absence(&mut self, server: ServerId) {
+    fn note_absence(&mut self, server: ServerId) {
         if self.committed.servers.contains_key(&server) {
             self.absent.entry(server).or_insert_with(Instant::now);
         }
     }
 
-    pub(super) fn connections_are(&mut self, connected: BTreeSet<ServerId>, events: &Events) {
+    pub(super) fn connections_are(&mut self, connected: BTreeSet<ServerId>) {
         let before = std::mem::replace(&mut self.connected, connected.clone());
         // A leader knows better from its links: a learner may follow without an election connection.
         if self.serving == Some(Status::Leading) {
             return;
         }
-        for id in before.difference(&connected) {
-            let is_news = self.committed.servers.contains_key(id) && !self.absent.contains_key(id);
-            if is_news {
-                let text = format!("Lost the connection to server {id}");
-                events.record(EventKind::Departure, text);
+        for &member in before.difference(&connected) {
+            if self.committed.servers.contains_key(&member) && !self.absent.contains_key(&member) {
+                self.lost(member);
             }
-            self.note_absence(*id);
         }
-        for id in connected.difference(&before) {
-            self.heard_from(*id);
-            events.record(EventKind::Join, format!("Connected to server {id}"));
+        for &member in connected.difference(&before) {
+            self.heard_from(member);
+            self.events.record(Event::Connected { member });
         }
     }
 }
@@ -122,58 +146,76 @@ mod tests {
         lines.parse().expect("valid lines")
     }
 
-    fn kinds(events: &Events) -> Vec<&'static str> {
-        let events = events.list();
-        events.iter().map(|event| event.kind.name()).collect()
+    fn texts(recorder: &Recorder) -> Vec<String> {
+        let records = recorder.events.list();
+        records.iter().map(|one| one.event.to_string()).collect()
     }
 
     #[test]
     fn new_version_alone_is_no_reconfiguration() {
-        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let mut committed = membership(THREE);
         committed.version = 7;
-        recorder.configured(&committed, &events);
-        assert!(events.list().is_empty());
+        recorder.configured(&committed);
+        assert!(texts(&recorder).is_empty());
         committed.servers.remove(&ServerId(3));
-        recorder.configured(&committed, &events);
-        assert_eq!(kinds(&events), ["reconfiguration"]);
+        recorder.configured(&committed);
+        assert!(texts(&recorder)[0].starts_with("applied a reconfiguration that removes server.3"));
     }
 
     #[test]
     fn lost_leader_is_absent_until_heard_from_and_recorded_once() {
-        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let (leader, failure) = (ServerId(3), RoleEnd::Failure("silence".to_owned()));
-        recorder.connections_are([leader].into(), &events);
-        recorder.serves(Status::Following(leader), Epoch(1), &events);
-        recorder.role_ended(&failure, &events);
-        recorder.role_ended(&failure, &events);
-        recorder.connections_are([].into(), &events);
-        assert_eq!(kinds(&events), ["join", "leader", "election"]);
-        assert_eq!(events.list()[2].text, "Lost the leader, server 3: silence");
+        recorder.connections_are([leader].into());
+        recorder.serves(Status::Following(leader), Epoch(1));
+        recorder.role_ended(failure.clone());
+        recorder.role_ended(failure.clone());
+        recorder.connections_are([].into());
+        assert_eq!(
+            texts(&recorder)[2..],
+            ["lost the leader, server 3: silence"]
+        );
         assert!(recorder.absent.contains_key(&leader));
         recorder.heard_from(leader);
         assert!(recorder.absent.is_empty());
     }
 
     #[test]
+    fn pause_explains_lost_contact_until_the_server_serves_again() {
+        let mut recorder = Recorder::new(membership(THREE), Arc::default());
+        let mut last_event = |is_paused: bool, end: fn(String) -> RoleEnd| {
+            recorder.serves(Status::Following(ServerId(3)), Epoch(1));
+            if is_paused {
+                recorder.events.sleep(Instant::now() - AFTERMATH, || {});
+            }
+            recorder.role_ended(end("why".to_owned()));
+            texts(&recorder).pop().unwrap_or_default()
+        };
+        assert!(last_event(true, RoleEnd::NoContact).ends_with("its own pause"));
+        assert!(last_event(false, RoleEnd::NoContact).ends_with("server 3: why"));
+        assert!(last_event(true, RoleEnd::Failure).ends_with("server 3: why"));
+    }
+
+    #[test]
     fn dropped_election_connection_does_not_date_a_later_outage() {
-        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
+        let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let other = ServerId(2);
-        recorder.connections_are([other].into(), &events);
-        recorder.connections_are([].into(), &events);
+        recorder.connections_are([other].into());
+        recorder.connections_are([].into());
         assert!(recorder.absent.contains_key(&other));
-        recorder.connections_are([other].into(), &events);
+        recorder.connections_are([other].into());
         assert!(recorder.absent.is_empty());
-        recorder.serves(Status::Leading, Epoch(1), &events);
-        recorder.connections_are([].into(), &events);
+        recorder.serves(Status::Leading, Epoch(1));
+        recorder.connections_are([].into());
         assert!(recorder.absent.is_empty());
     }
 
     #[test]
     fn neither_a_former_leader_nor_a_stranger_is_absent() {
-        let (mut recorder, events) = (Recorder::new(membership(THREE)), Events::default());
-        recorder.serves(Status::Following(ServerId(3)), Epoch(1), &events);
-        recorder.role_ended(&RoleEnd::Successor(ServerId(2)), &events);
+        let mut recorder = Recorder::new(membership(THREE), Arc::default());
+        recorder.serves(Status::Following(ServerId(3)), Epoch(1));
+        recorder.role_ended(RoleEnd::Successor(ServerId(2)));
         recorder.note_absence(ServerId(99));
         assert!(recorder.absent.is_empty());
     }

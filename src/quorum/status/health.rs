@@ -136,7 +136,7 @@ impl QuorumPeer {
         let members = self.members().into_iter().map(|member| member.id);
         let connected = members.filter(|id| self.is_connected(*id)).collect();
         let recorder = &mut self.core.lock().monitor.recorder;
-        recorder.connections_are(connected, &self.pipeline.alarms.events);
+        recorder.connections_are(connected);
     }
 
     /// How long ago this server lost contact with each absent member.

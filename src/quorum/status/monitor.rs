@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use base::events::EventKind;
 use base::ids::{Epoch, ServerId};
 use pipeline::Pipeline;
 use zab::{Peer, Status};
@@ -33,7 +32,10 @@ impl Monitor {
         let now = Some(Instant::now());
         Monitor {
             pipeline: pipeline.clone(),
-            recorder: Recorder::new(peer.committed_config().clone()),
+            recorder: Recorder::new(
+                peer.committed_config().clone(),
+                pipeline.context.events.clone(),
+            ),
             mismatches: Mismatches::default(),
             deserted: 0,
             looking: now,
@@ -52,9 +54,6 @@ impl Monitor {
         } else if let Some(since) = self.looking.take() {
             metrics.election_time.record(milliseconds(since));
         }
-        if let Some(end) = peer.last_end() {
-            self.recorder.role_ended(end, &self.pipeline.alarms.events);
-        }
         let newly = peer.deserted() - std::mem::replace(&mut self.deserted, peer.deserted());
         metrics.quit_leading_due_to_disloyal_voter.add(newly);
     }
@@ -66,8 +65,7 @@ impl Monitor {
 
     pub(crate) fn serves(&mut self, peer: &Peer, epoch: Epoch) {
         let (status, metrics) = (peer.status(), &self.pipeline.stats.metrics);
-        self.recorder
-            .serves(status, epoch, &self.pipeline.alarms.events);
+        self.recorder.serves(status, epoch);
         self.report_lost_writes(peer);
         if let Some(since) = self.unavailable.take() {
             let ms = milliseconds(since);
@@ -100,19 +98,10 @@ impl Monitor {
         metrics.inflight_snap_count.record(under_way as i64);
     }
 
-    pub(crate) fn learner_joined(&mut self, server: ServerId) {
-        self.recorder.heard_from(server);
-        let events = &self.pipeline.alarms.events;
-        let text = format!("Server {server} joined, and has caught up");
-        events.record(EventKind::Join, text);
-    }
-
     pub(crate) fn learner_left(&mut self, peer: &Peer, server: ServerId) {
         // Learners close their links when they move to the successor.
         if !peer.is_handing_over() {
-            self.recorder.note_absence(server);
-            let events = &self.pipeline.alarms.events;
-            events.record(EventKind::Departure, format!("Server {server} left"));
+            self.recorder.lost(server);
         }
     }
 }

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use base::client_log::ConnectionState;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use datatree::auth::Id;
 use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
-use pipeline::client_log::ConnectionState;
 use pipeline::connection::client::{Client, Next, Phase};
 use pipeline::connection::outbox::Outbox;
 use pipeline::flow::Blocked;

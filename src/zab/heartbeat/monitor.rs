@@ -119,7 +119,7 @@ impl Monitor {
                 silence_ms,
             });
             ctx.detector.role_timed_out = true;
-            return End::look(format!(
+            return End::no_contact(format!(
                 "nothing heard from the leader for {silence_ms} ms (election.failureTimeoutMs)"
             ));
         }

@@ -80,7 +80,7 @@ impl Leader {
             // The followers may hear this server, and would vote for it again.
             Err(End::StepDown("too few followers respond"))
         } else {
-            End::look("too few followers are left")
+            End::no_contact("too few followers are left")
         }
     }
 
@@ -162,7 +162,7 @@ impl Leader {
         };
         let have_quorum = ctx.configs.met(is_alive);
         match self.successor {
-            None if !have_quorum => End::look("too few followers are left"),
+            None if !have_quorum => End::no_contact("too few followers are left"),
             // Followers normally disconnect by themselves. Any that remain find the new leader through an election.
             Some(designated) if !have_quorum || ctx.now >= self.since.after(ctx.sync_ms()) => {
                 Err(End::Designated(designated))

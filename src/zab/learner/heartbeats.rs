@@ -72,7 +72,9 @@ impl Learner {
         }
         match (self.serving(), self.link, &mut self.monitor) {
             (Some(epoch), Some(link), Some(monitor)) => monitor.tick(link, self.leader, epoch, ctx),
-            _ => End::look("nothing heard from the leader, and another voter has left it too"),
+            _ => {
+                End::no_contact("nothing heard from the leader, and another voter has left it too")
+            }
         }
     }
 }

@@ -4,14 +4,14 @@ let events = [];
 // The lane of the time line, and the colour, for each kind of event.
 const eventKinds = {
   start: ["Members", ""], join: ["Members", "good"], departure: ["Members", "bad"],
-  election: ["Elections", "warn"], leader: ["Elections", "leader"],
+  pause: ["Members", "warn"], disk_stall: ["Members", "warn"],
+  election: ["Elections", "leader"], no_leader: ["Members", "warn"],
   reconfiguration: ["Changes", "change"], maintenance: ["Changes", "change"],
   critical: ["Alarms", "bad"], warning: ["Alarms", "warn"], resolved: ["Alarms", "good"],
 };
 
 async function loadEvents() {
-  const e = await ask("events");
-  events = [{ unix_ms: e.started_unix_ms, kind: "start", text: "This server started" }, ...e.events];
+  ({ events } = await ask("events"));
   $("recent-events").replaceChildren(...events.slice(-3).reverse().map(eventRow));
 }
 

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::timestamp::iso_date;
+
 /// Entries sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {
@@ -35,6 +37,19 @@ impl Entry {
             is_tool: false,
             is_of_expiry: false,
         }
+    }
+
+    /// `None` unless the event is a connection's record.
+    pub fn describe_connection(&self) -> Option<String> {
+        let Event::Connection(record) = &self.event else {
+            return None;
+        };
+        let address = self.address?;
+        let state = record.state.describe();
+        let heard = iso_date(record.heard_unix_ms);
+        Some(format!(
+            "the connection from {address} {state}; last heard {heard}"
+        ))
     }
 }
 
@@ -129,4 +144,16 @@ pub enum Outage {
     Pause,
     DiskStall,
     Election,
+}
+
+impl Outage {
+    /// Completes "server 2 ...".
+    pub fn describe(self, length_ms: i64) -> String {
+        let what = match self {
+            Outage::Pause => "was paused",
+            Outage::DiskStall => "had a stalled disk",
+            Outage::Election => "had no leader",
+        };
+        format!("{what} for {:.2} s", length_ms as f64 / 1000.0)
+    }
 }

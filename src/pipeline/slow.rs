@@ -7,10 +7,13 @@
 //! | a batch | by its duration | the CPU |
 //! | the request queue | like the write latency | inferred by `WaitRecorder::queued` |
 //! | the send buffer | by the sweep, once a second | the client |
+//!
+//! A pause of the process overrules all of these causes.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use base::slow_log::{Cause, SlowRequest};
 use base::timestamp::wall_ms;
 use datatree::access::users;
 use datatree::ops;
@@ -20,7 +23,6 @@ use proto::OpCode;
 use proto::client::RequestHeader;
 use proto::txn::TxnHeader;
 
-use super::{Cause, SlowRequest};
 use crate::Pipeline;
 use crate::connection::client::{Client, State};
 use crate::connection::request_queue::Waiting;
@@ -33,15 +35,6 @@ use crate::role::Role;
 
 /// The number of a multi transaction's operations, and the first one's type and length.
 const MULTI_PREFIX_BYTES: usize = 12;
-
-/// A connection's waits that have not ended yet.
-#[derive(Default)]
-pub(crate) struct Waits {
-    /// Why the request at the front of the receive buffer waits, and since when.
-    pub input: Option<(Cause, Instant)>,
-    /// The bytes sent when the socket was last found full, and when that was. No time once the stall is recorded.
-    output: (u64, Option<Instant>),
-}
 
 /// An operation, its path or "", and its size.
 type Request<'a> = (OpCode, &'a str, usize);
@@ -195,6 +188,9 @@ impl WaitRecorder<'_> {
         let Some(session) = &self.state.session else {
             return;
         };
+        if 2 * self.context.events.paused_during(since..self.now) > self.now - since {
+            cause = Cause::Pause;
+        }
         if cause == Cause::Quorum && self.context.gate.was_shut_since(self.context.ms_at(since)) {
             cause = Cause::Election;
         }

@@ -1,13 +1,11 @@
 //! The slow log: the requests that waited longer than `slowRequest.thresholdMs`, and what they waited for. Java has no
 //! equivalent.
 //!
-//! A request carries no trace. The stages compare durations that they measure anyway with the threshold, and `observe`
-//! infers the cause afterwards, from the disk's stalls and the gate's history.
+//! A request carries no trace. The stages compare durations that they measure anyway with the threshold, and
+//! `pipeline::slow` infers the cause afterwards, from pauses, the disk's stalls and the gate's history.
 //!
 //! Each cause has its own records, so a client that does not read cannot displace the records of an election. With the
 //! longest paths and identities the records take about 3 MiB.
-
-pub(crate) mod observe;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -15,8 +13,9 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use base::locks::Mutex;
 use serde::{Deserialize, Serialize};
+
+use crate::locks::Mutex;
 
 /// Both limits apply to each cause, so the records cover at least 100 seconds of overload.
 const RECORDS_MAX: usize = 300;
@@ -24,7 +23,7 @@ const RECORDS_PER_SECOND: usize = 3;
 const LOG_INTERVAL_MS: i64 = 10_000;
 const DISK_STALLS_MAX: usize = 256;
 /// A request may wait for several log writes, so a write counts as a stall from this fraction of the threshold.
-pub(crate) const STALL_FRACTION: u32 = 8;
+pub const STALL_FRACTION: u32 = 8;
 
 /// What a request waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,6 +41,8 @@ pub enum Cause {
     Client,
     /// The execution of this request or of others.
     Cpu,
+    /// This process, which did not run.
+    Pause,
 }
 
 impl fmt::Display for Cause {
@@ -80,20 +81,20 @@ impl SlowLog {
     }
 
     #[cold]
-    pub(crate) fn add_disk_stall(&self, stall: Range<Instant>) {
+    pub fn add_disk_stall(&self, stall: Range<Instant>) {
         let mut stalls = self.disk_stalls.lock();
         stalls.truncate(DISK_STALLS_MAX - 1);
         stalls.push_front(stall);
     }
 
-    fn stalled_since(&self, since: Instant) -> Duration {
+    pub fn stalled_since(&self, since: Instant) -> Duration {
         let stalls = self.disk_stalls.lock();
         let recent = stalls.iter().take_while(|stall| stall.end > since);
         recent.map(|stall| stall.end - stall.start.max(since)).sum()
     }
 
     /// Keeps the first requests of each second and the slowest of the others. Returns whether a log line is due.
-    fn add(&self, request: &SlowRequest) -> bool {
+    pub fn add(&self, request: &SlowRequest) -> bool {
         let mut by_cause = self.by_cause.lock();
         let kept = by_cause.entry(request.cause).or_default();
         let shares_interval = |index: usize, ms: i64| {

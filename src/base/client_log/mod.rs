@@ -1,0 +1,128 @@
+//! The client log: who had each session, how its connections and the session ended, and when this server could not
+//! respond. `ferrokeeper session` and `ferrokeeper history` read the log. Transactions cannot carry these facts without
+//! diverging from Java's format, and Java has no equivalent.
+//!
+//! Nothing is recorded per request. Entries wait in memory, under a leaf lock, for a thread that no client waits for.
+
+mod entry;
+mod files;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+pub use entry::{
+    ConnectionRecord, ConnectionState, Entry, Event, Outage, SessionRecord, SessionState,
+};
+pub use files::read;
+
+use crate::ids::SessionId;
+use crate::locks::Mutex;
+
+/// Memory limit for entries waiting to be written. While the disk is stalled or full, further entries are dropped.
+const WAITING_BYTES_MAX: usize = 4 << 20;
+/// Limit on the users, or the paths, of one entry.
+pub const NAMES_BYTES_MAX: usize = 2 << 10;
+
+#[derive(Default)]
+pub struct ClientLog {
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    entries: Vec<Entry>,
+    bytes: usize,
+    /// The entries that are being written, which readers may not find in the files yet.
+    writing: Arc<Vec<Entry>>,
+}
+
+impl ClientLog {
+    /// Appends the waiting entries to the files. After an error those entries are lost.
+    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+        let mut waiting = self.waiting.lock();
+        let entries = Arc::new(std::mem::take(&mut *waiting).entries);
+        waiting.writing = entries.clone();
+        drop(waiting);
+        let written = files::write(data_dir, &entries);
+        self.waiting.lock().writing = Arc::default();
+        written
+    }
+
+    /// All entries, some perhaps twice. Blocks on the disk.
+    pub fn entries(&self, data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
+        let waiting = self.waiting.lock();
+        let unwritten = [&waiting.writing[..], &waiting.entries[..]].concat();
+        drop(waiting);
+        read(data_dir).chain(unwritten)
+    }
+
+    /// Takes the last connection of an expired session.
+    pub fn push_expired(&self, mut entry: Entry) {
+        let connection = entry.describe_connection().unwrap_or_default();
+        tracing::info!(
+            "session {} has expired. At this server, {connection}",
+            SessionId(entry.session)
+        );
+        entry.is_of_expiry = true;
+        self.push(entry);
+    }
+
+    pub fn push(&self, entry: Entry) {
+        let names = match &entry.event {
+            Event::Session(record) => &record.paths,
+            _ => &entry.users,
+        };
+        let bytes = size_of::<Entry>() + names.iter().map(|name| size(name)).sum::<usize>();
+        let mut waiting = self.waiting.lock();
+        if waiting.bytes < WAITING_BYTES_MAX {
+            waiting.bytes += bytes;
+            waiting.entries.push(entry);
+        }
+    }
+}
+
+impl SessionRecord {
+    pub fn set_ephemerals(&mut self, count: usize, paths: impl Iterator<Item = String>) {
+        self.ephemerals = count;
+        self.paths = bounded(paths, NAMES_BYTES_MAX);
+    }
+}
+
+/// The first names, as far as they fit.
+pub fn bounded(names: impl Iterator<Item = String>, bytes_max: usize) -> Vec<String> {
+    let mut bytes = 0;
+    let fits = |name: &String| {
+        bytes += size(name);
+        bytes <= bytes_max
+    };
+    names.take_while(fits).collect()
+}
+
+/// JSON takes six bytes for a control character.
+fn size(name: &str) -> usize {
+    size_of::<String>() + name.len() + 5 * name.matches(char::is_control).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unwritten_entries_are_bounded_and_a_failed_write_frees_them() {
+        let client_log = ClientLog::default();
+        let nowhere = Path::new("/dev/null");
+        (0..100_000).for_each(|ms| client_log.push(Entry::new(ms, 1, Event::Refused)));
+        let fitting = WAITING_BYTES_MAX.div_ceil(size_of::<Entry>());
+        assert_eq!(client_log.entries(nowhere).count(), fitting);
+        assert!(client_log.write(nowhere).is_err());
+        client_log.push(Entry::new(1, 1, Event::Refused));
+        assert_eq!(client_log.entries(nowhere).count(), 1);
+    }
+
+    #[test]
+    fn names_are_bounded() {
+        let count = |letter: &str| bounded(std::iter::repeat(letter.repeat(900)), 2000).len();
+        assert_eq!([count("x"), count("\u{1}")], [2, 0]);
+    }
+}

@@ -1,0 +1,230 @@
+//! What can happen to a server, and the words for it. Anybody who reaches the dashboard may read an event, so an event
+//! names no path, user or client.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::client_log::Outage;
+use crate::ids::{Epoch, ServerId};
+
+/// Longer texts are truncated.
+const TEXT_BYTES_MAX: usize = 512;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Event {
+    Started,
+    /// Recorded at the end of the outage.
+    Outage {
+        outage: Outage,
+        length_ms: i64,
+    },
+    /// A role has ended for lack of contact with the others, right after a pause of this process.
+    DroppedOut,
+    LostLeader {
+        leader: ServerId,
+        why: Text,
+    },
+    SteppedDown {
+        why: Text,
+    },
+    HandedOver {
+        successor: ServerId,
+    },
+    Elected {
+        epoch: Epoch,
+    },
+    JoinedLeader {
+        leader: ServerId,
+        epoch: Epoch,
+    },
+    LearnerJoined {
+        member: ServerId,
+    },
+    Connected {
+        member: ServerId,
+    },
+    Disconnected {
+        member: ServerId,
+    },
+    PlannedStop {
+        peer: Text,
+    },
+    Reconfigured {
+        change: Text,
+    },
+    Drained,
+    Undrained,
+    AlarmRaised {
+        alarm: String,
+        severity: Severity,
+        why: Text,
+    },
+    AlarmEnded {
+        alarm: String,
+        member: Option<ServerId>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Clients are affected, or data is at risk.
+    Critical,
+    Warning,
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+        }
+    }
+}
+
+/// A group of events, for filters and for the dashboard's colours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    Start,
+    Pause,
+    DiskStall,
+    NoLeader,
+    /// An epoch has begun. A member that merely loses its leader cannot know whether the others have too.
+    Election,
+    Join,
+    Departure,
+    Reconfiguration,
+    Maintenance,
+    Critical,
+    Warning,
+    Resolved,
+}
+
+impl fmt::Display for EventKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl Event {
+    pub fn kind(&self) -> EventKind {
+        match self {
+            Event::Started => EventKind::Start,
+            Event::Outage { outage, .. } => match outage {
+                Outage::Pause => EventKind::Pause,
+                Outage::DiskStall => EventKind::DiskStall,
+                Outage::Election => EventKind::NoLeader,
+            },
+            Event::Elected { .. } => EventKind::Election,
+            Event::JoinedLeader { .. } | Event::LearnerJoined { .. } | Event::Connected { .. } => {
+                EventKind::Join
+            }
+            Event::DroppedOut
+            | Event::LostLeader { .. }
+            | Event::SteppedDown { .. }
+            | Event::Disconnected { .. }
+            | Event::PlannedStop { .. } => EventKind::Departure,
+            Event::Reconfigured { .. } => EventKind::Reconfiguration,
+            Event::HandedOver { .. } | Event::Drained | Event::Undrained => EventKind::Maintenance,
+            Event::AlarmRaised { severity, .. } => match severity {
+                Severity::Critical => EventKind::Critical,
+                Severity::Warning => EventKind::Warning,
+            },
+            Event::AlarmEnded { .. } => EventKind::Resolved,
+        }
+    }
+
+    /// Whether this event says why the server has left a role.
+    pub fn ends_role(&self) -> bool {
+        matches!(
+            self,
+            Event::DroppedOut
+                | Event::LostLeader { .. }
+                | Event::SteppedDown { .. }
+                | Event::HandedOver { .. }
+        )
+    }
+
+    /// The other events have a line from the code that detects them, with the addresses, paths or users.
+    pub(super) fn log(&self) {
+        match self {
+            Event::Outage {
+                outage: Outage::Pause,
+                ..
+            } => tracing::warn!(
+                "this server {self}: the process itself did not run. Look for SIGSTOP, swapping, a CPU limit or a \
+                 suspended machine"
+            ),
+            Event::DroppedOut | Event::LostLeader { .. } | Event::SteppedDown { .. } => {
+                tracing::warn!("this server {self}");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Completes "server 2 ...".
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Event::Started => write!(f, "started"),
+            Event::Outage { outage, length_ms } => f.write_str(&outage.describe(*length_ms)),
+            Event::DroppedOut => write!(f, "dropped out of the ensemble because of its own pause"),
+            Event::LostLeader { leader, why } => {
+                write!(f, "lost the leader, server {leader}: {}", why.0)
+            }
+            Event::SteppedDown { why } => write!(f, "gave up leadership: {}", why.0),
+            Event::HandedOver { successor } => {
+                write!(f, "took part in a hand-over to server {successor}")
+            }
+            Event::Elected { epoch } => write!(f, "became the leader of epoch {}", epoch.0),
+            Event::JoinedLeader { leader, epoch } => {
+                write!(f, "joined server {leader}, the leader of epoch {}", epoch.0)
+            }
+            Event::LearnerJoined { member } => write!(f, "brought server {member} up to date"),
+            Event::Connected { member } => write!(f, "connected to server {member}"),
+            Event::Disconnected { member } => write!(f, "lost the connection to server {member}"),
+            Event::PlannedStop { peer } => write!(f, "learned of a planned stop of {}", peer.0),
+            Event::Reconfigured { change } => {
+                write!(f, "applied a reconfiguration that {}", change.0)
+            }
+            Event::Drained => write!(f, "was drained, and takes no new clients"),
+            Event::Undrained => write!(f, "takes clients again"),
+            Event::AlarmRaised { alarm, why, .. } => {
+                write!(f, "raised the alarm {alarm}: {}", why.0)
+            }
+            Event::AlarmEnded { alarm, member } => {
+                write!(f, "cleared the alarm {alarm}")?;
+                member.map_or(Ok(()), |id| write!(f, " about server {id}"))
+            }
+        }
+    }
+}
+
+/// A text of bounded length.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Text(String);
+
+impl Text {
+    pub fn new(whole: &str) -> Text {
+        let mut text = whole[..whole.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+        if text.len() < whole.len() {
+            text.push('…');
+        }
+        Text(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_text_is_cut_between_characters() {
+        let Text(text) = Text::new(&format!("x{}", "é".repeat(TEXT_BYTES_MAX)));
+        assert!(text.len() < TEXT_BYTES_MAX + 4 && text.ends_with("é…"));
+    }
+}

@@ -1,0 +1,176 @@
+//! The one record of what has happened to a server: pauses, elections, joins, reconfigurations and alarms. The code that
+//! detects an [`Event`] records the event once. The log, `events`, `slow`, `session` and the dashboard take it from here,
+//! so they cannot disagree. Java has no equivalent.
+//!
+//! The record is bounded and lost at a restart, except that outages are also written to the client log. Recording takes
+//! only leaf locks, so events may be recorded under any other lock. Nothing here belongs on the request path.
+//!
+//! **Pauses.** A process cannot notice a freeze until afterwards, and then every thread wakes at once and finds its
+//! timeouts expired. So the periodic threads announce when they will wake ([`Events::sleep`]), and a thread that is about
+//! to blame a peer or the disk first checks for an overdue wake-up ([`Events::last_pause`]). Whichever thread comes first
+//! records the pause.
+
+mod event;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+pub use event::{Event, EventKind, Severity, Text};
+use serde::{Deserialize, Serialize};
+
+use crate::client_log::{self, ClientLog, Entry, Outage};
+use crate::locks::{Mutex, MutexGuard, Rank};
+use crate::timestamp::wall_ms;
+
+/// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
+const PER_KIND_MAX: usize = 64;
+/// A wake-up that is this late is a pause. The default failure timeout: a leader that pauses for longer is replaced.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub unix_ms: i64,
+    #[serde(flatten)]
+    pub event: Event,
+}
+
+pub struct Events {
+    /// The oldest first.
+    records: Mutex<VecDeque<Record>>,
+    pauses: Mutex<PauseDetector>,
+    /// The events of clients, which only operators may read.
+    pub client_log: ClientLog,
+}
+
+#[derive(Default)]
+struct PauseDetector {
+    /// When each sleeping thread is due to wake.
+    wake_ups: Vec<Instant>,
+    last: Option<Range<Instant>>,
+}
+
+impl Default for Events {
+    fn default() -> Events {
+        Events {
+            records: Mutex::default(),
+            pauses: Rank::AboveLeaves.mutex(PauseDetector::default()),
+            client_log: ClientLog::default(),
+        }
+    }
+}
+
+impl Events {
+    pub fn record(&self, event: Event) {
+        event.log();
+        let unix_ms = wall_ms();
+        if let Event::Outage { outage, length_ms } = event {
+            let outage = client_log::Event::Outage(outage, length_ms);
+            self.client_log.push(Entry::new(unix_ms, 0, outage));
+        }
+        let mut records = self.records.lock();
+        let is_same_kind = |record: &Record| record.event.kind() == event.kind();
+        if records.iter().filter(|one| is_same_kind(one)).count() >= PER_KIND_MAX
+            && let Some(oldest) = records.iter().position(is_same_kind)
+        {
+            records.remove(oldest);
+        }
+        records.push_back(Record { unix_ms, event });
+    }
+
+    /// Call at the end of the outage.
+    pub fn record_outage(&self, outage: Outage, length: Duration) {
+        let length_ms = length.as_millis() as i64;
+        self.record(Event::Outage { outage, length_ms });
+    }
+
+    /// The oldest event first.
+    pub fn list(&self) -> Vec<Record> {
+        self.records.lock().iter().cloned().collect()
+    }
+
+    /// Calls `wait`, which returns at `until` or earlier unless the process is paused.
+    pub fn sleep(&self, until: Instant, wait: impl FnOnce()) {
+        self.pauses.lock().wake_ups.push(until);
+        wait();
+        let mut detector = self.detect_pause(Instant::now());
+        detector.wake_ups.retain(|due| *due != until);
+    }
+
+    /// The latest pause of this process, even if the pause has only just ended.
+    pub fn last_pause(&self, now: Instant) -> Option<Range<Instant>> {
+        self.detect_pause(now).last.clone()
+    }
+
+    /// How much of this period the latest pause has taken.
+    pub fn paused_during(&self, period: Range<Instant>) -> Duration {
+        self.last_pause(period.end).map_or(Duration::ZERO, |pause| {
+            let start = pause.start.max(period.start);
+            pause.end.min(period.end).saturating_duration_since(start)
+        })
+    }
+
+    fn detect_pause(&self, now: Instant) -> MutexGuard<'_, PauseDetector> {
+        let mut detector = self.pauses.lock();
+        let due = detector.wake_ups.iter().min().copied();
+        if let Some(due) = due.filter(|due| now >= *due + PAUSE_MIN) {
+            detector.wake_ups.retain(|other| *other > now);
+            detector.last = Some(due..now);
+            // Under the lock, so that the pause is recorded before its consequences.
+            self.record_outage(Outage::Pause, now - due);
+        }
+        detector
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::ids::ServerId;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn connected(id: usize) -> Event {
+        let member = ServerId(id as i64);
+        Event::Connected { member }
+    }
+
+    #[test]
+    fn flood_is_bounded_and_displaces_no_other_kind() {
+        let events = Events::default();
+        events.record(Event::Started);
+        (0..=PER_KIND_MAX).for_each(|id| events.record(connected(id)));
+        let all = events.list();
+        assert_eq!(all.len(), 1 + PER_KIND_MAX);
+        assert_eq!(all[0].event, Event::Started);
+        assert_eq!(all[1].event, connected(1));
+    }
+
+    #[test]
+    fn first_thread_to_run_records_the_pause_once() {
+        let events = Events::default();
+        let due = Instant::now() + 3600 * SECOND;
+        let thawed = due + 12 * SECOND;
+        events.sleep(due + SECOND, || {
+            events.sleep(due, || {
+                assert_eq!(events.last_pause(due + PAUSE_MIN / 2), None);
+                assert_eq!(events.last_pause(thawed), Some(due..thawed));
+                let period = thawed - SECOND..thawed + SECOND;
+                assert_eq!(events.paused_during(period), SECOND);
+            });
+        });
+        let texts = Vec::from_iter(events.list().iter().map(|one| one.event.to_string()));
+        assert_eq!(texts, ["was paused for 12.00 s"]);
+        assert_eq!(events.client_log.entries(Path::new("/dev/null")).count(), 1);
+    }
+
+    #[test]
+    fn thread_that_woke_early_is_not_missed() {
+        let events = Events::default();
+        let due = Instant::now() + 3600 * SECOND;
+        events.sleep(due, || {});
+        assert_eq!(events.last_pause(due + 12 * SECOND), None);
+    }
+}

@@ -1,0 +1,143 @@
+//! Describes connections for the [`ClientLog`], and finds out why a connection fell silent.
+//!
+//! A frozen process and a dead network are equally silent, but the kernel of a frozen process still acknowledges
+//! packets. So the FIN that ends an expired session's connection doubles as a **probe**: the socket stays open for a
+//! moment, to see whether the FIN is acknowledged. A living session is never probed.
+
+use std::sync::Arc;
+
+use base::client_log::{
+    ClientLog, ConnectionRecord, ConnectionState, Entry, Event, NAMES_BYTES_MAX, bounded,
+};
+use base::ids::SessionId;
+use base::locks::Mutex;
+use base::timestamp::wall_ms;
+use datatree::auth::{scheme, without_hash};
+
+use crate::connection::client::{Client, State};
+use crate::drain::DrainClass;
+use crate::flow::liveness::Connection;
+
+/// Limit on the users that a disconnected session keeps in memory.
+const KEPT_USERS_BYTES_MAX: usize = 256;
+/// Each probe holds a file descriptor.
+const PROBES_MAX: usize = 1024;
+/// Enough for a delayed acknowledgement and a retransmission.
+const PROBE_MS: i64 = 1000;
+
+/// Records how connections end.
+#[derive(Default)]
+pub(crate) struct Disconnects {
+    probes: Mutex<Vec<FinProbe>>,
+}
+
+struct FinProbe {
+    client: Arc<Client>,
+    entry: Entry,
+    due_ms: i64,
+}
+
+impl Disconnects {
+    /// Call before the connection's requests are dropped. `shared` returns the same client.
+    pub(crate) fn record(
+        &self,
+        log: &ClientLog,
+        client: &Client,
+        shared: impl FnOnce() -> Option<Arc<Client>>,
+        now_ms: i64,
+    ) {
+        let end = client.state().end_reason();
+        if end == ConnectionState::SessionClosed {
+            return;
+        }
+        let (Some(session), Some(entry)) = (client.session(), client.entry(end, now_ms)) else {
+            return;
+        };
+        if end != ConnectionState::Silent {
+            let users = bounded(entry.users.iter().cloned(), KEPT_USERS_BYTES_MAX);
+            session.set_last_connection(Entry {
+                users,
+                ..entry.clone()
+            });
+            return log.push(entry);
+        }
+        let was_heard = now_ms - client.heard_at_ms() < i64::from(session.timeout_ms()) / 2;
+        let state = match (client.sink.unsent(), shared()) {
+            // The client did its part, but the leader never learned of that.
+            _ if was_heard => ConnectionState::NoQuorum,
+            // All that was sent is acknowledged, so the client's receive window is closed.
+            (Some(unsent @ 1..), _) if unsent == client.sink.under_way() => {
+                ConnectionState::NotReading
+            }
+            (Some(1..), _) => ConnectionState::Unreachable,
+            (Some(0), Some(client)) if self.probes.lock().len() < PROBES_MAX => {
+                client.sink.end();
+                log.push(entry.clone());
+                return self.probes.lock().push(FinProbe {
+                    client,
+                    entry,
+                    due_ms: now_ms + PROBE_MS,
+                });
+            }
+            _ => end,
+        };
+        expired_while_connected(log, entry, state);
+    }
+
+    /// Call about once a second.
+    pub(crate) fn check_probes(&self, log: &ClientLog, now_ms: i64) {
+        let probes = std::mem::take(&mut *self.probes.lock());
+        for probe in probes {
+            if probe.client.sink.under_way() == 0 {
+                expired_while_connected(log, probe.entry, ConnectionState::Frozen);
+            } else if now_ms >= probe.due_ms {
+                expired_while_connected(log, probe.entry, ConnectionState::Unreachable);
+            } else {
+                self.probes.lock().push(probe);
+            }
+        }
+    }
+}
+
+fn expired_while_connected(log: &ClientLog, mut entry: Entry, state: ConnectionState) {
+    if let Event::Connection(record) = &mut entry.event {
+        record.state = state;
+    }
+    log.push_expired(entry);
+}
+
+impl Client {
+    /// An entry with the connection's record. `None` if the connection has no session.
+    pub fn entry(&self, state: ConnectionState, now_ms: i64) -> Option<Entry> {
+        let locked = self.state();
+        let session = locked.session.as_ref()?.id;
+        let event = Event::Connection(ConnectionRecord {
+            state,
+            since_unix_ms: self.since_ms,
+            heard_unix_ms: wall_ms() - (now_ms - self.heard_at_ms()),
+            was_waiting: !locked.queue.is_empty(),
+        });
+        Some(client_entry(session, event, self, &locked))
+    }
+}
+
+pub(crate) fn client_entry(
+    session: SessionId,
+    event: Event,
+    client: &Client,
+    state: &State,
+) -> Entry {
+    let unix_ms = match event {
+        // Address and time identify the connection.
+        Event::Connected => client.since_ms,
+        _ => wall_ms(),
+    };
+    let users = state.ids.iter().filter(|id| &*id.scheme != scheme::IP);
+    let users = users.map(|id| format!("{}:{}", id.scheme, without_hash(&id.scheme, &id.id)));
+    Entry {
+        address: Some(client.remote),
+        users: bounded(users, NAMES_BYTES_MAX),
+        is_tool: state.drain_class == DrainClass::Tool,
+        ..Entry::new(unix_ms, session.0, event)
+    }
+}
