@@ -232,13 +232,17 @@ def test_lagging_member_is_not_healthy(sandbox):
 
 @pytest.mark.java
 def test_java_member_is_found_by_a_guess_and_leads_to_the_others(sandbox):
-    ensemble = sandbox.ensemble(["java", *OURS[1:]], cls=EnsembleOnOwnHosts, port=free_port())
+    ensemble = sandbox.ensemble(["java", *OURS[1:]], cls=EnsembleOnOwnHosts, port=free_port(), admin=True)
     for member in (ensemble[1], ensemble[3]):
         result = shown(sandbox, member.connect_string, "healthy", ["serving"] * 3)
         assert [member["address"] for member in result["members"]] == [member.connect_string for member in ensemble]
         java = result["members"][2]
         assert java["version"].startswith("Java 3.") and java["memory_percent"] is None
         assert java["address_guessed"] == (member.kind != "java")
+    view = lambda name: ensemble[1].http("GET", f"/dashboard/api/{name}").json()
+    eventually("the dashboard's verdict", lambda: view("overview")["verdict"]["summary"] == result["summary"])
+    warning = "server 3: a Java server cannot answer this question"
+    eventually("the dashboard's warning", lambda: view("slow").get("warnings") == [warning])
 
 
 @pytest.mark.openssl

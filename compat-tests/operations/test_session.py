@@ -232,7 +232,7 @@ def test_rights_of_the_command_and_the_dashboard(sandbox):
         bob.do("create", calls.create(path, flags=EPHEMERAL))
 
     def dashboard():
-        return server.http("GET", "/dashboard/api/session?who=bob").json()["sessions"]
+        return server.http("GET", "/dashboard/api/session?who=bob").json().get("sessions")
 
     def check_paths(cause):
         for [report] in (tool.reports("bob"), dashboard()):

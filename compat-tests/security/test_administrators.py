@@ -59,6 +59,7 @@ OPERATE = {
     "session": admin_request(6, text("") + struct.pack(">qi", 0, 0)),
     "lock": admin_request(7, text("/zookeeper") + struct.pack(">i", 0)),
     "slow": admin_request(8, struct.pack(">q", 0)),
+    "clients": admin_request(11, text("") + struct.pack(">i", 0)),
     "shed_connections": command("shed_connections", b'{"percentage": 0}'),
     "checkpoint": command("snapshot?streaming=false"),
     "hot paths": view("hot", lambda shown: shown["shows_paths"]),

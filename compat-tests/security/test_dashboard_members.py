@@ -3,6 +3,7 @@
 import json
 import socket
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -112,3 +113,9 @@ def test_each_member_applies_its_own_rules_and_trusts_only_members(start_ensembl
                 stranger.sendall(kind + struct.pack(">q", sender) + bytes(16) + json.dumps(forged).encode())
                 assert stranger.recv(1) == b""
     strict.wait_log("server 1 refused a relayed request")
+
+    # More viewers than threads: neither a frozen member nor members that ask each other may use up the threads.
+    strict.pause()
+    questions = [(ensemble[sid], query) for sid in (1, 2) for query in VIEWS * 2]
+    with ThreadPoolExecutor(len(questions)) as pool:
+        list(pool.map(lambda question: complete(*question, warnings=["server 3"]), questions))

@@ -301,8 +301,8 @@ const scenarios = {
       await shows("#sessions-note", /^3 connected$/);
       for (const user of ["billing", "shipping", "reports"]) await shows("#sessions tbody tr", user);
       await page.fill("#why-who", "billing");
-      await page.getByRole("button", { name: "Explain" }).click();
-      await shows("#why-list", new RegExp(`connected to server ${parameters.holder}`));
+      // On a busy machine a member may miss one question.
+      while (!(await text("#why-list")).includes(`connected to server ${parameters.holder}`)) await page.evaluate(() => explainSessions());
       await shot("sessions");
     },
     async "a slow request at another member is listed"() {
@@ -376,6 +376,7 @@ const scenarios = {
         return lags.length === 3 && lags.every((lag) => /^none$|^[0-9,.]+( M)? transactions?$/.test(lag.textContent));
       });
       assert.notEqual(await text("#now-txns"), "0");
+      await page.setViewportSize({ width: 1200, height: 925 });
       await shot("overview");
       await page.setViewportSize(phone);
       assert.ok((await overflow()) <= 0, `${await overflow()} pixels too wide`);

@@ -16,6 +16,8 @@ function share(text, value, most) {
 const pages = {
   events: drawEvents,
   slow: drawSlow,
+  // Only a lock's queue, because a search for the locks below a parent is more work.
+  tree: () => $("lock").hidden || !$("locks-below").hidden || drawLock(path),
   async sessions() {
     const s = await ask("sessions", { offset: from, order });
     warn("sessions", s.error ? [s.error] : s.warnings);

@@ -12,8 +12,9 @@ async function drawSlow() {
 
 // The holders, waiters and watchers of the znode that the tree shows, and the locks below that znode.
 async function drawLock(of) {
+  const user = credential;
   const { participants = [], locks_below: below = [], summary, warnings } = await ask("lock", { path: of });
-  if (path !== of) return;
+  if (path !== of || credential !== user) return;
   $("lock").hidden = !participants.length && !below.length;
   $("lock-note").textContent = summary || "";
   warn("lock", warnings);
