@@ -1,20 +1,21 @@
 //! Parses the command line into a [`Command`], which `main` executes.
 //!
 //! Reads neither files nor the environment. Corresponds to the argument handling of Java's `QuorumPeerMain` and
-//! `ZooKeeperServerMain`, and accepts all of their forms.
+//! `ZooKeeperServerMain`, whose forms `server` accepts.
 
 // The doc comments here are help texts, not Markdown.
 #![allow(rustdoc::broken_intra_doc_links, rustdoc::invalid_html_tags)]
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::PathBuf;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand, ValueHint};
 use client::shell;
 use config::Positional;
 use tools::Tool;
 
-use crate::handbook::{PAGES, Page};
+use crate::help::OVERVIEW;
 
 /// The source of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,27 +52,23 @@ pub(crate) const USAGE: &str =
 #[command(
     name = "ferrokeeper",
     version = crate::VERSION,
-    args_conflicts_with_subcommands = true,
-    after_help = format!(
-        "-Dkey=value, anywhere on the command line, sets a Java system property of \
-         ZooKeeper, and so do JVMFLAGS and SERVER_JVMFLAGS. The configuration file wins over them.\n\n\
-         Without arguments it runs one server on 127.0.0.1:2181 that keeps its data in ./data.\n\n\
-         If something is wrong, start with `ferrokeeper help troubleshooting`.\n\n\
-         `ferrokeeper help <page> [section]` shows the handbook: {}",
-        PAGES.iter().map(|page| page.name).collect::<Vec<_>>().join(", ")
-    )
+    disable_help_subcommand = true,
+    override_help = OVERVIEW,
+    after_help = "If something is wrong, start with `ferrokeeper help troubleshooting`."
 )]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// [zoo.cfg], or <port> <dataDir> [tickTime] [maxClientCnxns]
-    #[arg(value_name = "CONFIG", allow_negative_numbers = true, value_hint = ValueHint::FilePath)]
-    server: Vec<String>,
 }
 
 #[derive(Subcommand, Debug, PartialEq)]
 pub(crate) enum Command {
-    /// Run the server. This is the default command
+    /// Start a server
+    #[command(
+        after_help = "Without arguments the server listens on 127.0.0.1:2181, and keeps its data in ./data.\n\n\
+        -Dkey=value, anywhere on the command line, sets a Java system property of ZooKeeper, and so do JVMFLAGS and \
+        SERVER_JVMFLAGS. The configuration file wins over them."
+    )]
     Server {
         /// [zoo.cfg], or <port> <dataDir> [tickTime] [maxClientCnxns]
         #[arg(value_name = "CONFIG", allow_negative_numbers = true, value_hint = ValueHint::FilePath)]
@@ -92,6 +89,11 @@ pub(crate) enum Command {
         #[arg(value_parser = ["bash", "fish", "zsh"])]
         shell: String,
     },
+    /// Explain a command, a page or section of the handbook, a setting or an alarm
+    Help {
+        #[arg(value_name = "WORD")]
+        words: Vec<String>,
+    },
     /// Write the manual's pages, for packages
     #[command(hide = true)]
     Manual { to: PathBuf },
@@ -108,49 +110,136 @@ pub(crate) enum ConfigCommand {
 
 /// `words` starts with the program name. Also returns the `key=value` of every `-D`, in order.
 pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
-    let rest = words.get(2..).unwrap_or_default().to_vec();
-    match (words.get(1).and_then(|word| word.to_str()), &rest[..]) {
-        // The shell parses its own arguments.
-        (Some("cli"), _) => return Ok((Command::Cli { words: rest }, Vec::new())),
-        (Some("help"), [page, section @ ..]) => {
-            if let Some(stop) = handbook_command(&page.to_string_lossy(), section) {
-                return Err(stop);
-            }
-        }
-        _ => {}
+    move_commands_first(&mut words);
+    // The shell parses its own arguments.
+    if words.get(1).is_some_and(|word| word == "cli") {
+        let words = words.split_off(2);
+        return Ok((Command::Cli { words }, Vec::new()));
     }
+    let values = words.split_off(
+        words
+            .iter()
+            .position(|word| word == "--")
+            .unwrap_or(words.len()),
+    );
     let definitions = take_definitions(&mut words);
-    let parsed = Arguments::try_parse_from(with_server_option(words));
-    let Arguments { command, server } = parsed.map_err(|error| Stop {
-        text: error.to_string().trim_end().to_owned(),
-        exit_code: if error.use_stderr() { 2 } else { 0 },
-    })?;
-    Ok((command.unwrap_or(Command::Server { server }), definitions))
+    // The spelling of zkCli.sh.
+    for word in words.iter_mut().filter(|word| *word == "-server") {
+        *word = "--server".into();
+    }
+    let parsed = Arguments::try_parse_from(words.into_iter().chain(values));
+    let command = parsed.map_err(explain)?.command;
+    Ok((
+        command.unwrap_or(Command::Help { words: Vec::new() }),
+        definitions,
+    ))
+}
+
+/// Lets options stand before the words of their command. Clap's global options would be accepted by all commands, also
+/// by those that have no use for them.
+fn move_commands_first(words: &mut [OsString]) {
+    let root = Arguments::command();
+    let mut command = &root;
+    let mut moved = 0;
+    let mut at = 1;
+    while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+            moved += 1;
+            words[moved..=at].rotate_right(1);
+        } else if !word.starts_with('-') || word == "--" {
+            break;
+        } else if takes_value(command, word.trim_start_matches('-')) {
+            at += 1;
+        }
+        at += 1;
+    }
+}
+
+/// Whether this is an option with a value, of the command or of any subcommand.
+fn takes_value(command: &clap::Command, name: &str) -> bool {
+    let is_named = |option: &clap::Arg| {
+        option.get_long() == Some(name)
+            || option
+                .get_short()
+                .is_some_and(|short| name.chars().eq([short]))
+    };
+    command
+        .get_arguments()
+        .any(|option| is_named(option) && option.get_action().takes_values())
+        || command
+            .get_subcommands()
+            .any(|subcommand| takes_value(subcommand, name))
+}
+
+fn explain(error: clap::Error) -> Stop {
+    let unknown = error.get(ContextKind::InvalidSubcommand);
+    let unknown = unknown.filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
+    match unknown {
+        Some(word) => Stop::invalid(no_such_command(&word.to_string())),
+        None => Stop {
+            text: error.to_string().trim_end().to_owned(),
+            exit_code: if error.use_stderr() { 2 } else { 0 },
+        },
+    }
+}
+
+/// Suggests the commands whose name or summary has the word, or else a command with a similar name.
+fn no_such_command(word: &str) -> String {
+    if word.contains(['.', '/', ':']) || word.parse::<u16>().is_ok() {
+        return format!(
+            "{word} is not a command. `ferrokeeper server {word}` starts a server, and `--server {word}` names a running one."
+        );
+    }
+    let all = commands();
+    let summary = |command: &clap::Command| command.get_about().unwrap_or_default().to_string();
+    let mentions = |(path, command): &&(String, clap::Command)| {
+        let text = format!("{path} {}", summary(command));
+        text.split([' ', ',', '.', ':'])
+            .any(|known| known.eq_ignore_ascii_case(word))
+    };
+    let mut meant = Vec::from_iter(all.iter().filter(mentions));
+    if meant.is_empty() {
+        let name =
+            shell::arguments::similar(word, all.iter().map(|(_, command)| command.get_name()));
+        meant.extend(
+            all.iter()
+                .find(|(_, command)| Some(command.get_name()) == name),
+        );
+    }
+    let mut text = format!("{word} is not a command. `ferrokeeper help` lists the commands.");
+    if !meant.is_empty() {
+        text += " Did you mean:";
+    }
+    for (path, command) in meant {
+        text += &format!("\n  ferrokeeper {path}\n      {}", summary(command));
+    }
+    text
+}
+
+/// All visible commands with their words, such as `ensemble drain`. Subcommands come last.
+pub(crate) fn commands() -> Vec<(String, clap::Command)> {
+    let mut root = Arguments::command();
+    root.build();
+    let top = || {
+        root.get_subcommands()
+            .filter(|command| !command.is_hide_set())
+    };
+    let nested = top().flat_map(clap::Command::get_subcommands);
+    let with_words = |command: &clap::Command| {
+        let words = command.get_bin_name().unwrap_or_default();
+        (
+            words.trim_start_matches("ferrokeeper ").to_owned(),
+            command.clone(),
+        )
+    };
+    top().chain(nested).map(with_words).collect()
 }
 
 /// The command tree for shell completion, including the client's commands.
 pub(crate) fn completed() -> clap::Command {
     let of_client = shell::commands().map(|(name, _)| clap::Command::new(name));
     Arguments::command().mut_subcommand("cli", |client| client.subcommands(of_client))
-}
-
-/// `None` if `name` is not meant to be a page of the handbook.
-fn handbook_command(name: &str, section: &[OsString]) -> Option<Stop> {
-    let Some(page) = Page::find(name) else {
-        let meant = misspelled(name, PAGES.iter().map(|page| clap::Command::new(page.name)))?;
-        let text = format!("there is no help on {name}: did you mean {meant}?");
-        return Some(Stop::invalid(text));
-    };
-    let section = section.join(OsStr::new(" "));
-    let section = section.to_string_lossy();
-    Some(match page.section(&section) {
-        _ if section.is_empty() => Stop::help(page.text()),
-        Some(text) => Stop::help(text),
-        None => Stop::invalid(format!(
-            "the page {name} has no section {section}. The sections are:\n  {}",
-            page.anchors().join("\n  ")
-        )),
-    })
 }
 
 /// The client has the options of zkCli.sh, which clap cannot parse.
@@ -173,47 +262,6 @@ fn take_definitions(words: &mut Vec<OsString>) -> Vec<String> {
     definitions
 }
 
-/// Lets the habits from `cli` and `status` carry over to the other tools: `-server HOST`, `ensemble status`, and
-/// `ensemble zoo.cfg`. Clap's own positional arguments would swallow misspelled subcommands.
-fn with_server_option(mut words: Vec<OsString>) -> Vec<OsString> {
-    for word in words.iter_mut().skip(2).filter(|word| *word == "-server") {
-        *word = "--server".into();
-    }
-    if words.get(1).is_some_and(|word| word == "ensemble") {
-        if words
-            .get(2)
-            .is_some_and(|word| word == "status" || word == "health")
-        {
-            words.remove(2);
-        }
-        let first = words.get(2).and_then(|word| word.to_str());
-        if first.is_some_and(|word| !word.starts_with('-') && word.contains([':', '.', '/'])) {
-            words.insert(2, "--server".into());
-        }
-    }
-    words
-}
-
-/// Suggests a command for a misspelled word.
-fn misspelled(word: &str, others: impl IntoIterator<Item = clap::Command>) -> Option<String> {
-    let known = Arguments::command();
-    if known.find_subcommand(word).is_some() {
-        return None;
-    }
-    let commands = known.get_subcommands().cloned().chain(others);
-    shell::arguments::similar(word, commands)
-}
-
-/// The error for a first argument that is neither a file nor a port, if it looks like a misspelled command.
-pub(crate) fn no_such_command(word: &str) -> Option<Stop> {
-    // Two-letter words are similar to too many commands.
-    let looks_like_one = word.len() > 2 && !word.contains(['.', '/']);
-    let meant = misspelled(word, []).filter(|_| looks_like_one)?;
-    Some(Stop::invalid(format!(
-        "{word} is neither a command nor a configuration file: did you mean `ferrokeeper {meant}`?"
-    )))
-}
-
 pub(crate) fn start(arguments: &[String]) -> Result<Start, Stop> {
     let (port, data_dir, rest) = match arguments {
         [] => return Ok(Start::Embedded),
@@ -224,7 +272,7 @@ pub(crate) fn start(arguments: &[String]) -> Result<Start, Stop> {
             return Err(wrong(&format!("Invalid number of arguments: {all}")));
         }
     };
-    let port = number("port", port, 0, 65535).map_err(|e| no_such_command(port).unwrap_or(e))?;
+    let port = number("port", port, 0, 65535)?;
     let optional = |at: usize, name, min| {
         let parse = |text: &String| number(name, text, min, i32::MAX);
         rest.get(at).map(parse).transpose()
@@ -292,16 +340,14 @@ mod tests {
     }
 
     #[test]
-    fn every_form_works_with_and_without_the_word_server() {
-        for word in ["", "server "] {
-            let started = |rest: &str| started(&format!("{word}{rest}"));
-            assert_eq!(started(""), Start::Embedded);
-            assert_eq!(started("conf/zoo.cfg"), Start::File("conf/zoo.cfg".into()));
-            assert_eq!(started("2181 /d"), positional(None, None));
-            assert_eq!(started("2181 /d 2000"), positional(Some(2000), None));
-            assert_eq!(started("2181 /d 2000 0"), positional(Some(2000), Some(0)));
-            assert_eq!(started("2181 /d 2000 -1"), positional(Some(2000), Some(0)));
-        }
+    fn server_takes_the_forms_of_java() {
+        let started = |rest: &str| started(&format!("server {rest}"));
+        assert_eq!(started(""), Start::Embedded);
+        assert_eq!(started("conf/zoo.cfg"), Start::File("conf/zoo.cfg".into()));
+        assert_eq!(started("2181 /d"), positional(None, None));
+        assert_eq!(started("2181 /d 2000"), positional(Some(2000), None));
+        assert_eq!(started("2181 /d 2000 0"), positional(Some(2000), Some(0)));
+        assert_eq!(started("2181 /d 2000 -1"), positional(Some(2000), Some(0)));
     }
 
     #[test]
@@ -309,8 +355,7 @@ mod tests {
         for line in [
             "-Da=1 -Db server z.cfg",
             "server -Da=1 z.cfg -Db",
-            "-Da=1 z.cfg -Db",
-            "z.cfg -Da=1 -Db",
+            "server z.cfg -Da=1 -Db",
         ] {
             let (_, definitions) = with_definitions(line).unwrap();
             assert_eq!(started(line), Start::File("z.cfg".into()), "{line}");
@@ -380,6 +425,10 @@ mod tests {
             "recover z.cfg --empty --quarantine damaged",
             "ensemble recover z.cfg --voters all",
             "ensemble --wait 5",
+            "--server a:1 digest",
+            "log-level debug",
+            "rm -r /a --if-version 1",
+            "create /a --acl world:anyone:x",
             "ensemble --wait 5m move-leader",
             "ensemble move-leader --to=-1",
             "ensemble move-leader --auth password",
@@ -393,34 +442,53 @@ mod tests {
     }
 
     #[test]
-    fn server_may_be_named_as_for_the_older_tools() {
-        let expected = parse("ensemble --server z.cfg").unwrap();
+    fn options_stand_anywhere() {
+        let expected = parse("ensemble drain 2 --server ls --undo --output json").unwrap();
         for line in [
-            "ensemble z.cfg",
-            "ensemble status z.cfg",
-            "ensemble -server z.cfg",
+            "--server ls --undo --output json ensemble drain 2",
+            "--output=json ensemble --undo -server ls drain 2",
         ] {
             assert_eq!(parse(line).unwrap(), expected, "{line}");
         }
-        assert!(
-            parse("ensemble move-leder")
-                .unwrap_err()
-                .text
-                .contains("'move-leader'")
+        assert_eq!(parse("-r rm /a").unwrap(), parse("rm /a -r").unwrap());
+        assert_eq!(
+            parse("--server a:1 cli ls /"),
+            parse("cli --server a:1 ls /")
         );
-        assert!(parse("status --server a:1").is_ok());
+        assert!(with_definitions("set /a -- -Dvalue").unwrap().1.is_empty());
+    }
+
+    #[test]
+    fn an_option_has_the_same_type_in_all_commands() {
+        let mut types = std::collections::HashMap::new();
+        for (path, command) in commands() {
+            for option in command.get_arguments() {
+                // What these three select or lead to depends on the command.
+                let Some(name) = option
+                    .get_long()
+                    .filter(|name| !["sort", "to", "zxid"].contains(name))
+                else {
+                    continue;
+                };
+                let own = option.get_value_parser().type_id();
+                assert_eq!(
+                    *types.entry(name.to_owned()).or_insert(own),
+                    own,
+                    "{path} --{name}"
+                );
+            }
+        }
     }
 
     #[test]
     fn wrong_counts_and_numbers_print_the_usage_line() {
         for line in [
-            "1 2 3 4 5",
             "server 1 2 3 4 5",
-            "x /d",
-            "65536 /d",
-            "2181 /d x",
-            "2181 /d 0",
-            "2181 /d 1 x",
+            "server x /d",
+            "server 65536 /d",
+            "server 2181 /d x",
+            "server 2181 /d 0",
+            "server 2181 /d 1 x",
         ] {
             let stop = parse(line).unwrap_err();
             assert_eq!(stop.exit_code, 2, "{line}");
@@ -430,47 +498,27 @@ mod tests {
     }
 
     #[test]
-    fn misspelled_commands_get_a_suggestion() {
+    fn unknown_commands_get_a_suggestion() {
         for (line, meant) in [
-            ("statu localhost:2181", "`ferrokeeper status`"),
-            ("bakup zoo.cfg to", "`ferrokeeper backup`"),
-            ("help statsu", "status"),
-            ("help migratoin", "migration"),
+            ("bakup zoo.cfg to", "ferrokeeper backup\n"),
+            ("health", "ferrokeeper ensemble\n"),
+            ("delete /a", "ferrokeeper rm\n"),
+            ("log zoo.cfg", "ferrokeeper history\n"),
+            ("drain 2", "ferrokeeper ensemble drain\n"),
+            ("ensemble leader", "ferrokeeper ensemble move-leader\n"),
+            ("ensemble move-leder", "ferrokeeper ensemble move-leader\n"),
+            ("zoo.cfg", "`ferrokeeper server zoo.cfg`"),
+            ("2181 /d", "`ferrokeeper server 2181`"),
         ] {
             let stop = parse(line).unwrap_err();
-            assert_eq!(stop.exit_code, 2, "{line}");
-            assert!(
-                stop.text.ends_with(&format!("did you mean {meant}?")),
-                "{}",
-                stop.text
-            );
+            assert!(stop.exit_code == 2 && stop.text.contains(meant), "{stop:?}");
         }
-        let stop = no_such_command("staus").unwrap();
-        assert!(stop.text.contains("`ferrokeeper status`"));
-        assert_eq!(no_such_command("zoo.cfg"), None);
-        assert_eq!(no_such_command("status.cfg"), None);
-        assert_eq!(no_such_command("x"), None);
     }
 
     #[test]
-    fn help_prints_the_pages_that_it_lists() {
-        let listed = parse("help").unwrap_err().text;
-        assert_eq!(listed, parse("--help").unwrap_err().text);
-        for Page { name, .. } in PAGES {
-            assert!(listed.contains(name), "{name}");
-            let stop = parse(&format!("help {name}")).unwrap_err();
-            assert_eq!(stop.exit_code, 0, "{name}");
-            assert!(stop.text.starts_with("# "), "{name}");
-            let is_command = Arguments::command().find_subcommand(name).is_some();
-            assert!(!is_command, "{name}: its help cannot be asked for");
-        }
-        assert_eq!(parse("help no-page").unwrap_err().exit_code, 2);
-        let section = parse("help recovery lost quorum").unwrap_err();
-        assert!(section.text.starts_with("## Lost quorum\n"));
-        let unknown = parse("help recovery quorum").unwrap_err();
-        assert!(unknown.exit_code == 2 && unknown.text.contains("\n  lost-quorum\n"));
-        assert_eq!(parse("help ensemble recover").unwrap_err().exit_code, 0);
-        assert!(parse("help status").unwrap_err().text.contains("--output"));
+    fn without_a_command_there_is_help() {
+        assert_eq!(parse(""), parse("help"));
+        assert_eq!(parse("--help").unwrap_err().text, OVERVIEW);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod cli;
 mod handbook;
+mod help;
 mod java;
 
 use std::io::{self, IsTerminal, Write};
@@ -110,6 +111,10 @@ fn execute() -> Result<ExitCode, Stop> {
             let _ = io::stdout().write_all(&script);
             ExitCode::SUCCESS
         }
+        Command::Help { words } => {
+            help::show(&help::find(&words, help::width())?);
+            ExitCode::SUCCESS
+        }
         Command::Manual { to } => {
             clap_mangen::generate_to(cli::Arguments::command(), &to).map_err(|e| Stop {
                 text: format!("{}: {e}", to.display()),
@@ -121,11 +126,12 @@ fn execute() -> Result<ExitCode, Stop> {
 }
 
 fn print_stop(Stop { text, exit_code }: Stop) -> ExitCode {
-    // The reader may close the pipe early.
-    let _ = match exit_code {
-        0 => writeln!(io::stdout(), "{text}"),
-        _ => writeln!(io::stderr(), "{text}"),
-    };
+    if exit_code == 0 {
+        help::show(&help::wrapped(&text, help::width()));
+    } else {
+        // The reader may close the pipe early.
+        let _ = writeln!(io::stderr(), "{text}");
+    }
     ExitCode::from(exit_code)
 }
 
@@ -181,12 +187,6 @@ fn begin_logging(level: &str) {
 }
 
 fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> ExitCode {
-    if let Start::File(path) = start
-        && !path.exists()
-        && let Some(stop) = path.to_str().and_then(cli::no_such_command)
-    {
-        return print_stop(stop);
-    }
     begin_logging("info");
     let loaded = match start {
         Start::File(path) => Config::load(path, properties),

@@ -119,6 +119,18 @@ pub struct Load {
     json: Option<String>,
 }
 
+impl Load {
+    /// Applies a chroot.
+    pub fn move_below(&mut self, chroot: &str) -> Result<()> {
+        ensure!(
+            !matches!(self.kind, Kind::Fill | Kind::SetFilled | Kind::Clean),
+            "this workload has fixed paths: leave out the chroot"
+        );
+        self.root.insert_str(0, chroot);
+        Ok(())
+    }
+}
+
 /// Runs the workload and prints the result. `is_json` stands for `--json -`.
 pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
     ensure!(

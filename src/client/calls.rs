@@ -24,7 +24,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    pub(super) fn at(path: &str, code: ErrorCode) -> CallError {
+    pub fn at(path: &str, code: ErrorCode) -> CallError {
         CallError::Server(code, Some(path.to_owned()))
     }
 
@@ -226,7 +226,7 @@ impl Client {
         response.wait()
     }
 
-    pub(super) fn add_watch(&self, given: &str, kind: WatchKind) -> Call<()> {
+    pub fn add_watch(&self, given: &str, kind: WatchKind) -> Call<()> {
         let path = self.inside(given)?;
         let registration = Registration::Add(kind, self.prepend_chroot(given));
         let mode = i32::from(kind == WatchKind::Recursive);

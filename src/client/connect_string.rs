@@ -22,6 +22,17 @@ impl ConnectString {
         }
     }
 
+    /// A server's path as this client sees the path. `None` for a path outside the chroot.
+    pub fn relative<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let Some(chroot) = &self.chroot else {
+            return Some(path);
+        };
+        match path.strip_prefix(chroot)? {
+            "" => Some("/"),
+            rest => rest.starts_with('/').then_some(rest),
+        }
+    }
+
     /// Blocks on a DNS lookup for `dns-srv://`.
     pub fn parse(text: &str) -> Result<ConnectString, String> {
         Self::parse_with(text, srv::look_up)
@@ -101,6 +112,13 @@ mod tests {
         ] {
             assert!(parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn paths_are_relative_to_the_chroot() {
+        let servers = ConnectString::parse("a/app").unwrap();
+        let relative = ["/app", "/app/x", "/apple", "/"].map(|path| servers.relative(path));
+        assert_eq!(relative, [Some("/"), Some("/x"), None, None]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod calls;
 pub mod connect_string;
 mod connection;
 pub mod four_letter;
+pub mod interrupt;
 pub mod path;
 pub mod pipelined;
 pub mod reconfig;
@@ -32,7 +33,8 @@ use connect_string::ConnectString;
 pub use proto::additions::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use tokio::sync::{Notify, mpsc};
-use watches::{Registration, WatchKind, Watches};
+pub use watches::WatchKind;
+use watches::{Registration, Watches};
 
 /// Capacity of the request queue to the session task. Callers block when the queue is full.
 const REQUESTS_WAITING_MAX: usize = 64;
@@ -97,7 +99,7 @@ struct ConnectFailure {
 type Encoded = Result<Vec<u8>, jute::Error>;
 type Decode<T> = fn(&[u8]) -> Result<T, jute::Error>;
 type Answer = Result<Vec<u8>, ErrorCode>;
-type Listener = Arc<dyn Fn(Event) + Send + Sync>;
+pub type Listener = Arc<dyn Fn(Event) + Send + Sync>;
 
 /// State shared between the callers' threads and the session task.
 struct Shared {

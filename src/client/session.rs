@@ -15,7 +15,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::connection::{Connection, Handshake, Identity, Xids, read_write_address};
 use crate::{
-    CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, sasl, srv,
+    CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, interrupt,
+    sasl, srv,
 };
 
 /// Reserved xids, not assigned to ordinary requests.
@@ -230,6 +231,11 @@ impl Session {
         connection: &mut Connection,
         handshake: Handshake,
     ) -> Result<Infallible, End> {
+        let mut interrupted = interrupt::subscribe();
+        // The signal may have come during the handshake.
+        if *interrupted.borrow() {
+            interrupted.mark_changed();
+        }
         self.granted = handshake.timeout;
         // A session created on a read-only server cannot be resumed: no other server knows it, and neither does that
         // server once it has a quorum.
@@ -265,6 +271,11 @@ impl Session {
                     };
                     last_sent = Instant::now();
                     self.send(connection, request).await?;
+                }
+                _ = interrupted.changed() => {
+                    let _ = self.close_session(connection).await;
+                    drop(interrupted);
+                    return std::future::pending().await;
                 }
                 () = tokio::time::sleep_until(ping_at) => {
                     last_sent = Instant::now();

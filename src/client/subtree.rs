@@ -1,19 +1,134 @@
-//! Deletes or lists a subtree with one request, if the server has ClickHouse Keeper's extensions. `None` means that the
-//! caller must go znode by znode: the server lacks the extension, or the subtree is partly inaccessible or too large.
+//! Creates, deletes and walks subtrees. If the server has ClickHouse Keeper's extensions, one request deletes or lists a
+//! subtree. Otherwise, and if the subtree is partly inaccessible or too large, the client goes znode by znode.
+
+use std::collections::{HashMap, VecDeque};
 
 use datatree::ops::keeper::Flag;
 use proto::client::{ListRecursiveRequest, RemoveRecursiveRequest};
 use proto::{ErrorCode, OpCode};
 
-use crate::Client;
-use crate::calls::{Call, CallError, data_and_stat, names, nothing};
+use crate::calls::{Call, CallError, data_and_stat, has_failed, names, nothing};
+use crate::pipelined::{ANY_VERSION, Write};
+use crate::{Client, CreateKind, Response, acl, path};
 
+/// The default number of deletes per multi, and the maximum number of multis in flight.
+const BATCH: i32 = 1000;
+const BATCHES_IN_FLIGHT_MAX: usize = 10;
 /// The limit is unsigned on the wire, so this is the maximum.
 const NO_LIMIT: i32 = -1;
 
 impl Client {
-    /// Returns the number of znodes deleted.
-    pub(crate) fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
+    /// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
+    pub fn create_parents(&self, path: &str) -> Call<()> {
+        let kind = CreateKind::default();
+        let create = |end: usize| match self.create(&path[..end], Some(&[]), &acl::open(), kind) {
+            created if has_failed(&created, ErrorCode::NODE_EXISTS) => Ok(()),
+            created => created.map(drop),
+        };
+        let ends = path.rmatch_indices('/').map(|(end, _)| end);
+        let mut missing = Vec::new();
+        for end in ends.filter(|end| *end > 0) {
+            let created = create(end);
+            if !has_failed(&created, ErrorCode::NO_NODE) {
+                created?;
+                break;
+            }
+            missing.push(end);
+        }
+        missing.into_iter().rev().try_for_each(create)
+    }
+
+    /// Deletes a subtree, with `batch` deletes per multi. Returns the number of znodes, or `None` if some multi failed.
+    pub fn delete_all(&self, root: &str, batch: Option<i32>) -> Call<Option<usize>> {
+        if batch.is_none()
+            && let Some(count) = self.delete_tree(root)?
+        {
+            return Ok(Some(count));
+        }
+        let mut tree = self.below(root)?;
+        tree.reverse();
+        let batch = batch.unwrap_or(BATCH);
+        if batch <= 0 {
+            for path in &tree {
+                self.delete(path, -1)?;
+            }
+            return Ok(Some(tree.len()));
+        }
+        let mut in_flight = VecDeque::new();
+        let mut all_done = true;
+        let is_done = |batch: Response<Option<_>>| batch.wait() == Ok(None);
+        for paths in tree.chunks(batch as usize) {
+            if in_flight.len() == BATCHES_IN_FLIGHT_MAX
+                && let Some(oldest) = in_flight.pop_front()
+            {
+                all_done &= is_done(oldest);
+            }
+            if !all_done {
+                break;
+            }
+            let delete = |path: &String| Write::delete(self, path, ANY_VERSION);
+            in_flight.push_back(self.begin_multi(paths.iter().map(delete).collect()));
+        }
+        for batch in in_flight {
+            all_done &= is_done(batch);
+        }
+        Ok(all_done.then_some(tree.len()))
+    }
+
+    /// The znode and all its descendants, parents first.
+    fn below(&self, root: &str) -> Call<Vec<String>> {
+        let mut tree = vec![root.to_owned()];
+        if let Some(mut listed) = self.list_tree(root)? {
+            listed.sort_unstable();
+            tree.extend(listed);
+            return Ok(tree);
+        }
+        let mut at = 0;
+        while let Some(path) = tree.get(at).cloned() {
+            let (children, _) = self.get_children(&path, false)?;
+            tree.extend(children.iter().map(|name| path::child(&path, name)));
+            at += 1;
+        }
+        Ok(tree)
+    }
+
+    /// Visits a znode, then its children in name order, then the descendants of each child. This is zkCli.sh's order.
+    pub fn visit<E: From<CallError>>(
+        &self,
+        root: &str,
+        watch: bool,
+        mut visit: impl FnMut(&str) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.get_data(root, watch)?;
+        visit(root)?;
+        let mut listed = if watch {
+            None
+        } else {
+            self.list_tree(root)?.map(by_parent)
+        };
+        let mut parents = vec![root.to_owned()];
+        while let Some(parent) = parents.pop() {
+            let mut children = match &mut listed {
+                Some(listed) => listed.remove(&parent).unwrap_or_default(),
+                None => match self.get_children(&parent, watch) {
+                    // The znode was deleted after it was listed.
+                    Err(CallError::Server(ErrorCode::NO_NODE, _)) => continue,
+                    found => found?.0,
+                },
+            };
+            children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
+            let children = children.iter().map(|name| path::child(&parent, name));
+            let children: Vec<String> = children.collect();
+            for child in &children {
+                visit(child)?;
+            }
+            parents.extend(children.into_iter().rev());
+        }
+        Ok(())
+    }
+
+    /// Returns the number of znodes deleted, or `None` if one request cannot do that.
+    fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
         if !self.has(Flag::RemoveRecursive) {
             return Ok(None);
         }
@@ -30,8 +145,8 @@ impl Client {
         Ok(if_possible(removed.wait_at(path))?.map(|()| below as usize + 1))
     }
 
-    /// Returns all descendants, in no particular order.
-    pub(crate) fn list_tree(&self, path: &str) -> Call<Option<Vec<String>>> {
+    /// Returns all descendants, in no particular order, or `None` if one request cannot list them.
+    fn list_tree(&self, path: &str) -> Call<Option<Vec<String>>> {
         if !self.has(Flag::ListRecursive) {
             return Ok(None);
         }
@@ -52,6 +167,15 @@ impl Client {
         let flags = self.read(OpCode::GET_DATA, Flag::PATH.into(), false, data_and_stat);
         matches!(flags.wait(), Ok((Some(flags), _)) if flag.is_in(&flags))
     }
+}
+
+/// The children's names by parent.
+fn by_parent(paths: Vec<String>) -> HashMap<String, Vec<String>> {
+    let mut children: HashMap<String, Vec<String>> = HashMap::new();
+    for (parent, name) in paths.iter().map(|path| path::split(path)) {
+        children.entry(parent.into()).or_default().push(name.into());
+    }
+    children
 }
 
 fn if_possible<T>(result: Call<T>) -> Call<Option<T>> {

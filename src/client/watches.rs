@@ -10,7 +10,7 @@ use proto::{ErrorCode, EventType, Text};
 const PACKET_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WatchKind {
+pub enum WatchKind {
     Data,
     Exists,
     Children,

@@ -15,7 +15,8 @@ pub(crate) const PAGES: &[Page] = pages!(
     development compatibility settings performance versions changelog
 );
 
-const TABLE_WIDTH_MAX: usize = 118;
+/// The indentation of a wrapped line whose last column is too narrow.
+const HANGING_INDENT: usize = 8;
 
 pub(crate) struct Page {
     pub name: &'static str,
@@ -34,12 +35,12 @@ impl Page {
     }
 
     /// The whole page, for a terminal.
-    pub(crate) fn text(&self) -> String {
-        self.render(self.lines())
+    pub(crate) fn text(&self, width: usize) -> String {
+        self.render(self.lines(), width)
     }
 
     /// One section with its subsections. `name` is the heading, or the heading's anchor.
-    pub(crate) fn section(&self, name: &str) -> Option<String> {
+    pub(crate) fn section(&self, name: &str, width: usize) -> Option<String> {
         let wanted = anchor_of(name);
         let mut lines = self.lines();
         let (top, heading) = lines.find_map(|(kind, text)| match kind {
@@ -48,7 +49,17 @@ impl Page {
         })?;
         let body = lines
             .take_while(|(kind, _)| !matches!(kind, Line::Heading { level, .. } if *level <= top));
-        Some(self.render(std::iter::once(heading).chain(body)))
+        Some(self.render(std::iter::once(heading).chain(body), width))
+    }
+
+    /// The table row of a setting, whose name may have Java's prefix and any case.
+    pub(crate) fn setting(&self, name: &str, width: usize) -> Option<String> {
+        let wanted = format!("| `{}`", name.trim_start_matches("zookeeper.")).to_lowercase();
+        let mut lines = self.markdown.lines();
+        let header = lines.find(|line| line.starts_with('|'))?;
+        let row = lines.find(|line| line.to_lowercase().starts_with(&wanted))?;
+        let row = self.spell_out_links(row);
+        Some(paragraphs(&cells(header), &[cells(&row)], width).join("\n"))
     }
 
     pub(crate) fn anchors(&self) -> Vec<String> {
@@ -84,21 +95,24 @@ impl Page {
         })
     }
 
-    fn render(&self, lines: impl Iterator<Item = (Line, &'static str)>) -> String {
-        let lines = lines.map(|(kind, text)| match kind {
-            Line::Heading { .. } => text.to_owned(),
-            Line::Prose => self.spell_out_links(text),
-            Line::Code => format!("    {text}"),
-        });
-        let lines: Vec<String> = lines.collect();
-        let mut text = String::new();
-        for block in lines.chunk_by(|a, b| a.ends_with('|') && b.ends_with('|')) {
-            match block {
-                [header, _rule, rows @ ..] => text += &table(header, rows),
-                _ => text.extend(block.iter().flat_map(|line| [line, "\n"])),
+    fn render(&self, lines: impl Iterator<Item = (Line, &'static str)>, width: usize) -> String {
+        let lines = Vec::from_iter(lines);
+        let mut rendered = Vec::new();
+        for block in lines.chunk_by(is_continued) {
+            let texts = Vec::from_iter(block.iter().map(|(_, text)| self.spell_out_links(text)));
+            match (&block[0], &texts[..]) {
+                ((Line::Code, text), _) => rendered.push(format!("    {text}")),
+                (_, [header, _rule, rows @ ..]) if header.ends_with('|') => {
+                    rendered.extend(table(header, rows, width));
+                }
+                (_, [first, rest @ ..]) => {
+                    let rest = String::from_iter(rest.iter().flat_map(|text| [" ", text.trim()]));
+                    rendered.push(wrap(&format!("{first}{rest}"), width));
+                }
+                (_, []) => {}
             }
         }
-        text.trim_end().to_owned()
+        rendered.join("\n").trim_end().to_owned()
     }
 
     /// Turns `[text](recovery.md#lost-quorum)` into `text (help recovery lost-quorum)`.
@@ -124,16 +138,48 @@ impl Page {
     }
 }
 
+/// Whether two lines belong to one paragraph, list item or table.
+fn is_continued(line: &(Line, &str), next: &(Line, &str)) -> bool {
+    let ((Line::Prose, line), (Line::Prose, next)) = (line, next) else {
+        return false;
+    };
+    !line.is_empty() && !next.is_empty() && item_indent(next).is_none()
+}
+
+/// Where the text of a list item begins.
+fn item_indent(line: &str) -> Option<usize> {
+    let (marker, text) = line.trim_start().split_once(' ')?;
+    let is_number = marker
+        .strip_suffix('.')
+        .is_some_and(|number| number.parse::<u8>().is_ok());
+    (is_number || marker == "-" || marker == "*").then_some(line.len() - text.len())
+}
+
+/// Breaks a long line. The rest is aligned with the text of a list item, or with the last column.
+pub(crate) fn wrap(line: &str, width: usize) -> String {
+    let last_column = || line.trim_end().rfind("  ").map(|gap| gap + 2);
+    let indent = item_indent(line).or_else(last_column).unwrap_or(0);
+    let indent = " ".repeat(if indent > width / 2 {
+        HANGING_INDENT
+    } else {
+        indent
+    });
+    let options = textwrap::Options::new(width)
+        .subsequent_indent(&indent)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation)
+        .break_words(false);
+    textwrap::fill(line, options)
+}
+
+fn cells(row: &str) -> Vec<&str> {
+    let row = row.trim().trim_matches('|');
+    row.split(" | ").map(str::trim).collect()
+}
+
 /// Aligns the columns of a Markdown table. A table that is too wide for that gets a paragraph per row.
-fn table(header: &str, rows: &[String]) -> String {
-    fn cells(row: &str) -> Vec<&str> {
-        let row = row.trim().trim_matches('|');
-        row.split(" | ").map(str::trim).collect()
-    }
-    let (header, rows) = (
-        cells(header),
-        Vec::from_iter(rows.iter().map(|row| cells(row))),
-    );
+fn table(header: &str, rows: &[String], width_max: usize) -> Vec<String> {
+    let header = cells(header);
+    let rows = Vec::from_iter(rows.iter().map(|row| cells(row)));
     let all = || std::iter::once(&header).chain(&rows);
     let mut widths = vec![0; header.len()];
     for row in all() {
@@ -141,25 +187,30 @@ fn table(header: &str, rows: &[String]) -> String {
             *width = (cell.chars().count() + 2).max(*width);
         }
     }
-    let mut lines = Vec::new();
-    if widths.iter().sum::<usize>() <= TABLE_WIDTH_MAX {
-        lines.extend(all().map(|row| {
-            let padded = row.iter().zip(&widths);
-            String::from_iter(padded.map(|(cell, width)| format!("{cell:width$}")))
-        }));
-    } else {
-        for row in &rows {
-            lines.extend(row.first().map(|first| format!("* {first}")));
-            let rest = header.iter().zip(row).skip(1);
-            let rest = rest.filter(|(_, cell)| !cell.is_empty());
-            lines.extend(rest.map(|(name, cell)| format!("    {name}: {cell}")));
-        }
+    if widths.iter().sum::<usize>() > width_max {
+        return paragraphs(&header, &rows, width_max);
     }
-    String::from_iter(lines.iter().flat_map(|line| ["  ", line.trim_end(), "\n"]))
+    let line = |row: &Vec<&str>| {
+        let padded = row.iter().zip(&widths);
+        let line = String::from_iter(padded.map(|(cell, width)| format!("  {cell:0$}", width - 2)));
+        line.trim_end().to_owned()
+    };
+    all().map(line).collect()
+}
+
+fn paragraphs(header: &[&str], rows: &[Vec<&str>], width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for row in rows {
+        lines.extend(row.first().map(|first| format!("  * {first}")));
+        let rest = header.iter().zip(row).skip(1);
+        let rest = rest.filter(|(_, cell)| !cell.is_empty());
+        lines.extend(rest.map(|(name, cell)| format!("      {name}: {cell}")));
+    }
+    lines.iter().map(|line| wrap(line, width)).collect()
 }
 
 /// The anchor that GitHub gives a heading.
-fn anchor_of(heading: &str) -> String {
+pub(crate) fn anchor_of(heading: &str) -> String {
     let mut anchor = heading.trim().to_lowercase().replace(' ', "-");
     anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
     anchor
@@ -181,17 +232,17 @@ mod tests {
     #[test]
     fn section_has_its_code_and_subsections() {
         let expected = "## Is it up?\n    # a comment [a](b)\n### Details\nmore";
-        assert_eq!(PAGE.section("is-it-up").unwrap(), expected);
-        assert_eq!(PAGE.section("Is it up?").unwrap(), expected);
-        assert_eq!(PAGE.section("a comment"), None);
+        assert_eq!(PAGE.section("is-it-up", 120).unwrap(), expected);
+        assert_eq!(PAGE.section("Is it up?", 120).unwrap(), expected);
+        assert_eq!(PAGE.section("a comment", 120), None);
         assert_eq!(PAGE.anchors(), ["is-it-up", "details", "links"]);
-        assert!(PAGE.text().starts_with("# Title\n"));
+        assert!(PAGE.text(120).starts_with("# Title\n"));
     }
 
     #[test]
     fn links_become_help_commands() {
         assert_eq!(
-            PAGE.section("links").unwrap(),
+            PAGE.section("links", 120).unwrap(),
             "## Links\n[x] a (help sample is-it-up), b (help alarms), c (help recovery lost-quorum), d (README.md)."
         );
     }
@@ -199,15 +250,32 @@ mod tests {
     #[test]
     fn tables_are_aligned_unless_too_wide() {
         let header = "| Name | Default | Meaning |";
-        let row = |meaning: &str| [format!("| tickTime |  | {meaning} |")];
+        let rows = ["| tickTime |  | a tick of time |".to_owned()];
         assert_eq!(
-            table(header, &row("a tick")),
-            "  Name      Default  Meaning\n  tickTime           a tick\n"
+            table(header, &rows, 35),
+            [
+                "  Name      Default  Meaning",
+                "  tickTime           a tick of time"
+            ]
         );
-        let long = "x".repeat(TABLE_WIDTH_MAX);
         assert_eq!(
-            table(header, &row(&long)),
-            format!("  * tickTime\n      Meaning: {long}\n")
+            table(header, &rows, 25),
+            ["  * tickTime", "      Meaning: a tick of\n      time"]
+        );
+    }
+
+    #[test]
+    fn prose_is_filled_and_code_is_not() {
+        let page = Page {
+            name: "sample",
+            markdown: "one two three\nfour\n\n1. five six seven\n   eight\n- nine\n```\nten eleven twelve\n```",
+        };
+        let expected =
+            "one two\nthree four\n\n1. five six\n   seven\n   eight\n- nine\n    ten eleven twelve";
+        assert_eq!(page.text(12), expected);
+        assert_eq!(
+            wrap("  -a  one two three", 14),
+            "  -a  one two\n      three"
         );
     }
 
@@ -216,7 +284,7 @@ mod tests {
         let page = Page::find("alarms").unwrap();
         for kind in AlarmKind::ALL {
             let (name, severity) = (kind.name(), kind.severity().name());
-            let group = page.section(&format!("{severity} alarms")).unwrap();
+            let group = page.section(&format!("{severity} alarms"), 120).unwrap();
             assert!(group.contains(&format!("\n### {name}\n")), "{name}");
         }
     }

@@ -18,8 +18,9 @@ pub struct BenchArgs {
 
 pub(crate) fn run(arguments: &BenchArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
-    if remote.servers.chroot.is_some() {
-        return Err(Error::wrong("bench takes no chroot: use --root"));
+    let mut load = arguments.load.clone();
+    if let Some(chroot) = &remote.servers.chroot {
+        load.move_below(chroot).map_err(Error::wrong)?;
     }
     let mut servers = Vec::new();
     for address in remote.addresses() {
@@ -29,6 +30,6 @@ pub(crate) fn run(arguments: &BenchArgs, environment: &Environment) -> Result<()
         }
         servers.push(server);
     }
-    let done = ferrokeeper_bench::run(&arguments.load, &servers, remote.output.is_json());
+    let done = ferrokeeper_bench::run(&load, &servers, remote.output.is_json());
     done.map_err(|error| Error::failed(format!("{error:#}")))
 }

@@ -1,5 +1,4 @@
-//! Operator tools: export, status, backup and restore, recovery, hand-over, and the change log. Each tool
-//! takes arguments, prints lines and returns an exit code.
+//! The commands for znodes, diagnosis and operation. Each tool takes arguments, prints lines and returns an exit code.
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
@@ -34,6 +33,7 @@ mod text;
 mod time;
 mod top;
 mod tree;
+mod znodes;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -50,6 +50,8 @@ use net::descriptors;
 pub enum Tool {
     /// Run a throwaway ensemble on this machine, and inject faults into it
     Dev(Box<dev::DevArgs>),
+    #[command(flatten)]
+    Znode(Box<znodes::ZnodeTool>),
     /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
     Status(status::StatusArgs),
     /// Measure how fast a server is. Do not point this at production
@@ -94,6 +96,10 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     if !matches!(tool, Tool::Bench(_)) {
         progress::enable();
     }
+    // These two end in their own way. The others still work if their sessions are left to expire.
+    if !matches!(tool, Tool::Bench(_) | Tool::Dev(_)) {
+        let _ = client::interrupt::close_sessions_at(&[libc::SIGINT, libc::SIGTERM]);
+    }
     let Err(error) = dispatch(tool, &Environment { server, client }) else {
         return ExitCode::SUCCESS;
     };
@@ -107,6 +113,7 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
 fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
     match tool {
         Tool::Dev(arguments) => dev::run(arguments, environment),
+        Tool::Znode(tool) => znodes::run(tool, environment),
         Tool::Export(arguments) => export::run(arguments, environment),
         Tool::Status(arguments) => status::run(arguments, environment),
         Tool::Bench(arguments) => bench::run(arguments, environment),

@@ -32,7 +32,7 @@ pub struct LogLevelArgs {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 enum Change {
-    /// Raise the log level for a limited time
+    /// Raise the log level to debug or trace for a limited time
     Set {
         #[arg(value_parser = ["info", "debug", "trace"])]
         level: String,

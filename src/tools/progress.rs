@@ -1,185 +1,160 @@
-//! Reports the progress of a tool on stderr, from one second after the tool began: as a bar on a terminal, and
-//! otherwise as an occasional line that starts with [`PREFIX`].
+//! Reports the progress of a tool on stderr, from one second after the tool began: as bars on a terminal, and otherwise
+//! as an occasional line that starts with [`PREFIX`].
 //!
-//! A thread of its own reports the innermost phase, so a phase that blocks or cannot count is visible too. Nothing is
-//! reported, and no thread runs, until [`enable`] is called: the simulator and the tests call the tools as a library.
+//! A thread of its own reports, so a phase that blocks or cannot count is visible too. Until [`enable`] is called nothing
+//! is reported and no clock is read: the simulator and the tests call the tools as a library.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::locks::Mutex;
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::text;
+use crate::text::escaped;
 
 /// Lets scripts tell progress from warnings and errors.
 const PREFIX: &str = "progress: ";
 const SILENT: Duration = Duration::from_secs(1);
 const BAR_INTERVAL: Duration = Duration::from_millis(200);
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-const BAR_WIDTH: usize = 20;
-/// Returns to the start of the line, and erases the line.
-const ERASE: &str = "\r\x1b[K";
-/// A terminal cuts off what is printed between these two. A wrapped line could not be erased.
-const WRAP_OFF: &str = "\x1b[?7l";
-const WRAP_ON: &str = "\x1b[?7h";
 
-static SCREEN: Mutex<Screen> = Mutex::new(Screen {
-    phases: Vec::new(),
-    has_bar: false,
-});
+const WAITING: &str = "{spinner} {msg} ({elapsed})";
+const COUNTING: &str = "{spinner} {msg}: {human_pos} ({elapsed})";
+const ITEMS: &str = "{msg} {wide_bar} {human_pos}/{human_len}, {eta} left";
+const BYTES: &str = "{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left";
+
+static SCREEN: Mutex<Option<Screen>> = Mutex::new(None);
 
 struct Screen {
+    bars: MultiProgress,
     /// The innermost phase is last.
-    phases: Vec<Phase>,
-    has_bar: bool,
-}
-
-struct Phase {
-    label: String,
-    unit: Unit,
-    /// Zero if unknown.
-    total: u64,
-    done: Arc<AtomicU64>,
-}
-
-#[derive(Clone, Copy)]
-enum Unit {
-    Items,
-    Bytes,
+    phases: Vec<ProgressBar>,
 }
 
 /// One phase of a tool's work, which ends when this is dropped. Drop it before printing or prompting.
-pub(crate) struct Progress(Arc<AtomicU64>);
+pub(crate) struct Progress(Option<ProgressBar>);
 
 /// Starts the thread that reports. Call once, when the tool begins.
 pub(crate) fn enable() {
+    *SCREEN.lock() = Some(Screen {
+        bars: MultiProgress::with_draw_target(ProgressDrawTarget::hidden()),
+        phases: Vec::new(),
+    });
     let thread = std::thread::Builder::new().name("progress".to_owned());
     // The tool works without progress reports.
     let _ = thread.spawn(report);
 }
 
-/// Escapes a warning or a note, and prints it to stderr, in place of the bar if there is one.
+/// Escapes a warning or a note, and prints it to stderr, above the bars.
 pub(crate) fn note(line: impl ToString) {
-    let mut screen = SCREEN.lock();
-    screen.erase_bar();
-    print(&(text::escaped(&line.to_string()) + "\n"));
-}
-
-impl Screen {
-    fn erase_bar(&mut self) {
-        if std::mem::take(&mut self.has_bar) {
-            print(ERASE);
-        }
+    let print = || print(&line.to_string());
+    match &*SCREEN.lock() {
+        Some(screen) => screen.bars.suspend(print),
+        None => print(),
     }
 }
 
 impl Progress {
     /// `total` is zero if unknown.
-    pub(crate) fn new(label: impl Into<String>, total: u64) -> Progress {
-        Progress::begin(label.into(), Unit::Items, total)
+    pub(crate) fn new(label: impl AsRef<str>, total: u64) -> Progress {
+        Progress::begin(label.as_ref(), ITEMS, total)
     }
 
-    pub(crate) fn bytes(label: impl Into<String>, total: u64) -> Progress {
-        Progress::begin(label.into(), Unit::Bytes, total)
+    pub(crate) fn bytes(label: impl AsRef<str>, total: u64) -> Progress {
+        Progress::begin(label.as_ref(), BYTES, total)
     }
 
     /// For a phase that also writes to stdout. On a terminal that output shows the progress, and a bar would garble it.
-    pub(crate) fn beside_output(label: impl Into<String>, total: u64) -> Progress {
+    pub(crate) fn beside_output(label: impl AsRef<str>, total: u64) -> Progress {
         if io::stdout().is_terminal() {
-            Progress(Arc::default())
+            Progress(None)
         } else {
             Progress::new(label, total)
         }
     }
 
-    fn begin(label: String, unit: Unit, total: u64) -> Progress {
-        let done = Arc::<AtomicU64>::default();
-        SCREEN.lock().phases.push(Phase {
-            label,
-            unit,
-            total,
-            done: done.clone(),
-        });
-        Progress(done)
+    fn begin(label: &str, template: &str, total: u64) -> Progress {
+        Progress(SCREEN.lock().as_mut().map(|screen| {
+            let length = (total > 0).then_some(total);
+            let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::hidden())
+                .with_style(style(length.map_or(WAITING, |_| template)))
+                .with_message(escaped(label));
+            screen.phases.push(screen.bars.add(bar.clone()));
+            bar
+        }))
     }
 
     pub(crate) fn at(&self, done: u64) {
-        self.0.store(done, Ordering::Relaxed);
+        self.0.iter().for_each(|bar| bar.set_position(done));
     }
 
     pub(crate) fn add(&self, done: u64) {
-        self.0.fetch_add(done, Ordering::Relaxed);
+        self.0.iter().for_each(|bar| bar.inc(done));
     }
 
-    pub(crate) fn set_label(&self, label: impl Into<String>) {
-        let mut screen = SCREEN.lock();
-        if let Some(phase) = screen.phases.iter_mut().find(|phase| self.is(phase)) {
-            phase.label = label.into();
+    /// A label may quote a server, and so is escaped.
+    pub(crate) fn set_label(&self, label: impl AsRef<str>) {
+        if let Some(bar) = &self.0 {
+            bar.set_message(escaped(label.as_ref()));
         }
-    }
-
-    fn is(&self, phase: &Phase) -> bool {
-        Arc::ptr_eq(&self.0, &phase.done)
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        let mut screen = SCREEN.lock();
-        screen.phases.retain(|phase| !self.is(phase));
-        screen.erase_bar();
-    }
-}
-
-fn report() {
-    let (began, is_terminal) = (Instant::now(), io::stderr().is_terminal());
-    let mut pause = SILENT;
-    loop {
-        std::thread::sleep(pause);
-        pause = BAR_INTERVAL;
-        let mut screen = SCREEN.lock();
-        let Some(phase) = screen.phases.last() else {
-            continue;
-        };
-        let text = phase.describe(began.elapsed(), is_terminal);
-        if is_terminal {
-            print(&format!("{ERASE}{WRAP_OFF}{text}{WRAP_ON}"));
-            screen.has_bar = true;
-        } else {
-            print(&format!("{PREFIX}{text}\n"));
-            pause = LINE_INTERVAL;
+        if let (Some(screen), Some(bar)) = (&mut *SCREEN.lock(), &self.0) {
+            bar.finish_and_clear();
+            screen.phases.retain(|phase| !phase.is_finished());
         }
     }
 }
 
-fn print(text: &str) {
-    // Keep working even if the terminal is gone.
-    let _ = io::stderr().write_all(text.as_bytes());
+fn style(template: &str) -> ProgressStyle {
+    ProgressStyle::with_template(template).expect("the templates are constants")
 }
 
-impl Phase {
-    fn describe(&self, took: Duration, has_bar: bool) -> String {
-        let done = self.done.load(Ordering::Relaxed);
-        let shown = |amount: u64| match self.unit {
-            Unit::Items => amount.to_string(),
-            Unit::Bytes => text::bytes(amount),
-        };
-        let amount = match self.total {
-            0 if done == 0 => String::new(),
-            0 => format!(": {}", shown(done)),
-            total => {
-                let part = |of: usize| (done.min(total) as f64 * of as f64 / total as f64) as usize;
-                let bar = format!("[{:.<BAR_WIDTH$}] ", "#".repeat(part(BAR_WIDTH)));
-                let bar = if has_bar { &bar } else { "" };
-                format!(": {bar}{} % of {}", part(100), shown(total))
-            }
-        };
-        // A label may quote a server.
-        let label = text::escaped(&self.label);
-        format!("{label}{amount} ({} s)", took.as_secs())
+fn report() {
+    let mut pause = SILENT;
+    loop {
+        std::thread::sleep(pause);
+        pause = SCREEN.lock().as_ref().map_or(BAR_INTERVAL, Screen::draw);
     }
+}
+
+impl Screen {
+    /// Returns the time until the next report.
+    fn draw(&self) -> Duration {
+        if self.bars.is_hidden() {
+            // Stays hidden unless stderr is a terminal.
+            self.bars.set_draw_target(ProgressDrawTarget::stderr());
+        }
+        if let Some(phase) = self.phases.last().filter(|_| self.bars.is_hidden()) {
+            print(&line(phase));
+            return LINE_INTERVAL;
+        }
+        for phase in &self.phases {
+            if phase.length().is_none() && phase.position() > 0 {
+                phase.set_style(style(COUNTING));
+            }
+            phase.tick();
+        }
+        BAR_INTERVAL
+    }
+}
+
+fn line(phase: &ProgressBar) -> String {
+    let amount = match (phase.position(), phase.length()) {
+        (0, None) => String::new(),
+        (done, None) => format!(": {done}"),
+        (done, Some(total)) => format!(": {} %", done.min(total).saturating_mul(100) / total),
+    };
+    let seconds = phase.elapsed().as_secs();
+    format!("{PREFIX}{}{amount} ({seconds} s)", phase.message())
+}
+
+fn print(line: &str) {
+    // Keep working even if the terminal is gone.
+    let _ = io::stderr().write_all((escaped(line) + "\n").as_bytes());
 }
 
 #[cfg(test)]
@@ -187,35 +162,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn phases_show_what_is_known() {
-        for (unit, done, total, has_bar, text) in [
-            (Unit::Items, 0, 0, true, ""),
-            (Unit::Items, 7, 0, true, ": 7"),
-            (Unit::Bytes, 70 << 20, 0, true, ": 70 MiB"),
-            (
-                Unit::Items,
-                50,
-                100,
-                true,
-                ": [##########..........] 50 % of 100",
-            ),
-            (
-                Unit::Items,
-                200,
-                100,
-                true,
-                ": [####################] 100 % of 100",
-            ),
-            (Unit::Bytes, 10 << 20, 40 << 20, false, ": 25 % of 40 MiB"),
+    fn lines_show_what_is_known() {
+        for (template, done, total, expected) in [
+            (WAITING, 0, None, "progress: a ("),
+            (COUNTING, 7, None, "progress: a: 7 ("),
+            (ITEMS, 200, Some(100), "progress: a: 100 % ("),
+            (BYTES, 10 << 20, Some(40 << 20), "progress: a: 25 % ("),
         ] {
-            let phase = Phase {
-                label: "a\nb".to_owned(),
-                unit,
-                total,
-                done: Arc::new(done.into()),
-            };
-            let described = phase.describe(Duration::from_millis(2500), has_bar);
-            assert_eq!(described, format!("a\\nb{text} (2 s)"));
+            let phase = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden())
+                .with_style(style(template))
+                .with_message("a")
+                .with_position(done);
+            assert!(line(&phase).starts_with(expected), "{}", line(&phase));
         }
     }
 }

@@ -16,7 +16,7 @@ use clap::{Args, ValueHint};
 use client::connect_string::ConnectString;
 use client::sasl::Mechanism;
 use client::tls::{ClientTls, Properties};
-use client::{Client, Options, State, four_letter};
+use client::{Client, Listener, Options, State, four_letter};
 use config::Config;
 use proto::ErrorCode;
 use proto::membership::Membership;
@@ -42,7 +42,7 @@ const CONNECTION: &str = "Connection";
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct RemoteArgs {
-    /// Any member: host:port, several separated by commas, or a zoo.cfg [default: localhost:2181]
+    /// Any member: host:port, several separated by commas, with an optional /chroot, or a zoo.cfg [default: localhost:2181]
     #[arg(long, env = "FERROKEEPER_SERVER", help_heading = CONNECTION)]
     pub server: Option<String>,
     /// Credentials, such as digest:super:PASSWORD. May be repeated; the variable takes one per line
@@ -261,7 +261,12 @@ impl Remote {
 
     /// Opens a session at any of the given addresses, with the chroot of the connect string.
     pub(crate) fn session(&self) -> Result<Client> {
-        self.connect(self.servers.clone(), &self.addresses())
+        self.session_with(Arc::new(drop))
+    }
+
+    /// As [`Remote::session`], with a listener for the session's events.
+    pub(crate) fn session_with(&self, listener: Listener) -> Result<Client> {
+        self.connect(self.servers.clone(), &self.addresses(), listener)
     }
 
     /// Opens a session at one of these addresses, without a chroot.
@@ -271,10 +276,15 @@ impl Remote {
         }
         let pair = |address: &Address| (address.host.clone(), address.port);
         let servers = ConnectString::of(addresses.iter().map(pair).collect());
-        self.connect(servers, addresses)
+        self.connect(servers, addresses, Arc::new(drop))
     }
 
-    fn connect(&self, servers: ConnectString, addresses: &[Address]) -> Result<Client> {
+    fn connect(
+        &self,
+        servers: ConnectString,
+        addresses: &[Address],
+        listener: Listener,
+    ) -> Result<Client> {
         let options = Options {
             servers,
             session_timeout: SESSION_TIMEOUT,
@@ -282,7 +292,7 @@ impl Remote {
             tls: self.tls_for(addresses),
             login: self.login.clone(),
         };
-        let client = Client::begin_as_tool(options, Arc::new(drop))?;
+        let client = Client::begin_as_tool(options, listener)?;
         for (scheme, secret) in &self.auth {
             client.add_auth(scheme, secret.as_bytes());
         }

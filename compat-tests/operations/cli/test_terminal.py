@@ -1,13 +1,15 @@
-"""`ferrokeeper cli` on a pseudo-terminal: line editing, watch events, completion, history, colours and the pager."""
+"""On a pseudo-terminal: the shell's line editing, events, completion, history and colours; the pager; progress bars."""
 
 import fcntl
 import os
 import re
 import select
 import termios
+from types import SimpleNamespace
 
 import pytest
 
+from harness.project import FERROKEEPER
 from harness.waiting import PATIENCE, eventually
 
 pytestmark = pytest.mark.xdist_group("cli-terminal")
@@ -141,3 +143,18 @@ def test_long_lists_are_paged_in_columns(cli, sandbox):
     assert " ".join(lines).split() == names
     assert max(map(len, lines)) <= 80
     cli("deleteall", "/long")
+
+
+def test_help_is_wrapped_and_paged(sandbox):
+    for topic in ("tls", "backup"):
+        command = SimpleNamespace(sandbox=sandbox, command=[FERROKEEPER, "help", topic])
+        assert Terminal(command, PAGER=f"cat > {topic}").process.wait(PATIENCE) == 0
+        lines = (sandbox.path / topic).read_text().splitlines()
+        assert 70 < max(len(line) for line in lines if not line.startswith("    ")) <= 80
+
+
+def test_long_work_shows_its_progress(sandbox):
+    command = [FERROKEEPER, "ensemble", "--wait", "1h", "--server", "127.0.0.1:1"]
+    terminal = Terminal(SimpleNamespace(sandbox=sandbox, command=command))
+    assert "progress: " not in terminal.expect("\x1b[2K"), "the bar is drawn again in place"
+    terminal.expect("waiting: ")

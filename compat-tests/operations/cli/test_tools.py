@@ -81,7 +81,8 @@ def test_bench_errors_and_help(run):
 
 
 MISTAKES = {
-    "staus": "staus is neither a command nor a configuration file: did you mean `ferrokeeper status`?\n",
+    "nope.cfg": "nope.cfg is not a command. `ferrokeeper server nope.cfg` starts a server, and `--server nope.cfg` "
+    "names a running one.\n",
     "status nope.cfg": "nope.cfg: there is no such file\n",
     "status --server a:1 b:1": "name either SERVER or --server, not both\n",
     "backup nope.cfg to": "nope.cfg file is missing\n",
@@ -93,6 +94,12 @@ MISTAKES = {
 def test_mistyped_arguments(run, arguments):
     done = run(*arguments.split())
     assert (done.stdout, done.stderr, done.returncode) == ("", MISTAKES[arguments], 2)
+
+
+def test_without_arguments_there_is_help_and_no_server(sandbox):
+    (empty := sandbox.path / "empty").mkdir()
+    assert "\nDiagnose " in sandbox.run([FERROKEEPER], cwd=empty).stdout
+    assert not any(empty.iterdir())
 
 
 def test_server_with_a_missing_config(run):

@@ -8,6 +8,7 @@ import struct
 import subprocess
 import termios
 import threading
+from types import SimpleNamespace
 
 import pytest
 
@@ -106,6 +107,13 @@ def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, too
         done = eventually("a view of two members", text_without_server_1)
         assert (done.returncode, session in done.stdout, "secret" in done.stdout) == (0, True, False)
         assert "warning: server 1: " in done.stderr
+
+
+def test_top_shows_the_paths_of_a_chroot(start_server, top):
+    server = start_server(kind="ferrokeeper")
+    chroot = SimpleNamespace(connect_string=f"{server.connect_string}/app")
+    with hammering(server, "/app/hot", "/other"):
+        assert "/other" not in paths_of(top(chroot, lambda view: "/hot" in paths_of(view)))
 
 
 def test_paths_include_the_latest_request(start_server):

@@ -4,8 +4,6 @@
 use std::io::BufRead;
 use std::path::PathBuf;
 
-use clap::error::{ContextKind, ContextValue};
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
     /// The options that all tools share, each as one word. The caller interprets them.
@@ -95,18 +93,14 @@ impl Arguments {
 }
 
 /// Suggests the command that a mistyped word may have meant.
-pub fn similar(word: &str, commands: impl IntoIterator<Item = clap::Command>) -> Option<String> {
-    // clap offers suggestions only for its own subcommands.
-    let known = clap::Command::new("any")
-        .disable_help_subcommand(true)
-        .subcommands(commands);
-    let unknown = known
-        .subcommand_required(true)
-        .try_get_matches_from(["any", word]);
-    match unknown.err()?.get(ContextKind::SuggestedSubcommand)? {
-        ContextValue::Strings(names) => names.last().cloned(),
-        _ => None,
-    }
+pub fn similar<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    /// As for clap's own suggestions.
+    const SIMILARITY_MIN: f64 = 0.7;
+    let similarity = |name: &&str| strsim::jaro(word, name);
+    let close = names
+        .into_iter()
+        .filter(|name| similarity(name) > SIMILARITY_MIN);
+    close.max_by(|a, b| similarity(a).total_cmp(&similarity(b)))
 }
 
 /// The lines of a script. As in Java, bytes that are not UTF-8 are replaced.
@@ -169,10 +163,10 @@ mod tests {
     #[test]
     fn suggests_similar_command() {
         let names = ["get", "getAcl", "help", "ls", "version"];
-        let meant = |word| similar(word, names.map(clap::Command::new));
-        assert_eq!(meant("lss").as_deref(), Some("ls"));
-        assert_eq!(meant("getacl").as_deref(), Some("getAcl"));
-        assert_eq!(meant("hlep").as_deref(), Some("help"));
+        let meant = |word| similar(word, names);
+        assert_eq!(meant("lss"), Some("ls"));
+        assert_eq!(meant("getacl"), Some("getAcl"));
+        assert_eq!(meant("hlep"), Some("help"));
         assert_eq!(meant("nonsense"), None);
     }
 

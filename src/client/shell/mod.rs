@@ -11,6 +11,7 @@ pub mod pager;
 pub mod print;
 mod printer;
 
+use std::io::{self, Read};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,6 +33,8 @@ const NOT_FOUND: u8 = 127;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a connection before the first prompt, which shows the connection state.
 const FIRST_PROMPT: Duration = Duration::from_secs(1);
+/// Above any `jute.maxbuffer` used in practice.
+const DATA_BYTES_MAX: u64 = 128 << 20;
 
 /// The shell's built-in commands, with their argument syntax.
 const BUILTINS: [(&str, &str); 7] = [
@@ -244,7 +247,7 @@ impl Shell {
             return;
         }
         self.printer.remark("JLine support is disabled");
-        for line in arguments::lines(std::io::stdin().lock()) {
+        for line in arguments::lines(io::stdin().lock()) {
             self.execute_line(&line);
             if self.is_done {
                 break;
@@ -371,7 +374,7 @@ impl Shell {
             return format!("Command not found: Command not found {name}");
         }
         let commands = all_commands().into_iter().map(|(name, _)| name);
-        let meant = arguments::similar(name, commands.map(clap::Command::new));
+        let meant = arguments::similar(name, commands);
         let meant = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
         format!("Command not found: {name}.{meant} `help` lists the commands.")
     }
@@ -415,6 +418,15 @@ fn wait_while_connecting(client: &Client, limit: Duration) -> bool {
         std::thread::sleep(POLL_INTERVAL);
     }
     true
+}
+
+/// Reads the data for a znode, up to a limit.
+pub fn read_data(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut data = Vec::new();
+    if source.take(DATA_BYTES_MAX + 1).read_to_end(&mut data)? as u64 > DATA_BYTES_MAX {
+        return Err(io::Error::other("too large for a znode"));
+    }
+    Ok(data)
 }
 
 /// The commands that send requests, with their argument syntax.

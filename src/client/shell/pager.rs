@@ -1,4 +1,4 @@
-//! Displays long lists on a terminal, in columns and through a pager.
+//! Displays long text on a terminal, in columns and through a pager.
 
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
@@ -48,7 +48,7 @@ pub(super) fn columns(names: &[String], width: usize) -> String {
 }
 
 /// Shows the text in `$PAGER`, or else `less`. Prints the text directly if the pager cannot be started.
-pub(super) fn show(text: &str) -> io::Result<()> {
+pub fn show(text: &str) -> io::Result<()> {
     let mut pager = match std::env::var("PAGER") {
         Ok(named) if !named.trim().is_empty() => {
             let mut shell = Command::new("sh");
@@ -60,8 +60,9 @@ pub(super) fn show(text: &str) -> io::Result<()> {
     if std::env::var_os("LESS").is_none() {
         pager.env("LESS", "FRX");
     }
-    // Ctrl-C is for the pager, and must not end the session. SAFETY: no handler of ours is involved.
-    let before = unsafe { libc::signal(libc::SIGINT, libc::SIG_IGN) };
+    let before = crate::interrupt::action(libc::SIGINT);
+    // Ctrl-C is for the pager, and must not end the session. SAFETY: this installs no handler.
+    unsafe { libc::signal(libc::SIGINT, libc::SIG_IGN) };
     let shown = match pager.stdin(Stdio::piped()).spawn() {
         Ok(mut pager) => {
             if let Some(mut to) = pager.stdin.take() {
@@ -72,8 +73,8 @@ pub(super) fn show(text: &str) -> io::Result<()> {
         }
         Err(_) => io::stdout().write_all(text.as_bytes()),
     };
-    // SAFETY: no handler of ours is involved.
-    unsafe { libc::signal(libc::SIGINT, before) };
+    // SAFETY: the action was installed before.
+    unsafe { libc::sigaction(libc::SIGINT, &before, std::ptr::null_mut()) };
     shown
 }
 

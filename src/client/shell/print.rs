@@ -1,11 +1,13 @@
-//! Formats stats, times and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
+//! Formats stats, events and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
 
 use base::timestamp;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use proto::Stat;
 use serde_json::{Value, json};
 
-pub(crate) fn stat_lines(stat: &Stat) -> String {
+use crate::Event;
+
+pub fn stat_lines(stat: &Stat) -> String {
     let date = |unix_ms| timestamp::local(unix_ms, timestamp::JAVA_DATE);
     format!(
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\n\
@@ -39,6 +41,33 @@ pub fn stat_json(stat: &Stat) -> Value {
         "dataLength": stat.data_length,
         "numChildren": stat.num_children,
     })
+}
+
+/// Adds a znode's data to an object: as text, or in base 64 if the data is not UTF-8.
+pub fn add_data(json: &mut Value, data: Option<&[u8]>) {
+    match data
+        .map(|data| str::from_utf8(data).map_err(|_| base64(data)))
+        .transpose()
+    {
+        Ok(text) => json["data"] = text.into(),
+        Err(encoded) => json["dataBase64"] = encoded.into(),
+    }
+}
+
+pub fn event_json(event: &Event) -> Value {
+    json!({
+        "event": java_name(event.kind.name()),
+        "path": event.path,
+        "zxid": format!("0x{:x}", event.zxid),
+        "state": java_name(event.state.name()),
+    })
+}
+
+/// Java writes `NODE_CREATED` as `NodeCreated`.
+pub fn java_name(name: Option<&str>) -> String {
+    let words = name.unwrap_or("UNKNOWN").split('_');
+    let capitalised = |word: &str| word[..1].to_owned() + &word[1..].to_lowercase();
+    words.map(capitalised).collect()
 }
 
 /// Escapes control characters, which could forge lines or drive the terminal.

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::locks::{Condvar, Mutex, Rank};
 use proto::EventType;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::pager;
-use super::print::escaped;
+use super::print::{escaped, event_json, java_name};
 use crate::Event;
 
 /// The exit code of a process killed by SIGPIPE.
@@ -210,22 +210,6 @@ fn event_text(event: &Event) -> String {
         event.path.as_deref().unwrap_or("null"),
         event.zxid
     )
-}
-
-fn event_json(event: &Event) -> Value {
-    json!({
-        "event": java_name(event.kind.name()),
-        "path": event.path,
-        "zxid": format!("0x{:x}", event.zxid),
-        "state": java_name(event.state.name()),
-    })
-}
-
-/// Java writes `NODE_CREATED` as `NodeCreated`.
-fn java_name(name: Option<&str>) -> String {
-    let words = name.unwrap_or("UNKNOWN").split('_');
-    let capitalised = |word: &str| word[..1].to_owned() + &word[1..].to_lowercase();
-    words.map(capitalised).collect()
 }
 
 #[cfg(test)]

@@ -101,9 +101,7 @@ impl Config {
             ("clientPortAddress", "127.0.0.1"),
             ("tickTime", "2000"),
         ];
-        // A user who runs the program without arguments may have been looking for help.
-        let text = "no configuration file is given: this server keeps its data in ./data; \
-                    `ferrokeeper --help` lists the other commands";
+        let text = "no configuration file is given: this server keeps its data in ./data";
         let mut diagnostics = Diagnostics::default();
         diagnostics.general(Level::Info, text);
         from_arguments(given, properties, diagnostics)

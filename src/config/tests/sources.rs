@@ -71,7 +71,7 @@ fn starts_without_a_file() {
         ("./data".into(), 2000)
     );
     assert!(notices.iter().all(|notice| notice.line.is_none()));
-    assert!(notices[0].text.contains("`ferrokeeper --help`"));
+    assert!(notices[0].text.contains("./data"));
 
     let arguments = Positional {
         port: 2182,

@@ -20,7 +20,7 @@ use storage::java;
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use crate::error::{Error, Result, in_file};
-use crate::progress::Progress;
+use crate::progress::{Progress, note};
 use crate::remote::{Address, Remote};
 
 /// For a checkpoint and a snapshot of a large tree, after another backup's download.
@@ -37,6 +37,11 @@ pub(super) struct RemoteServer {
 impl RemoteServer {
     /// The first of the given servers that can be backed up. Others may be down, or be Java servers.
     pub(crate) fn connect(remote: &Remote) -> Result<RemoteServer> {
+        if let Some(chroot) = &remote.servers.chroot {
+            note(format!(
+                "a backup has the whole tree: `ferrokeeper tree dump` saves only {chroot}"
+            ));
+        }
         let mut failures = Vec::new();
         for address in remote.addresses() {
             let _progress = Progress::new(format!("connecting to {address}"), 0);

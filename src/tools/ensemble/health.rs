@@ -26,7 +26,7 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<()> {
     let mut earlier = Survey::take(remote);
     let (survey, timed_out) = loop {
         if let Some(progress) = &progress {
-            progress.set_label(text::escaped(&format!("waiting: {}", obstacle(&earlier))));
+            progress.set_label(format!("waiting: {}", obstacle(&earlier)));
         }
         let survey = earlier.again(remote);
         let limit = wait.filter(|_| !survey.has_settled_since(&earlier));

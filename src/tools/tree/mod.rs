@@ -76,7 +76,7 @@ pub(crate) fn run(tool: &TreeTool, environment: &Environment) -> Result<()> {
 }
 
 /// Accepts the trailing slash that a directory would have.
-fn path(text: &str) -> Result<String, String> {
+pub(crate) fn path(text: &str) -> Result<String, String> {
     let trimmed = text.strip_suffix('/').filter(|path| !path.is_empty());
     crate::arguments::path(trimmed.unwrap_or(text))
 }
@@ -126,6 +126,6 @@ fn retry<T>(client: &Client, mut attempt: impl FnMut() -> Result<T, ErrorCode>) 
 }
 
 /// Lets a follower catch up with what the operator may just have seen elsewhere.
-fn sync(client: &Client) -> Result<()> {
+pub(crate) fn sync(client: &Client) -> Result<()> {
     retry(client, || client.sync("/").map_err(|error| error.code()))
 }

@@ -3,7 +3,7 @@
 use proto::Acl;
 use serde_json::{Value, json};
 
-use super::{Call, nodes};
+use super::Call;
 use crate::acl;
 use crate::shell::{Failed, print};
 
@@ -36,13 +36,14 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     let version = call.number("v", -1)?;
     if call.given.has("R") {
         let mut failed = Vec::new();
-        nodes::visit(call.client, call.path(), false, &mut |path| {
-            if let Err(error) = call.client.set_acl(path, &acl, version) {
-                call.out.line(Failed::from(error).text);
-                failed.push(path.to_owned());
-            }
-            Ok(())
-        })?;
+        call.client
+            .visit(call.path(), false, |path| -> Result<(), Failed> {
+                if let Err(error) = call.client.set_acl(path, &acl, version) {
+                    call.out.line(Failed::from(error).text);
+                    failed.push(path.to_owned());
+                }
+                Ok(())
+            })?;
         return Ok(json!({ "failed": failed }));
     }
     let stat = call.client.set_acl(call.path(), &acl, version)?;

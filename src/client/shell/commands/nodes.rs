@@ -1,6 +1,5 @@
 //! Commands that create, read, update, delete and list znodes.
 
-use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Read};
 
@@ -9,9 +8,8 @@ use serde_json::{Value, json};
 
 use super::Call;
 use crate::calls::has_failed;
-use crate::pipelined::{ANY_VERSION, Write};
-use crate::shell::{Failed, exception_text, print};
-use crate::{CallError, Client, CreateKind, Response, acl, path};
+use crate::shell::{Failed, exception_text, print, read_data};
+use crate::{CallError, CreateKind, acl, path};
 
 pub(super) const CREATE_HELP: &str = "\n -f <file>  Read the data from a file, or from stdin if it is -\n \
                                       -p         Create missing parents, empty and open to everybody";
@@ -24,12 +22,7 @@ pub(super) const SET_HELP: &str = "\n -b         Supply data in base64 format\n 
                                    -s         Print znode stats additionally\n \
                                    -v <arg>   Set with an expected version\n";
 
-/// The default number of deletes per multi, and the maximum number of multis in flight.
-const BATCH: i32 = 1000;
-const BATCHES_IN_FLIGHT_MAX: usize = 10;
 const TTL_MAX: i64 = 0xff_ffff_ffff;
-/// Above any `jute.maxbuffer` used in practice.
-const FILE_BYTES_MAX: u64 = 128 << 20;
 
 pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
@@ -68,7 +61,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
     let create = || call.client.create(call.path(), data.as_deref(), &acl, kind);
     let mut created = create();
     if given.has("p") && has_failed(&created, ErrorCode::NO_NODE) {
-        create_parents(call.client, call.path())?;
+        call.client.create_parents(call.path())?;
         created = create();
     }
     let out = call.out;
@@ -83,26 +76,6 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
     })?;
     out.stderr_line(format!("Created {created}"));
     Ok(json!({ "created": created }))
-}
-
-/// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
-fn create_parents(client: &Client, path: &str) -> Result<(), CallError> {
-    let kind = CreateKind::default();
-    let create = |end: usize| match client.create(&path[..end], Some(&[]), &acl::open(), kind) {
-        created if has_failed(&created, ErrorCode::NODE_EXISTS) => Ok(()),
-        created => created.map(drop),
-    };
-    let ends = path.rmatch_indices('/').map(|(end, _)| end);
-    let mut missing = Vec::new();
-    for end in ends.filter(|end| *end > 0) {
-        let created = create(end);
-        if !has_failed(&created, ErrorCode::NO_NODE) {
-            created?;
-            break;
-        }
-        missing.push(end);
-    }
-    missing.into_iter().rev().try_for_each(create)
 }
 
 /// The contents of the file of `-f`, or else the argument after the path.
@@ -120,12 +93,7 @@ fn data(call: &Call<'_>) -> Result<Option<Vec<u8>>, Failed> {
         }
         _ => Box::new(File::open(file).map_err(failed)?),
     };
-    let mut data = Vec::new();
-    let read = source.take(FILE_BYTES_MAX + 1).read_to_end(&mut data);
-    if read.map_err(failed)? as u64 > FILE_BYTES_MAX {
-        return Err(Failed::new(format!("{file}: too large for a znode")));
-    }
-    Ok(Some(data))
+    read_data(source).map(Some).map_err(failed)
 }
 
 pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
@@ -139,106 +107,15 @@ fn deleted(count: usize) -> Value {
 
 pub(super) fn delete_all(call: &Call<'_>) -> Result<Value, Failed> {
     let wrong = |_| Failed::new("-b argument must be an int value");
-    let batch: i32 = call.number("b", BATCH).map_err(wrong)?;
+    let batch = call.given.value("b").map(str::parse).transpose();
+    let batch = batch.map_err(wrong)?;
     let root = call.path();
     path::validate(root).map_err(Failed::new)?;
-    let client = call.client;
-    if !call.given.has("b")
-        && let Some(count) = client.delete_tree(root)?
-    {
-        return Ok(deleted(count));
-    }
-    let mut tree = below(client, root)?;
-    tree.reverse();
-    if batch <= 0 {
-        for path in &tree {
-            client.delete(path, -1)?;
-        }
-        return Ok(deleted(tree.len()));
-    }
-    let mut in_flight = VecDeque::new();
-    let mut all_done = true;
-    let is_done = |batch: Response<Option<_>>| batch.wait() == Ok(None);
-    for paths in tree.chunks(batch as usize) {
-        if in_flight.len() == BATCHES_IN_FLIGHT_MAX
-            && let Some(oldest) = in_flight.pop_front()
-        {
-            all_done &= is_done(oldest);
-        }
-        if !all_done {
-            break;
-        }
-        let delete = |path: &String| Write::delete(client, path, ANY_VERSION);
-        in_flight.push_back(client.begin_multi(paths.iter().map(delete).collect()));
-    }
-    for batch in in_flight {
-        all_done &= is_done(batch);
-    }
-    if !all_done {
+    let count = call.client.delete_all(root, batch)?;
+    if count.is_none() {
         call.fail_softly("Failed to delete some node(s) in the subtree!")?;
     }
-    Ok(deleted(tree.len()))
-}
-
-/// The znode and all its descendants, parents first.
-fn below(client: &Client, root: &str) -> Result<Vec<String>, Failed> {
-    let mut tree = vec![root.to_owned()];
-    if let Some(mut listed) = client.list_tree(root)? {
-        listed.sort_unstable();
-        tree.extend(listed);
-        return Ok(tree);
-    }
-    let mut at = 0;
-    while let Some(path) = tree.get(at).cloned() {
-        let (children, _) = client.get_children(&path, false)?;
-        tree.extend(children.iter().map(|name| path::child(&path, name)));
-        at += 1;
-    }
-    Ok(tree)
-}
-
-/// Visits a znode, then its children in name order, then the descendants of each child. This is zkCli.sh's order.
-pub(super) fn visit(
-    client: &Client,
-    root: &str,
-    watch: bool,
-    visit: &mut dyn FnMut(&str) -> Result<(), Failed>,
-) -> Result<(), Failed> {
-    client.get_data(root, watch)?;
-    visit(root)?;
-    let mut listed = if watch {
-        None
-    } else {
-        client.list_tree(root)?.map(by_parent)
-    };
-    let mut parents = vec![root.to_owned()];
-    while let Some(parent) = parents.pop() {
-        let mut children = match &mut listed {
-            Some(listed) => listed.remove(&parent).unwrap_or_default(),
-            None => match client.get_children(&parent, watch) {
-                // The znode was deleted after it was listed.
-                Err(CallError::Server(ErrorCode::NO_NODE, _)) => continue,
-                found => found?.0,
-            },
-        };
-        children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
-        let children = children.iter().map(|name| path::child(&parent, name));
-        let children: Vec<String> = children.collect();
-        for child in &children {
-            visit(child)?;
-        }
-        parents.extend(children.into_iter().rev());
-    }
-    Ok(())
-}
-
-/// The children's names by parent.
-fn by_parent(paths: Vec<String>) -> HashMap<String, Vec<String>> {
-    let mut children: HashMap<String, Vec<String>> = HashMap::new();
-    for (parent, name) in paths.iter().map(|path| path::split(path)) {
-        children.entry(parent.into()).or_default().push(name.into());
-    }
-    children
+    Ok(count.map_or(Value::Null, deleted))
 }
 
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
@@ -254,10 +131,9 @@ pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     };
     call.out.line(shown);
     let mut json = json!({ "path": call.path() });
-    match data.as_deref().map(|data| (data, str::from_utf8(data))) {
-        None => json["data"] = Value::Null,
-        Some((_, Ok(text))) if !given.has("b") => json["data"] = text.into(),
-        Some((data, _)) => json["dataBase64"] = print::base64(data).into(),
+    match data.as_deref() {
+        Some(data) if given.has("b") => json["dataBase64"] = print::base64(data).into(),
+        data => print::add_data(&mut json, data),
     }
     call.show_stat(&stat);
     json["stat"] = print::stat_json(&stat);
@@ -290,13 +166,14 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
     let (path, watch) = (call.path(), given.has("w"));
     if given.has("R") {
         let mut paths = Vec::new();
-        visit(call.client, path, watch, &mut |path| {
-            call.out.line(path);
-            if call.out.is_json {
-                paths.push(path.to_owned());
-            }
-            Ok(())
-        })?;
+        call.client
+            .visit(path, watch, |path| -> Result<(), Failed> {
+                call.out.line(path);
+                if call.out.is_json {
+                    paths.push(path.to_owned());
+                }
+                Ok(())
+            })?;
         return Ok(json!({ "paths": paths }));
     }
     if given.has("limit") || given.has("after") {

@@ -8,7 +8,7 @@ use datatree::tree::quota::{QUOTA_ROOT, limited_path, limits_path, stats_path};
 use proto::ErrorCode;
 use serde_json::{Value, json};
 
-use super::{Call, nodes};
+use super::Call;
 use crate::shell::Failed;
 use crate::{CallError, Client, CreateKind, acl, path};
 
@@ -174,17 +174,12 @@ fn no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
     if client.exists(&own, false)?.is_none() {
         return Ok(());
     }
-    nodes::visit(
-        client,
-        &own,
-        false,
-        &mut |quota| match limited_path(quota) {
-            Some(child) if child != path => Err(Failed::new(format!(
-                "{path} has a child {child} which has a quota"
-            ))),
-            _ => Ok(()),
-        },
-    )
+    client.visit(&own, false, |quota| match limited_path(quota) {
+        Some(child) if child != path => Err(Failed::new(format!(
+            "{path} has a child {child} which has a quota"
+        ))),
+        _ => Ok(()),
+    })
 }
 
 fn no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
