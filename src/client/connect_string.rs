@@ -23,13 +23,10 @@ impl ConnectString {
     }
 
     /// A server's path as this client sees the path. `None` for a path outside the chroot.
-    pub fn relative<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let Some(chroot) = &self.chroot else {
-            return Some(path);
-        };
-        match path.strip_prefix(chroot)? {
-            "" => Some("/"),
-            rest => rest.starts_with('/').then_some(rest),
+    pub fn relative(&self, path: &str) -> Option<String> {
+        match path.strip_prefix(self.chroot.as_deref().unwrap_or_default())? {
+            "" => Some("/".to_owned()),
+            rest => rest.starts_with('/').then(|| rest.to_owned()),
         }
     }
 
@@ -118,6 +115,7 @@ mod tests {
     fn paths_are_relative_to_the_chroot() {
         let servers = ConnectString::parse("a/app").unwrap();
         let relative = ["/app", "/app/x", "/apple", "/"].map(|path| servers.relative(path));
+        let relative = relative.each_ref().map(Option::as_deref);
         assert_eq!(relative, [Some("/"), Some("/x"), None, None]);
     }
 

@@ -42,7 +42,7 @@ const CONNECTION: &str = "Connection";
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct RemoteArgs {
-    /// Any member: host:port, several separated by commas, with an optional /chroot, or a zoo.cfg [default: localhost:2181]
+    /// Any member: host:port, a connect string with a chroot, or a zoo.cfg [default: localhost:2181]
     #[arg(long, env = "FERROKEEPER_SERVER", help_heading = CONNECTION)]
     pub server: Option<String>,
     /// Credentials, such as digest:super:PASSWORD. May be repeated; the variable takes one per line

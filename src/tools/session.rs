@@ -37,7 +37,13 @@ pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<
         until_unix_ms: arguments.until.unwrap_or(i64::MAX),
         sessions: Vec::new(),
     };
-    let found = admin::sessions::gather(&members, request)?;
+    let mut found = admin::sessions::gather(&members, request)?;
+    for SessionReport { record, .. } in &mut found.sessions {
+        let paths = record.paths.iter();
+        record.paths = paths
+            .filter_map(|path| remote.servers.relative(path))
+            .collect();
+    }
     let text = match (&found.sessions[..], &arguments.who) {
         ([], Some(who)) => {
             format!("No session with the id, IP address or user {who} is on record.")
@@ -78,7 +84,9 @@ fn details(report: &SessionReport) -> String {
         text += &format!("\n  {}", escaped(path));
     }
     if let hidden @ 1.. = record.ephemerals.saturating_sub(record.paths.len()) {
-        text += &format!("\n  ({hidden} not shown: not recorded, or hidden by ACLs)");
+        text += &format!(
+            "\n  ({hidden} not shown: not recorded, outside the chroot, or hidden by ACLs)"
+        );
     }
     text += "\n\n";
     for line in &report.history {

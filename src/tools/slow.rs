@@ -33,7 +33,12 @@ pub struct SlowArgs {
 pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
     let members = RemoteMembers::find(&remote);
-    let slow = admin::slow::gather(&members, arguments.since)?;
+    let mut slow = admin::slow::gather(&members, arguments.since)?;
+    // A request outside the chroot stays in the list, because it may have delayed the others.
+    for row in &mut slow.requests {
+        let path = row.record.path.as_deref();
+        row.record.path = path.and_then(|path| remote.servers.relative(path));
+    }
     let mut rows = Vec::from_iter(slow.requests.iter().take(ROWS_MAX));
     rows.sort_by_key(|row| row.record.unix_ms);
     let mut table = Table::new(&HEADINGS);

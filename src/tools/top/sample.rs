@@ -52,7 +52,7 @@ impl Sampler {
         let now = Instant::now();
         let mut sample = ask(&client, server, now - since).map_err(|e| e.to_string())?;
         let in_chroot = |hot: TopPath| {
-            let path = remote.servers.relative(&hot.path)?.to_owned();
+            let path = remote.servers.relative(&hot.path)?;
             Some(TopPath { path, ..hot })
         };
         sample.paths = sample.paths.into_iter().filter_map(in_chroot).collect();
