@@ -122,7 +122,8 @@ def test_faults_of_clients_are_told_apart_also_after_a_restart(sandbox):
     assert re.search(f"{frozen.id} .* {frozen.address} +1 +client_frozen", tool.output(lambda text: "_frozen" in text))
     assert [report["session"] for report in tool.reports(killed.address)] == [killed.id]
     assert len(tool.reports("127.0.0.1")) == len(staged), "the command's own sessions are left out"
-    assert tool.reports("--until", "1d") == []
+    assert tool.reports("--until", "1d") == tool.reports("--since", "2999-01-01") == []
+    assert [report["session"] for report in tool.reports(killed.address, "--since", "1d")] == [killed.id]
     assert tool.reports("0x123") == []
 
     leader.wait_log(f"`ferrokeeper session {frozen.id}` shows why")

@@ -12,6 +12,7 @@ mod commands;
 mod duplicate;
 pub mod ensemble;
 mod error;
+pub mod events;
 mod four_letter;
 mod gauges;
 mod json;

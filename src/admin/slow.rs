@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use base::events::Record;
 use base::slow_log::{Cause, SlowRequest};
 use datatree::auth::Id;
 use pipeline::Pipeline;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::history_filter;
 use crate::ensemble::responses::{Members, NoResponse, Responses, Sourced};
+use crate::events::{self, Line};
 
 /// Keeps a response below a client's `jute.maxbuffer`.
 const REQUESTS_MAX: usize = 100;
@@ -23,6 +25,8 @@ struct SlowReport {
     counts: BTreeMap<Cause, u64>,
     /// The reason for the election that delayed a request longest.
     election: Option<String>,
+    /// A request that arrives during a pause is read afterwards, and so does not seem slow.
+    pauses: Vec<Record>,
 }
 
 /// The slow requests of all members.
@@ -30,6 +34,7 @@ struct SlowReport {
 pub struct SlowRequests {
     /// The slowest first.
     pub requests: Vec<Sourced<SlowRequest>>,
+    pub pauses: Vec<Line>,
     pub summary: String,
     pub warnings: Vec<String>,
 }
@@ -37,7 +42,14 @@ pub struct SlowRequests {
 pub fn gather(members: &dyn Members, since_unix_ms: i64) -> Result<SlowRequests, NoResponse> {
     let Responses { reports, warnings } =
         Responses::<SlowReport>::collect(members, AdminCommand::SLOW, &since_unix_ms)?;
-    let summary = summary(reports.iter().map(|(_, report)| report));
+    let pauses = reports
+        .iter()
+        .map(|(server, report)| (*server, report.pauses.clone()));
+    let pauses = events::merge(pauses);
+    let mut summary = summary(reports.iter().map(|(_, report)| report));
+    if let Some(pause) = events::longest_pause(&pauses) {
+        summary += &format!(" {pause}");
+    }
     let mut requests = Vec::new();
     for (server, report) in reports {
         let records = report.requests.into_iter();
@@ -46,6 +58,7 @@ pub fn gather(members: &dyn Members, since_unix_ms: i64) -> Result<SlowRequests,
     requests.sort_by_key(|request| Reverse(request.record.waited_ms));
     Ok(SlowRequests {
         requests,
+        pauses,
         summary,
         warnings,
     })
@@ -73,9 +86,13 @@ fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
     for SlowRequest { path, unix_ms, .. } in &mut requests {
         path.take_if(|path| !is_visible(path, *unix_ms));
     }
+    let mut pauses = pipeline.context.events.list();
+    let threshold = Some(pipeline.settings().slow_threshold);
+    pauses.retain(|one| one.unix_ms >= since_unix_ms && one.event.pause() >= threshold);
     SlowReport {
         requests,
         counts,
+        pauses,
         election,
     }
 }
@@ -105,7 +122,7 @@ fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
         Cause::Disk => "The server's disk stalled: see `ferrokeeper help alarms slow_disk`",
         Cause::Client => "The client did not read its responses: check the client and its network",
         Cause::Cpu => "The server was busy: look for large requests and CPU limits",
-        Cause::Pause => "The process did not run: look for SIGSTOP, swapping and CPU limits",
+        Cause::Pause => "The server's process did not run",
     };
     format!("Likely cause: {cause} ({count} of {all} slow requests). {explanation}.")
 }

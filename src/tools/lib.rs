@@ -11,6 +11,7 @@ mod dev;
 mod digest;
 pub mod ensemble;
 mod error;
+mod events;
 mod export;
 mod history;
 mod install;
@@ -76,6 +77,8 @@ pub enum Tool {
     LogLevel(Box<log_level::LogLevelArgs>),
     /// Show who holds a lock, who waits for the lock, and who watches the path
     Lock(Box<lock::LockArgs>),
+    /// Show the elections, pauses and alarms of all members, in the order of time
+    Events(Box<events::EventsArgs>),
     /// Show which requests were slow, and what they waited for
     Slow(Box<slow::SlowArgs>),
     /// Measure, search, dump and load subtrees, of a server or of a backup
@@ -126,6 +129,7 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Top(arguments) => top::run(arguments, environment),
         Tool::LogLevel(arguments) => log_level::run(arguments, environment),
         Tool::Lock(arguments) => lock::run(arguments, environment),
+        Tool::Events(arguments) => events::run(arguments, environment),
         Tool::Slow(arguments) => slow::run(arguments, environment),
         Tool::Tree(tool) => tree::run(tool, environment),
         Tool::Ensemble(arguments) => ensemble::run(arguments, environment),

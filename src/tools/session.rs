@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::remote::RemoteArgs;
 use crate::responses::{RemoteMembers, cell};
 use crate::text::{Table, count, escaped};
-use crate::time;
+use crate::time::PeriodArgs;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
@@ -22,9 +22,8 @@ pub struct SessionArgs {
     /// A session id, a client's IP address with or without the port, or a user [default: the sessions that expired]
     #[arg(value_name = "ID|ADDRESS|USER")]
     who: Option<String>,
-    /// Search only until this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    until: Option<i64>,
+    #[command(flatten)]
+    period: PeriodArgs,
     #[command(flatten)]
     remote: RemoteArgs,
 }
@@ -34,7 +33,7 @@ pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<
     let members = RemoteMembers::find(&remote);
     let request = Request {
         who: arguments.who.clone().unwrap_or_default(),
-        until_unix_ms: arguments.until.unwrap_or(i64::MAX),
+        period: arguments.period.period(),
         sessions: Vec::new(),
     };
     let mut found = admin::sessions::gather(&members, request)?;
@@ -68,7 +67,7 @@ fn list(reports: &[SessionReport]) -> String {
     }
     let mut text = format!("{table}\n`ferrokeeper session ID` explains one session.");
     if reports.len() == SESSIONS_MAX {
-        text += " There may be more: give an address, a user or --until.";
+        text += " There may be more: give an address, a user, --since or --until.";
     }
     text
 }

@@ -2,12 +2,33 @@
 
 use std::time::Duration;
 
+use admin::events::Period;
 use base::timestamp::{self, wall_ms};
+use clap::Args;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15:04, 15m, 2h or 3d \
                      ago, or milliseconds since 1970";
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub(crate) struct PeriodArgs {
+    /// Only since this time: 2026-11-21T15:04:05, 15:04, or 15m, 2h, 3d ago
+    #[arg(long, value_name = "TIME", value_parser = parse)]
+    since: Option<i64>,
+    /// Only until this time
+    #[arg(long, value_name = "TIME", value_parser = parse)]
+    until: Option<i64>,
+}
+
+impl PeriodArgs {
+    pub(crate) fn period(&self) -> Period {
+        Period {
+            since_unix_ms: self.since.unwrap_or(i64::MIN),
+            until_unix_ms: self.until.unwrap_or(i64::MAX),
+        }
+    }
+}
 
 /// Returns milliseconds since the Unix epoch.
 pub(crate) fn parse(text: &str) -> Result<i64, String> {

@@ -17,9 +17,12 @@ def wait_event(server, kind, pattern):
     def events():
         return get(server, "/dashboard/api/events").json()["events"]
 
+    def matches(event):
+        return (event["server"], event["kind"]) == (server.sid, kind) and re.search(pattern, event["text"])
+
     eventually(
         lambda: f"the event {kind} {pattern!r} at {server}, among {events()}",
-        lambda: any(event["kind"] == kind and re.search(pattern, event["text"]) for event in events()),
+        lambda: any(map(matches, events())),
     )
 
 

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::alarms::Alarm;
-use base::events::Record;
 use base::ids::Zxid;
 use base::timestamp::wall_ms;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -34,6 +33,7 @@ use view_request::ViewRequest;
 use super::auth;
 use super::response::{HTML, error, hex, json, not_allowed};
 use crate::ensemble::responses::{Members, NoResponse};
+use crate::events::{self, Period, Timeline};
 use crate::report::Role;
 use crate::status::Status;
 use crate::{clients, lock, sessions, slow};
@@ -124,7 +124,7 @@ impl Dashboard {
                 own.history
                     .show(asked.argument("after").parse().unwrap_or(0))
             },
-            "events" => |_, asked, _| events(asked),
+            "events" => |_, asked, poll| events(asked, poll),
             "sessions" => |_, asked, poll| sessions(asked, poll),
             "session" => |_, asked, poll| session(asked, poll),
             "node" => |_, asked, _| node(asked),
@@ -145,7 +145,7 @@ impl Dashboard {
             Ok(asked) => asked,
             Err(denied) => return Some(json(denied.status(), &error(denied.text()))),
         };
-        let asks_all = matches!(rest, "sessions" | "session" | "slow" | "lock");
+        let asks_all = matches!(rest, "events" | "sessions" | "session" | "slow" | "lock");
         let poll = if asks_all || rest == "overview" {
             self.members.look(&self.status, asked.remote).await
         } else {
@@ -308,7 +308,7 @@ fn sessions(asked: &ViewRequest, poll: &members::Poll) -> Value {
 fn session(asked: &ViewRequest, poll: &members::Poll) -> Value {
     let request = sessions::Request {
         who: asked.argument("who").to_owned(),
-        until_unix_ms: i64::MAX,
+        period: Period::ALWAYS,
         sessions: Vec::new(),
     };
     of_all_members(asked, poll, |all| sessions::gather(all, request))
@@ -323,17 +323,17 @@ fn lock(asked: &ViewRequest, poll: &members::Poll) -> Value {
     of_all_members(asked, poll, |all| lock::gather(all, asked.argument("path")))
 }
 
-fn events(asked: &ViewRequest) -> Value {
-    let pipeline = &asked.status.pipeline;
-    let shown = |Record { unix_ms, event }| {
-        json!({
-            "unix_ms": unix_ms,
-            "kind": event.kind(),
-            "text": format!("This server {event}"),
-        })
-    };
-    let events = pipeline.context.events.list().into_iter().map(shown);
-    json!({ "events": events.collect::<Vec<_>>() })
+/// Anybody may read this server's own events.
+fn events(asked: &ViewRequest, poll: &members::Poll) -> Value {
+    if asked.may_operate() {
+        return of_all_members(asked, poll, |all| events::gather(all, Period::ALWAYS));
+    }
+    let status = &asked.status;
+    let server = status.member.as_ref().and(status.config.server_id);
+    json!(Timeline {
+        events: events::merge([(server, status.pipeline.context.events.list())]),
+        warnings: Vec::from_iter(server.map(|_| format!("other members: {NOT_AN_OPERATOR}"))),
+    })
 }
 
 fn node(asked: &ViewRequest) -> Value {
@@ -467,10 +467,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("there is room");
         let dashboard = Dashboard::new(standalone(dir.path()));
         let pools = &dashboard.status.pools;
-        let cheap =
-            ["overview", "history", "events", "hot", "node"].map(|view| (view, &pools.cheap));
+        let cheap = ["overview", "history", "hot", "node"].map(|view| (view, &pools.cheap));
         let expensive = ["transactions", "children"].map(|view| (view, &pools.expensive));
-        let of_all = ["sessions", "session", "slow", "lock"].map(|view| (view, &pools.ensemble));
+        let of_all =
+            ["events", "sessions", "session", "slow", "lock"].map(|view| (view, &pools.ensemble));
         for (view, pool) in cheap.into_iter().chain(expensive).chain(of_all) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
             let parsed = head::parse(text.as_bytes()).expect("it is valid");

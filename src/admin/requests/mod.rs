@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 
 use self::backup::RemoteBackups;
 use crate::status::Status;
-use crate::{clients, lock, sessions, slow};
+use crate::{clients, events, lock, sessions, slow};
 
 /// Executes the pipeline's administrative requests on the current runtime.
 pub(crate) fn serve(status: &Arc<Status>) {
@@ -103,6 +103,7 @@ pub(crate) fn query(
     match command {
         AdminCommand::SESSION => sessions::execute(status, body, ids),
         AdminCommand::CLIENTS => clients::execute(status, body),
+        AdminCommand::EVENTS => Ok(events::execute(&status.pipeline)),
         AdminCommand::LOCK => lock::execute(&status.pipeline, body, ids),
         AdminCommand::SLOW => slow::execute(&status.pipeline, body, ids),
         _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::history_filter;
 use crate::ensemble::responses::{Members, NoResponse, Responses};
+use crate::events::Period;
 use crate::status::Status;
 
 pub const SESSIONS_MAX: usize = 50;
@@ -32,7 +33,7 @@ const SERVER_ENTRIES_MAX: usize = 4096;
 pub struct Request {
     /// An id, an address or a user; or nothing, for the sessions that expired.
     pub who: String,
-    pub until_unix_ms: i64,
+    pub period: Period,
     /// Empty in the first round, whose response is a list of matches. The second gets a list of [`Entry`].
     pub sessions: Vec<i64>,
 }
@@ -85,18 +86,18 @@ fn keep_best(matches: &mut Vec<Match>) {
 pub(crate) fn execute(status: &Status, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
     let asked: Request = jute::from_slice(body)?;
     let response = if asked.sessions.is_empty() {
-        serde_json::to_vec(&find(status, &asked.who, asked.until_unix_ms))
+        serde_json::to_vec(&find(status, &asked.who, asked.period))
     } else {
         serde_json::to_vec(&entries(status, &asked.sessions, ids))
     };
     response.map_err(|e| AdminError::Refused(e.to_string()))
 }
 
-fn find(status: &Status, who: &str, until_unix_ms: i64) -> Vec<Match> {
+fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
     let ids = Vec::from_iter(id.map(|id| id.0));
     let mut matches = Vec::new();
-    for entry in scan(status, &ids).filter(|entry| entry.unix_ms <= until_unix_ms) {
+    for entry in scan(status, &ids).filter(|entry| period.contains(entry.unix_ms)) {
         if ids.contains(&entry.session) || is_match(&entry, who) {
             matches.push(Match {
                 is_notable: matches!(entry.event, Event::Connection(_)),

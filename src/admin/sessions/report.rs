@@ -9,6 +9,7 @@ use base::ids::SessionId;
 use serde::Serialize;
 
 use super::verdict::{Facts, verdict};
+use crate::events::server_name;
 
 /// How many of the servers' own events a history shows.
 const SERVER_EVENTS_MAX: usize = 12;
@@ -132,13 +133,8 @@ impl Evidence {
         }
     }
 
-    pub(super) fn server_name(&self) -> String {
-        let name = self.server.map(|id| format!("server {id}"));
-        name.unwrap_or_else(|| "the server".to_owned())
-    }
-
     pub(super) fn line(&self) -> Option<HistoryLine> {
-        let (entry, server) = (&self.entry, self.server_name());
+        let (entry, server) = (&self.entry, server_name(self.server));
         let text = match &entry.event {
             Event::Connected => format!("{} connected to {server}", entry.address?),
             Event::Authenticated => format!("authenticated as {}", entry.users.join(", ")),

@@ -3,6 +3,7 @@
 use base::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
 
 use super::report::Evidence;
+use crate::events::server_name;
 
 /// How long a server may take to notice an event: a closed socket after an outage, or a session's deadline.
 const SLACK_MS: i64 = 2000;
@@ -66,7 +67,7 @@ fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     let start = facts.of_servers.iter().find(is_start)?;
     let text = format!(
         "Probably the ensemble's fault: {} stopped or crashed, and the client did not reconnect in time.",
-        last.server_name()
+        server_name(last.server)
     );
     (start.entry.unix_ms > last.entry.unix_ms).then_some(("member_stopped", text))
 }
@@ -154,7 +155,7 @@ fn of_connection(
         Evicted => ("evicted", "the client's", NOT_IN_TIME),
         Shed | Rejected => ("disconnected", "the client's", NOT_IN_TIME),
     };
-    let (server, state) = (last.server_name(), connection.state.describe());
+    let (server, state) = (server_name(last.server), connection.state.describe());
     let text = format!("Probably {whose} fault: the connection to {server} {state}, {conclusion}.");
     Some((cause, text))
 }

@@ -2,6 +2,7 @@
 //! names no path, user or client.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -134,6 +135,17 @@ impl Event {
                 Severity::Warning => EventKind::Warning,
             },
             Event::AlarmEnded { .. } => EventKind::Resolved,
+        }
+    }
+
+    /// The length, if this event is a pause.
+    pub fn pause(&self) -> Option<Duration> {
+        match self {
+            Event::Outage {
+                outage: Outage::Pause,
+                length_ms,
+            } => Some(Duration::from_millis(length_ms.unsigned_abs())),
+            _ => None,
         }
     }
 

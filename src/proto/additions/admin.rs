@@ -32,6 +32,8 @@ impl AdminCommand {
     pub const SLOW: AdminCommand = AdminCommand(8);
     /// The name of an order, and the offset of a page. The response ranks the member's clients, in JSON.
     pub const CLIENTS: AdminCommand = AdminCommand(11);
+    /// No body. The response is a list of `base::events::Record` in JSON.
+    pub const EVENTS: AdminCommand = AdminCommand(12);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

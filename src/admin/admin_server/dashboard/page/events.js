@@ -1,4 +1,4 @@
-// This server's events, the oldest first.
+// The events of all members, the oldest first.
 let events = [];
 
 // The lane of the time line, and the colour, for each kind of event.
@@ -11,7 +11,9 @@ const eventKinds = {
 };
 
 async function loadEvents() {
-  ({ events } = await ask("events"));
+  const answer = await ask("events");
+  events = answer.events ?? events;
+  warn("events", answer.error ? [answer.error] : answer.warnings);
   $("recent-events").replaceChildren(...events.slice(-3).reverse().map(eventRow));
 }
 
@@ -21,7 +23,7 @@ function eventRow({ unix_ms, kind, text }) {
 }
 
 function drawEvents() {
-  const to = serverNow(), length = Math.max(to - events[0].unix_ms, 60e3) * 1.02, from = to - length;
+  const to = serverNow(), length = Math.max(to - (events[0]?.unix_ms ?? to), 60e3) * 1.02, from = to - length;
   const dot = event => placed(el("span", { className: "dot " + eventKinds[event.kind][1], title: `${moment(event.unix_ms)} ${event.text}` }), event.unix_ms, from, to);
   const lane = name => [note(name), el("div", { className: "lane" }, ...events.filter(event => eventKinds[event.kind][0] === name).map(dot))];
   $("timeline").replaceChildren(...["Elections", "Members", "Changes", "Alarms"].flatMap(lane), el("span"), timeAxis(from, to, innerWidth < 600 ? 3 : 8));

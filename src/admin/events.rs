@@ -1,0 +1,136 @@
+//! What has happened in the ensemble: the [`base::events`] of all members in the order of time, for
+//! `ferrokeeper events` and the dashboard. The order relies on the members' clocks.
+
+use std::collections::BTreeSet;
+
+use base::events::{Event, EventKind, Record};
+use base::timestamp::local;
+use pipeline::Pipeline;
+use proto::additions::admin::AdminCommand;
+use serde::{Deserialize, Serialize};
+
+use crate::ensemble::responses::{Members, NoResponse, Responses};
+
+/// Includes both ends.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Period {
+    pub since_unix_ms: i64,
+    pub until_unix_ms: i64,
+}
+
+impl Period {
+    pub(crate) const ALWAYS: Period = Period {
+        since_unix_ms: i64::MIN,
+        until_unix_ms: i64::MAX,
+    };
+
+    pub(crate) fn contains(self, unix_ms: i64) -> bool {
+        (self.since_unix_ms..=self.until_unix_ms).contains(&unix_ms)
+    }
+}
+
+#[derive(Serialize)]
+pub struct Timeline {
+    /// The oldest first.
+    pub events: Vec<Line>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+pub struct Line {
+    /// `None` for a standalone server.
+    pub server: Option<i64>,
+    pub kind: EventKind,
+    /// Begins with the name of the server.
+    pub text: String,
+    #[serde(flatten)]
+    pub record: Record,
+}
+
+pub(crate) fn execute(pipeline: &Pipeline) -> Vec<u8> {
+    let records = pipeline.context.events.list();
+    serde_json::json!(records).to_string().into()
+}
+
+pub fn gather(members: &dyn Members, period: Period) -> Result<Timeline, NoResponse> {
+    let Responses { reports, warnings } = Responses::collect(members, AdminCommand::EVENTS, &())?;
+    let mut events = merge(reports);
+    events.retain(|line| period.contains(line.record.unix_ms));
+    Ok(Timeline { events, warnings })
+}
+
+pub(crate) fn merge(reports: impl IntoIterator<Item = (Option<i64>, Vec<Record>)>) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (server, records) in reports {
+        let name = server_name(server);
+        lines.extend(records.into_iter().map(|record| Line {
+            server,
+            kind: record.event.kind(),
+            text: format!("{name} {}", record.event),
+            record,
+        }));
+    }
+    lines.sort_by_key(|line| line.record.unix_ms);
+    mark_elections(&mut lines);
+    lines
+}
+
+pub(crate) fn server_name(server: Option<i64>) -> String {
+    server.map_or_else(|| "the server".to_owned(), |id| format!("server {id}"))
+}
+
+/// A leader's own event is missing if that leader is Java, is down or has restarted. Then the first learner to join the
+/// new epoch stands for the election.
+fn mark_elections(lines: &mut [Line]) {
+    let elected = lines.iter().filter_map(|line| match line.record.event {
+        Event::Elected { epoch } => Some(epoch),
+        _ => None,
+    });
+    let elected = BTreeSet::from_iter(elected);
+    let mut latest = None;
+    for line in lines {
+        if let Event::JoinedLeader { epoch, .. } = line.record.event {
+            if latest.is_some_and(|latest| epoch > latest) && !elected.contains(&epoch) {
+                line.kind = EventKind::Election;
+            }
+            latest = latest.max(Some(epoch));
+        }
+    }
+}
+
+/// A sentence that names the member with the longest pause.
+pub fn longest_pause(lines: &[Line]) -> Option<String> {
+    let pauses = lines.iter().filter(|line| line.kind == EventKind::Pause);
+    let longest = pauses.max_by_key(|line| line.record.event.pause())?;
+    Some(format!(
+        "Longest freeze: {}, until {}. Check that machine for SIGSTOP, swapping and CPU limits.",
+        longest.text,
+        local(longest.record.unix_ms, "%FT%T")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use base::ids::{Epoch, ServerId};
+
+    use super::*;
+
+    fn joined(unix_ms: i64, epoch: i64) -> Record {
+        let event = Event::JoinedLeader {
+            leader: ServerId(3),
+            epoch: Epoch(epoch),
+        };
+        Record { unix_ms, event }
+    }
+
+    #[test]
+    fn each_new_epoch_is_one_election_even_without_its_leader() {
+        let first = vec![joined(10, 1), joined(30, 1), joined(60, 2)];
+        let second = vec![joined(20, 1), joined(50, 2)];
+        let lines = merge([(Some(1), first), (Some(2), second)]);
+        assert!(lines.is_sorted_by_key(|line| line.record.unix_ms));
+        let elections = lines.iter().filter(|line| line.kind == EventKind::Election);
+        let texts = Vec::from_iter(elections.map(|line| &line.text));
+        assert_eq!(texts, ["server 2 joined server 3, the leader of epoch 2"]);
+    }
+}
