@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use base::ids::{LinkId, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
-use proto::additions::lease::{SessionUpdate, Silence};
+use proto::Trailing;
+use proto::additions::lease::{IdRange, SessionUpdate, Silence};
 
 use crate::contact::{Grant, Responses};
 use crate::reports::repeat_touches;
@@ -32,7 +33,7 @@ impl Leases {
         let confirmed_ms = self.confirmed_ms(ctx);
         hear_own_touches(ctx);
         repeat_touches(confirmed_ms, ctx);
-        let own = self.silences(ctx).silences.unwrap_or_default();
+        let own = self.silences(ctx);
         self.role = Role::Leading {
             since_ms: ctx.now_ms,
         };
@@ -43,14 +44,14 @@ impl Leases {
                 from: BTreeSet::new(),
                 outage_ms: ctx.now_ms - confirmed_ms,
             };
-            self.collect_silences(ctx.settings.id, &own, std::iter::empty(), ctx);
+            self.collect_silences(ctx.settings.id, &own, IdRange::ALL, std::iter::empty(), ctx);
         }
     }
 
     pub(crate) fn learn(&mut self, upstream: LinkId, terms: Terms, ctx: &mut Context<'_>) {
         repeat_touches(self.confirmed_ms(ctx), ctx);
         if terms.is_follower && terms.is_leased {
-            ctx.out.push(Output::Update(upstream, self.silences(ctx)));
+            self.send_silences(upstream, ctx);
         } else {
             self.unleased.clear();
         }
@@ -96,16 +97,16 @@ impl Leases {
         if was_awaited && self.unleased.is_empty() {
             self.restart_timeouts(ctx);
         } else if !greeting.is_leased() && !was_awaited {
-            self.tell_followers(&self.silences(ctx), ctx);
+            self.spread_silences(ctx);
         } else if greeting.is_leased() && greeting.is_follower {
-            ctx.out.push(Output::Update(link, self.silences(ctx)));
+            self.send_silences(link, ctx);
         }
     }
 
     pub(crate) fn left(&mut self, link: LinkId, ctx: &mut Context<'_>) {
         let learner = self.learners.remove(&link);
         if self.leads() && learner.is_some_and(|learner| !learner.greeting.is_leased()) {
-            self.tell_followers(&self.silences(ctx), ctx);
+            self.spread_silences(ctx);
         }
     }
 
@@ -122,8 +123,8 @@ impl Leases {
 
     /// An unleased member repeats no touches, so any client may have been heard there until now.
     fn restart_timeouts(&self, ctx: &mut Context<'_>) {
-        merge_silences(&[], i64::max, ctx);
-        self.tell_followers(&self.silences(ctx), ctx);
+        merge_silences(&[], IdRange::ALL, i64::max, ctx);
+        self.spread_silences(ctx);
     }
 
     /// A new leader takes the latest time that any member of a quorum knows. The outage counts against no session.
@@ -131,6 +132,7 @@ impl Leases {
         &mut self,
         server: ServerId,
         silences: &[Silence],
+        ids: IdRange,
         unleased: impl Iterator<Item = ServerId>,
         ctx: &mut Context<'_>,
     ) {
@@ -141,54 +143,94 @@ impl Leases {
             *id != ctx.settings.id && self.learners.values().all(|one| one.greeting.server != *id)
         };
         self.unleased.extend(unleased.filter(is_absent));
+        if !ids.is_last_part() {
+            return merge_silences(silences, ids, i64::max, ctx);
+        }
         from.insert(server);
         if !ctx.voters.is_quorum(&|id| from.contains(&id))
             && !is_enabled(InjectedBug::NewLeaderTrustsItsOwnTimes)
         {
-            return merge_silences(silences, i64::max, ctx);
+            return merge_silences(silences, ids, i64::max, ctx);
         }
         if is_enabled(InjectedBug::OutageCountsAsSilence) {
             *outage_ms = 0;
         }
         let now_ms = ctx.now_ms;
         let credit = |own: i64, other| (own.max(other) + *outage_ms).min(now_ms).max(own);
-        merge_silences(silences, credit, ctx);
+        merge_silences(silences, ids, credit, ctx);
         self.knowledge = Knowledge::Complete;
         ctx.out.push(Output::ContinueTimeouts);
-        self.tell_followers(&self.silences(ctx), ctx);
+        self.spread_silences(ctx);
     }
 
     pub(crate) fn adopt_silences(
         &mut self,
         silences: &[Silence],
+        ids: IdRange,
         unleased: impl Iterator<Item = ServerId>,
         ctx: &mut Context<'_>,
     ) {
-        merge_silences(silences, |_, of_leader| of_leader, ctx);
-        self.knowledge = Knowledge::Complete;
-        self.unleased = unleased.collect();
+        merge_silences(silences, ids, |_, of_leader| of_leader, ctx);
+        if ids.is_last_part() {
+            self.knowledge = Knowledge::Complete;
+            self.unleased = unleased.collect();
+        }
+    }
+
+    fn send_silences(&self, link: LinkId, ctx: &mut Context<'_>) {
+        for part in self.silences_in_parts(ctx) {
+            ctx.out.push(Output::Update(link, part));
+        }
+    }
+
+    fn spread_silences(&self, ctx: &mut Context<'_>) {
+        for part in self.silences_in_parts(ctx) {
+            self.tell_followers(&part, ctx);
+        }
+    }
+
+    /// The ranges of the parts cover all ids. An empty list has one part.
+    fn silences_in_parts(&self, ctx: &Context<'_>) -> Vec<SessionUpdate> {
+        let unleased: Vec<i64> = self.all_unleased().map(|server| server.0).collect();
+        let entries_max = ctx.settings.entries_max.saturating_sub(unleased.len());
+        let part = |silences: &[Silence], ids: IdRange| {
+            let is_split = ids != IdRange::ALL;
+            SessionUpdate {
+                silences: Some(silences.to_vec()),
+                unleased: unleased.clone(),
+                ages_ms: Trailing(is_split.then(Vec::new)),
+                part: Trailing(is_split.then_some(ids)),
+                ..SessionUpdate::default()
+            }
+        };
+        let silences = self.silences(ctx);
+        let mut rest = &silences[..];
+        let mut ids = IdRange::ALL;
+        let mut parts = Vec::new();
+        while let Some((head, tail @ [next, ..])) = rest.split_at_checked(entries_max.max(1)) {
+            let last = next.session_id - 1;
+            parts.push(part(head, IdRange { last, ..ids }));
+            ids.first = next.session_id;
+            rest = tail;
+        }
+        parts.push(part(rest, ids));
+        parts
     }
 
     /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
-    fn silences(&self, ctx: &Context<'_>) -> SessionUpdate {
+    fn silences(&self, ctx: &Context<'_>) -> Vec<Silence> {
         let sessions = match self.knowledge {
             Knowledge::Complete => ctx.sessions.all(),
             Knowledge::Incomplete | Knowledge::Collecting { .. } => Vec::new(),
         };
-        let unleased: Vec<i64> = self.all_unleased().map(|server| server.0).collect();
-        let silences = sessions
+        sessions
             .iter()
             .filter(|session| !session.is_renegotiated)
-            .take(ctx.settings.entries_max.saturating_sub(unleased.len()))
             .map(|session| Silence {
                 session_id: session.id.0,
                 silent_ms: ctx.age_ms(session.heard_ms),
-            });
-        SessionUpdate {
-            silences: Some(silences.collect()),
-            unleased,
-            ..SessionUpdate::default()
-        }
+            })
+            .collect()
     }
 
     /// A follower's observers do not count, because the follower closes their links when it loses the leader.
@@ -210,10 +252,19 @@ fn hear_own_touches(ctx: &mut Context<'_>) {
     });
 }
 
-/// `combine` gets this member's time and the other member's. A missing session counts as just heard.
-fn merge_silences(silences: &[Silence], combine: impl Fn(i64, i64) -> i64, ctx: &mut Context<'_>) {
+/// `combine` gets this member's time and the other member's. A missing session counts as just heard. Outside `ids`, both
+/// times are this member's.
+fn merge_silences(
+    silences: &[Silence],
+    ids: IdRange,
+    combine: impl Fn(i64, i64) -> i64,
+    ctx: &mut Context<'_>,
+) {
     let now_ms = ctx.now_ms;
     ctx.sessions.set_heard(&|id, own_ms| {
+        if !(ids.first..=ids.last).contains(&id.0) {
+            return combine(own_ms, own_ms);
+        }
         let at = silences.binary_search_by_key(&id.0, |one| one.session_id);
         let silent_ms = at.map_or(0, |at| silences[at].silent_ms.max(0));
         combine(own_ms, now_ms - i64::from(silent_ms))

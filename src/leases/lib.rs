@@ -179,6 +179,8 @@ impl Input {
 pub enum Output {
     Lease(LinkId, Lease),
     Update(LinkId, SessionUpdate),
+    /// The data of a PING that responds to no ping: an earlier part of a long report.
+    Touches(LinkId, Vec<Touch>),
     /// The last output of [`Input::Report`]: the data of the PING.
     Report(Vec<Touch>),
     /// Leader: sessions may now expire earlier than a timeout after the election, at their [`latest_expiry_ms`].
@@ -263,19 +265,20 @@ impl Leases {
 
     fn read_update(&mut self, link: LinkId, update: SessionUpdate, ctx: &mut Context<'_>) {
         let unleased = update.unleased.into_iter().map(ServerId);
+        let ids = update.part.0.unwrap_or_default();
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;
             learner.ages_ms = update.ages_ms.0;
             let server = learner.greeting.server;
             if let Some(silences) = update.silences {
-                self.collect_silences(server, &silences, unleased, ctx);
+                self.collect_silences(server, &silences, ids, unleased, ctx);
             }
         } else if matches!(self.role, Role::Learning { upstream, .. } if upstream == link) {
             for (touch, age_ms) in reports::with_ages(update.touched, update.ages_ms.0) {
                 ctx.sessions.hear(link, touch, age_ms, ctx.now_ms);
             }
             if let Some(silences) = update.silences {
-                self.adopt_silences(&silences, unleased, ctx);
+                self.adopt_silences(&silences, ids, unleased, ctx);
             }
         }
     }

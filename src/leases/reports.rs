@@ -20,7 +20,8 @@ pub(crate) type AgedTouch = (Touch, i32);
 impl Leases {
     /// Reports the touches since the last report. Their ages and the observers' reports go first.
     pub(crate) fn report(&mut self, is_response: bool, ctx: &mut Context<'_>) {
-        let (touches, ages_ms) = split_ages(&self.take_touches(ctx), ctx);
+        let touches = self.take_touches(ctx);
+        let (touches, ages_ms) = split_ages(self.send_earlier_parts(&touches, ctx));
         if let Role::Learning {
             upstream,
             responses,
@@ -47,6 +48,30 @@ impl Leases {
             self.answered_ms = ctx.now_ms;
         }
         ctx.out.push(Output::Report(touches));
+    }
+
+    /// Returns the last part, which fits into one packet.
+    fn send_earlier_parts<'a>(
+        &self,
+        touches: &'a [AgedTouch],
+        ctx: &mut Context<'_>,
+    ) -> &'a [AgedTouch] {
+        let Role::Learning { upstream, .. } = self.role else {
+            return touches;
+        };
+        let mut parts = touches.chunks(ctx.settings.entries_max);
+        let last = parts.next_back().unwrap_or_default();
+        for (touches, ages_ms) in parts.map(split_ages) {
+            if self.is_leased && ages_ms.0.is_some() {
+                let update = SessionUpdate {
+                    ages_ms,
+                    ..SessionUpdate::default()
+                };
+                ctx.out.push(Output::Update(upstream, update));
+            }
+            ctx.out.push(Output::Touches(upstream, touches));
+        }
+        last
     }
 
     pub(crate) fn read_touches(
@@ -109,7 +134,7 @@ impl Leases {
             return;
         }
         for chunk in self.take_touches(ctx).chunks(ctx.settings.entries_max) {
-            let (touched, ages_ms) = split_ages(chunk, ctx);
+            let (touched, ages_ms) = split_ages(chunk);
             let update = SessionUpdate {
                 touched,
                 ages_ms,
@@ -151,10 +176,8 @@ pub(crate) fn repeat_touches(since_ms: i64, ctx: &mut Context<'_>) {
     }
 }
 
-/// Omits ages that do not fit into one packet. Those touches count as new, which only delays expiry.
-fn split_ages(touches: &[AgedTouch], ctx: &Context<'_>) -> (Vec<Touch>, Trailing<Vec<i32>>) {
-    let (touches, mut ages_ms): (Vec<_>, Vec<_>) = touches.iter().copied().unzip();
-    ages_ms.truncate(ctx.settings.entries_max);
+fn split_ages(touches: &[AgedTouch]) -> (Vec<Touch>, Trailing<Vec<i32>>) {
+    let (touches, ages_ms): (Vec<_>, Vec<i32>) = touches.iter().copied().unzip();
     let is_any_late = ages_ms.iter().any(|ms| *ms > 0);
     (touches, Trailing(is_any_late.then_some(ages_ms)))
 }

@@ -1,4 +1,4 @@
-//! What the model in `compat-tests/models` leaves out: members that take no leases.
+//! What the model in `compat-tests/models` leaves out: members that take no leases, and lists in several packets.
 
 use base::ids::SessionId;
 
@@ -8,6 +8,7 @@ const SESSION: SessionId = SessionId(7);
 const TIMEOUT_MS: i64 = 4000;
 const SYNC_LIMIT_MS: i64 = 10_000;
 const ELECTED_MS: i64 = 1000;
+const ENTRIES_MAX: usize = 65_000;
 const LINK: LinkId = LinkId(1);
 const FOLLOWER: Terms = Terms {
     is_follower: true,
@@ -34,6 +35,7 @@ struct Member {
     leases: Leases,
     sessions: PlainTable,
     out: Vec<Output>,
+    entries_max: usize,
 }
 
 impl Member {
@@ -45,6 +47,7 @@ impl Member {
             leases: Leases::default(),
             sessions,
             out: Vec::new(),
+            entries_max: ENTRIES_MAX,
         }
     }
 
@@ -55,7 +58,7 @@ impl Member {
             tick_ms: 2000,
             sync_limit_ms: SYNC_LIMIT_MS,
             timeout_ms_max: 40_000,
-            entries_max: 100,
+            entries_max: self.entries_max,
         };
         let mut ctx = Context {
             now_ms,
@@ -69,9 +72,19 @@ impl Member {
 
     fn tell(&mut self, now_ms: i64, other: &mut Member) {
         for output in self.out.drain(..) {
-            if let Output::Update(link, update) = output {
-                assert_eq!(link, LINK, "Java gets no new packet");
-                other.step(now_ms, Input::Update(link, update));
+            match output {
+                Output::Update(link, update) => {
+                    assert_eq!(link, LINK, "Java gets no new packet");
+                    let silences = update.silences.as_ref().map_or(0, Vec::len);
+                    assert!(silences + update.touched.len() <= self.entries_max);
+                    let input = Input::from_packet(link, &update.to_packet());
+                    other.step(now_ms, input.expect("a valid packet"));
+                }
+                Output::Touches(_, touches) | Output::Report(touches) => {
+                    assert!(touches.len() <= self.entries_max);
+                    other.step(now_ms, Input::Touches(LINK, touches));
+                }
+                Output::Lease(..) | Output::ContinueTimeouts => {}
             }
         }
     }
@@ -79,12 +92,7 @@ impl Member {
     fn lead(&mut self, now_ms: i64, follower: &mut Member) {
         self.step(now_ms, Input::RoleEnded);
         self.step(now_ms, Input::Lead);
-        let greeting = Greeting {
-            server: follower.id,
-            is_follower: true,
-            lessee: Some(Lessee(0)),
-        };
-        self.step(now_ms, Input::Joined(LINK, greeting));
+        self.step(now_ms, Input::Joined(LINK, greeting_of(follower)));
         follower.step(now_ms, Input::RoleEnded);
         follower.step(now_ms, Input::Learn(LINK, FOLLOWER));
         follower.tell(now_ms, self);
@@ -103,6 +111,14 @@ impl Member {
             let expiry_ms = self.leases.expiry_ms(&self.sessions.all()[0]);
             expiry_ms.is_some_and(|at_ms| at_ms <= *now_ms)
         })
+    }
+}
+
+fn greeting_of(follower: &Member) -> Greeting {
+    Greeting {
+        server: follower.id,
+        is_follower: true,
+        lessee: Some(Lessee(0)),
     }
 }
 
@@ -149,5 +165,107 @@ fn neither_a_leased_member_nor_a_java_member_that_had_left_is_awaited() {
     for mut leader in leased.into_iter().chain(left) {
         let expected_ms = ELECTED_MS + TIMEOUT_MS;
         assert_eq!(leader.expires_within(ELECTED_MS..60_000), Some(expected_ms));
+    }
+}
+
+/// More than one packet holds. The sessions have different times, and ids of both signs.
+fn crowded(id: i64) -> Member {
+    let mut member = Member::new(id);
+    for number in -35_000..35_000_i64 {
+        member.sessions.apply(
+            SessionId(3 * number),
+            TIMEOUT_MS as i32,
+            number.rem_euclid(500),
+        );
+    }
+    member
+}
+
+/// Two members that have just lost their leader. The second knows later times for every third session.
+fn crowded_survivors(entries_max: usize) -> [Member; 2] {
+    let [mut leader, mut follower] = [2, 3].map(crowded);
+    for member in [&mut leader, &mut follower] {
+        member.entries_max = entries_max;
+        member.leases.knowledge = Knowledge::Complete;
+        member.leases.is_leased = true;
+        member.leases.contact_ms = ELECTED_MS - 100;
+    }
+    for session in follower.sessions.all().iter().step_by(3) {
+        follower.sessions.apply(session.id, TIMEOUT_MS as i32, 600);
+    }
+    [leader, follower]
+}
+
+#[test]
+fn silences_in_parts_have_the_effect_of_one_packet() {
+    let times = |entries_max| {
+        let [mut leader, mut follower] = crowded_survivors(entries_max);
+        leader.lead(ELECTED_MS, &mut follower);
+        leader.tell(ELECTED_MS, &mut follower);
+        assert_eq!(leader.sessions.all(), follower.sessions.all());
+        assert_eq!(follower.leases.knowledge, Knowledge::Complete);
+        leader.sessions.all()
+    };
+    let expected = times(usize::MAX);
+    assert!(expected.iter().all(|session| session.heard_ms <= 700));
+    for entries_max in [ENTRIES_MAX, 70_000, 10_000] {
+        assert!(times(entries_max) == expected, "{entries_max}");
+    }
+}
+
+#[test]
+fn silences_count_only_after_their_last_part() {
+    let [mut leader, mut follower] = crowded_survivors(ENTRIES_MAX);
+    leader.step(ELECTED_MS, Input::Lead);
+    leader.step(ELECTED_MS, Input::Joined(LINK, greeting_of(&follower)));
+    leader.out.clear();
+    follower.step(ELECTED_MS, Input::Learn(LINK, FOLLOWER));
+    let last = follower.out.pop();
+    follower.tell(ELECTED_MS, &mut leader);
+    assert_ne!(leader.leases.knowledge, Knowledge::Complete);
+    follower.out.extend(last);
+    follower.tell(ELECTED_MS, &mut leader);
+    assert_eq!(leader.leases.knowledge, Knowledge::Complete);
+
+    leader.out.pop();
+    leader.tell(ELECTED_MS, &mut follower);
+    assert_eq!(follower.leases.knowledge, Knowledge::Incomplete);
+}
+
+#[test]
+fn long_report_reaches_the_leader_and_is_spread_with_its_ages() {
+    for is_leased in [true, false] {
+        let [mut leader, mut follower] = crowded_survivors(ENTRIES_MAX);
+        let [_, mut other] = crowded_survivors(ENTRIES_MAX);
+        leader.lead(ELECTED_MS, &mut other);
+        leader.tell(ELECTED_MS, &mut other);
+        follower.step(
+            ELECTED_MS,
+            Input::Learn(
+                LINK,
+                Terms {
+                    is_leased,
+                    ..FOLLOWER
+                },
+            ),
+        );
+        follower.out.clear();
+        for session in follower.sessions.all() {
+            follower.sessions.touch(session.id, 2000);
+        }
+        follower.step(3000, Input::Report { is_response: true });
+        let is_update = |output: &Output| matches!(output, Output::Update(..));
+        assert_eq!(follower.out.iter().any(is_update), is_leased);
+        follower.tell(3000, &mut leader);
+        leader.step(3000, Input::Ping(LINK));
+        leader.tell(3000, &mut other);
+        let heard_ms = if is_leased { 2000 } else { 3000 };
+        assert!(
+            other
+                .sessions
+                .all()
+                .iter()
+                .all(|session| session.heard_ms == heard_ms)
+        );
     }
 }

@@ -44,6 +44,32 @@ pub struct SessionUpdate {
     pub observers: Vec<ReportAge>,
     /// The ages of `touched`, or from a learner those of the touches in the next ping response. A missing age is 0.
     pub ages_ms: Trailing<Vec<i32>>,
+    /// The ids that `silences` covers, if the list has several parts. Needs `ages_ms`, as the field before.
+    pub part: Trailing<IdRange>,
+}
+
+/// Session ids, including both ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct IdRange {
+    pub first: i64,
+    pub last: i64,
+}
+
+impl Default for IdRange {
+    fn default() -> IdRange {
+        IdRange::ALL
+    }
+}
+
+impl IdRange {
+    pub const ALL: IdRange = IdRange {
+        first: i64::MIN,
+        last: i64::MAX,
+    };
+
+    pub fn is_last_part(self) -> bool {
+        self.last == IdRange::ALL.last
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -107,11 +107,12 @@ fn sessions() {
             arrived_ms: 7,
         }],
         ages_ms: jute::Trailing(Some(vec![8])),
+        part: jute::Trailing(Some(IdRange { first: 2, last: 3 })),
     };
     for (update, golden) in [
         (
             update,
-            "1/4 1/8 2/4 1/4 3/8 4/4 1/4 9/8 1/4 5/8 6/4 7/4 1/4 8/4",
+            "1/4 1/8 2/4 1/4 3/8 4/4 1/4 9/8 1/4 5/8 6/4 7/4 1/4 8/4 2/8 3/8",
         ),
         (SessionUpdate::default(), "0/4 ffffffff 0/4 0/4"),
     ] {

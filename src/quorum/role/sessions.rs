@@ -10,7 +10,7 @@ use base::ids::LinkId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use leases::{Input, Output};
 use pipeline::Pipeline;
-use proto::quorum::{PacketKind, QuorumPacket, Touch};
+use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 use zab::{Peer, Timestamp};
 
 use crate::driver::{Clock, Deferred, Outbox};
@@ -82,6 +82,14 @@ impl Sessions {
             match output {
                 Output::Lease(link, lease) => self.send(outbox, link, &lease.to_packet()),
                 Output::Update(link, update) => self.send(outbox, link, &update.to_packet()),
+                Output::Touches(link, touches) => {
+                    let data = Touch::encode_all(&touches);
+                    self.send(
+                        outbox,
+                        link,
+                        &QuorumPacket::with_data(PacketKind::PING, NO_ZXID, data),
+                    );
+                }
                 Output::Report(touches) => report = touches,
                 Output::ContinueTimeouts => outbox.defer(Deferred::ContinueTimeouts),
             }

@@ -342,6 +342,7 @@ impl Ensemble {
                     self.send(at, link.0 as usize, Packet::Sessions(update))
                 }
                 Output::Report(touches) => self.send(at, at, Packet::Response(touches)),
+                Output::Touches(..) => unreachable!("every list fits into one packet"),
                 Output::ContinueTimeouts => {}
             }
         }
