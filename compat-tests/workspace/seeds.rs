@@ -79,6 +79,11 @@ fn start_replays_only_what_is_durable() {
 }
 
 #[test]
+fn ballast_survives_a_power_failure() {
+    assert_eq!(SEARCH.run(58_000_577..=58_000_577).failures, []);
+}
+
+#[test]
 fn injected_server_bugs_are_detected() {
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,

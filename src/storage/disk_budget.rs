@@ -198,11 +198,13 @@ pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
     disk_space(dir).map(|(free, _)| free)
 }
 
-/// Allocates the blocks, because a sparse file would not reserve any space.
+/// Durably allocates the blocks, because a sparse file would not reserve any space.
 fn make_ballast(path: &Path, len: u64) -> io::Result<()> {
     let file = File::create(path)?;
     let len = len.try_into().map_err(io::Error::other)?;
-    Ok(posix_fallocate(file, 0, len)?)
+    posix_fallocate(&file, 0, len)?;
+    file.sync_all()?;
+    base::atomic_file::sync_parent(path)
 }
 
 #[cfg(test)]

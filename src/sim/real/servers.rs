@@ -186,6 +186,7 @@ impl World {
         let mut disk = disks::of(at);
         let is_small = self.scenario.kind == Kind::SmallDisk;
         disk.counted = is_small.then(|| dir.clone());
+        disk.reclaim_undeleted();
         disk.has_failed = disk.others_bytes > 0 && !is_small;
         if is_killed {
             disk.sync_fault = Some((self.rng.below(80), SyncFault::KilledBeforeSync));

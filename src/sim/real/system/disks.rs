@@ -52,6 +52,13 @@ impl Disk {
         self.others_bytes += self.free_bytes().unwrap_or(0).saturating_sub(left_bytes);
     }
 
+    /// Call at a start. A power failure may have undone deletions, and a file system reuses blocks only once their deletion
+    /// is durable, so other programs cannot have kept that space.
+    pub(crate) fn reclaim_undeleted(&mut self) {
+        let own_bytes = self.counted.clone().map_or(0, bytes_below);
+        self.others_bytes = self.others_bytes.min(DISK_BYTES.saturating_sub(own_bytes));
+    }
+
     /// `None` if usage exceeds the capacity.
     fn free_bytes(&self) -> Option<u64> {
         DISK_BYTES.checked_sub(self.others_bytes + self.counted.clone().map_or(0, bytes_below))
