@@ -531,10 +531,7 @@ impl Scenario {
             Bug::IdentityIgnored => self.has_accidents(),
             // A fence keeps the requests of two connections apart.
             Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble && !self.is_seamless,
-            // A fence also makes the new server catch up.
-            Bug::ClientAheadAccepted => {
-                is_ensemble && !self.is_seamless && self.behaviour.moves > 3
-            }
+            Bug::ClientAheadAccepted => is(Kind::HostileClients),
             Bug::DeliveredWriteResent | Bug::ResentOutOfOrder => is(Kind::Failover),
             Bug::MovedSessionResends => {
                 is(Kind::Faults)

@@ -1,5 +1,6 @@
 //! Slow, greedy and hostile clients. None may harm other clients, and the honest ones must be served.
 
+use base::ids::Zxid;
 use proto::{ErrorCode, OpCode};
 
 use super::{MS, Outcome, Script, ScriptContext, Session, ensure, threads};
@@ -18,6 +19,7 @@ pub(crate) const ALL: &[Script] = &[
     writes_behind_syncs,
     closes_behind_a_create,
     reconnects_with_same_xid,
+    comes_from_a_newer_member,
 ];
 
 /// Opens a session that owns a large znode, and builds `reads` requests that read the znode.
@@ -151,6 +153,23 @@ fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
         )?;
     }
     Ok(())
+}
+
+/// Resumes a session after it has seen a zxid that this server lacks. Ordinary clients rarely do, because a revalidation
+/// lets the server catch up.
+fn comes_from_a_newer_member(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "a client that is ahead")?;
+    session.stream = context.connect()?;
+    session.send(&[Request::Connect {
+        session: session.id,
+        timeout_ms: Session::TIMEOUT_MS,
+        last_zxid: Zxid(i64::MAX),
+        read_only: false,
+    }])?;
+    ensure(
+        session.frame().is_err(),
+        "a server that is behind its client accepts the handshake",
+    )
 }
 
 /// Holds a lock while the server's disk is stalled.
