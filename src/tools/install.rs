@@ -61,8 +61,10 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
     install.replace_damaged(epochs)?;
     epochs.set_restored(config.is_distributed())?;
     raise_accepted(epochs, epoch)?;
-    epochs.set_current(epoch.0)?;
+    // After a crash between these steps, neither tree may stand for election with the later of the two epochs.
+    epochs.set_current(epoch.0.min(epochs.current().unwrap_or(0)))?;
     install.switch(&mut store.log, &store.state)?;
+    epochs.set_current(epoch.0)?;
     Ok(store)
 }
 
