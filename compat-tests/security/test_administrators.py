@@ -69,7 +69,12 @@ OPERATE = {
 READ_TREE = {"snapshot": command("snapshot")}
 READ_HISTORY = {"backup": admin_request(4, struct.pack(">iqq", 1, 0, 0))}
 # A member authorizes a restore before saying that only a standalone server restores.
-REPLACE_TREE = {"restore": command("restore", b"x", allowed_status=503)}
+REPLACE_TREE = {
+    "restore": command("restore", b"x", allowed_status=503),
+    "revoke_session": admin_request(20, struct.pack(">q", 1)),
+    "disconnect_session": admin_request(21, struct.pack(">q", 1)),
+    "close_session": admin_request(22, struct.pack(">q", 1)),
+}
 MANAGE_MEMBERS = {
     "drain": admin_request(3, struct.pack(">?i", False, 0)),
     "settings": admin_request(5),

@@ -33,6 +33,7 @@ mod hold;
 pub mod hot_paths;
 mod intake;
 pub mod job;
+pub mod kill;
 mod large_nodes;
 mod memory_monitor;
 pub mod prep;

@@ -138,21 +138,31 @@ impl SessionTracker<'_> {
             match context.liveness.expire(&session, role_before) {
                 Expiry::EndLocal => {
                     self.log_expiry(&session);
-                    let record = session.record(SessionState::Expired);
-                    session.log_end(&context.events.client_log, record, wall_ms());
-                    self.forget(&session, ConnectionState::Silent);
+                    self.forget_local(&session);
                 }
                 Expiry::Forget => self.forget(&session, ConnectionState::NoQuorum),
                 Expiry::Keep => context.sessions.keep(session, now_ms),
                 Expiry::Close => {
                     self.log_expiry(&session);
-                    if !self.0.submit_own(session.id, Write::CloseSession, &[]) {
-                        // The role has just ended. A closing session must not be kept for the next one.
-                        self.forget(&session, ConnectionState::NoQuorum);
-                    }
+                    self.close(&session);
                 }
                 Expiry::AlreadyClosing => {}
             }
+        }
+    }
+
+    /// Records that a local session has expired, and forgets the session.
+    pub(crate) fn forget_local(self, session: &Session) {
+        let record = session.record(SessionState::Expired);
+        session.log_end(&self.0.context.events.client_log, record, wall_ms());
+        self.forget(session, ConnectionState::Silent);
+    }
+
+    /// Submits the closeSession of a global session that has begun to close.
+    pub(crate) fn close(self, session: &Session) {
+        if !self.0.submit_own(session.id, Write::CloseSession, &[]) {
+            // The role has just ended. A closing session must not be kept for the next one.
+            self.forget(session, ConnectionState::NoQuorum);
         }
     }
 

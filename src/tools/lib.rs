@@ -15,6 +15,7 @@ mod events;
 mod export;
 mod history;
 mod install;
+mod kill;
 mod leader;
 mod lock;
 mod log_level;

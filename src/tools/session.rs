@@ -2,10 +2,11 @@
 
 use admin::sessions::{Request, SESSIONS_MAX, SessionReport};
 use base::timestamp::{iso_date, local};
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use crate::arguments::Environment;
 use crate::error::Result;
+use crate::kill::{self, KillArgs};
 use crate::remote::RemoteArgs;
 use crate::responses::{RemoteMembers, cell};
 use crate::text::{Table, count, escaped};
@@ -19,6 +20,8 @@ use crate::time::PeriodArgs;
     Exit codes: 0 done, perhaps with warnings; 1 no member could be read; 2 wrong arguments."
 )]
 pub struct SessionArgs {
+    #[command(subcommand)]
+    change: Option<Change>,
     /// A session id, a client's IP address with or without the port, or a user [default: the sessions that expired]
     #[arg(value_name = "ID|ADDRESS|USER")]
     who: Option<String>,
@@ -28,7 +31,16 @@ pub struct SessionArgs {
     remote: RemoteArgs,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+enum Change {
+    /// End a session, such as that of a stuck lock holder
+    Kill(KillArgs),
+}
+
 pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<()> {
+    if let Some(Change::Kill(arguments)) = &arguments.change {
+        return kill::run(arguments, environment);
+    }
     let remote = arguments.remote.open(environment)?;
     let members = RemoteMembers::find(&remote);
     let request = Request {

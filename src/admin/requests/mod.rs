@@ -5,6 +5,7 @@
 
 pub mod backup;
 mod drain;
+mod kill;
 mod log_level;
 mod top;
 
@@ -22,6 +23,12 @@ use tokio::runtime::Handle;
 use self::backup::RemoteBackups;
 use crate::status::Status;
 use crate::{clients, events, lock, sessions, slow};
+
+const KILL_STEPS: [AdminCommand; 3] = [
+    AdminCommand::REVOKE_SESSION,
+    AdminCommand::DISCONNECT_SESSION,
+    AdminCommand::CLOSE_SESSION,
+];
 
 /// Executes the pipeline's administrative requests on the current runtime.
 pub(crate) fn serve(status: &Arc<Status>) {
@@ -75,6 +82,8 @@ fn execute(
     let right = match request.command {
         AdminCommand::BACKUP => Right::ReadHistory,
         AdminCommand::DRAIN | AdminCommand::SETTINGS => Right::ManageMembers,
+        // The end of a session deletes znodes, whatever their ACLs.
+        command if KILL_STEPS.contains(&command) => Right::ReplaceTree,
         _ => Right::Operate,
     };
     let (user, tree) = (status.pipeline.user(&request.ids), status.pipeline.tree());
@@ -89,6 +98,7 @@ fn execute(
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
+        command if KILL_STEPS.contains(&command) => kill::execute(&status.pipeline, request),
         command => query(status, command, &request.body, &request.ids),
     }
 }

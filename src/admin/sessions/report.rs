@@ -67,6 +67,7 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
         timeout_ms: record.timeout_ms.into(),
         ended_unix_ms: ended_unix_ms.unwrap_or_default(),
         last,
+        is_killed: of(session).any(|one| matches!(one.entry.event, Event::Killed(_))),
         has_returned: of(session).any(|one| one.entry.event == Event::Refused),
         of_servers: of(0).collect(),
         is_partial,
@@ -143,6 +144,7 @@ impl Evidence {
                 "the session expired".to_owned()
             }
             Event::Session(_) => "the session was closed".to_owned(),
+            Event::Killed(by) => format!("{by} killed the session"),
             Event::Refused => format!("{} came back to {server}, too late", entry.address?),
             Event::Outage(outage, length_ms) => format!("{server} {}", outage.describe(*length_ms)),
             Event::Started => format!("{server} started"),

@@ -15,6 +15,7 @@ pub(super) struct Facts<'a> {
     pub ended_unix_ms: i64,
     /// The most precise entry of the last known connection.
     pub last: Option<&'a Evidence>,
+    pub is_killed: bool,
     /// The client tried to resume the session after its end.
     pub has_returned: bool,
     /// The starts and outages of all members.
@@ -27,6 +28,7 @@ type Verdict = (&'static str, String);
 
 pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
     if facts.state == SessionState::Expired
+        && !facts.is_killed
         && let Some(verdict) = of_expiry(facts)
     {
         return verdict;
@@ -34,6 +36,7 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
     let (cause, text) = match facts.state {
         SessionState::Alive => ("alive", "The session is alive."),
         SessionState::Closed => ("closed", "Nobody's fault: the client closed the session."),
+        _ if facts.is_killed => ("killed", "An administrator killed the session."),
         _ if facts.is_partial => (
             "unknown",
             "The cause is unknown: the client's last member is probably missing from this answer, and if that \

@@ -62,6 +62,8 @@ pub enum Event {
     Session(SessionRecord),
     /// The client tried to resume a session that had ended.
     Refused,
+    /// This administrator has begun to end the session.
+    Killed(String),
     /// With its length in milliseconds. The entry has the time of the end.
     Outage(Outage, i64),
     Started,

@@ -93,6 +93,8 @@ pub struct Origin {
 
 /// The session has had one connection in this epoch.
 const NOT_RESUMED: i64 = i64::MIN;
+/// In place of an [`Owner`]: no server may write in the session.
+const REVOKED: u64 = u64::MAX;
 
 impl Owner {
     /// 0 means no owner yet.
@@ -131,7 +133,24 @@ impl Session {
     }
 
     pub fn set_owner(&self, owner: Owner) {
-        self.owner.store(owner.code(), Ordering::Release);
+        let unless_revoked = |code| (code != REVOKED).then_some(owner.code());
+        let _ = self
+            .owner
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_revoked);
+    }
+
+    /// Leaves the session without an owner until the role ends. Returns true for the first caller only.
+    pub fn revoke(&self) -> bool {
+        self.owner.swap(REVOKED, Ordering::AcqRel) != REVOKED
+    }
+
+    pub fn is_revoked(&self) -> bool {
+        self.owner.load(Ordering::Acquire) == REVOKED
+    }
+
+    /// Whether a client may attach a new connection.
+    pub fn is_resumable(&self) -> bool {
+        !self.is_closing() && !self.is_revoked()
     }
 
     /// The client has resumed the session at a learner, when the leader had prepared everything up to `prepared`.
@@ -185,6 +204,7 @@ impl Session {
         }
         // A link from before the resumption may still carry the writes of an earlier connection to the same server.
         owner != Owner::Here.code()
+            && !self.is_revoked()
             && is_same_server == Some(true)
             && origin.joined_at.0 > resumed_at
     }

@@ -21,6 +21,7 @@ use proto::client::{
 };
 use proto::{Acl, OpCode};
 
+use crate::admin::AdminRequest;
 use crate::connection::client::Client;
 use datatree::tree::Tree;
 use proto::txn::TxnHeader;
@@ -48,6 +49,20 @@ pub fn of_server(operation: &str, outcome: Outcome) {
             ("operation", Some(operation)),
         ],
         outcome,
+    ));
+}
+
+/// Logs that an administrator ends a session.
+pub(crate) fn of_kill(session: SessionId, request: &AdminRequest) {
+    let ip = base::java_text::ip(request.client.remote.ip());
+    write(&record(
+        &[
+            ("session", Some(&session.to_string())),
+            ("user", Some(&users(&request.ids))),
+            ("ip", Some(&ip)),
+            ("operation", Some("killSession")),
+        ],
+        Outcome::Invoked,
     ));
 }
 

@@ -216,7 +216,7 @@ impl LearnerRequests<'_> {
         server_byte: Option<u8>,
     ) -> bool {
         let known = self.context.sessions.get(id);
-        let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {
+        let Some(session) = known.filter(|s| s.is_resumable() && !s.is_local()) else {
             return false;
         };
         let now_ms = self.context.now_ms();

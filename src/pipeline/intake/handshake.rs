@@ -255,7 +255,7 @@ impl Handshake<'_> {
 
     fn resume_here(mut self, batch: &Batch<'_>, id: SessionId) -> Option<Resumed> {
         let (context, sessions) = (self.context, &self.context.sessions);
-        match sessions.get(id).filter(|session| !session.is_closing()) {
+        match sessions.get(id).filter(|session| session.is_resumable()) {
             Some(session) => {
                 session.move_here(batch.stages.prep.prepared().unwrap_or_default());
                 let resumed = self.attach(&session);

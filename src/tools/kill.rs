@@ -1,0 +1,174 @@
+//! `ferrokeeper session kill`: takes the steps of `pipeline::kill`, and repeats them through elections.
+
+use std::time::{Duration, Instant};
+use std::{slice, thread};
+
+use admin::ensemble::in_parallel;
+use admin::ensemble::survey::{Member, Survey};
+use admin::report::Role;
+use base::ids::SessionId;
+use clap::Args;
+use client::Client;
+use proto::ErrorCode;
+use proto::additions::admin::{AdminCommand, AdminError};
+use serde_json::json;
+
+use crate::arguments::{self, Environment};
+use crate::error::{Error, Result, bail};
+use crate::progress::Progress;
+use crate::remote::{Remote, RemoteArgs};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// For elections, beyond the time in which a session without a connection expires.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[command(
+    after_help = "Example: ferrokeeper session kill 0x1a29fd430cf0001 --server zk1:2181\n\n\
+    The client is disconnected first, and then sees its session as expired. Needs all permissions on all znodes, \
+    or the super user.\n\n\
+    Exit codes: 0 the session has ended; 1 there is no such session, or it has not ended; 2 wrong arguments."
+)]
+pub(crate) struct KillArgs {
+    /// The session id, as `ferrokeeper lock` shows it
+    #[arg(value_name = "ID", value_parser = arguments::session)]
+    session: i64,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(crate) fn run(arguments: &KillArgs, environment: &Environment) -> Result<()> {
+    let remote = arguments.remote.open(environment)?;
+    let session = SessionId(arguments.session);
+    if !kill(&remote, session)? {
+        bail!(
+            "there is no session {session}: `ferrokeeper session {session}` shows whether it has ended"
+        );
+    }
+    let text = format!("Killed session {session}. Its ephemeral znodes are deleted.");
+    let json = json!({ "session": session.to_string() });
+    remote.output.print(text, json)
+}
+
+/// Returns once the session has ended. False if the session did not exist.
+pub(crate) fn kill(remote: &Remote, session: SessionId) -> Result<bool> {
+    let began = Instant::now();
+    let progress = Progress::new(format!("killing session {session}"), 0);
+    let mut kill = Kill {
+        remote,
+        session,
+        timeout: None,
+    };
+    loop {
+        let why = match kill.attempt() {
+            Ok(has_existed) => return Ok(has_existed),
+            Err(Obstacle::Lasting(error)) => return Err(error),
+            Err(Obstacle::Passing(why)) => why,
+        };
+        match kill.timeout {
+            None => bail!("{why}"),
+            Some(timeout) if began.elapsed() > 2 * timeout + PATIENCE => {
+                bail!(
+                    "session {session} has not ended, but cannot write until the next election: {why}"
+                )
+            }
+            Some(_) => progress.set_label(why),
+        }
+        thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+struct Kill<'a> {
+    remote: &'a Remote,
+    session: SessionId,
+    /// Known once a leader has revoked the session.
+    timeout: Option<Duration>,
+}
+
+/// Why an attempt has not ended the session.
+enum Obstacle {
+    Passing(String),
+    Lasting(Error),
+}
+
+impl From<AdminError> for Obstacle {
+    fn from(error: AdminError) -> Obstacle {
+        match error {
+            AdminError::Code(ErrorCode::NO_AUTH) => Obstacle::Lasting(Error::failed(error)),
+            _ => Obstacle::Passing(error.to_string()),
+        }
+    }
+}
+
+impl Kill<'_> {
+    fn attempt(&mut self) -> Result<bool, Obstacle> {
+        let survey = Survey::take(self.remote);
+        let leader = self.connect(leader(&survey)?).map_err(Obstacle::Passing)?;
+        let is_global = self.revoke(&leader)?;
+        if !is_global && self.timeout.is_some() {
+            return Ok(true);
+        }
+        let results = in_parallel(&survey.members, |member| {
+            let result = self.disconnect(member);
+            result.map_err(|why| format!("{}: {why}", member.name()))
+        });
+        let was_connected = results.contains(&Ok(true));
+        if !is_global {
+            return Ok(was_connected);
+        }
+        if !was_connected && let Some(why) = results.into_iter().find_map(Result::err) {
+            let why = format!("waiting for the expiry, because the client may be at {why}");
+            return Err(Obstacle::Passing(why));
+        }
+        leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session.0)?;
+        sync(&leader)?;
+        if self.revoke(&leader)? {
+            return Err(Obstacle::Passing("the leader is slow".to_owned()));
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the leader has the session.
+    fn revoke(&mut self, leader: &Client) -> Result<bool, AdminError> {
+        let timeout_ms: i64 = leader.ask(AdminCommand::REVOKE_SESSION, &self.session.0)?;
+        let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
+        self.timeout = timeout.or(self.timeout);
+        Ok(timeout.is_some())
+    }
+
+    /// Returns whether the member had the session's connection.
+    fn disconnect(&self, member: &Member) -> Result<bool, String> {
+        let client = self.connect(member)?;
+        // The sync closes a connection that the client has left for another member.
+        sync(&client)
+            .and_then(|()| client.ask(AdminCommand::DISCONNECT_SESSION, &self.session.0))
+            .map_err(|error| error.to_string())
+    }
+
+    fn connect(&self, member: &Member) -> Result<Client, String> {
+        member.check_not_java()?;
+        let address = slice::from_ref(member.serving_address()?);
+        let client = self.remote.session_at(address);
+        client.map_err(|error| error.to_string())
+    }
+}
+
+/// The leader, or the standalone server.
+fn leader(survey: &Survey) -> Result<&Member, Obstacle> {
+    let is_standalone = |member: &&Member| member.role() == Some(Role::Standalone);
+    let standalone = || survey.members.iter().find(is_standalone);
+    let Some(leader) = survey.leader().or_else(standalone) else {
+        let why = "no leader responds: `ferrokeeper ensemble` shows why";
+        return Err(Obstacle::Passing(why.to_owned()));
+    };
+    if leader.is_java() {
+        let why = format!("{} leads, and Java cannot kill a session", leader.name());
+        return Err(Obstacle::Lasting(Error::failed(why)));
+    }
+    Ok(leader)
+}
+
+fn sync(client: &Client) -> Result<(), AdminError> {
+    let synced = client.sync("/");
+    synced.map_err(|error| AdminError::Code(error.code()))
+}
