@@ -7,7 +7,7 @@ from pathlib import Path
 from harness import wire
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
-from harness.session import multi_body, set_body
+from harness.session import multi_body, set_body, strings
 from harness.waiting import eventually
 from operations.admin import prometheus
 
@@ -17,6 +17,7 @@ SMALL = {"memory.limit": "128m"}
 DATA = os.urandom(10_000)
 TOO_MANY = LIMIT // len(DATA)
 SYSTEM_ERROR, QUOTA_EXCEEDED = -1, -125
+SET_WATCHES = 101
 ACCOUNTS = "tree watches input output outstanding backlogs links rocksdb".split()
 
 
@@ -131,15 +132,32 @@ def test_growing_tree_evicts_the_connection_with_most_watches(start_server):
         return connection.call(wire.EXISTS, wire.text(f"/{name}-{'x' * 10_000}") + b"\1")[0]
 
     assert watch(modest, "first") == wire.NO_NODE
-    assert any(watch(greedy, n) == QUOTA_EXCEEDED for n in range(LIMIT // 10_000))
+    names = iter(range(LIMIT // 10_000))
+    while metric(server, "watches_bytes") < 0.72 * metric(server, "watches_limit_bytes"):
+        assert all(watch(greedy, next(names)) == wire.NO_NODE for _ in range(100))
+    server.wait_alarm("memory_low")
+    assert "watches take" in server.alarms()["memory_low"]
+    assert any(watch(greedy, name) == QUOTA_EXCEEDED for name in names)
     assert watch(modest, "second") == wire.NO_NODE
-    assert LIMIT / 10 < metric(server, "watches_bytes") < metric(server, "watches_limit_bytes")
+    assert LIMIT / 2 < metric(server, "watches_bytes") < metric(server, "watches_limit_bytes")
     fill(server)
     server.wait_log("watch budget exhausted")
     eventually("the watches to be removed", lambda: server.mntr()["watch_count"] == "2")
     assert watch(modest, "third") == wire.NO_NODE
     assert metric(server, "watches_refusals") >= 2
     assert "evicted" in ferrokeeper("session", hex(greedy.session.id), "--server", server.connect_string)
+
+
+def test_sessions_that_watch_the_same_paths_share_their_memory(start_server):
+    """Unshared, these watches would take more than the server has."""
+    server = start_server(SMALL | {"maxSessionTimeout": 900_000}, "ferrokeeper")
+    paths = [f"/{number:01000}" for number in range(900)]
+    request = struct.pack(">q", 0) + strings([]) + strings(paths) + strings([])
+    clients = [server.connect(900_000) for _ in range(LIMIT // 900_000 + 1)]
+    for client in clients:
+        assert client.call(SET_WATCHES, request)[0] == 0
+    assert int(server.mntr()["watch_count"]) == len(clients) * len(paths)
+    assert metric(server, "watches_bytes") < 2 << 20
 
 
 def test_every_account_has_metrics(start_server):

@@ -1,8 +1,9 @@
 //! The memory budget of one server: one total, divided into accounts for everything that can be large.
 //!
-//! Each account has a guaranteed share of the total. Most trees are far smaller than their share, so the accounts for
-//! buffers also divide the share that the tree does not use, and their limits shrink as the tree grows. At every size
-//! of the tree the limits add up to 90 % of the total. The rest is for code, stacks, small objects and allocator slack.
+//! Each account has a guaranteed share of the total. Most trees are far smaller than their share, so watches may use all
+//! that the tree does not, and the accounts for buffers divide what neither uses. Those limits shrink as the tree and
+//! the watches grow, and at every size the sum is at most 90 % of the total. The rest is for code, stacks, small objects
+//! and allocator slack.
 //!
 //! An account only counts. Its owner reacts when the account is exhausted, and records that with
 //! [`Account::count_refusal`]: writes and watches are refused, connections and links are closed, requests wait.
@@ -18,12 +19,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 /// The granularity of [`Reservation::resize_in_steps`].
 pub const STEP_BYTES: usize = 64 << 10;
 
-/// An account's guaranteed percentage of the total, and its percentage of the share that the tree does not use.
+/// An account's guaranteed percentage of the total, and its percentage of what its lenders do not use.
 #[derive(Clone, Copy)]
 struct Share(usize, usize);
 
 const TREE: Share = Share(66, 0);
-const WATCHES: Share = Share(3, 20);
+const WATCHES: Share = Share(3, 100);
 const INPUT: Share = Share(3, 15);
 const OUTPUT: Share = Share(4, 25);
 const OUTSTANDING: Share = Share(3, 10);
@@ -32,20 +33,13 @@ const LINKS: Share = Share(4, 20);
 const ROCKSDB: Share = Share(5, 0);
 
 const _: () = {
-    let all = [
-        TREE,
-        WATCHES,
-        INPUT,
-        OUTPUT,
-        OUTSTANDING,
-        BACKLOGS,
-        LINKS,
-        ROCKSDB,
-    ];
-    let (mut guaranteed, mut borrowed, mut index) = (0, 0, 0);
-    while index < all.len() {
-        guaranteed += all[index].0;
-        borrowed += all[index].1;
+    let buffers = [INPUT, OUTPUT, OUTSTANDING, BACKLOGS, LINKS, ROCKSDB];
+    let mut guaranteed = TREE.0 + WATCHES.0;
+    let mut borrowed = 0;
+    let mut index = 0;
+    while index < buffers.len() {
+        guaranteed += buffers[index].0;
+        borrowed += buffers[index].1;
         index += 1;
     }
     assert!(guaranteed <= 90 && borrowed <= 100);
@@ -76,22 +70,25 @@ impl MemoryBudget {
     pub fn new(total_bytes: usize) -> MemoryBudget {
         let percent = total_bytes / 100;
         let tree = Account::with_limit(percent * TREE.0);
-        let account = |Share(guaranteed, borrowed)| {
+        let borrower = |Share(guaranteed, borrowed), lenders| {
             Account(Arc::new(Counters {
                 guaranteed: percent * guaranteed,
-                lender: Some((tree.clone(), borrowed)),
+                lenders,
+                borrowed_percent: borrowed,
                 ..Counters::default()
             }))
         };
+        let watches = borrower(WATCHES, vec![tree.clone()]);
+        let account = |share| borrower(share, vec![tree.clone(), watches.clone()]);
         MemoryBudget {
             total_bytes,
-            watches: account(WATCHES),
             input: account(INPUT),
             output: account(OUTPUT),
             outstanding: account(OUTSTANDING),
             backlogs: account(BACKLOGS),
             links: account(LINKS),
             rocksdb: account(ROCKSDB),
+            watches,
             tree,
         }
     }
@@ -127,8 +124,9 @@ struct Counters {
     used: AtomicUsize,
     refusals: AtomicU64,
     guaranteed: usize,
-    /// The account whose unused bytes this account may borrow, and the percentage of those bytes.
-    lender: Option<(Account, usize)>,
+    /// The accounts whose unused bytes this account may borrow.
+    lenders: Vec<Account>,
+    borrowed_percent: usize,
 }
 
 impl Account {
@@ -148,10 +146,10 @@ impl Account {
     /// The current limit, which shrinks as the tree grows. Do not cache the result.
     #[inline]
     pub fn limit(&self) -> usize {
-        let borrowed = self.0.lender.as_ref().map_or(0, |(lender, percent)| {
-            lender.guaranteed().saturating_sub(lender.used()) / 100 * percent
-        });
-        self.guaranteed() + borrowed
+        let lenders = || self.0.lenders.iter();
+        let used = lenders().map(Account::used).sum();
+        let lent: usize = lenders().map(Account::guaranteed).sum();
+        self.guaranteed() + lent.saturating_sub(used) / 100 * self.0.borrowed_percent
     }
 
     /// The lower bound of [`Account::limit`], for sizes that are chosen once.
@@ -287,15 +285,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_add_up_at_every_size_of_the_tree() {
+    fn limits_add_up_at_every_size_of_the_tree_and_the_watches() {
         let total = 1 << 30;
         let budget = MemoryBudget::new(total);
         assert!(budget.tree.limit() > total / 10 * 6);
-        for tenths in 0..=10 {
-            let tree = budget.tree.reserve(budget.tree.limit() / 10 * tenths);
-            let others = budget.accounts().into_iter().skip(1);
-            let sum = tree.bytes() + others.map(|(_, one)| one.limit()).sum::<usize>();
-            assert!((total / 100 * 89..=total / 10 * 9).contains(&sum), "{sum}");
+        for tree_tenths in 0..=10 {
+            let tree = budget.tree.reserve(budget.tree.limit() / 10 * tree_tenths);
+            assert!(tree.bytes() + budget.watches.limit() > total / 100 * 68);
+            for tenths in 0..=10 {
+                let watches = budget.watches.reserve(budget.watches.limit() / 10 * tenths);
+                let buffers = budget.accounts().into_iter().skip(2);
+                let buffers: usize = buffers.map(|(_, one)| one.limit()).sum();
+                let sum = tree.bytes() + watches.bytes() + buffers;
+                assert!((total / 4 * 3..=total / 10 * 9).contains(&sum), "{sum}");
+            }
         }
     }
 

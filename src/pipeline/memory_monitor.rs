@@ -1,15 +1,15 @@
-//! The periodic part of the memory budget (`base::memory`): charges what is cheaper to sample than to track, warns of a
-//! tree that approaches its limit, and evicts watches whose memory the tree has taken back.
+//! The periodic part of the memory budget (`base::memory`): charges what is cheaper to sample than to track, and warns
+//! when the tree or the watches approach their limit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::alarms::{AlarmKind, Alarms};
 use base::locks::Mutex;
-use base::memory::{MemoryBudget, Reservation};
+use base::memory::{Account, MemoryBudget, Reservation};
 
 use crate::context::Context;
 
-/// The alarm is raised at this many tenths of the tree's limit.
+/// The alarm is raised at this many tenths of a limit.
 const WARNING_TENTHS: usize = 7;
 
 pub(crate) struct MemoryMonitor {
@@ -48,6 +48,7 @@ impl MemoryMonitor {
                 bytes_max >> 20
             )
         });
+        let warning = warning.or_else(|| watch_warning(&context.settings.memory.watches, was_low));
         alarms.set(AlarmKind::MemoryLow, warning);
     }
 
@@ -63,7 +64,20 @@ impl MemoryMonitor {
     }
 }
 
-/// The tree must shrink by a tenth before the alarm ends, so that the alarm does not flap.
+fn watch_warning(watches: &Account, was_low: bool) -> Option<String> {
+    let bytes = watches.used();
+    let bytes_max = watches.limit();
+    is_low(bytes / (bytes_max / 10).max(1), was_low).then(|| {
+        format!(
+            "the memory is filling up: watches take {} MiB of the {} MiB that the tree leaves; find their owners with \
+             `ferrokeeper top --sort watches`, or give this server more memory. At that size new watches are refused",
+            bytes >> 20,
+            bytes_max >> 20
+        )
+    })
+}
+
+/// The usage must shrink by a tenth before the alarm ends, so that the alarm does not flap.
 fn is_low(tenths: usize, was_low: bool) -> bool {
     tenths + usize::from(was_low) >= WARNING_TENTHS
 }

@@ -46,7 +46,7 @@ def test_holder_is_disconnected_before_its_lock_passes_on(sandbox, start_ensembl
         waiter.sync()
         assert waiter.exists("/lock", watch=True)
         session = hex(holder.session.id)
-        command = sandbox.start([FERROKEEPER, "session", "kill", session, "--server", member.connect_string])
+        command = sandbox.spawn([FERROKEEPER, "session", "kill", session, "--server", member.connect_string])
         eventually("the deletion", lambda: waiter.wait_events(1) or waiter.take_events())
         assert is_disconnected(holder)
         assert command.wait() == 0
@@ -83,7 +83,7 @@ def test_holder_at_a_member_that_cannot_be_asked_keeps_its_lock(sandbox, start_e
     frozen.pause()
     output = sandbox.path / "kill.log"
     command = [FERROKEEPER, "session", "kill", hex(holder.session.id), "--server", leader.connect_string]
-    command = sandbox.start(command, log=output)
+    command = sandbox.spawn(command, log="kill")
     eventually("the command to wait", lambda: f"may be at server {frozen.sid}" in output.read_text())
     assert leader.session().exists("/lock")
     assert_expired(other, holder)

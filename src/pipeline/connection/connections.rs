@@ -102,12 +102,13 @@ impl Connections {
         self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
     }
 
-    /// Closes at most one connection, whose watches keep all others from adding any.
+    /// Closes the connections whose watches keep all others from adding any.
     pub(crate) fn enforce_watch_budget(&self) {
-        let evicted = self.watchers.lock().watches.next_to_evict();
-        if let Some((conn, bytes)) = evicted
-            && let Some(client) = self.get(conn)
-        {
+        let evicted = self.watchers.lock().watches.to_evict();
+        for (conn, bytes) in evicted {
+            let Some(client) = self.get(conn).filter(|client| client.state().is_open()) else {
+                continue;
+            };
             tracing::warn!(
                 remote = %client.remote,
                 "closing a connection: {} KiB of watches, watch budget exhausted",

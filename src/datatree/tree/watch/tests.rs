@@ -24,7 +24,7 @@ fn add(watches: &mut Watches, conn: ConnId, path: &str, modes: Modes) {
 
 #[test]
 fn listing_batch_is_bounded_by_watch_count() {
-    let (mut watches, conns, paths) = (Watches::default(), 7, CHUNK + 10);
+    let (mut watches, conns, paths) = (Watches::default(), 7, 5000);
     for path in 0..paths {
         for conn in 0..conns {
             add(
@@ -46,8 +46,7 @@ fn listing_batch_is_bounded_by_watch_count() {
 
 /// The number of watch modes, paths and connections.
 fn sizes(watches: &Watches) -> (usize, usize, usize) {
-    let paths = watches.paths.chunks.iter().flatten();
-    let paths = paths.filter(|watched| watched.first != NONE);
+    let paths = (0..watches.paths.end()).filter_map(|at| watches.paths.get(at));
     assert_eq!(watches.path_count(), paths.count());
     (watches.total(), watches.path_count(), watches.by_conn.len())
 }
@@ -127,7 +126,11 @@ fn trigger_does_not_scan_each_connection_at_each_level() {
         }
     }
     let path = "/a".repeat(LEVELS as usize + 1);
-    let looked_at = w.recursive.over(&path).map(|(_, there)| there.len());
+    let looked_at = w
+        .recursive
+        .over(&path)
+        .map(|(_, at)| &w.paths[*at].watchers);
+    let looked_at = looked_at.map(|there| there.blocks(Modes::ANY).count());
     assert!(looked_at.sum::<usize>() <= 10 * LEVELS as usize);
     assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(conns()));
 
@@ -139,19 +142,31 @@ fn trigger_does_not_scan_each_connection_at_each_level() {
 }
 
 #[test]
-fn watches_of_the_other_table_are_skipped_only_once() {
-    for (table, other) in [(Table::Child, Modes::DATA), (Table::Data, Modes::CHILD)] {
+fn shared_watches_take_less_than_two_bytes_each() {
+    let mut w = Watches::default();
+    let paths = Vec::from_iter((0..400).map(|path| format!("/segment-{path:071}")));
+    for conn in (0..600).map(ConnId) {
+        for path in &paths {
+            add(&mut w, conn, path, Modes::DATA);
+        }
+    }
+    assert!(w.bytes() < 2 * w.total(), "{} bytes", w.bytes());
+    for path in &paths {
+        assert_eq!(fired(&mut w, path, Table::Data), Vec::from_iter(0..600));
+    }
+    assert_eq!((w.bytes(), sizes(&w)), (0, (0, 0, 0)));
+}
+
+#[test]
+fn unshared_watch_takes_its_path_and_at_most_84_bytes() {
+    // With many connections in turn, each watch has a word of its own in its connection's set.
+    for conns in [1, 50] {
         let mut w = Watches::default();
-        add(&mut w, A, "/a", Modes::PERSISTENT);
-        for conn in 2..100 {
-            add(&mut w, ConnId(conn), "/a", other);
+        for number in 0..51_200 {
+            let path = format!("/{number:015}");
+            add(&mut w, ConnId(number % conns), &path, Modes::PERSISTENT);
         }
-        for _ in 0..2 {
-            assert_eq!(fired(&mut w, "/a", table), [1]);
-            let there = w.watches_at(w.find("/a").expect("it is watched"));
-            let there: Vec<_> = there.map(|watch| watch.conn).collect();
-            assert_eq!((there[0], there.len()), (A, 99));
-        }
+        assert!(w.bytes() <= 51_200 * (84 + 16), "{} bytes", w.bytes());
     }
 }
 
@@ -200,15 +215,15 @@ fn one_connection_cannot_exhaust_the_watch_budget() {
     let account = Account::with_limit(1 << 20);
     let mut w = Watches::new(&account);
     fill(&mut w, A);
-    assert!((790..=800).contains(&(w.bytes * 1000 / account.limit())));
+    assert!((780..=810).contains(&(w.bytes() * 1000 / account.limit())));
     add(&mut w, B, "/b", Modes::DATA);
-    assert_eq!((account.refusals(), w.next_to_evict()), (1, None));
+    assert_eq!((account.refusals(), w.to_evict()), (1, Vec::new()));
     (2..100).for_each(|conn| fill(&mut w, ConnId(conn)));
-    assert!(w.bytes <= account.limit() && account.used() > account.limit() / 10 * 9);
+    assert!(account.used() <= account.limit() && account.used() > account.limit() / 10 * 9);
     for conn in 1..100 {
         while w.remove_some(ConnId(conn)) {}
     }
-    assert_eq!((w.bytes, account.used()), (0, 0));
+    assert_eq!((w.bytes(), account.used()), (0, 0));
 }
 
 /// Adds watches until one is refused.
@@ -224,9 +239,9 @@ fn largest_holder_is_evicted_when_the_tree_takes_the_budget_back() {
     add(&mut w, B, "/b", Modes::DATA);
     fill(&mut w, A);
     let _tree = budget.tree.reserve(budget.tree.limit());
-    assert_eq!(w.next_to_evict(), Some((A, w.bytes_of(A))));
+    assert_eq!(w.to_evict(), [(A, w.bytes_of(A))]);
     while w.remove_some(A) {}
-    assert_eq!(w.next_to_evict(), None);
+    assert_eq!(w.to_evict(), []);
     add(&mut w, B, "/c", Modes::DATA);
 }
 
@@ -238,16 +253,22 @@ fn refused_first_watch_leaves_no_trace() {
 }
 
 #[test]
-fn per_connection_limit_does_not_affect_other_connections() {
-    let mut w = Watches::default();
-    add(&mut w, A, "/a", Modes::DATA);
-    w.by_conn.get_mut(&A).expect("it watches").bytes += CONN_BYTES_MAX - 2 * WATCH_BYTES - 4;
-    add(&mut w, A, "/b", Modes::DATA);
-    assert_eq!(w.add(A, "/c", Modes::DATA), Err(Full));
-    add(&mut w, A, "/a", Modes::CHILD);
-    add(&mut w, B, "/c", Modes::DATA);
-    assert!(w.remove(A, "/b", Modes::DATA));
-    add(&mut w, A, "/c", Modes::DATA);
+fn one_round_of_evictions_frees_what_the_tree_has_taken() {
+    let budget = MemoryBudget::new(4 << 20);
+    let mut w = Watches::new(&budget.watches);
+    for conn in 0..100 {
+        for path in 0..20 {
+            let path = format!("/{conn}/{path:01000}");
+            add(&mut w, ConnId(conn), &path, Modes::DATA);
+        }
+    }
+    let _tree = budget.tree.reserve(budget.tree.limit() / 2);
+    let evicted = w.to_evict();
+    assert!((20..50).contains(&evicted.len()), "{}", evicted.len());
+    for (conn, _) in evicted {
+        while w.remove_some(conn) {}
+    }
+    assert!(w.bytes() <= budget.watches.limit());
 }
 
 /// A simple model that maps connection and path to watch modes.
@@ -301,6 +322,11 @@ proptest! {
     #[test]
     fn matches_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
         let (mut w, mut model) = (Watches::default(), Model::new());
+        // The model's connections get numbers in different words of a bit set.
+        let spacers = (100..170).map(ConnId);
+        add(&mut w, ConnId(0), "/spacer", Modes::DATA);
+        spacers.clone().for_each(|conn| add(&mut w, conn, "/spacer", Modes::DATA));
+        model.extend(spacers.chain([ConnId(0)]).map(|conn| ((conn, "/spacer".to_owned()), Modes::DATA.0)));
         for step in steps {
             match step {
                 Step::Add(conn, path, modes) => {
@@ -329,5 +355,9 @@ proptest! {
             let conns: BTreeSet<_> = model.keys().map(|(conn, _)| conn).collect();
             prop_assert_eq!(sizes(&w), (modes as usize, paths.len(), conns.len()));
         }
+        for (conn, _) in model.keys() {
+            w.remove_some(*conn);
+        }
+        prop_assert_eq!(w.bytes(), 0);
     }
 }
