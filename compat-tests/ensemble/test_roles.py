@@ -82,7 +82,8 @@ def test_log_reports_roles_and_departures(start_mix):
     leader.four_letter("ruok")
     follower.kill()
     leader.wait_log(f"server {follower.sid} left: ")
-    assert len(leader.log().removeprefix(before).splitlines()) == 1
+    # A starved machine may pause the process at any time.
+    assert len([line for line in leader.log().removeprefix(before).splitlines() if "was paused" not in line]) == 1
 
     follower.spawn()
     leader.wait_log(f"server {follower.sid} joins, and is up to date at zxid 0x")
