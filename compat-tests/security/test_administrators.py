@@ -77,6 +77,7 @@ REPLACE_TREE = {
 }
 MANAGE_MEMBERS = {
     "drain": admin_request(3, struct.pack(">?i", False, 0)),
+    "rebalance": admin_request(9, struct.pack(">i?", 1000, False)),
     "settings": admin_request(5),
     "hand-over": request(HAND_OVER, struct.pack(">?q", False, -1)),
     "reconfig": reconfig,

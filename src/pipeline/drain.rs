@@ -3,27 +3,32 @@
 //!
 //! A drain must not expire a session. Clients try every other address before they try one again, so a session that
 //! comes back after a refusal has found no other server, and is let in.
+//!
+//! Rebalancing closes connections likewise, but refuses nobody. A session that comes back is not moved again.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::client_log::ConnectionState;
 use base::ids::SessionId;
 use base::locks::Mutex;
-use proto::additions::drain::{DrainResponse, TOOL_PASSWORD};
+use proto::additions::drain::{DrainResponse, RebalanceRequest, RebalanceResponse, TOOL_PASSWORD};
 use proto::client::ConnectRequest;
 
 use crate::Pipeline;
-use crate::connection::client::Phase;
+use crate::connection::client::{Phase, State};
 
-/// At this limit the refusals are forgotten, which costs a returning client one more attempt.
-const REFUSED_MAX: usize = 8192;
+/// At this limit the sessions are forgotten, which costs a returning client one more attempt.
+const SENT_AWAY_MAX: usize = 8192;
+/// How long a rebalanced session may take to try the other members.
+const RETURN_MS: i64 = 60_000;
 
 #[derive(Default)]
 pub struct Drain {
     is_on: AtomicBool,
-    /// The sessions that were refused once, and until when that counts. A leaf lock.
-    refused: Mutex<BTreeMap<SessionId, i64>>,
+    /// The sessions that were refused or rebalanced, and until when that counts. A leaf lock.
+    sent_away: Mutex<BTreeMap<SessionId, i64>>,
 }
 
 /// How a drain treats a connection.
@@ -47,24 +52,26 @@ impl Drain {
         if session == SessionId::NONE && request.passwd.or_empty() == TOOL_PASSWORD {
             return Some(DrainClass::Tool);
         }
+        if session == SessionId::NONE {
+            return (!self.is_on()).then_some(DrainClass::Movable);
+        }
+        let until_ms = self.sent_away.lock().remove(&session);
+        if until_ms.is_some_and(|until_ms| now_ms <= until_ms) {
+            return Some(DrainClass::Returned);
+        }
         if !self.is_on() {
             return Some(DrainClass::Movable);
         }
-        if session == SessionId::NONE {
-            return None;
-        }
-        let mut refused = self.refused.lock();
-        if refused
-            .remove(&session)
-            .is_some_and(|until| now_ms <= until)
-        {
-            return Some(DrainClass::Returned);
-        }
-        if refused.len() == REFUSED_MAX {
-            refused.clear();
-        }
-        refused.insert(session, now_ms + i64::from(request.time_out));
+        self.send_away(session, now_ms + i64::from(request.time_out));
         None
+    }
+
+    fn send_away(&self, session: SessionId, until_ms: i64) {
+        let mut sent_away = self.sent_away.lock();
+        if sent_away.len() == SENT_AWAY_MAX {
+            sent_away.clear();
+        }
+        sent_away.insert(session, until_ms);
     }
 }
 
@@ -73,8 +80,8 @@ impl Pipeline {
     /// Returns whether the state has changed.
     pub fn set_drained(&self, is_drained: bool) -> bool {
         let was_drained = self.context.drain.is_on.swap(is_drained, Ordering::Relaxed);
-        if was_drained && !is_drained {
-            self.context.drain.refused.lock().clear();
+        if was_drained != is_drained {
+            self.context.drain.sent_away.lock().clear();
             for client in self.connections.all() {
                 let class = &mut client.state().drain_class;
                 if *class == DrainClass::Returned {
@@ -104,8 +111,7 @@ impl Pipeline {
                     let is_local = state.session.as_ref().is_some_and(|one| one.is_local());
                     counts.closed += 1;
                     counts.closed_local += i32::from(is_local);
-                    state.set_end_reason(ConnectionState::Shed);
-                    state.close_in_order();
+                    shed(&mut state);
                     drop(state);
                     client.wake();
                 }
@@ -114,6 +120,57 @@ impl Pipeline {
         }
         counts
     }
+
+    /// Closes the connections beyond `clients_max`, as far as their sessions may move.
+    ///
+    /// Owners of ephemeral nodes go last, and otherwise the newest connections first. So a client that comes from another
+    /// full member moves on, and few clients are disturbed.
+    pub fn rebalance(&self, request: RebalanceRequest) -> RebalanceResponse {
+        let mut counts = RebalanceResponse::default();
+        let mut movable = Vec::new();
+        for client in self.connections.all() {
+            let state = client.state();
+            let is_connected = state.phase == Phase::Established && state.takes_requests();
+            let class = state.drain_class;
+            let Some(session) = state.session.clone().filter(|_| is_connected) else {
+                continue;
+            };
+            drop(state);
+            counts.clients += i32::from(class != DrainClass::Tool);
+            counts.returned += i32::from(class == DrainClass::Returned);
+            let is_owner = self.tree().ephemerals_of(session.id).next().is_some();
+            if class == DrainClass::Movable
+                && !session.is_local()
+                && (request.moves_owners || !is_owner)
+            {
+                counts.movable += 1;
+                movable.push((is_owner, session.id, client));
+            }
+        }
+        movable.sort_unstable_by_key(|(is_owner, _, client)| (*is_owner, Reverse(client.id)));
+        let until_ms = self.context.now_ms() + RETURN_MS;
+        for (_, session, client) in movable {
+            if counts.clients <= request.clients_max {
+                break;
+            }
+            counts.clients -= 1;
+            counts.movable -= 1;
+            let mut state = client.state();
+            if state.takes_requests() {
+                counts.closed += 1;
+                self.context.drain.send_away(session, until_ms);
+                shed(&mut state);
+                drop(state);
+                client.wake();
+            }
+        }
+        counts
+    }
+}
+
+fn shed(state: &mut State) {
+    state.set_end_reason(ConnectionState::Shed);
+    state.close_in_order();
 }
 
 #[cfg(test)]
@@ -145,9 +202,9 @@ mod tests {
         assert_eq!(admit(7, 1000), Some(DrainClass::Returned));
         // Session 8 has outlived its timeout, so another server has served it meanwhile.
         assert_eq!(admit(8, 1001), None);
-        for session in 10..3 * REFUSED_MAX as i64 {
+        for session in 10..3 * SENT_AWAY_MAX as i64 {
             admit(session, 0);
-            assert!(drain.refused.lock().len() <= REFUSED_MAX);
+            assert!(drain.sent_away.lock().len() <= SENT_AWAY_MAX);
         }
     }
 

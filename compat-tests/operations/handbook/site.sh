@@ -84,7 +84,7 @@ export -f sudo listens systemctl apt-get
 ferrokeeper() {
   local output
   case "$1 ${2-}" in
-    "ensemble drain" | "ensemble move-leader" | "ensemble add" | "ensemble remove" | "log-level "*)
+    "ensemble drain" | "ensemble rebalance" | "ensemble move-leader" | "ensemble add" | "ensemble remove" | "log-level "*)
       for _ in 1 2 3 4; do
         output=$(command ferrokeeper "$@") && echo "$output" && return
         command ferrokeeper ensemble --wait 10s >&2 || true

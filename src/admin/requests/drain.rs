@@ -1,4 +1,4 @@
-//! The request of `ferrokeeper ensemble drain`.
+//! The requests of `ferrokeeper ensemble drain` and `rebalance`.
 
 use base::events::Event;
 use pipeline::Pipeline;
@@ -27,5 +27,20 @@ pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec
     } else {
         DrainResponse::default()
     };
+    Ok(jute::to_vec(&counts)?)
+}
+
+pub(super) fn rebalance(
+    pipeline: &Pipeline,
+    request: &AdminRequest,
+) -> Result<Vec<u8>, AdminError> {
+    let counts = pipeline.rebalance(jute::from_slice(&request.body)?);
+    if counts.closed > 0 {
+        tracing::info!(
+            "rebalancing: disconnected {} clients, on request of {}",
+            counts.closed,
+            who(request)
+        );
+    }
     Ok(jute::to_vec(&counts)?)
 }

@@ -81,7 +81,9 @@ fn execute(
 ) -> Result<Vec<u8>, AdminError> {
     let right = match request.command {
         AdminCommand::BACKUP => Right::ReadHistory,
-        AdminCommand::DRAIN | AdminCommand::SETTINGS => Right::ManageMembers,
+        AdminCommand::DRAIN | AdminCommand::REBALANCE | AdminCommand::SETTINGS => {
+            Right::ManageMembers
+        }
         // The end of a session deletes znodes, whatever their ACLs.
         command if KILL_STEPS.contains(&command) => Right::ReplaceTree,
         _ => Right::Operate,
@@ -95,6 +97,7 @@ fn execute(
     match request.command {
         AdminCommand::BACKUP => backups.execute(status, request, applied),
         AdminCommand::TOP => top::execute(&status.pipeline, request),
+        AdminCommand::REBALANCE => drain::rebalance(&status.pipeline, request),
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),

@@ -30,6 +30,8 @@ impl AdminCommand {
     pub const LOCK: AdminCommand = AdminCommand(7);
     /// The earliest time of interest, in Unix milliseconds. The response is a `SlowReport` in JSON.
     pub const SLOW: AdminCommand = AdminCommand(8);
+    /// [`crate::additions::drain::RebalanceRequest`], and its response.
+    pub const REBALANCE: AdminCommand = AdminCommand(9);
     /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
     /// A session. The response is whether this member had its connection, or has ended it as a local session.

@@ -1,4 +1,4 @@
-//! The records of draining a member. A Ferrokeeper extension.
+//! The records of draining a member, and of rebalancing clients. A Ferrokeeper extension.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,5 +23,25 @@ pub struct DrainResponse {
     /// Still to be closed.
     pub remaining: i32,
     /// Clients that have found no other server, and stay.
+    pub returned: i32,
+}
+
+/// Closes connections once. The member goes on accepting clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceRequest {
+    /// How many clients may stay.
+    pub clients_max: i32,
+    /// Whether sessions that own ephemeral nodes may move too, after the others.
+    pub moves_owners: bool,
+}
+
+/// Counts connections, apart from those of tools.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceResponse {
+    pub closed: i32,
+    /// The clients that stay, including `movable` and `returned`.
+    pub clients: i32,
+    pub movable: i32,
+    /// Clients that have come back after their connection was closed.
     pub returned: i32,
 }

@@ -22,9 +22,9 @@ use crate::progress::{Progress, note};
 use crate::remote::RemoteArgs;
 use crate::time;
 
-const ROUND: Duration = Duration::from_millis(200);
+pub(super) const ROUND: Duration = Duration::from_millis(200);
 /// Java's client waits for up to two seconds before it tries the same address again, and needs two attempts.
-const RETURN_TIME: Duration = Duration::from_secs(4);
+pub(super) const RETURN_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
@@ -133,7 +133,7 @@ fn check_spare(
     })
 }
 
-fn session(ensemble: &Ensemble<'_>, id: ServerId) -> Result<Client, Failure> {
+pub(super) fn session(ensemble: &Ensemble<'_>, id: ServerId) -> Result<Client, Failure> {
     ensemble.session(|member| member.id == Some(id))
 }
 
@@ -143,13 +143,17 @@ fn ask(client: &Client, is_drained: bool, close_max: i32) -> Result<DrainRespons
         close_max,
     };
     let response = client.ask(AdminCommand::DRAIN, &request);
-    response.map_err(|error| match error {
+    response.map_err(failure)
+}
+
+pub(super) fn failure(error: AdminError) -> Failure {
+    match error {
         AdminError::Code(ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED) => {
             Failure::Transient(error.to_string())
         }
         AdminError::Code(ErrorCode::NO_AUTH) => Failure::refused(client::reconfig::NO_RIGHT),
         _ => Failure::refused(error.to_string()),
-    })
+    }
 }
 
 struct Shedding {

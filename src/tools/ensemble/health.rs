@@ -9,6 +9,7 @@ use base::ids::ServerId;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::rebalance::Spread;
 use super::report::{Report, State};
 use super::survey::{Member, Survey};
 use crate::error::{Error, FAILED, Result};
@@ -274,6 +275,10 @@ fn notes(survey: &Survey) -> Vec<Note> {
             let text = "the client port is a guess, because the server.N line has none and the member has not told";
             add("note", member.name(), text.to_owned());
         }
+    }
+    if let Some(imbalance) = Spread::of(survey).imbalance() {
+        let text = format!("{imbalance} (`ferrokeeper help operations rebalance-clients`)");
+        add("note", "clients".to_owned(), text);
     }
     for (address, why) in &survey.strays {
         add("warning", address.to_string(), why.clone());

@@ -7,6 +7,7 @@ mod enable_reconfig;
 mod health;
 pub mod java_members;
 mod new_settings;
+mod rebalance;
 mod remove;
 pub(crate) mod report;
 
@@ -53,6 +54,8 @@ pub struct EnsembleArgs {
 pub(crate) enum EnsembleTool {
     /// Move leadership and clients away from a member before maintenance, unless the quorum needs that member
     Drain(drain::DrainArgs),
+    /// Spread the clients evenly over the members, as after a rolling restart
+    Rebalance(rebalance::RebalanceArgs),
     /// Add a member: print its settings, wait until it has caught up, and only then give it a vote
     Add(add::AddArgs),
     /// Remove a member, unless that leaves no quorum
@@ -69,6 +72,7 @@ pub(crate) fn run(arguments: &EnsembleArgs, environment: &Environment) -> Result
     };
     match tool {
         EnsembleTool::Drain(arguments) => drain::run(arguments, environment),
+        EnsembleTool::Rebalance(arguments) => rebalance::run(arguments, environment),
         EnsembleTool::Add(arguments) => add::run(arguments, environment),
         EnsembleTool::Remove(arguments) => remove::run(arguments, environment),
         EnsembleTool::MoveLeader(arguments) => leader::run(arguments, environment),

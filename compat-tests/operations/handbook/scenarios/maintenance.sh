@@ -16,6 +16,7 @@ ferrokeeper ensemble --wait 5m
 ferrokeeper status zk2:2181 | grep leader
 follow operations drain-a-member
 ferrokeeper status zk2:2181 | grep follower
+follow operations rebalance-clients
 expect_value /app data zk1 zk2 zk3
 
 follow monitoring health-check > health.json
