@@ -60,6 +60,7 @@ OPERATE = {
     "lock": admin_request(7, text("/zookeeper") + struct.pack(">i", 0)),
     "slow": admin_request(8, struct.pack(">q", 0)),
     "clients": admin_request(11, text("") + struct.pack(">i", 0)),
+    "events": admin_request(12),
     "shed_connections": command("shed_connections", b'{"percentage": 0}'),
     "checkpoint": command("snapshot?streaming=false"),
     "hot paths": view("hot", lambda shown: shown["shows_paths"]),
