@@ -243,6 +243,8 @@ def test_rights_of_the_command_and_the_dashboard(sandbox):
         assert sorted(report["paths"]) == ["/closed/secret", "/open"]
 
     check_paths("alive")
+    [report] = Tool(sandbox, f"{server.connect_string}/closed").reports("bob", "--auth", f"digest:{SUPER_PASSWORD}")
+    assert report["paths"] == ["/secret"]
     bob.close()
     check_paths("closed")
     root.do("delete", calls.versioned("/closed"))

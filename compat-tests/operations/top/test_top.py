@@ -111,6 +111,7 @@ def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, too
 
 def test_top_shows_the_paths_of_a_chroot(start_server, top):
     server = start_server(kind="ferrokeeper")
+    server.session().create("/app")
     chroot = SimpleNamespace(connect_string=f"{server.connect_string}/app")
     with hammering(server, "/app/hot", "/other"):
         assert "/other" not in paths_of(top(chroot, lambda view: "/hot" in paths_of(view)))

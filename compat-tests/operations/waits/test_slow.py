@@ -91,6 +91,7 @@ def test_stalled_disks(ensemble, recorded, ask, tool):
     assert (request["cause"], request["server"], request["operation"]) == ("disk", 1, "CREATE")
     assert (request["address"], request["users"]) == ("{}:{}".format(*client.socket.getsockname()), ["alice"])
     assert request["waited_ms"] >= FAULT_MS and request["bytes"] > 5000
+    assert recorded(f"{ensemble[2].connect_string}/own", client, path="/")
     ensemble[1].wait_log("ms for: disk")
     output = tool(lambda done: "/own" in done.stdout, ensemble[2], "slow").stdout
     assert output.splitlines()[-1].startswith("Likely cause")
