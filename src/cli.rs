@@ -481,6 +481,17 @@ mod tests {
     }
 
     #[test]
+    fn until_comes_with_since() {
+        for (path, command) in commands() {
+            let options = Vec::from_iter(command.get_arguments().filter_map(clap::Arg::get_long));
+            assert!(
+                options.contains(&"since") || !options.contains(&"until"),
+                "{path}"
+            );
+        }
+    }
+
+    #[test]
     fn wrong_counts_and_numbers_print_the_usage_line() {
         for line in [
             "server 1 2 3 4 5",

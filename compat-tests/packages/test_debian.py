@@ -75,7 +75,7 @@ def test_user_owns_the_data_directory(system):
 
 @pytest.mark.root
 @pytest.mark.parametrize(
-    "typed, completed", [("sta", "status"), ("restore --ti", "--time"), ("cli getE", "getEphemerals")]
+    "typed, completed", [("statu", "status"), ("restore --ti", "--time"), ("cli getE", "getEphemerals")]
 )
 def test_bash_completion(system, typed, completed):
     script = """
