@@ -95,6 +95,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             }
         }
         let now = now_ns();
+        meter.progress.tick(now);
         if sending && now >= measure_at && !meter.is_measuring() {
             meter.start()?;
         }

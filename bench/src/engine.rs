@@ -167,6 +167,7 @@ impl<W: Workload> Run<'_, W> {
             }
 
             let now = now_ns();
+            self.meter.progress.tick(now);
             if self.sending && !self.meter.is_measuring() && now >= measure_at {
                 self.meter.start()?;
             }

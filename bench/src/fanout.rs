@@ -99,6 +99,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
         }
 
         let now = now_ns();
+        meter.progress.tick(now);
         if sending && now >= measure_at && !meter.is_measuring() {
             meter.start()?;
         }

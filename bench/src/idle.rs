@@ -50,6 +50,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             }
         }
         let now = now_ns();
+        meter.progress.tick(now);
         if now >= measure_at && !meter.is_measuring() {
             meter.start()?;
         }

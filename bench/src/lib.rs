@@ -10,6 +10,7 @@ mod fanout;
 mod idle;
 mod lock;
 mod process;
+mod progress;
 mod report;
 mod requests;
 mod server;
@@ -24,7 +25,8 @@ use clap::{Args, ValueEnum};
 use client::Client;
 use engine::Limits;
 pub use engine::SCRATCH_BYTES;
-use report::{Meter, Report};
+use progress::{Progress, print};
+use report::Meter;
 pub use requests::random_data;
 use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled};
 pub use server::{Server, address};
@@ -65,6 +67,20 @@ enum Kind {
     SetFilled,
     /// remove everything that an interrupted run left
     Clean,
+}
+
+impl Kind {
+    fn unit(self) -> &'static str {
+        match self {
+            Kind::Multi => "multis",
+            Kind::Watch => "notifications",
+            Kind::Lock => "acquisitions",
+            Kind::Churn => "sessions",
+            Kind::Idle => "pings",
+            Kind::Fill => "znodes",
+            _ => "ops",
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Args)]
@@ -143,21 +159,30 @@ pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
     if args.kind == Kind::Clean {
         return clean(args, servers, &[&args.root, tree_shape::FILL_ROOT]);
     }
-    let report = measure(args, servers)?;
-    let failure = report.failure();
-    match args.json.as_deref().or(is_json.then_some("-")) {
-        Some("-") => {
-            eprintln!("{}", report.line());
-            println!("{}", report.json());
-        }
-        Some(path) => {
-            println!("{}", report.line());
+    let json = args.json.as_deref().or(is_json.then_some("-"));
+    // A script may read the pipes only at the end.
+    let is_quiet = json == Some("-");
+    let progress = Progress::new(args.kind.unit(), is_quiet);
+    let mut meter = Meter::new(&args.pid, &args.count, progress)?;
+    measure(args, servers, &mut meter).inspect_err(|_| meter.progress.abort())?;
+    let work = args
+        .kind
+        .to_possible_value()
+        .context("every work has a name")?;
+    let mut report = meter.report(work.get_name(), args.kind.unit());
+    report.connections = args.connections;
+    report.depth = args.depth;
+    if is_quiet {
+        eprintln!("{}", report.text());
+        print(report.json());
+    } else {
+        print(report.text());
+        if let Some(path) = json {
             fs::write(path, report.json() + "\n")
                 .with_context(|| format!("cannot write {path}"))?;
         }
-        None => println!("{}", report.line()),
     }
-    match failure {
+    match report.failure() {
         Some(what) => bail!(what),
         None => Ok(()),
     }
@@ -171,14 +196,7 @@ fn clean(args: &Load, servers: &[Server], roots: &[&str]) -> Result<()> {
     client.close()
 }
 
-fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
-    let mut meter = Meter::new(&args.pid, &args.count)?;
-    let name = args
-        .kind
-        .to_possible_value()
-        .context("every work has a name")?
-        .get_name()
-        .to_string();
+fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
     let ns = |seconds: f64| (seconds * 1e9) as u64;
     let mut limits = Limits {
         servers: servers.to_vec(),
@@ -193,7 +211,6 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
     };
     let root = args.root.as_str();
     let data = random_data(args.size);
-    let mut unit = "ops";
     let own_root = !matches!(
         args.kind,
         Kind::Sync | Kind::Churn | Kind::Idle | Kind::Fill | Kind::SetFilled
@@ -220,17 +237,17 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
             engine::run(
                 &limits,
                 &mut ReadWrite::new(root, read_op, reads, nodes, &data),
-                &mut meter,
+                meter,
             )?;
         }
         Kind::Children => {
             let mut work = Repeated::children(&mut client, root, args.nodes.unwrap_or(100))?;
             client.close()?;
-            engine::run(&limits, &mut work, &mut meter)?;
+            engine::run(&limits, &mut work, meter)?;
         }
         Kind::Sync => {
             client.close()?;
-            engine::run(&limits, &mut Repeated::sync(), &mut meter)?;
+            engine::run(&limits, &mut Repeated::sync(), meter)?;
         }
         Kind::Create => {
             Numbered::prepare(&mut client, root, limits.connections)?;
@@ -238,7 +255,7 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
             engine::run(
                 &limits,
                 &mut Numbered::create(root, limits.connections, u64::MAX, &data),
-                &mut meter,
+                meter,
             )?;
         }
         Kind::Delete => {
@@ -250,7 +267,7 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
             limits.measured_ns = None;
             limits.ops = None;
             let work = Numbered::delete(root, limits.connections, u64::MAX);
-            engine::run(&limits, &mut work.share_evenly(ops), &mut meter)?;
+            engine::run(&limits, &mut work.share_evenly(ops), meter)?;
         }
         Kind::Multi => {
             let batch = args.batch.unwrap_or(10);
@@ -261,32 +278,23 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
             );
             ReadWrite::prepare(&mut client, root, nodes, &data)?;
             client.close()?;
-            unit = "multis";
-            engine::run(
-                &limits,
-                &mut Multi::new(root, batch, nodes, &data),
-                &mut meter,
-            )?;
+            engine::run(&limits, &mut Multi::new(root, batch, nodes, &data), meter)?;
         }
         Kind::Watch => {
             client.close()?;
-            unit = "notifications";
-            fanout::run(&limits, root, &data, &mut meter)?;
+            fanout::run(&limits, root, &data, meter)?;
         }
         Kind::Lock => {
             client.close()?;
-            unit = "acquisitions";
-            lock::run(&limits, root, &mut meter)?;
+            lock::run(&limits, root, meter)?;
         }
         Kind::Churn => {
             client.close()?;
-            unit = "sessions";
-            churn::run(&limits, &mut meter)?;
+            churn::run(&limits, meter)?;
         }
         Kind::Idle => {
             client.close()?;
-            unit = "pings";
-            idle::run(&limits, &mut meter)?;
+            idle::run(&limits, meter)?;
         }
         Kind::Fill => {
             client.close()?;
@@ -300,15 +308,14 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
             )?;
             limits.warmup_ns = 0;
             limits.measured_ns = None;
-            unit = "znodes";
-            engine::run(&limits, &mut work, &mut meter)?;
+            engine::run(&limits, &mut work, meter)?;
         }
         Kind::SetFilled => {
             client.close()?;
             let nodes = args
                 .nodes
                 .context("set-filled needs the --nodes of the fill")?;
-            engine::run(&limits, &mut SetFilled::new(nodes, args.size), &mut meter)?;
+            engine::run(&limits, &mut SetFilled::new(nodes, args.size), meter)?;
         }
         Kind::Clean => bail!("handled before"),
     }
@@ -317,7 +324,5 @@ fn measure(args: &Load, servers: &[Server]) -> Result<Report> {
     } else if args.kind == Kind::Fill && !args.keep {
         clean(args, servers, &[tree_shape::FILL_ROOT])?;
     }
-    let mut report = meter.report(&name, unit);
-    (report.connections, report.depth) = (args.connections, args.depth);
-    Ok(report)
+    Ok(())
 }

@@ -94,6 +94,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
             conns[token].flush(&epoll, token)?;
         }
         let now = now_ns();
+        meter.progress.tick(now);
         if sending && now >= measure_at && !meter.is_measuring() {
             meter.start()?;
         }

@@ -1,4 +1,4 @@
-//! Counts, latencies and resource usage of a measurement, as a line of text and as JSON for comparisons.
+//! Counts, latencies and resource usage of a measurement, as text and as JSON for comparisons.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,6 +8,7 @@ use hdrhistogram::Histogram;
 
 use crate::epoll::now_ns;
 use crate::process::{self, Sample, Switches, Ticks};
+use crate::progress::Progress;
 use crate::tracepoint::{Counter, Tracepoint};
 
 /// Longer latencies are clamped to this value.
@@ -35,7 +36,7 @@ pub(crate) struct Meter {
     after: Option<Sample>,
     own_before: Option<Sample>,
     own_after: Option<Sample>,
-    per_second: Vec<u64>,
+    pub progress: Progress,
     /// Each with its count at the start.
     counters: Vec<(Counter, u64)>,
     switches_before: Switches,
@@ -45,7 +46,11 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    pub(crate) fn new(pids: &[u32], tracepoints: &[Tracepoint]) -> Result<Meter> {
+    pub(crate) fn new(
+        pids: &[u32],
+        tracepoints: &[Tracepoint],
+        progress: Progress,
+    ) -> Result<Meter> {
         let counters = tracepoints
             .iter()
             .map(|tracepoint| Ok((Counter::open(tracepoint, pids)?, 0)));
@@ -61,7 +66,7 @@ impl Meter {
             after: None,
             own_before: None,
             own_after: None,
-            per_second: Vec::new(),
+            progress,
             counters: counters.collect::<Result<_>>()?,
             switches_before: Switches::default(),
             ticks_before: Ticks::default(),
@@ -79,6 +84,7 @@ impl Meter {
         self.before = process::sum(&self.pids)?;
         self.own_before = Some(process::sample(std::process::id())?);
         self.start_ns = now_ns();
+        self.progress.start(self.start_ns);
         self.measuring = true;
         Ok(())
     }
@@ -89,6 +95,7 @@ impl Meter {
             return Ok(());
         }
         self.stop_ns = now_ns();
+        self.progress.stop(self.stop_ns);
         self.after = process::sum(&self.pids)?;
         self.own_after = Some(process::sample(std::process::id())?);
         self.steal_percent = Ticks::sample()?.steal_percent_since(&self.ticks_before);
@@ -113,22 +120,19 @@ impl Meter {
     /// Records `weight` operations that began at `begun` and ended at `now`.
     #[inline]
     pub(crate) fn record(&mut self, begun: u64, now: u64, weight: u64) {
+        self.progress.record(begun, now, weight);
         if !self.measuring {
             return;
         }
         self.done += weight;
         self.latencies
             .saturating_record(now.saturating_sub(begun).max(1));
-        let second = (now.saturating_sub(self.start_ns) / 1_000_000_000) as usize;
-        if self.per_second.len() <= second {
-            self.per_second.resize(second + 1, 0);
-        }
-        self.per_second[second] += weight;
     }
 
     /// Records an unexpected error. Errors during the warm-up count too.
     pub(crate) fn error(&mut self, code: i32) {
         *self.errors.entry(code).or_default() += 1;
+        self.progress.error();
     }
 
     pub(crate) fn report(self, work: &str, unit: &'static str) -> Report {
@@ -147,7 +151,7 @@ impl Meter {
             own_cpu_us: per(self.own_before, self.own_after),
             rss_before_kib: self.before.map(|s| s.rss_kib),
             rss_after_kib: self.after.map(|s| s.rss_kib),
-            per_second: self.per_second,
+            progress: self.progress,
             counts: self.counts,
             steal_percent: self.steal_percent,
         }
@@ -167,7 +171,7 @@ pub(crate) struct Report {
     own_cpu_us: Option<f64>,
     rss_before_kib: Option<u64>,
     rss_after_kib: Option<u64>,
-    per_second: Vec<u64>,
+    progress: Progress,
     /// Named events in the servers.
     counts: Vec<(String, u64)>,
     steal_percent: f64,
@@ -201,9 +205,9 @@ impl Report {
             .map(move |(name, count)| (name.as_str(), *count as f64 / ops))
     }
 
-    pub(crate) fn line(&self) -> String {
-        let mut line = format!(
-            "{:<10} {:>4} x {:<4} {:>10.0} {}/s",
+    pub(crate) fn text(&self) -> String {
+        let mut text = format!(
+            "{}, {} connections x depth {}: {:.0} {}/s",
             self.work,
             self.connections,
             self.depth,
@@ -211,37 +215,34 @@ impl Report {
             self.unit
         );
         if !self.latencies.is_empty() {
-            line.push_str("  us:");
+            text.push_str("\nlatency (us):");
             for (name, q) in PERCENTILES {
                 let _ = write!(
-                    line,
+                    text,
                     " {name} {:.1}",
                     self.latencies.value_at_quantile(q) as f64 / 1e3
                 );
             }
         }
+        let _ = write!(text, "\nsteal {:.1} %", self.steal_percent);
         if let Some(us) = self.per_op(self.cpu_us) {
-            let _ = write!(line, "  server CPU {us:.2} us/op");
+            let _ = write!(text, "  server CPU {us:.2} us/op");
         }
         if let Some(us) = self.per_op(self.own_cpu_us) {
-            let _ = write!(line, "  own CPU {us:.2} us/op");
+            let _ = write!(text, "  own CPU {us:.2} us/op");
         }
         if let (Some(a), Some(b)) = (self.rss_before_kib, self.rss_after_kib) {
             let _ = write!(
-                line,
+                text,
                 "  RSS {:.1} -> {:.1} MB",
                 a as f64 / 1e3 * 1.024,
                 b as f64 / 1e3 * 1.024
             );
         }
         for (name, count) in self.counts_per_op() {
-            let _ = write!(line, "  {name} {count:.2}/op");
+            let _ = write!(text, "  {name} {count:.2}/op");
         }
-        let _ = write!(line, "  steal {:.1} %", self.steal_percent);
-        for (code, n) in &self.errors {
-            let _ = write!(line, "  ERROR {code} x {n}");
-        }
-        line
+        format!("{text}\n{}", self.progress.summary())
     }
 
     pub(crate) fn json(&self) -> String {
@@ -257,6 +258,10 @@ impl Report {
                 self.done as f64 / self.seconds.max(1e-9)
             ),
             format!("\"errors\":{}", self.errors.values().sum::<u64>()),
+            format!(
+                "\"longest_pause_us\":{}",
+                self.progress.longest_pause().as_micros()
+            ),
         ];
         if !self.latencies.is_empty() {
             fields.push(format!("\"mean_us\":{:.2}", self.latencies.mean() / 1e3));
@@ -284,7 +289,12 @@ impl Report {
         for (name, count) in self.counts_per_op() {
             fields.push(format!("\"{name}_per_op\":{count:.3}"));
         }
-        let seconds: Vec<String> = self.per_second.iter().map(u64::to_string).collect();
+        let seconds: Vec<String> = self
+            .progress
+            .each_second
+            .iter()
+            .map(u64::to_string)
+            .collect();
         fields.push(format!("\"each_second\":[{}]", seconds.join(",")));
         format!("{{{}}}", fields.join(","))
     }

@@ -66,12 +66,28 @@ def test_bench(run, server, cli):
     assert cli("--quiet", "ls", "/") == ("[zookeeper]\n", 0), "bench deletes its znodes"
 
 
-def test_interrupted_bench_ends_in_order(sandbox, server):
-    options, before = "--connections 1 --nodes 1 --warmup 0 --seconds 3600".split(), server.zxid()
-    process = sandbox.spawn([FERROKEEPER, "bench", "set", "--server", server.connect_string, *options])
-    eventually("the load", lambda: server.zxid() > before + 50)
+@pytest.mark.parametrize("work", ["set", "lock"])
+def test_bench_reports_each_second_and_a_lost_server(sandbox, work):
+    server, log = sandbox.server(), sandbox.path / "bench.log"
+    options = ["--server", server.connect_string, *"--connections 1 --nodes 1 --warmup 0 --seconds 3600".split()]
+    process = sandbox.spawn([FERROKEEPER, "bench", work, *options], log="bench")
+    eventually("a second with load", lambda: re.search(r" \d+ s +[1-9]\d* \w+/s  0 errors", log.read_text()))
+    server.kill()
+    assert process.wait(PATIENCE) == 1
+    assert re.search(r"^1 error, longest pause [\d.]+ ms$", log.read_text(), re.M)
+
+
+def test_interrupted_bench_ends_with_the_errors_and_the_longest_pause(sandbox):
+    server, log = sandbox.server(), sandbox.path / "bench.log"
+    options = ["--server", server.connect_string, *"--connections 1 --nodes 1 --warmup 0 --seconds 3600".split()]
+    process = sandbox.spawn([FERROKEEPER, "bench", "set", *options], log="bench")
+    eventually("the load", lambda: "0 errors" in log.read_text())
+    server.process.send_signal(signal.SIGSTOP)
+    eventually("a second without a reply", lambda: "0 ops/s  no reply" in log.read_text())
     process.send_signal(signal.SIGINT)
+    server.process.send_signal(signal.SIGCONT)
     assert process.wait(PATIENCE) == 0
+    assert float(re.fullmatch(r"0 errors, longest pause ([\d.]+) ms", log.read_text().splitlines()[-1])[1]) > 900
 
 
 def test_bench_errors_and_help(run):
