@@ -29,6 +29,7 @@ pub use diagnostics::{ConfigError, Invalid, Level, Notice};
 pub use load::{SourceFile, Sources};
 pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 pub use sasl::{Kerberos, QuorumSasl, Sasl};
+pub use settings::check_key;
 pub use system_properties::{SystemProperties, split_flags};
 pub use tls::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, StoreFormat, Tls, TlsProtocols, TlsStore,

@@ -190,6 +190,15 @@ fn counts(key: &Key, spelling: &str, origin: &Origin, diagnostics: &mut Diagnost
     key.is_read()
 }
 
+/// Says why a key of zoo.cfg would have no effect.
+pub fn check_key(spelling: &str) -> Result<(), String> {
+    let found = keys::find(spelling).ok_or_else(|| unknown("key", spelling))?;
+    match found.key.verdict {
+        Verdict::NoEffect(reason) => Err(format!("no effect in this server: {reason}")),
+        _ => Ok(()),
+    }
+}
+
 fn unknown(what: &str, spelling: &str) -> String {
     match keys::nearest(spelling) {
         Some(nearest) => format!("unknown {what}, it has no effect. Did you mean {nearest}?"),

@@ -13,9 +13,27 @@ def code(language):
     return [block.code for block in blocks(HANDBOOK / "development.md") if block.info == [language]]
 
 
-def test_pytest_fixture(sandbox, operator_env):
-    (sandbox.path / "test_page.py").write_text("\n".join(code("python")))
-    assert "1 passed" in sandbox.run([sys.executable, "-m", "pytest", "test_page.py"], env=operator_env).stdout
+FAILING_TESTS = """
+def test_wrong_fault(ensemble):
+    ensemble.inject("kill follower")
+    ensemble.inject("kill 7")
+
+@pytest.fixture
+def no_directory(monkeypatch):
+    monkeypatch.setenv("TMPDIR", "/missing")
+
+def test_failed_start(no_directory, ensemble):
+    pass
+"""
+
+
+def test_pytest_fixture_works_and_shows_the_messages_of_dev(sandbox, operator_env):
+    (sandbox.path / "test_page.py").write_text("\n".join([*code("python"), FAILING_TESTS]))
+    report = sandbox.run([sys.executable, "-m", "pytest", "test_page.py"], env=operator_env, check=False).stdout
+    assert "1 failed, 1 passed, 1 error" in report
+    assert re.search(r"^E +AssertionError: .*one of \[1, 2, 3\]", report, re.M)
+    assert re.search(r"follower \d killed", report)
+    assert "set TMPDIR to a writable one" in report
 
 
 @pytest.mark.java

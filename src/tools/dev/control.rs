@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 
+use super::narration::narrate;
 use super::supervisor::{Action, Supervisor};
 use crate::digest::random_password;
 use crate::error::{Error, Result, WRONG, bail};
@@ -56,7 +57,13 @@ impl Site for Control {
             let Ok(action) = Action::from_str(action, false) else {
                 return plain(400, "the body is no action: see `ferrokeeper dev --help`");
             };
-            match self.supervisor.execute(action, argument).await {
+            let outcome = self.supervisor.execute(action, argument).await;
+            match &outcome {
+                Ok(_) if action == Action::Status => {}
+                Ok((text, _)) => narrate(text.lines().next().unwrap_or_default()),
+                Err(error) => narrate(format!("`{}` failed: {error}", line.trim_end())),
+            }
+            match outcome {
                 Ok((text, _)) if head.header("accept") == Some(TEXT) => plain(200, &text),
                 Ok((_, json)) => Response::new(200, "application/json", format!("{json}\n")),
                 Err(error) if error.exit_code() == WRONG => plain(400, &error.to_string()),

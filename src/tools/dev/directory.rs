@@ -1,7 +1,7 @@
-//! The temporary directory, which disappears even if `dev` gets SIGKILL.
+//! The temporary directory, which disappears even if `dev` gets SIGKILL, and `--data-dir`, which stays.
 //!
-//! A **janitor** process creates the directory, reads a pipe to its end, and deletes the directory. `dev` and all
-//! members hold the pipe open, so the end comes when nobody can write another file.
+//! A **janitor** process creates the temporary directory, reads a pipe to its end, and deletes the directory. `dev` and
+//! all members hold the pipe open, so the end comes when nobody can write another file.
 
 use std::env;
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::{SigHandler, Signal, signal};
@@ -23,12 +23,16 @@ const PREFIX: &str = "ferrokeeper-dev-";
 const CONTROL_FILE: &str = "control";
 
 pub(super) struct Directory {
+    /// Has the members' data and logs.
     pub path: PathBuf,
+    temporary: PathBuf,
     janitor: Child,
+    locks: Vec<File>,
 }
 
 impl Directory {
-    pub(super) fn create() -> Result<Directory> {
+    /// `errors` is the janitor's stderr.
+    pub(super) fn create(errors: Stdio) -> Result<Directory> {
         let (reader, writer) = io::pipe()?;
         // In a group of its own, because test runners kill whole groups.
         let janitor = Command::new(env::current_exe()?)
@@ -36,34 +40,78 @@ impl Directory {
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(writer)
+            .stderr(errors)
             .spawn()?;
         let Some(line) = BufReader::new(reader).lines().next() else {
             bail!("cannot create a temporary directory: set TMPDIR to a writable one");
         };
-        let path = line?.into();
-        Ok(Directory { path, janitor })
+        let temporary = PathBuf::from(line?);
+        Ok(Directory {
+            path: temporary.clone(),
+            temporary,
+            janitor,
+            locks: Vec::new(),
+        })
     }
 
-    /// The directory stays for as long as this descriptor is open.
+    /// Uses `path` for the members' data. An earlier run may have left data there.
+    pub(super) fn keep_data_in(&mut self, path: &Path, members: u16) -> Result<()> {
+        fs::create_dir_all(path).map_err(in_file(path))?;
+        self.path = path::absolute(path)?;
+        let name = path.display();
+        let lock = File::open(path).map_err(in_file(path))?;
+        if lock.try_lock().is_err() {
+            bail!("another `dev` uses {name}: run `ferrokeeper dev stop`, or change --data-dir");
+        }
+        self.locks.push(lock);
+        // Other members could form a quorum that lacks acknowledged writes.
+        let earlier = (1..).take_while(|id| self.home(*id).join("myid").exists());
+        match earlier.last() {
+            Some(earlier) if earlier != members => {
+                bail!(
+                    "{name} has another ensemble's data: pass --members {earlier}, or change --data-dir"
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn home(&self, member_id: u16) -> PathBuf {
+        self.path.join(member_id.to_string())
+    }
+
+    /// The temporary directory stays for as long as this descriptor is open.
     pub(super) fn pin(&self) -> io::Result<OwnedFd> {
         let pipe = self.janitor.stdin.as_ref().expect("stdin is piped");
         pipe.as_fd().try_clone_to_owned()
     }
 
-    /// [`find_control_url`] finds the URL for as long as the returned file is open.
-    pub(super) fn publish_control_url(&self, url: &str) -> io::Result<File> {
-        let mut file = File::create(self.path.join(CONTROL_FILE))?;
+    /// For [`find_control_url`].
+    pub(super) fn publish_control_url(&mut self, url: &str) -> io::Result<()> {
+        let mut file = File::create(self.temporary.join(CONTROL_FILE))?;
         file.write_all(url.as_bytes())?;
         file.lock()?;
-        Ok(file)
+        self.locks.push(file);
+        Ok(())
+    }
+
+    /// Waits until the temporary directory is gone, so drop the members first.
+    pub(super) fn release(&mut self) {
+        self.locks.clear();
+        // Closes the pipe first.
+        let _ = self.janitor.wait();
     }
 }
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // Closes the pipe first.
-        let _ = self.janitor.wait();
+        self.release();
     }
+}
+
+pub(super) fn open_log(path: &Path) -> Result<File> {
+    let file = File::options().create(true).append(true).open(path);
+    file.map_err(in_file(path))
 }
 
 pub(super) fn run_janitor() -> Result<()> {

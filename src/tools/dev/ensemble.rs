@@ -6,26 +6,61 @@ use std::time::{Duration, Instant};
 
 use admin::report::{Report, Role};
 use base::ids::SessionId;
+use nix::sys::signal::Signal;
 
-use super::member::{Member, POLL_INTERVAL};
-use super::proxy::MEMBER_IP;
+use super::directory::Directory;
+use super::member::{LOG_FILE, Member, POLL_INTERVAL};
+use super::narration::{Baseline, narrate};
+use super::proxy::{MEMBER_IP, Proxy};
 use crate::arguments;
 use crate::error::{Error, Result, bail, in_file};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The keys that [`Ensemble::configure`] sets, besides the `server.N` lines.
+pub(super) const OWN_KEYS: [&str; 6] = [
+    "dataDir",
+    "clientPortAddress",
+    "clientPort",
+    "admin.serverPort",
+    "4lw.commands.whitelist",
+    "standaloneEnabled",
+];
 
 pub(super) struct Ensemble {
     /// In order of their ids, which begin at 1.
     pub members: Vec<Member>,
     /// What `thaw leader` means, although others lead by then.
     pub frozen_leaders: Vec<u16>,
+    /// The term that was narrated last.
+    pub term: Option<Term>,
+    /// Present from the freezing of a leader until its successor is narrated.
+    pub freeze: Option<Baseline>,
+    /// After `members`, which must be dropped first.
+    pub directory: Directory,
+}
+
+/// All running members serve under this leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Term {
+    pub leader: u16,
+    epoch: i64,
 }
 
 impl Ensemble {
-    /// Writes each zoo.cfg. What `dev` relies on comes last, and so overrides `settings`.
-    pub(super) fn configure(members: Vec<Member>, settings: &str) -> Result<Ensemble> {
-        let servers: String = members.iter().map(Member::server_line).collect();
-        for member in &members {
+    pub(super) fn new(directory: Directory) -> Ensemble {
+        Ensemble {
+            members: Vec::new(),
+            frozen_leaders: Vec::new(),
+            term: None,
+            freeze: None,
+            directory,
+        }
+    }
+
+    /// Writes each zoo.cfg.
+    pub(super) fn configure(&self, settings: &str) -> Result<()> {
+        let servers: String = self.members.iter().map(Member::server_line).collect();
+        for member in &self.members {
             let (home, [client, admin, ..]) = (&member.home, member.ports);
             let config = format!(
                 "{settings}\ndataDir={}\nclientPortAddress={MEMBER_IP}\nclientPort={client}\n\
@@ -35,18 +70,46 @@ impl Ensemble {
             fs::write(home.join("myid"), member.id.to_string()).map_err(in_file(home))?;
             fs::write(home.join("zoo.cfg"), config).map_err(in_file(home))?;
         }
-        Ok(Ensemble {
-            members,
-            frozen_leaders: Vec::new(),
-        })
+        Ok(())
+    }
+
+    /// Afterwards the ports and the directory are free for another `dev`.
+    pub(super) async fn stop(&mut self) -> Result<()> {
+        for mut member in self.members.drain(..) {
+            member.signal(Signal::SIGKILL).await?;
+        }
+        self.directory.release();
+        Ok(())
     }
 
     /// Notices the members that have ended by themselves.
     pub(super) async fn reap(&mut self) -> Result<()> {
         for member in &mut self.members {
-            member.reap().await?;
+            if member.reap().await? {
+                let log = member.home.join(LOG_FILE);
+                narrate(format!(
+                    "member {} has exited: see {}",
+                    member.id,
+                    log.display()
+                ));
+            }
         }
         Ok(())
+    }
+
+    /// Returns the present term, and narrates a new one.
+    pub(super) async fn observe(&mut self, proxy: &Proxy) -> Option<Term> {
+        let term = self.poll().await?;
+        if self.term.replace(term) != Some(term) {
+            let mut clauses = format!("{} leads", term.leader);
+            if let Some(freeze) = self.freeze.take() {
+                let kept = freeze.connections_kept(proxy, &self.members);
+                clauses = freeze.timed(clauses);
+                clauses.extend(kept.map(|kept| format!("; {kept}")));
+            }
+            narrate(clauses);
+        }
+        Some(term)
     }
 
     pub(super) async fn choose(&mut self, target: &str) -> Result<Vec<u16>> {
@@ -54,9 +117,10 @@ impl Ensemble {
         match (target, target.parse()) {
             ("all", _) => Ok(all),
             ("leader", _) => Ok(vec![self.leader().await?]),
+            ("follower", _) => Ok(vec![self.follower().await?]),
             (_, Ok(id)) if all.contains(&id) => Ok(vec![id]),
             _ => Err(Error::wrong(format!(
-                "name `leader`, `all` or one of {all:?}"
+                "name `leader`, `follower`, `all` or one of {all:?}"
             ))),
         }
     }
@@ -79,35 +143,62 @@ impl Ensemble {
 
     async fn leader(&mut self) -> Result<u16> {
         let none = "too few members are running for a quorum: `ferrokeeper dev heal` starts all";
-        self.settle().await?.ok_or_else(|| Error::failed(none))
+        let term = self.settle().await?.ok_or_else(|| Error::failed(none))?;
+        Ok(term.leader)
     }
 
-    /// Waits until all running members serve under one of them, and returns that leader. `None` if they are no majority.
-    pub(super) async fn settle(&mut self) -> Result<Option<u16>> {
-        let half = self.members.len() / 2;
-        let mut running = Vec::from_iter(self.members.iter_mut().filter(|m| m.is_running()));
-        if running.len() <= half {
+    /// The last running one, because member 1 has the default port.
+    async fn follower(&mut self) -> Result<u16> {
+        let leader = self.leader().await?;
+        let follower = self.running().filter(|member| member.id != leader).last();
+        let none = "one member has no follower: start `dev` with --members 3";
+        Ok(follower.ok_or_else(|| Error::failed(none))?.id)
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_running())
+    }
+
+    pub(super) fn has_majority(&self) -> bool {
+        self.running().count() > self.members.len() / 2
+    }
+
+    /// Waits until all running members serve under one of them. `None` if they are no majority.
+    pub(super) async fn settle(&mut self) -> Result<Option<Term>> {
+        if !self.has_majority() {
             return Ok(None);
         }
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIMEOUT {
-            let (mut leader, mut epochs) = (None, BTreeSet::new());
-            for member in &mut running {
+            for member in self.members.iter_mut().filter(|m| m.is_running()) {
                 if member.reap().await? {
                     bail!("member {} has exited:\n{}", member.id, member.log_tail());
                 }
-                let report = member.report().await.filter(Report::is_in_quorum);
-                let Report { role, epoch, .. } = report.unwrap_or_default();
-                epochs.insert(epoch);
-                if role == Some(Role::Leader) {
-                    leader = Some(member.id);
-                }
             }
-            if leader.is_some() && epochs.len() == 1 {
-                return Ok(leader);
+            if let Some(term) = self.poll().await {
+                return Ok(Some(term));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         bail!("not all running members serve after {SETTLE_TIMEOUT:?}: see `ferrokeeper ensemble`")
+    }
+
+    async fn poll(&self) -> Option<Term> {
+        if !self.has_majority() {
+            return None;
+        }
+        let mut leader = None;
+        let mut epochs = BTreeSet::new();
+        for member in self.running() {
+            let report = member.report().await.filter(Report::is_in_quorum)?;
+            epochs.insert(report.epoch?);
+            if report.role == Some(Role::Leader) {
+                leader = Some(member.id);
+            }
+        }
+        Some(Term {
+            leader: leader?,
+            epoch: epochs.pop_first().filter(|_| epochs.is_empty())?,
+        })
     }
 }

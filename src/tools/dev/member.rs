@@ -1,8 +1,7 @@
 //! One member's ports and process.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
 use std::os::unix::process::{CommandExt, parent_id};
 use std::path::PathBuf;
 use std::process::{self, Child, Command};
@@ -13,15 +12,16 @@ use client::four_letter;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
-use tokio::net::TcpSocket;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::directory::Directory;
+use super::directory::{Directory, open_log};
+use super::port::{Port, port_error};
 use super::proxy::{MEMBER_IP, Proxy};
 use crate::error::{Result, in_file};
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const LOG_FILE: &str = "server.log";
+/// Short, because this is also the resolution of the times that `dev` reports.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
+pub(super) const LOG_FILE: &str = "server.log";
 
 pub(super) struct Member {
     pub id: u16,
@@ -32,29 +32,33 @@ pub(super) struct Member {
     command: Command,
     /// With the proxy's listener, so that a dead member refuses connections.
     process: Option<(Child, JoinHandle<()>)>,
-    _reservations: Vec<TcpSocket>,
+    _reservations: [Port; 4],
 }
 
 impl Member {
-    /// A `port` of 0 stands for any free one. `flags` are for the server's command line.
-    pub(super) fn new(id: u16, port: u16, flags: &[String], directory: &Directory) -> Result<Self> {
-        let mut ports = [port, 0, 0, 0];
-        let reservations = ports.iter_mut().map(reserve).collect::<Result<_>>()?;
-        let home = directory.path.join(id.to_string());
-        fs::create_dir(&home).map_err(in_file(&home))?;
+    /// `flags` are for the server's command line.
+    pub(super) fn new(
+        id: u16,
+        port: Port,
+        flags: &[String],
+        directory: &Directory,
+    ) -> Result<Self> {
+        let reservations = [port, Port::free()?, Port::free()?, Port::free()?];
+        let home = directory.home(id);
+        fs::create_dir_all(&home).map_err(in_file(&home))?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("server").arg(home.join("zoo.cfg")).args(flags);
         // A shell's `fg` must not thaw the member.
         command.process_group(0);
         command.stdout(directory.pin()?);
-        command.stderr(File::create(home.join(LOG_FILE))?);
+        command.stderr(open_log(&home.join(LOG_FILE))?);
         let supervisor = process::id();
         // SAFETY: the closure only makes system calls, and does not allocate.
         unsafe { command.pre_exec(move || die_with(supervisor)) };
         Ok(Member {
             id,
             home,
-            ports,
+            ports: reservations.each_ref().map(|port| port.number),
             is_frozen: false,
             command,
             process: None,
@@ -159,19 +163,4 @@ fn die_with(parent: u32) -> io::Result<()> {
         return Err(io::ErrorKind::NotFound.into());
     }
     Ok(())
-}
-
-/// Replaces 0 by a free port. The kernel assigns the port to nobody else, even while the member is down. The socket does
-/// not listen, so `SO_REUSEADDR` still lets the member and the proxy listen there.
-fn reserve(port: &mut u16) -> Result<TcpSocket> {
-    let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
-    let address = (Ipv4Addr::UNSPECIFIED, *port).into();
-    socket.bind(address).map_err(port_error(*port))?;
-    *port = socket.local_addr()?.port();
-    Ok(socket)
-}
-
-fn port_error(port: u16) -> impl Fn(io::Error) -> String {
-    move |e| format!("cannot use port {port}: {e}. Stop what listens there, or change --port")
 }

@@ -8,22 +8,28 @@
 //! ```
 
 mod control;
+mod detach;
 mod directory;
 mod ensemble;
 mod member;
+mod narration;
+mod port;
 mod proxy;
 mod supervisor;
 
 use std::os::unix::process::parent_id;
+use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{Args, ValueHint, value_parser};
 use datatree::auth::digest::{self, Algorithm};
-use directory::Directory;
-use ensemble::Ensemble;
+use directory::{Directory, open_log};
+use ensemble::{Ensemble, OWN_KEYS};
 use member::Member;
-use proxy::Proxy;
+use nix::unistd::setsid;
+use port::{DEFAULT_PORT, Port};
 use serde_json::json;
 use supervisor::{Action, Supervisor};
 use tokio::signal::unix::{SignalKind, signal};
@@ -32,8 +38,11 @@ use crate::arguments::Environment;
 use crate::digest::random_password;
 use crate::error::Result;
 use crate::output::Output;
+use crate::progress;
 
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Has the messages of a detached `dev`.
+const LOG_FILE: &str = "dev.log";
 
 /// The limits of ZooKeeper's sample configuration, with a shorter tick so that a session can be as short as a second.
 const DEFAULT_SETTINGS: &str = "\
@@ -47,36 +56,57 @@ reconfigEnabled=true
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(after_help = "Example:\n  \
-    ferrokeeper dev --port 2181\n  \
+    ferrokeeper dev\n  \
     ferrokeeper dev kill leader      # in another terminal\n\n\
-    The members and their data end with this process or its parent. See `ferrokeeper help development`.\n\
+    Without --detach, the members end with this process or its parent. See `ferrokeeper help development`.\n\
     Exit codes: 0 done, 1 failed, 2 wrong arguments.")]
 pub struct DevArgs {
     /// What to do to a running `dev`. Without an action, a new ensemble starts
-    #[arg(conflicts_with_all = ["members", "port", "zookeeper_elections", "set"])]
+    #[arg(conflicts_with_all = ["members", "port", "zookeeper_elections", "set", "data_dir", "detach"])]
     action: Option<Action>,
-    /// MEMBER is an id, `leader` or `all`. SESSION is a hexadecimal id or `all`
+    /// MEMBER is an id, `leader`, `follower` or `all`. SESSION is a hexadecimal id or `all`
     #[arg(value_name = "MEMBER|SESSION|PATH|TIME")]
-    argument: Option<String>,
+    operands: Vec<String>,
     /// How many members to start
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=9))]
     members: u16,
-    /// The client port of member 1. The other members take the next ports [default: free ports]
-    #[arg(long, value_parser = value_parser!(u16).range(1..=65_500))]
+    /// The client port of member 1. The other members take the next ports. 0 takes any free ports
+    /// [default: 2181 if that is free, otherwise 0]
+    #[arg(long, value_parser = value_parser!(u16).range(..=65_500))]
     port: Option<u16>,
     /// Elect as ZooKeeper does: an election disconnects all clients, and a frozen leader stays for 10 s
     #[arg(long)]
     zookeeper_elections: bool,
     /// A line for each member's zoo.cfg. May be repeated
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<String>,
+    /// Keep the data and logs in this directory, and continue with the data that is there
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    data_dir: Option<PathBuf>,
+    /// Return once the members serve, and run in the background until `dev stop`
+    #[arg(long)]
+    detach: bool,
     /// For an action: the control URL that `dev` printed [default: your only running `dev`]
     #[arg(long, env = "FERROKEEPER_DEV", hide_env_values = true)]
     control: Option<String>,
     #[arg(long, hide = true)]
     janitor: bool,
+    #[arg(long, hide = true)]
+    in_background: bool,
     #[command(flatten)]
     output: Output,
+}
+
+/// A server only warns of a key that has no effect, and nobody reads the log of a throwaway member.
+fn setting(line: &str) -> Result<String, String> {
+    let (key, _) = line.split_once('=').ok_or("write KEY=VALUE")?;
+    let key = key.trim();
+    if OWN_KEYS.contains(&key) {
+        return Err(format!(
+            "`dev` sets {key} itself: see --port and --data-dir"
+        ));
+    }
+    config::check_key(key).map(|()| line.to_owned())
 }
 
 pub(super) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> {
@@ -86,11 +116,15 @@ pub(super) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
     if let Some(action) = arguments.action {
         let given = arguments.control.clone().filter(|url| !url.is_empty());
         let url = given.map_or_else(directory::find_control_url, Ok)?;
-        let argument = arguments.argument.as_deref().unwrap_or_default();
-        return control::send(&url, action, argument, arguments.output);
+        let argument = arguments.operands.join(" ");
+        return control::send(&url, action, &argument, arguments.output);
+    }
+    if arguments.in_background {
+        setsid().map_err(std::io::Error::from)?;
+    } else if arguments.detach {
+        return detach::start_in_background();
     }
     let parent = parent_id();
-    let directory = Directory::create()?;
     // One thread, because the kernel kills a member when the thread that started the member ends.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -101,13 +135,13 @@ pub(super) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         tokio::select! {
-            result = serve(arguments, &flags, &directory) => result,
-            () = orphaned(parent) => Ok(()),
+            result = serve(arguments, &flags) => result,
+            () = orphaned(parent), if !arguments.detach => Ok(()),
             _ = terminate.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
         }
     });
-    // Drops all tasks, and with them the members, which pin the directory.
+    // Drops all tasks, and with them the members and the directory.
     runtime.shutdown_background();
     result
 }
@@ -119,23 +153,33 @@ async fn orphaned(parent: u32) {
     }
 }
 
-async fn serve(arguments: &DevArgs, flags: &[String], directory: &Directory) -> Result<()> {
+async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
     let credentials = format!("super:{}", random_password()?);
-    let port = |id: u16| arguments.port.map_or(0, |first| first + id - 1);
-    let members = (1..=arguments.members).map(|id| Member::new(id, port(id), flags, directory));
-    let members = members.collect::<Result<Vec<_>>>()?;
-    let connect = Vec::from_iter(members.iter().map(Member::address)).join(",");
-    let dashboard = members[0].dashboard();
-    let supervisor = Arc::new(Supervisor {
-        ensemble: Ensemble::configure(members, &settings(arguments, &credentials))?.into(),
-        proxy: Proxy::default(),
-    });
+    let ensemble = prepare(arguments, flags, &credentials)?;
+    let connect = Vec::from_iter(ensemble.members.iter().map(Member::address)).join(",");
+    let dashboard = ensemble.members[0].dashboard();
+    let directory = ensemble.directory.path.clone();
+    let supervisor = Arc::new(Supervisor::new(ensemble));
     let (port, control) = control::bind(supervisor.clone())?;
     // Before the members serve, so that an action that comes early waits instead of failing.
-    let _published = directory.publish_control_url(&control)?;
+    let mut ensemble = supervisor.ensemble.lock().await;
+    ensemble.directory.publish_control_url(&control)?;
+    drop(ensemble);
     supervisor.execute(Action::Heal, "").await?;
+    // So that the first leader is narrated too.
+    supervisor.ensemble.lock().await.term = None;
 
-    let path = directory.path.to_string_lossy();
+    let path = directory.to_string_lossy();
+    let stop = if arguments.detach {
+        "`ferrokeeper dev stop`"
+    } else {
+        "Ctrl-C"
+    };
+    let fate = if arguments.data_dir.is_some() {
+        "keeps"
+    } else {
+        "deletes"
+    };
     let auth = format!("digest:{credentials}");
     let text = format!(
         "Connect string  {connect}\n\
@@ -144,7 +188,7 @@ async fn serve(arguments: &DevArgs, flags: &[String], directory: &Directory) -> 
          export FERROKEEPER_SERVER={connect}\n\
          export FERROKEEPER_AUTH={auth}\n\
          export FERROKEEPER_DEV={control}\n\n\
-         Try `ferrokeeper dev kill leader`. Ctrl-C stops the members, and deletes their data."
+         Try `ferrokeeper dev kill leader`. {stop} stops the members, and {fate} their data."
     );
     let json = json!({
         "connect": connect,
@@ -154,8 +198,40 @@ async fn serve(arguments: &DevArgs, flags: &[String], directory: &Directory) -> 
         "control": control,
     });
     arguments.output.print(text, json)?;
-    port.run().await;
-    Ok(())
+    if arguments.detach {
+        detach::continue_in(&open_log(&directory.join(LOG_FILE))?)?;
+    }
+    tokio::select! {
+        () = port.run() => Ok(()),
+        () = supervisor.stopped.notified() => Ok(()),
+        result = supervisor.watch() => result,
+    }
+}
+
+/// Takes the ports and the directory, and writes the members' files.
+fn prepare(arguments: &DevArgs, flags: &[String], credentials: &str) -> Result<Ensemble> {
+    let ports = Port::for_clients(arguments.port, arguments.members.into())?;
+    // The janitor of a detached `dev` must not keep the caller's stderr open.
+    let errors = if arguments.detach {
+        Stdio::null()
+    } else {
+        Stdio::inherit()
+    };
+    let mut ensemble = Ensemble::new(Directory::create(errors)?);
+    if let Some(path) = &arguments.data_dir {
+        ensemble.directory.keep_data_in(path, arguments.members)?;
+    }
+    if arguments.port.is_none() && ports[0].number != DEFAULT_PORT {
+        progress::note(format!(
+            "Port {DEFAULT_PORT} is in use: other commands need --server or FERROKEEPER_SERVER to reach this ensemble."
+        ));
+    }
+    for (id, port) in (1..).zip(ports) {
+        let member = Member::new(id, port, flags, &ensemble.directory)?;
+        ensemble.members.push(member);
+    }
+    ensemble.configure(&settings(arguments, credentials))?;
+    Ok(ensemble)
 }
 
 /// The lines of zoo.cfg that the user may override.

@@ -17,6 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::narration::narrate;
+
 /// Where the members listen, each on the same port as the proxy.
 pub(super) const MEMBER_IP: &str = "127.0.0.2";
 /// Less than the length that a four-letter command or a TLS handshake appears to announce.
@@ -34,6 +36,8 @@ pub(super) struct State {
     pub losses: Vec<(Loss, String)>,
     /// The sessions for which nothing passes, not even the client's closing of a connection.
     pub cut_off: BTreeSet<SessionId>,
+    /// As `cut_off`, until the given time.
+    pub cut_until: BTreeMap<SessionId, Instant>,
     /// All sessions that have used the proxy.
     pub seen: BTreeSet<SessionId>,
     /// By member and by the client's address. Dropping the sender closes the connection.
@@ -65,6 +69,23 @@ impl Proxy {
         self.update(|state| state.connections.retain(|_, (id, _)| !ids.contains(id)));
     }
 
+    /// Lets nothing pass for these sessions for some time, and narrates the end.
+    pub(super) fn cut(&self, ids: BTreeSet<SessionId>, duration: Duration) {
+        let end = Instant::now() + duration;
+        self.update(|state| state.cut_until.extend(ids.iter().map(|id| (*id, end))));
+        let proxy = self.clone();
+        tokio::spawn(async move {
+            sleep_until(end).await;
+            for id in ids {
+                // `heal` or another cut may have come meanwhile.
+                if proxy.state().cut_until.get(&id) == Some(&end) {
+                    proxy.update(|state| state.cut_until.remove(&id));
+                    narrate(format!("session {id} is no longer cut off"));
+                }
+            }
+        });
+    }
+
     pub(super) fn bind(port: u16) -> io::Result<TcpListener> {
         let socket = listener::bind((Ipv4Addr::LOCALHOST, port).into(), BACKLOG, false)?;
         TcpListener::from_std(socket.into())
@@ -84,7 +105,13 @@ impl Proxy {
         let request = read_frame(&mut client).await?;
         let connect = jute::from_slice::<ConnectRequest<'_>>(&request[HEADER_LEN..]);
         if let Ok(connect) = &connect {
-            self.hold_while_cut_off(SessionId(connect.session_id)).await;
+            let mut next = [0];
+            tokio::select! {
+                biased;
+                () = self.hold_while_cut_off(SessionId(connect.session_id)) => {}
+                // An abandoned attempt must not take the session from the client's next connection.
+                Ok(0) | Err(_) = client.peek(&mut next) => return Ok(()),
+            }
         }
         let mut member = TcpStream::connect((MEMBER_IP, client.local_addr()?.port())).await?;
         member.set_nodelay(true)?;
@@ -120,7 +147,9 @@ impl Proxy {
     }
 
     async fn hold_while_cut_off(&self, session: SessionId) {
-        let may_pass = |state: &State| !state.cut_off.contains(&session);
+        let may_pass = |state: &State| {
+            !state.cut_off.contains(&session) && !state.cut_until.contains_key(&session)
+        };
         let _ = self.0.subscribe().wait_for(may_pass).await;
     }
 }

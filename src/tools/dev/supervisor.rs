@@ -8,14 +8,18 @@ use base::ids::SessionId;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
+use tokio::time::timeout;
 
-use super::ensemble::Ensemble;
+use super::ensemble::{Ensemble, Term};
+use super::member::{Member, POLL_INTERVAL};
+use super::narration::Baseline;
 use super::proxy::{Loss, Proxy};
 use crate::error::{Error, Result, bail};
 use crate::text::count;
 use crate::{arguments, time};
 
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXPIRY_NOTE: &str = "The members see a frozen client, and `ferrokeeper session` says so";
 const DELAY_NOTE: &str = "The delay is in the proxy, where `ferrokeeper slow` cannot see it";
@@ -36,28 +40,59 @@ pub(super) enum Action {
     Expire,
     /// Close the connection of SESSION. The session survives
     Disconnect,
+    /// Let nothing pass between SESSION and the ensemble for TIME, such as 5s. Returns at once
+    Cut,
     /// Drop the next write at or below PATH, and close its connection
     LoseRequest,
     /// Execute the next write at or below PATH, but close its connection in place of the response
     LoseResponse,
     /// Delay all responses and watch events by TIME, such as 200ms. 0 ends the delay
     Delay,
-    /// Thaw and start all members, and cancel the delay and pending losses
+    /// Thaw and start all members, and cancel the delay, cuts and pending losses
     Heal,
+    /// End `dev` and its members
+    Stop,
 }
 
 pub(super) struct Supervisor {
     pub ensemble: Mutex<Ensemble>,
     pub proxy: Proxy,
+    leader_frozen: Notify,
+    pub stopped: Notify,
 }
 
 /// The text for people, and the JSON for scripts.
 type Outcome = (String, Value);
 
 impl Supervisor {
+    pub(super) fn new(ensemble: Ensemble) -> Supervisor {
+        Supervisor {
+            ensemble: ensemble.into(),
+            proxy: Proxy::default(),
+            leader_frozen: Notify::new(),
+            stopped: Notify::new(),
+        }
+    }
+
+    /// Narrates what no action waits for: exits, hand-overs, and the election after a freeze.
+    pub(super) async fn watch(&self) -> Result<()> {
+        loop {
+            let mut ensemble = self.ensemble.lock().await;
+            ensemble.reap().await?;
+            ensemble.observe(&self.proxy).await;
+            let interval = if ensemble.freeze.is_some() && ensemble.has_majority() {
+                POLL_INTERVAL
+            } else {
+                WATCH_INTERVAL
+            };
+            drop(ensemble);
+            let _ = timeout(interval, self.leader_frozen.notified()).await;
+        }
+    }
+
     pub(super) async fn execute(&self, action: Action, argument: &str) -> Result<Outcome> {
         match action {
-            Action::Status | Action::Heal if !argument.is_empty() => {
+            Action::Status | Action::Heal | Action::Stop if !argument.is_empty() => {
                 Err(Error::wrong("this action takes no argument"))
             }
             Action::Status => self.status().await,
@@ -68,20 +103,28 @@ impl Supervisor {
             Action::Disconnect => {
                 let sessions = choose_sessions(self.proxy.connected(), argument)?;
                 self.proxy.disconnect(&sessions);
-                Ok(of_sessions("Disconnected", &sessions))
+                Ok(of_sessions("disconnected", &sessions))
             }
+            Action::Cut => self.cut(argument),
             Action::LoseRequest => self.lose(Loss::Request, argument),
             Action::LoseResponse => self.lose(Loss::Response, argument),
             Action::Delay => {
                 let delay = time::duration(argument).map_err(Error::wrong)?;
                 self.proxy.update(|state| state.delay = delay);
-                let text = format!("Responses are delayed by {delay:?}\n{DELAY_NOTE}");
+                let text = format!("responses are delayed by {delay:?}\n{DELAY_NOTE}");
                 Ok((text, json!({ "delay_ms": delay.as_millis() })))
             }
             Action::Heal => {
                 self.proxy.update(|state| state.delay = Duration::ZERO);
                 self.proxy.update(|state| state.losses.clear());
+                self.proxy.update(|state| state.cut_until.clear());
                 self.change_members(action, "all").await
+            }
+            Action::Stop => {
+                self.ensemble.lock().await.stop().await?;
+                // The runtime has one thread, so this task still sends the response.
+                self.stopped.notify_one();
+                Ok(("stopped".to_owned(), json!({})))
             }
         }
     }
@@ -100,32 +143,62 @@ impl Supervisor {
             ensemble.frozen_leaders.extend(&ids);
         }
         let (signal, verb) = match action {
-            Action::Kill => (Signal::SIGKILL, "Killed"),
-            Action::Freeze => (Signal::SIGSTOP, "Froze"),
-            Action::Restart => (Signal::SIGTERM, "Restarted"),
-            _ => (Signal::SIGCONT, "Resumed"),
+            Action::Kill => (Signal::SIGKILL, "killed"),
+            Action::Freeze => (Signal::SIGSTOP, "frozen"),
+            Action::Restart => (Signal::SIGTERM, "restarted"),
+            Action::Thaw => (Signal::SIGCONT, "thawed"),
+            _ => (Signal::SIGCONT, "healed"),
         };
-        let mut text = String::new();
-        for id in &ids {
-            let member = &mut ensemble.members[usize::from(id - 1)];
+        let before = ensemble.observe(&self.proxy).await;
+        let baseline = Baseline::now(&self.proxy);
+        let mut names = Vec::new();
+        for member in ensemble.members.iter_mut().filter(|m| ids.contains(&m.id)) {
+            names.push(name(member, before));
             member.signal(signal).await?;
             if matches!(action, Action::Restart | Action::Heal) {
                 member.start(&self.proxy)?;
             }
-            text += &format!("{verb} member {id}\n");
         }
-        // A test may want to thaw the member before the others notice.
+        if target == "all" {
+            names = vec!["all members".to_owned()];
+        }
+        let mut clauses = vec![format!("{} {verb}", names.join(", "))];
         if action != Action::Freeze {
-            ensemble.settle().await?;
+            ensemble.freeze = None;
+            ensemble.term = ensemble.settle().await?;
+            clauses.push(match ensemble.term {
+                None => "no quorum".to_owned(),
+                Some(Term { leader, .. }) if action != Action::Kill => {
+                    let serving = count(ensemble.running().count() as u64, "member");
+                    baseline.timed(format!("{serving} serving under leader {leader}"))
+                }
+                Some(term) if before == Some(term) => format!("{} still leads", term.leader),
+                Some(term) => baseline.timed(format!("{} leads", term.leader)),
+            });
+            clauses.extend(baseline.connections_kept(&self.proxy, &ensemble.members));
+        } else if before.is_some_and(|term| ids.contains(&term.leader)) {
+            // Does not wait, because a test may want to thaw the member before the others notice.
+            ensemble.freeze = Some(baseline);
+            self.leader_frozen.notify_one();
         }
-        Ok((text, json!({ "members": ids })))
+        Ok((clauses.join("; "), json!({ "members": ids })))
+    }
+
+    fn cut(&self, argument: &str) -> Result<Outcome> {
+        let usage = || Error::wrong("name a session and a time, as in `cut all 5s`");
+        let (target, time) = argument.split_once(' ').ok_or_else(usage)?;
+        let duration = time::duration(time).map_err(Error::wrong)?;
+        let sessions = choose_sessions(self.proxy.connected(), target)?;
+        let outcome = of_sessions(&format!("cut off for {time}"), &sessions);
+        self.proxy.cut(sessions, duration);
+        Ok(outcome)
     }
 
     fn lose(&self, loss: Loss, path: &str) -> Result<Outcome> {
         let invalid = |why| Error::wrong(format!("{why}: name a znode, such as /locks"));
         let top = arguments::path(path).map_err(invalid)?;
         self.proxy.update(|state| state.losses.push((loss, top)));
-        let text = format!("The next write at or below {path} will lose its connection");
+        let text = format!("the next write at or below {path} will lose its connection");
         Ok((text, json!({ "path": path })))
     }
 
@@ -144,14 +217,15 @@ impl Supervisor {
         };
         proxy.disconnect(&sessions);
         proxy.update(|state| state.cut_off.retain(|id| !sessions.contains(id)));
-        let (text, json) = result.map(|_| of_sessions("Expired", &sessions))?;
+        let (text, json) = result.map(|_| of_sessions("expired", &sessions))?;
         Ok((format!("{}\n{EXPIRY_NOTE}", text.trim_end()), json))
     }
 
     async fn status(&self) -> Result<Outcome> {
         let (mut text, mut members, mut sessions) = (String::new(), Vec::new(), Vec::new());
-        for member in &mut self.ensemble.lock().await.members {
-            member.reap().await?;
+        let mut ensemble = self.ensemble.lock().await;
+        ensemble.reap().await?;
+        for member in &ensemble.members {
             let state = match member.report().await {
                 Some(report) => report.role.map_or(report.state.name(), Role::name),
                 None if member.is_frozen => "frozen",
@@ -174,6 +248,16 @@ impl Supervisor {
     }
 }
 
+/// `leader 3`, `follower 2`, or `member 1` if the member has no role.
+fn name(member: &Member, term: Option<Term>) -> String {
+    let role = match term.filter(|_| member.is_running()) {
+        Some(term) if term.leader == member.id => "leader",
+        Some(_) => "follower",
+        None => "member",
+    };
+    format!("{role} {}", member.id)
+}
+
 fn choose_sessions(all: BTreeSet<SessionId>, target: &str) -> Result<BTreeSet<SessionId>> {
     match SessionId::parse(target) {
         Some(id) if all.contains(&id) => Ok([id].into()),
@@ -186,6 +270,6 @@ fn choose_sessions(all: BTreeSet<SessionId>, target: &str) -> Result<BTreeSet<Se
 fn of_sessions(verb: &str, sessions: &BTreeSet<SessionId>) -> Outcome {
     let ids = Vec::from_iter(sessions.iter().map(SessionId::to_string));
     let number = count(ids.len() as u64, "session");
-    let text = format!("{verb} {number}\n{}", ids.join("\n"));
+    let text = format!("{number} {verb}\n{}", ids.join("\n"));
     (text, json!({ "sessions": ids }))
 }
