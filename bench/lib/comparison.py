@@ -11,14 +11,17 @@ import subprocess
 import time
 from dataclasses import replace
 
+import fleet
 import links
 import load
+import watches
 from programs import memory_gib
 from rows import (
     CLIENTS_TRIED,
     DESCRIPTORS,
     EARLY,
     ETCD,
+    EVENTS,
     FERRO,
     FLOOR,
     JAVA,
@@ -33,6 +36,7 @@ from servers import Cluster, Failed
 # For the rows of load, in which Java's tree has less than a million znodes. By the number of members.
 HEAP_GIB = {1: 4, 3: 3}
 HEAP_BYTES_PER_ZNODE = 800
+FLEET_HEAP_GIB = 2
 # Java is warm when its compilers take at most this share of its CPU time. A server that mostly waits for delayed links
 # uses so little that one tick of the clock can exceed the share, so there is also an absolute limit.
 JIT_PERCENT_MAX, JIT_CORES_MAX = 5, 0.02
@@ -247,6 +251,36 @@ class Comparison(contextlib.AbstractContextManager):
             quiet = min(before, after, key=lambda baseline: baseline["p99_us"])
             yield result | {"quiet_p99_us": quiet["p99_us"], "quiet_steal_percent": quiet["steal_percent"]}
 
+    # Fleets.
+
+    def fleet(self, row, kind):
+        command = ["env", f"JAVA_TOOL_OPTIONS={fleet.JAVA_OPTIONS}", *self.programs.command(kind, FLEET_HEAP_GIB)]
+        sessions = row.sessions // self.options.shrink
+        events = [event for event in self.options.events or EVENTS if kind == FERRO or event != "rebalance"]
+        # After an event from which the clients do not recover, the remaining events get a new fleet.
+        while events:
+            with (
+                Cluster(kind, command, self.options.dir / kind, row.members, fleet.SETTINGS, row.observers) as cluster,
+                fleet.Clients(self.programs.fleet, cluster.members, sessions) as clients,
+            ):
+                cluster.start()
+                begun = time.monotonic()
+                clients.start()
+                print(f"  {kind}: the clients started in {time.monotonic() - begun:.0f} s", flush=True)
+                cluster.settle()
+                running = fleet.Fleet(cluster, clients, self.programs.ferrokeeper, self.options.pace)
+                while events:
+                    result = running.measure(events.pop(0))
+                    yield {"sessions": sessions} | result | heap(kind, FLEET_HEAP_GIB)
+                    if result["away"]:
+                        break
+
+    def watches(self, row, kind):
+        settings = [*watches.SETTINGS, f"memory.limit={row.limit_gib}g"]
+        with Cluster(kind, self.programs.command(kind), self.options.dir / kind, 1, settings) as cluster:
+            cluster.start()
+            yield watches.measure(cluster, row.sessions // self.options.shrink, row.paths // self.options.shrink)
+
 
 def heap(kind, gib):
     return {"heap_gib": gib} if kind == JAVA else {}
@@ -265,6 +299,8 @@ def live_heap_bytes(server):
 def brief(result):
     keys = (
         "rate per_second p50_us p99_us quiet_p99_us cpu_us_per_op clients start_s rss_bytes "
-        "probed_ms jit_percent steal_percent"
+        "probed_ms jit_percent steal_percent away expired disconnects unharmed elections pause_s back_s "
+        "servers_cpu_s clients_cpu_s peak_rss_bytes session_bytes watch_bytes"
     )
-    return ", ".join(f"{key} {result[key]:,}" for key in keys.split() if result.get(key))
+    figures = [f"{key} {result[key]:,}" for key in keys.split() if result.get(key)]
+    return ", ".join([result["event"], *figures, str(result["spread"])] if "event" in result else figures)

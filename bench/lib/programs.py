@@ -2,13 +2,15 @@
 
 import os
 import re
+import shutil
 import subprocess
+from functools import cached_property
 from pathlib import Path
 
 from rows import EARLY, ETCD, FERRO, FLOOR, JAVA
 
 from harness import java
-from harness.project import CACHE, ROOT, TARGET
+from harness.project import CACHE, ROOT, TARGET, cached
 from harness.server import disk_library
 
 BENCH = ROOT / "bench"
@@ -34,6 +36,21 @@ class Programs:
         self.etcd, self.etcd_load = CACHE / "etcd/server", [CACHE / "etcd/etcdload"]
         if ETCD in kinds:
             subprocess.run(["go", "build", "-o", f"{CACHE}/etcd/", ".", "tool"], cwd=BENCH / "etcd", check=True)
+
+    @cached_property
+    def fleet(self):
+        """The clients of a fleet. The library allocates 1.5 MB for each session and again for each connection, and no
+        option prevents the first. One process with thousands of clients would do little but collect garbage."""
+
+        def build(directory):
+            shutil.copytree(BENCH / "fleet", directory, dirs_exist_ok=True)
+            subprocess.run(["go", "mod", "vendor"], cwd=directory, check=True)
+            library = directory / "vendor/github.com/go-zookeeper/zk/conn.go"
+            library.write_text(library.read_text().replace("1536 * 1024", "1024"))
+            subprocess.run(["go", "build", "-buildvcs=false", "."], cwd=directory, check=True)
+
+        sources = [path.read_text() for path in sorted((BENCH / "fleet").iterdir())]
+        return cached("fleet", sources, build) / "fleet"
 
     def command(self, kind, heap_gib=1):
         """The command of a server, without the arguments that differ between members."""

@@ -10,7 +10,10 @@ from rows import (
     CPU,
     EARLY,
     ETCD,
+    EVENTS,
     FERRO,
+    FLEET,
+    FLEET_ROWS,
     FLOOR,
     JAVA,
     JIT_CORES,
@@ -51,8 +54,14 @@ def files(directory, root=None):
     """The content that each generated file should have, or None if the file should not exist. With `root`, includes
     the project's README and handbook."""
     saved = json.loads((directory / "results.json").read_text())
+    if any(row.name in saved["rows"] for row in FLEET_ROWS):
+        return {directory / "README.md": Fleets(saved).page()}
     results = Results(saved)
-    wanted = {directory / "README.md": results.page(), directory / "latency.svg": results.plot()}
+    saved_fleets = load(directory / "fleet/results.json")
+    fleets = saved_fleets and Fleets(saved_fleets)
+    wanted = {directory / "README.md": results.page(fleets), directory / "latency.svg": results.plot()}
+    if fleets:
+        wanted[directory / "fleet/README.md"] = fleets.page()
     if root:
         elections = json.loads((directory / "elections.json").read_text())
         zones = load(directory / "zones/results.json")
@@ -60,7 +69,7 @@ def files(directory, root=None):
         latest = Results(saved | {"rows": saved["rows"] | zones["rows"]}) if is_newer else results
         stalls, freshness = load(directory / "stalls.json"), load(directory / "freshness.json")
         pages = {
-            root / "README.md": {"summary": latest.summary(elections)},
+            root / "README.md": {"summary": latest.summary(elections, fleets)},
             root / "src/handbook/performance.md": {
                 "results": results.handbook(),
                 "elections": paragraphs(elections_block(elections), stalls and stalls_block(stalls)),
@@ -161,7 +170,7 @@ class Results:
             )
         return " ".join(sentences)
 
-    def summary(self, elections):
+    def summary(self, elections, fleets):
         lines = [line for line in README_LINES if self.rounds(line[0], FERRO)]
         names = [name for name, _, _ in lines]
         kinds = [kind for kind in self.kinds(names) if kind not in (EARLY, FLOOR)]
@@ -172,6 +181,8 @@ class Results:
         killed = elections["faults"]["killed"]
         pauses = [f"{number(killed[kind]['longest_pause_ms'])} ms" if kind in killed else "" for kind in kinds]
         body.append(["leader killed: worst pause at the survivors", *pauses])
+        if fleets and (line := fleets.summary(kinds)):
+            body.append(line)
         count = self.setup["rounds"]
         rounds = f"Medians of {count} rounds, with ranges" if count > 1 else "One round"
         method = (
@@ -195,7 +206,7 @@ class Results:
         source = f"Measured on {self.date} at commit {self.setup['commit']} by `bench/compare`."
         return paragraphs(self.figures(self.rows), source)
 
-    def page(self):
+    def page(self, fleets):
         setup = self.setup
         # With few outstanding requests, most of the latency is the time to wake an idle processor.
         polling = f" Idle processors poll for {setup['halt_poll_us']} us." if "halt_poll_us" in setup else ""
@@ -208,6 +219,8 @@ class Results:
             sections += [f"## {heading}", self.figures(rows, with_steal=True), self.notes(rows)]
         if self.curves():
             sections += ["## Latency against offered load", self.plot_block("latency.svg"), self.curve_table()]
+        if fleets:
+            sections += ["## A fleet", fleets.events(FLEET), "See [all fleets, and their conditions](fleet/README.md)."]
         return (
             paragraphs(*sections, "## Targets", self.targets(), "## Conditions", self.conditions(), self.links()) + "\n"
         )
@@ -321,6 +334,114 @@ class Results:
             for rate, rounds in curve.items()
         ]
         return table(["server", "offered", *(metric.label for metric in metrics)], body)
+
+
+class Fleets:
+    """The results of `--fleet`."""
+
+    def __init__(self, saved):
+        self.setup, self.date, self.measured = saved["setup"], saved["date"], saved["rows"]
+        self.rows = [row for row in FLEET_ROWS if row.name in self.measured]
+        self.names = server_names(self.setup)
+
+    def results(self, row, kind):
+        return self.measured.get(row.name, {}).get(kind, [])
+
+    def event(self, row, kind, event):
+        return next((result for result in self.results(row, kind) if result["event"] == event), None)
+
+    def summary(self, kinds):
+        """The README's line."""
+        results = [self.event(FLEET, kind, "all_restart") for kind in kinds]
+        cells = [f"{back(result)}, {result['expired']:,} expired" if result else "" for result in results]
+        return any(cells) and [f"five members restart: {FLEET.sessions:,} clients back (one run)", *cells]
+
+    def page(self):
+        setup = self.setup
+        method = (
+            f"Measured once on {self.date} at commit {setup['commit']} by `bench/compare --fleet`. All members and all "
+            f"clients share one machine ({setup['cpu']}, {setup['memory']}) and one disk, with fsync on. Java was "
+            f"measured only where it is named. Linux {setup['kernel']}, {setup['java']}."
+        )
+        sections = [
+            "<!-- Generated by `bench/compare --render` from results.json. -->\n# Fleets",
+            wrap(method),
+            "[The method](../../README.md#fleets) explains the events and columns.",
+        ]
+        for row in self.rows:
+            if row.method == "fleet":
+                sections += [f"## {row.name}", self.events(row), self.spreads(row), self.failures(row)]
+        if rows := [row for row in self.rows if row.method == "watches"]:
+            sections += ["## Watches", self.watches(rows), *map(self.failures, rows)]
+        return paragraphs(*sections) + "\n"
+
+    def events(self, row):
+        results = [(kind, result) for event in EVENTS for kind in row.kinds if (result := self.event(row, kind, event))]
+        if not results:
+            return None
+        observers = f", {row.observers} observers" if row.observers else ""
+        header = ["event", "server", "expired", "disconnects", "of unharmed members", "elections", "longest pause"]
+        header += ["all back", "observed", "servers' CPU", "clients' CPU", "largest member", "steal"]
+        body = [[EVENTS[result["event"]], self.names[kind], *event_cells(result)] for kind, result in results]
+        return paragraphs(
+            f"{row.members} voters{observers} and {results[0][1]['sessions']:,} sessions, in one run:",
+            table(header, body, labels=2),
+        )
+
+    def spreads(self, row):
+        lines = []
+        for event in ("rolling_restart", "rebalance"):
+            if result := self.event(row, FERRO, event):
+                spread, mean = result["spread"], result["sessions"] / len(result["spread"])
+                deviation = 100 * max(abs(clients - mean) for clients in spread) / mean
+                lines.append(
+                    f"- After the {EVENTS[event]}, Ferrokeeper's members had {min(spread):,} to {max(spread):,} "
+                    f"clients: up to {number(deviation)} % from the mean."
+                )
+        return "\n".join(wrap(line, indent="  ") for line in lines)
+
+    def watches(self, rows):
+        body = [
+            [
+                f"{result['sessions']:,} sessions watch the same {result['paths']:,} znodes",
+                f"{row.limit_gib} GiB",
+                f"{number(result['peak_rss_bytes'] / 2**20)} MiB",
+                f"{number(result['watch_bytes'])} B",
+                f"{number(result['session_bytes'])} B",
+                f"{number(result['seconds'])} s",
+            ]
+            for row in rows
+            for result in self.results(row, FERRO)
+        ]
+        header = ["standalone Ferrokeeper", "`memory.limit`", "peak resident", "per watch", "per session", "set in"]
+        return body and table(header, body)
+
+    def failures(self, row):
+        return "\n".join(
+            wrap(f"- {self.names[kind]} failed in {row.name}: {why}.", indent="  ")
+            for kind, why in self.measured[row.name].get("failed", {}).items()
+        )
+
+
+def event_cells(result):
+    return [
+        f"{result['expired']:,}",
+        f"{result['disconnects']:,}",
+        # A rebalance disconnects clients on purpose.
+        "" if result["event"] == "rebalance" else f"{result['unharmed']:,}",
+        str(result.get("elections", "")),
+        f"{number(result['pause_s'])} s",
+        back(result),
+        *(f"{number(result[key])} s" for key in ("seconds", "servers_cpu_s", "clients_cpu_s")),
+        f"{number(result['rss_bytes'] / 1e6)} MB",
+        f"{result['steal_percent']:.0f} %",
+    ]
+
+
+def back(result):
+    if result["away"]:
+        return f"{result['away']:,} not back after {number(result['seconds'])} s"
+    return f"{number(result['back_s'])} s" if result["back_s"] else ""
 
 
 def elections_block(saved):

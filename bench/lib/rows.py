@@ -203,3 +203,38 @@ OPTIONAL = (
     "ensemble/join",
     *(f"standalone/{name}" for name in ("create", "java-client", "lock", "one-write-slow", "one-read", "multi")),
 )
+
+
+@dataclass(frozen=True)
+class FleetRow:
+    """A row of `--fleet`. `method` is the method of `Comparison` that measures one server."""
+
+    name: str
+    method: str
+    members: int
+    sessions: int
+    kinds: tuple = (FERRO,)
+    observers: int = 0
+    paths: int = 0
+    limit_gib: int = 0
+    is_disk_slow: bool = False
+
+
+FLEET = FleetRow("fleet/voters", "fleet", 5, 15_000, kinds=(JAVA, FERRO))
+FLEET_ROWS = [
+    FLEET,
+    FleetRow("fleet/observers", "fleet", 5, 15_000, observers=20),
+    FleetRow("fleet/large", "fleet", 5, 70_000),
+    FleetRow("watches/12-million", "watches", 1, 3_000, paths=4_000, limit_gib=1),
+    FleetRow("watches/100-million", "watches", 1, 10_000, paths=10_000, limit_gib=4),
+]
+# The methods of `Fleet`, in the order in which they are measured.
+EVENTS = {
+    "idle": "idle",
+    "tenth_restarts": "a tenth of the clients restart",
+    "follower_dies": "a follower is killed",
+    "leader_dies": "the leader is killed",
+    "rolling_restart": "rolling restart",
+    "rebalance": "`ensemble rebalance`",
+    "all_restart": "all members are killed and started",
+}

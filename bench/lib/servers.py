@@ -49,7 +49,10 @@ class Member:
         self.directory = cluster.directory / str(number)
         self.data = self.directory / "data"
         self.data.mkdir(parents=True)
+        self.address = f"127.0.0.1:{self.port}"
         self.process = None
+        # The CPU time of this member's processes that `stop` or `kill` have ended.
+        self.ended_cpu_seconds = 0
 
     def launch(self):
         with open(self.directory / "server.log", "a") as log:
@@ -74,8 +77,19 @@ class Member:
         raise Failed(f"member {self.number} {what}")
 
     def stop(self):
+        self.ended_cpu_seconds = self.cpu_seconds()
         self.process.terminate()
         self.process.wait(START_SECONDS_MAX)
+
+    def kill(self):
+        self.ended_cpu_seconds = self.cpu_seconds()
+        self.process.kill()
+
+    def is_running(self):
+        return self.process.poll() is None
+
+    def cpu_seconds(self):
+        return self.ended_cpu_seconds + (cpu_seconds(f"/proc/{self.process.pid}/stat") if self.is_running() else 0)
 
     def ask(self, request):
         try:
@@ -85,8 +99,8 @@ class Member:
         except OSError:
             return ""
 
-    def rss_bytes(self):
-        return int(re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{self.process.pid}/status").read_text())[1]) * 1024
+    def rss_bytes(self, key="VmRSS"):
+        return int(re.search(rf"{key}:\s+(\d+) kB", Path(f"/proc/{self.process.pid}/status").read_text())[1]) * 1024
 
 
 class ZooKeeper(Member):
@@ -98,7 +112,9 @@ class ZooKeeper(Member):
         if len(self.cluster.members) > 1:
             (self.data / "myid").write_text(f"{self.number}\n")
             for member in self.cluster.members:
-                config += f"server.{member.number}=127.0.0.1:{member.quorum_port}:{member.election_port}\n"
+                role = "observer" if member.number > self.cluster.voters else "participant"
+                ports = f"{member.quorum_port}:{member.election_port}"
+                config += f"server.{member.number}=127.0.0.1:{ports}:{role};{member.address}\n"
         (self.directory / "zoo.cfg").write_text(config)
         return [self.directory / "zoo.cfg"]
 
@@ -155,11 +171,12 @@ class Etcd(Member):
 class Cluster:
     """One server or an ensemble. Leaving the `with` block ends the processes and removes their files."""
 
-    def __init__(self, kind, command, directory, size, settings=()):
+    def __init__(self, kind, command, directory, size, settings=(), observers=0):
         self.command, self.directory, self.settings = command, directory, settings
+        self.voters = size
         shutil.rmtree(directory, ignore_errors=True)
         member = {FLOOR: Bare, ETCD: Etcd}.get(kind, ZooKeeper)
-        self.members = [member(self, number) for number in range(1, size + 1)]
+        self.members = [member(self, number) for number in range(1, size + observers + 1)]
         # The members that a load generator connects to.
         self.client_members = self.members
 
@@ -218,7 +235,7 @@ class Cluster:
                 return
 
     def cpu_seconds(self):
-        return sum(cpu_seconds(f"/proc/{member.process.pid}/stat") for member in self.launched())
+        return sum(member.cpu_seconds() for member in self.launched())
 
     def jit_seconds(self):
         """The CPU time of the JVMs' compiler threads."""

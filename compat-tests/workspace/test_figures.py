@@ -36,6 +36,19 @@ def test_pages_follow_a_changed_result(render, tmp_path):
         assert "988,000,000/s (5 to 2,000,000,000)" in files[ROOT / page]
 
 
+def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
+    for name in ("results.json", "elections.json"):
+        shutil.copy(RESULTS / name, tmp_path)
+    keys = "sessions disconnects unharmed pause_s back_s servers_cpu_s clients_cpu_s rss_bytes steal_percent".split()
+    result = dict.fromkeys(keys, 1) | {"event": "all_restart", "away": 1234, "expired": 56, "seconds": 90}
+    saved = json.loads((RESULTS / "results.json").read_text()) | {"rows": {"fleet/voters": {"ferrokeeper": [result]}}}
+    (tmp_path / "fleet").mkdir()
+    (tmp_path / "fleet/results.json").write_text(json.dumps(saved))
+    files = render.files(tmp_path, ROOT)
+    assert "| 1,234 not back after 90 s, 56 expired |" in files[ROOT / "README.md"]
+    assert "| 1,234 not back after 90 s |" in files[tmp_path / "fleet/README.md"]
+
+
 def test_readme_has_no_figure_outside_the_generated_blocks():
     text = re.sub(r"<!-- bench:\w+: .*?<!-- bench:end -->", "", (ROOT / "README.md").read_text(), flags=re.DOTALL)
     assert not re.findall(r"[\d,.]*\d(?:/s| us| ms| MB|x faster| times faster)\b", text)
