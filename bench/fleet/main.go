@@ -199,13 +199,16 @@ func (c *client) connect() {
 }
 
 // Each client has an address of its own, so that the kernel need not search for a free port.
-func (c *client) dial(network, address string, timeout time.Duration) (net.Conn, error) {
+//
+// The kernel times the attempt, and gives up after a second SYN. The library's timeout of a second would count the time
+// that this goroutine waits behind thousands of others. Then every attempt can fail, whatever the servers do.
+func (c *client) dial(network, address string, _ time.Duration) (net.Conn, error) {
 	dialer := net.Dialer{
-		Timeout:   timeout,
 		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+c.number>>16), byte(c.number>>8), byte(c.number))},
 		Control: func(_, _ string, raw syscall.RawConn) error {
 			return raw.Control(func(fd uintptr) {
 				check(syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, bindAddressNoPort, 1))
+				check(syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_SYNCNT, 1))
 			})
 		},
 	}
