@@ -56,7 +56,7 @@ def view(name, shows):
 OPERATE = {
     "top": admin_request(1, struct.pack(">qq", 0, 1000)),
     "log_level": admin_request(2, text("") + struct.pack(">q", 0)),
-    "session": admin_request(6, text("") + struct.pack(">qi", 0, 0)),
+    "session": admin_request(6, text("") + struct.pack(">qqi", 0, 0, 0)),
     "lock": admin_request(7, text("/zookeeper") + struct.pack(">i", 0)),
     "slow": admin_request(8, struct.pack(">q", 0)),
     "clients": admin_request(11, text("") + struct.pack(">i", 0)),
