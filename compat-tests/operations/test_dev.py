@@ -11,7 +11,6 @@ import socket
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 from xml.etree import ElementTree
@@ -214,18 +213,16 @@ def test_cut_silences_one_client_and_keeps_its_session(sandbox):
     assert victim.exists("/mine"), "the abandoned attempt to reconnect has not taken the session"
 
 
-def test_expire_times_out_a_client_that_keeps_trying(sandbox):
-    dev = Dev(sandbox, *PATIENT)
-    victim, other = Session(lambda: dev.ports, timeout_ms=4000), dev.connect(2)
+def test_expire_does_not_wait_for_the_timeout(sandbox):
+    dev = Dev(sandbox, *PATIENT, "--set", "maxSessionTimeout=3600000")
+    victim, other = Session(lambda: dev.ports, timeout_ms=3_600_000), dev.connect(2)
     victim.ensure("/mine", flags=EPHEMERAL)
-    with ThreadPoolExecutor() as pool:
-        expiry = pool.submit(dev.command, f"expire {victim.id}")
-        with pytest.raises(SessionLost):
-            eventually("the expiry", victim.ping)
-        assert expiry.result() == {"sessions": [hex(victim.id)]}
+    assert dev.command(f"expire {victim.id}") == {"sessions": [hex(victim.id)]}
     assert not other.exists("/mine")
+    with pytest.raises(SessionLost):
+        eventually("the expiry", victim.ping)
     answer = dev.tool("session", hex(victim.id))
-    assert all(word in answer for word in ("expired", "silent", "/mine")), answer
+    assert all(word in answer for word in ("expired", "killed", "/mine")), answer
 
 
 def test_delay_lasts_until_healed(sandbox):

@@ -102,7 +102,7 @@ def test_only_who_may_delete_everything_kills_a_session(start_server, tool):
     refused = tool(lambda done: "super user" in done.stderr, server, "session", "kill", hex(holder.session.id))
     assert refused.returncode == 1 and holder.exists("/lock")
 
-    done = kill(tool, server, holder, "--auth", f"digest:super:{SUPER_PASSWORD}", "--output", "json")
+    done = kill(tool, server, holder, "--auth", f"digest:{SUPER_PASSWORD}", "--output", "json")
     assert json.loads(done.stdout) == {"session": hex(holder.session.id)}
     assert is_disconnected(holder) and not server.session().exists("/lock")
 

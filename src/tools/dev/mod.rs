@@ -159,7 +159,7 @@ async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
     let connect = Vec::from_iter(ensemble.members.iter().map(Member::address)).join(",");
     let dashboard = ensemble.members[0].dashboard();
     let directory = ensemble.directory.path.clone();
-    let supervisor = Arc::new(Supervisor::new(ensemble));
+    let supervisor = Arc::new(Supervisor::new(ensemble, &credentials));
     let (port, control) = control::bind(supervisor.clone())?;
     // Before the members serve, so that an action that comes early waits instead of failing.
     let mut ensemble = supervisor.ensemble.lock().await;

@@ -34,9 +34,7 @@ pub(super) struct State {
     pub delay: Duration,
     /// Each waits for a write at or below its path.
     pub losses: Vec<(Loss, String)>,
-    /// The sessions for which nothing passes, not even the client's closing of a connection.
-    pub cut_off: BTreeSet<SessionId>,
-    /// As `cut_off`, until the given time.
+    /// The sessions for which nothing passes, not even the client's closing of a connection, and until when.
     pub cut_until: BTreeMap<SessionId, Instant>,
     /// All sessions that have used the proxy.
     pub seen: BTreeSet<SessionId>,
@@ -147,9 +145,7 @@ impl Proxy {
     }
 
     async fn hold_while_cut_off(&self, session: SessionId) {
-        let may_pass = |state: &State| {
-            !state.cut_off.contains(&session) && !state.cut_until.contains_key(&session)
-        };
+        let may_pass = |state: &State| !state.cut_until.contains_key(&session);
         let _ = self.0.subscribe().wait_for(may_pass).await;
     }
 }

@@ -1,27 +1,30 @@
 //! Executes actions. Each returns once its effect is complete, so that a test needs no sleep.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin::report::Role;
 use base::ids::SessionId;
 use clap::ValueEnum;
+use client::connect_string::ConnectString;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Notify};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::ensemble::{Ensemble, Term};
 use super::member::{Member, POLL_INTERVAL};
 use super::narration::Baseline;
-use super::proxy::{Loss, Proxy};
+use super::proxy::{Loss, MEMBER_IP, Proxy};
 use crate::error::{Error, Result, bail};
+use crate::kill::kill;
+use crate::remote::Remote;
 use crate::text::count;
 use crate::{arguments, time};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const EXPIRY_NOTE: &str = "The members see a frozen client, and `ferrokeeper session` says so";
 const DELAY_NOTE: &str = "The delay is in the proxy, where `ferrokeeper slow` cannot see it";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -36,7 +39,7 @@ pub(super) enum Action {
     Thaw,
     /// Stop MEMBER with SIGTERM if it runs, and start it with its data
     Restart,
-    /// Cut SESSION off until the ensemble has expired it, which takes the session's timeout
+    /// End SESSION as `ferrokeeper session kill` does. Its client sees an expiry
     Expire,
     /// Close the connection of SESSION. The session survives
     Disconnect,
@@ -57,6 +60,8 @@ pub(super) enum Action {
 pub(super) struct Supervisor {
     pub ensemble: Mutex<Ensemble>,
     pub proxy: Proxy,
+    /// The super user, at the members' own addresses.
+    administrator: Arc<Remote>,
     leader_frozen: Notify,
     pub stopped: Notify,
 }
@@ -65,8 +70,13 @@ pub(super) struct Supervisor {
 type Outcome = (String, Value);
 
 impl Supervisor {
-    pub(super) fn new(ensemble: Ensemble) -> Supervisor {
+    pub(super) fn new(ensemble: Ensemble, credentials: &str) -> Supervisor {
+        let address = |member: &Member| (MEMBER_IP.to_string(), member.ports[0]);
+        let servers = ConnectString::of(ensemble.members.iter().map(address).collect());
+        let mut administrator = Remote::of_servers(servers, None);
+        administrator.auth = vec![("digest".to_owned(), credentials.to_owned())];
         Supervisor {
+            administrator: Arc::new(administrator),
             ensemble: ensemble.into(),
             proxy: Proxy::default(),
             leader_frozen: Notify::new(),
@@ -202,23 +212,17 @@ impl Supervisor {
         Ok((text, json!({ "path": path })))
     }
 
-    /// Lets the sessions time out. A closeSession in their name would be quicker, but would be recorded as a close.
     async fn expire(&self, target: &str) -> Result<Outcome> {
-        let proxy = &self.proxy;
         let living = self.ensemble.lock().await.sessions().await?;
-        let sessions = choose_sessions(&living & &proxy.state().seen, target)?;
-        proxy.update(|state| state.cut_off.extend(&sessions));
-        let result = loop {
-            tokio::time::sleep(EXPIRY_POLL_INTERVAL).await;
-            match self.ensemble.lock().await.sessions().await {
-                Ok(living) if !living.is_disjoint(&sessions) => {}
-                result => break result,
-            }
-        };
-        proxy.disconnect(&sessions);
-        proxy.update(|state| state.cut_off.retain(|id| !sessions.contains(id)));
-        let (text, json) = result.map(|_| of_sessions("expired", &sessions))?;
-        Ok((format!("{}\n{EXPIRY_NOTE}", text.trim_end()), json))
+        let sessions = choose_sessions(&living & &self.proxy.state().seen, target)?;
+        for session in sessions.clone() {
+            let administrator = self.administrator.clone();
+            let killed = spawn_blocking(move || kill(&administrator, session)).await;
+            killed.map_err(Error::failed)??;
+        }
+        // A cut or a delay would hide the members' disconnect from the client.
+        self.proxy.disconnect(&sessions);
+        Ok(of_sessions("expired", &sessions))
     }
 
     async fn status(&self) -> Result<Outcome> {
