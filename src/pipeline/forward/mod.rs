@@ -347,6 +347,11 @@ impl Forwarder {
         send();
     }
 
+    /// The number of sessions that wait for their revalidation.
+    pub(crate) fn resumptions(&self) -> usize {
+        self.waiting.lock().resuming.len()
+    }
+
     /// Call when a closeSession is applied. The close may overtake the leader's response that the session is valid.
     pub(crate) fn session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();

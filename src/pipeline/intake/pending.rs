@@ -3,6 +3,9 @@
 //! The clients of a dead leader arrive at the other members during the election. Java refuses them, and a client that
 //! all members have refused backs off, ClickHouse for 10 s. So a handshake waits briefly for the end of an election, and
 //! for a zxid that the member is about to apply. A member whose election takes longer may be cut off, and refuses at once.
+//!
+//! In a storm of reconnects, a new session also waits briefly for the resumptions, whose sessions may be about to expire.
+//! Each renewal of the lease checks again.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +20,8 @@ use crate::role::Role;
 const WAIT_DIVISOR: u32 = 10;
 /// Java's client gives a handshake up after its session timeout divided by the number of members.
 const CONNECT_TIMEOUT_DIVISOR: u32 = 5;
+/// New sessions wait while this many resumptions wait for the leader.
+pub(crate) const STORM_RESUMPTIONS: usize = 64;
 
 #[derive(Clone, Copy)]
 pub(crate) struct PendingHandshake {
@@ -36,6 +41,11 @@ impl PendingHandshake {
         if let Some(shut_for) = context.gate.shut_for() {
             return context.settings.seamless_elections
                 && shut_for < context.settings.handshake_wait;
+        }
+        if self.session == SessionId::NONE
+            && batch.stages.forwarder.resumptions() >= STORM_RESUMPTIONS
+        {
+            return true;
         }
         let is_near = || match context.role() {
             Role::Leading => batch.stages.prep.prepared() >= Some(self.zxid_seen),

@@ -9,6 +9,7 @@ use super::hold::Wakes;
 use super::member::*;
 use super::*;
 use crate::forward::ServingPeriod;
+use crate::intake::pending::STORM_RESUMPTIONS;
 
 const HOUR_MS: i32 = 3_600_000;
 
@@ -90,6 +91,29 @@ fn handshakes_in_flight_and_new_ones_wait_for_the_election() {
         learner.rig.send(peer, &get(1, "/"));
         assert_eq!(learner.rig.answers(peer), [(1, OK)]);
     }
+}
+
+#[test]
+fn new_sessions_wait_for_a_storm_of_resumptions_but_are_not_refused() {
+    let (_, learner, _) = members();
+    let sessions = (1..=STORM_RESUMPTIONS as i64 + 1).map(SessionId);
+    for session in sessions.clone() {
+        let peer = greet(&learner, session, 4000, Zxid::ZERO);
+        assert_ne!(peer.client.next(Waker::noop(), false), Next::Handshake);
+    }
+    let [overdue, patient] = [(); 2].map(|()| greet(&learner, SessionId::NONE, 4000, Zxid::ZERO));
+    expect_wait(&learner, &overdue);
+    let pipeline = learner.pipeline();
+    let polled = pipeline.poll_handshake(&overdue.client, Waker::noop(), true);
+    assert!(polled.is_ready());
+    assert_eq!(learner.take_packets().len(), 1);
+
+    expect_wait(&learner, &patient);
+    for session in sessions.take(2) {
+        pipeline.revalidated(session, false);
+    }
+    proceed(&learner, &patient);
+    assert_eq!(learner.take_packets().len(), 1);
 }
 
 #[test]
