@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use base::events::{Event, EventKind, Record};
+use base::ids::ServerId;
 use base::timestamp::local;
 use pipeline::Pipeline;
 use proto::additions::admin::AdminCommand;
@@ -39,7 +40,7 @@ pub struct Timeline {
 #[derive(Serialize)]
 pub struct Line {
     /// `None` for a standalone server.
-    pub server: Option<i64>,
+    pub server: Option<ServerId>,
     pub kind: EventKind,
     /// Begins with the name of the server.
     pub text: String,
@@ -59,7 +60,9 @@ pub fn gather(members: &dyn Members, period: Period) -> Result<Timeline, NoRespo
     Ok(Timeline { events, warnings })
 }
 
-pub(crate) fn merge(reports: impl IntoIterator<Item = (Option<i64>, Vec<Record>)>) -> Vec<Line> {
+pub(crate) fn merge(
+    reports: impl IntoIterator<Item = (Option<ServerId>, Vec<Record>)>,
+) -> Vec<Line> {
     let mut lines = Vec::new();
     for (server, records) in reports {
         let name = server_name(server);
@@ -75,7 +78,7 @@ pub(crate) fn merge(reports: impl IntoIterator<Item = (Option<i64>, Vec<Record>)
     lines
 }
 
-pub(crate) fn server_name(server: Option<i64>) -> String {
+pub(crate) fn server_name(server: Option<ServerId>) -> String {
     server.map_or_else(|| "the server".to_owned(), |id| format!("server {id}"))
 }
 
@@ -111,7 +114,7 @@ pub fn longest_pause(lines: &[Line]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use base::ids::{Epoch, ServerId};
+    use base::ids::Epoch;
 
     use super::*;
 
@@ -127,7 +130,7 @@ mod tests {
     fn each_new_epoch_is_one_election_even_without_its_leader() {
         let first = vec![joined(10, 1), joined(30, 1), joined(60, 2)];
         let second = vec![joined(20, 1), joined(50, 2)];
-        let lines = merge([(Some(1), first), (Some(2), second)]);
+        let lines = merge([(Some(ServerId(1)), first), (Some(ServerId(2)), second)]);
         assert!(lines.is_sorted_by_key(|line| line.record.unix_ms));
         let elections = lines.iter().filter(|line| line.kind == EventKind::Election);
         let texts = Vec::from_iter(elections.map(|line| &line.text));

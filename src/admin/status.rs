@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use base::alarms::AlarmKind;
+use base::ids::ServerId;
 use base::metrics::Metrics;
 use base::timestamp::{self, wall_ms};
 use config::{Config, MetricsProvider};
@@ -233,7 +234,15 @@ impl Status {
 
     /// 0 on a standalone server.
     pub(crate) fn server_id(&self) -> i64 {
-        self.member.as_ref().and(self.config.server_id).unwrap_or(0)
+        self.member_id().unwrap_or_default().0
+    }
+
+    /// `None` for a standalone server.
+    pub(crate) fn member_id(&self) -> Option<ServerId> {
+        self.member
+            .as_ref()
+            .and(self.config.server_id)
+            .map(ServerId)
     }
 
     /// The plaintext and TLS client ports; -1 for none. A reconfiguration may have changed them.

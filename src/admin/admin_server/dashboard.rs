@@ -329,7 +329,7 @@ fn events(asked: &ViewRequest, poll: &members::Poll) -> Value {
         return of_all_members(asked, poll, |all| events::gather(all, Period::ALWAYS));
     }
     let status = &asked.status;
-    let server = status.member.as_ref().and(status.config.server_id);
+    let server = status.member_id();
     json!(Timeline {
         events: events::merge([(server, status.pipeline.context.events.list())]),
         warnings: Vec::from_iter(server.map(|_| format!("other members: {NOT_AN_OPERATOR}"))),

@@ -73,10 +73,9 @@ pub(crate) fn gather(members: &dyn Members, order: &str, offset: u16) -> Result<
 pub(crate) fn public_page(status: &Status, order: &str, offset: u16) -> Page {
     let mut own = ranking(status, order, offset.into());
     own.rows.iter_mut().for_each(|row| row.users = None);
-    let server = status.member.as_ref().map(|_| status.server_id());
     let why = "Users, and the clients of other members, need all permissions on /. Sign in on the Tree tab.";
     let responses = Responses {
-        reports: vec![(server, own)],
+        reports: vec![(status.member_id(), own)],
         warnings: vec![why.to_owned()],
     };
     page(responses, order, offset.into())

@@ -28,7 +28,7 @@ impl RecentRequests {
         (received.saturating_sub(before) * 3600 / since.elapsed().as_secs().max(1)) as i64
     }
 
-    /// The less often this is called, the longer the period of the rates. Records each client's request count once a minute.
+    /// Records each client's request count, at most once a minute. Rates are averaged since the count before the last.
     pub(crate) fn beat(&self, pipeline: &Pipeline) {
         let mut totals = self.0.lock();
         if totals[1].0.elapsed() < RECENT_WINDOW {

@@ -1,5 +1,6 @@
 //! Sends one administrative request to all members, and collects the responses, which are JSON.
 
+use base::ids::ServerId;
 use proto::additions::admin::AdminCommand;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ pub trait Members {
 
 pub struct Responses<T> {
     /// Never empty. Each report has the id of its member, unless the server is standalone.
-    pub reports: Vec<(Option<i64>, T)>,
+    pub reports: Vec<(Option<ServerId>, T)>,
     /// Names each of the other members, and says why the member has not responded.
     pub warnings: Vec<String>,
 }
@@ -31,7 +32,7 @@ pub enum NoResponse {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sourced<T> {
     /// `None` for a standalone server.
-    pub server: Option<i64>,
+    pub server: Option<ServerId>,
     #[serde(flatten)]
     pub record: T,
 }
@@ -48,7 +49,7 @@ impl<T: DeserializeOwned> Responses<T> {
         for (member, response) in members.ask(command, &jute::to_vec(request)?) {
             let parse = |json: Vec<u8>| serde_json::from_slice(&json).map_err(|e| e.to_string());
             match response.and_then(parse) {
-                Ok(report) => reports.push((member.id.map(|id| id.0), report)),
+                Ok(report) => reports.push((member.id, report)),
                 Err(why) => warnings.push(format!("{}: {why}", member.name())),
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use base::client_log::{ConnectionRecord, Entry, Event, SessionRecord, SessionState};
-use base::ids::SessionId;
+use base::ids::{ServerId, SessionId};
 use serde::Serialize;
 
 use super::verdict::{Facts, verdict};
@@ -19,7 +19,7 @@ const SERVER_EVENTS_MAX: usize = 12;
 pub struct Evidence {
     pub entry: Entry,
     /// `None` for a standalone server.
-    pub server: Option<i64>,
+    pub server: Option<ServerId>,
 }
 
 #[derive(Serialize)]
@@ -135,7 +135,8 @@ impl Evidence {
     }
 
     pub(super) fn line(&self) -> Option<HistoryLine> {
-        let (entry, server) = (&self.entry, server_name(self.server));
+        let entry = &self.entry;
+        let server = server_name(self.server);
         let text = match &entry.event {
             Event::Connected => format!("{} connected to {server}", entry.address?),
             Event::Authenticated => format!("authenticated as {}", entry.users.join(", ")),

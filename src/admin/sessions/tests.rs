@@ -2,6 +2,7 @@
 
 use base::client_log::ConnectionState::*;
 use base::client_log::{ConnectionRecord, Outage, SessionRecord};
+use base::ids::ServerId;
 
 use super::*;
 
@@ -10,7 +11,7 @@ fn at(second: i64, server: i64, session: i64, event: Event) -> Evidence {
     entry.address = Some(([10, 0, 0, 7], 4711).into());
     Evidence {
         entry,
-        server: Some(server),
+        server: Some(ServerId(server)),
     }
 }
 

@@ -158,7 +158,8 @@ fn of_connection(
         Evicted => ("evicted", "the client's", NOT_IN_TIME),
         Shed | Rejected => ("disconnected", "the client's", NOT_IN_TIME),
     };
-    let (server, state) = (server_name(last.server), connection.state.describe());
+    let server = server_name(last.server);
+    let state = connection.state.describe();
     let text = format!("Probably {whose} fault: the connection to {server} {state}, {conclusion}.");
     Some((cause, text))
 }
