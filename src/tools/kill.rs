@@ -1,7 +1,7 @@
 //! `ferrokeeper session kill`: takes the steps of `pipeline::kill`, and repeats them through elections.
 
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{slice, thread};
 
 use admin::ensemble::in_parallel;
 use admin::ensemble::survey::{Member, Survey};
@@ -19,8 +19,8 @@ use crate::progress::Progress;
 use crate::remote::{Remote, RemoteArgs};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// For elections, beyond the time in which a session without a connection expires.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Time for elections, in addition to the time in which a session without a connection expires.
+const ELECTION_ALLOWANCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
@@ -62,12 +62,12 @@ pub(crate) fn kill(remote: &Remote, session: SessionId) -> Result<bool> {
     loop {
         let why = match kill.attempt() {
             Ok(has_existed) => return Ok(has_existed),
-            Err(Obstacle::Lasting(error)) => return Err(error),
-            Err(Obstacle::Passing(why)) => why,
+            Err(Obstacle::Final(error)) => return Err(error),
+            Err(Obstacle::Transient(why)) => why,
         };
         match kill.timeout {
             None => bail!("{why}"),
-            Some(timeout) if began.elapsed() > 2 * timeout + PATIENCE => {
+            Some(timeout) if began.elapsed() > 2 * timeout + ELECTION_ALLOWANCE => {
                 bail!(
                     "session {session} has not ended, but cannot write until the next election: {why}"
                 )
@@ -87,15 +87,15 @@ struct Kill<'a> {
 
 /// Why an attempt has not ended the session.
 enum Obstacle {
-    Passing(String),
-    Lasting(Error),
+    Transient(String),
+    Final(Error),
 }
 
 impl From<AdminError> for Obstacle {
     fn from(error: AdminError) -> Obstacle {
         match error {
-            AdminError::Code(ErrorCode::NO_AUTH) => Obstacle::Lasting(Error::failed(error)),
-            _ => Obstacle::Passing(error.to_string()),
+            AdminError::Code(ErrorCode::NO_AUTH) => Obstacle::Final(Error::failed(error)),
+            _ => Obstacle::Transient(error.to_string()),
         }
     }
 }
@@ -103,7 +103,8 @@ impl From<AdminError> for Obstacle {
 impl Kill<'_> {
     fn attempt(&mut self) -> Result<bool, Obstacle> {
         let survey = Survey::take(self.remote);
-        let leader = self.connect(leader(&survey)?).map_err(Obstacle::Passing)?;
+        let leader = self.remote.admin_session(leader(&survey)?);
+        let leader = leader.map_err(Obstacle::Transient)?;
         let is_global = self.revoke(&leader)?;
         if !is_global && self.timeout.is_some() {
             return Ok(true);
@@ -118,12 +119,14 @@ impl Kill<'_> {
         }
         if !was_connected && let Some(why) = results.into_iter().find_map(Result::err) {
             let why = format!("waiting for the expiry, because the client may be at {why}");
-            return Err(Obstacle::Passing(why));
+            return Err(Obstacle::Transient(why));
         }
         leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session.0)?;
         sync(&leader)?;
         if self.revoke(&leader)? {
-            return Err(Obstacle::Passing("the leader is slow".to_owned()));
+            return Err(Obstacle::Transient(
+                "the leader has not closed the session yet".to_owned(),
+            ));
         }
         Ok(true)
     }
@@ -138,18 +141,11 @@ impl Kill<'_> {
 
     /// Returns whether the member had the session's connection.
     fn disconnect(&self, member: &Member) -> Result<bool, String> {
-        let client = self.connect(member)?;
+        let client = self.remote.admin_session(member)?;
         // The sync closes a connection that the client has left for another member.
         sync(&client)
             .and_then(|()| client.ask(AdminCommand::DISCONNECT_SESSION, &self.session.0))
             .map_err(|error| error.to_string())
-    }
-
-    fn connect(&self, member: &Member) -> Result<Client, String> {
-        member.check_not_java()?;
-        let address = slice::from_ref(member.serving_address()?);
-        let client = self.remote.session_at(address);
-        client.map_err(|error| error.to_string())
     }
 }
 
@@ -159,11 +155,11 @@ fn leader(survey: &Survey) -> Result<&Member, Obstacle> {
     let standalone = || survey.members.iter().find(is_standalone);
     let Some(leader) = survey.leader().or_else(standalone) else {
         let why = "no leader responds: `ferrokeeper ensemble` shows why";
-        return Err(Obstacle::Passing(why.to_owned()));
+        return Err(Obstacle::Transient(why.to_owned()));
     };
     if leader.is_java() {
         let why = format!("{} leads, and Java cannot kill a session", leader.name());
-        return Err(Obstacle::Lasting(Error::failed(why)));
+        return Err(Obstacle::Final(Error::failed(why)));
     }
     Ok(leader)
 }

@@ -2,7 +2,7 @@
 
 use admin::lock::{Lock, Participant, State};
 use clap::Args;
-use client::path::is_within;
+use client::connect_string::ConnectString;
 use jiff::SignedDuration;
 
 use crate::arguments::{self, Environment};
@@ -37,7 +37,7 @@ pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()>
     };
     let members = RemoteMembers::find(&remote);
     let mut lock = admin::lock::gather(&members, &path)?;
-    strip_chroot(&mut lock, chroot);
+    strip_chroot(&mut lock, &remote.servers);
     // Clients may watch a path that does not exist.
     if lock.exists || !lock.participants.is_empty() {
         members.print(&as_text(&lock), &lock, &lock.warnings)?;
@@ -49,16 +49,12 @@ pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()>
 }
 
 /// A recursive watch above the chroot is a watch on the root, as far as the application can tell.
-fn strip_chroot(lock: &mut Lock, chroot: &str) {
+fn strip_chroot(lock: &mut Lock, servers: &ConnectString) {
     let participants = lock.participants.iter_mut();
     let watchers = participants.filter(|participant| participant.state == State::Watches);
     let below = lock.locks_below.iter_mut().map(|lock| &mut lock.path);
     for path in watchers.map(|watcher| &mut watcher.znode).chain(below) {
-        *path = if path != chroot && is_within(path, chroot) {
-            path.split_off(chroot.len())
-        } else {
-            "/".to_owned()
-        };
+        *path = servers.relative(path).unwrap_or_else(|| "/".to_owned());
     }
 }
 

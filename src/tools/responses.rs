@@ -41,9 +41,7 @@ impl RemoteMembers<'_> {
 impl Members for RemoteMembers<'_> {
     fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, String>)> {
         let ask = |member: &Member| {
-            member.check_not_java()?;
-            let address = std::slice::from_ref(member.serving_address()?);
-            let client = self.remote.session_at(address).map_err(|e| e.to_string())?;
+            let client = self.remote.admin_session(member)?;
             client.admin(command, body).map_err(|e| e.to_string())
         };
         in_parallel(&self.survey.members, |member| (member, ask(member)))
