@@ -120,8 +120,8 @@ pub struct Load {
     #[arg(long, default_value = "/zkload")]
     root: String,
     /// Leave the nodes
-    #[arg(long = "no-cleanup")]
-    keep: bool,
+    #[arg(long)]
+    no_cleanup: bool,
     #[arg(long, default_value_t = 30000)]
     session_timeout: i32,
     /// The server's process, or all of them with commas: reports CPU time, wake-ups and memory, in sum
@@ -319,9 +319,9 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
         }
         Kind::Clean => bail!("handled before"),
     }
-    if own_root && !args.keep {
+    if own_root && !args.no_cleanup {
         clean(args, servers, &[root])?;
-    } else if args.kind == Kind::Fill && !args.keep {
+    } else if args.kind == Kind::Fill && !args.no_cleanup {
         clean(args, servers, &[tree_shape::FILL_ROOT])?;
     }
     Ok(())

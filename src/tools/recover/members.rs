@@ -13,13 +13,13 @@ use proto::membership::{Membership, Role, ServerLine};
 
 use crate::error::{Error, Result};
 
-/// The members in `keep` as voters of equal weight, and no others.
-pub(super) fn shrink(config: &Config, keep: &[ServerId]) -> Result<Membership> {
+/// These members as voters of equal weight, and no others.
+pub(super) fn shrink(config: &Config, voters: &[ServerId]) -> Result<Membership> {
     let mut kept = Membership {
         version: config.membership.version,
         ..Membership::default()
     };
-    for id in keep {
+    for id in voters {
         let own = config.own_line().filter(|own| own.id == *id);
         let line = config.membership.servers.get(id).or(own).cloned();
         let line = line.ok_or_else(|| format!("--voters: server {id} is not a member"))?;

@@ -52,8 +52,8 @@ pub(crate) struct RecoverArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct Options {
     /// Shrink the ensemble to these members, and make them voters: 3,4
-    #[arg(long = "voters", value_name = "IDS", value_delimiter = ',', value_parser = |id: &str| id.parse().map(ServerId))]
-    pub keep: Vec<ServerId>,
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = |id: &str| id.parse().map(ServerId))]
+    pub voters: Vec<ServerId>,
     /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
     #[arg(long)]
     pub force: bool,
@@ -185,9 +185,9 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
     }
     let View { log, epochs, .. } = view;
     let last = Zxid(log.last_zxid());
-    let mut kept = match options.keep.as_slice() {
+    let mut kept = match options.voters.as_slice() {
         [] => None,
-        keep if keep.contains(&id) => Some(members::shrink(config, keep)?),
+        voters if voters.contains(&id) => Some(members::shrink(config, voters)?),
         _ => bail!("--voters must name this server, {id}"),
     };
     let current_epoch = Epoch(epochs.current().unwrap_or(0)).max(last.epoch());

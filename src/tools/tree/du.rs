@@ -15,8 +15,8 @@ use crate::text;
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct DuArgs {
     /// Show subtrees down to this many levels below PATH
-    #[arg(long = "max-depth", default_value_t = 1, value_name = "LEVELS")]
-    depth: usize,
+    #[arg(long, default_value_t = 1, value_name = "LEVELS")]
+    max_depth: usize,
     /// What "largest" means
     #[arg(long, value_enum, default_value_t = Sort::Size)]
     sort: Sort,
@@ -35,7 +35,7 @@ enum Sort {
 }
 
 pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
-    let mut usage = Usage::new(arguments.depth, arguments.sort, arguments.limit);
+    let mut usage = Usage::new(arguments.max_depth, arguments.sort, arguments.limit);
     let scope = Scope {
         depth_max: usize::MAX,
         with_data: false,

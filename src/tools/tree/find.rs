@@ -17,8 +17,8 @@ pub struct FindArgs {
     #[command(flatten)]
     filter: Filter,
     /// Search only this many levels below PATH
-    #[arg(long = "max-depth", value_name = "LEVELS")]
-    depth: Option<usize>,
+    #[arg(long, value_name = "LEVELS")]
+    max_depth: Option<usize>,
     /// Also show the size of the data, the number of children, the time of the last change, and the owning session
     #[arg(long, short)]
     long: bool,
@@ -64,7 +64,7 @@ fn size(text: &str) -> Result<u64, &'static str> {
 
 pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
     let scope = Scope {
-        depth_max: arguments.depth.unwrap_or(usize::MAX),
+        depth_max: arguments.max_depth.unwrap_or(usize::MAX),
         with_data: false,
     };
     let is_json = arguments.source.remote.output.is_json();
