@@ -37,7 +37,7 @@ pub use error::OpenError;
 pub use metrics_port::open as open_metrics_port;
 pub use status::Status;
 
-/// Responds to the status queries and relayed requests of other members, and to administrative requests, on the current runtime.
+/// Responds, on the current runtime, to administrative requests and to other members' queries and relayed requests.
 pub fn serve(status: &Arc<Status>) {
     if let Some(member) = &status.member {
         let status = Arc::downgrade(status);

@@ -283,7 +283,8 @@ mod tests {
 
     #[test]
     fn only_alarms_with_a_lifetime_end_by_themselves() {
-        let (alarms, before) = (Alarms::new(Arc::default()), Instant::now());
+        let alarms = Alarms::new(Arc::default());
+        let before = Instant::now();
         alarms.raise(Alarm::new(Repaired, "event").lasting(LOG_INTERVAL));
         alarms.raise(Alarm::new(DiskLow, "condition"));
         alarms.sweep(before + LOG_INTERVAL / 2);

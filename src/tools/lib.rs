@@ -100,7 +100,7 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     if !matches!(tool, Tool::Bench(_)) {
         progress::enable();
     }
-    // These two end in their own way. The others still work if their sessions are left to expire.
+    // `bench` and `dev` handle these signals themselves. If this call fails, a signal leaves the sessions to expire.
     if !matches!(tool, Tool::Bench(_) | Tool::Dev(_)) {
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT, libc::SIGTERM]);
     }

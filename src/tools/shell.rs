@@ -33,7 +33,7 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
     let (tls, login, auth) = (remote.given_tls, remote.login, remote.auth);
     let security = Security { tls, login, auth };
     if !as_java {
-        // The shell still works if its session is left to expire.
+        // If this call fails, Ctrl-C leaves the session to expire.
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT]);
     }
     Ok(shell::run(arguments, &server, security))

@@ -665,7 +665,7 @@ impl Peer {
         }
     }
 
-    /// Why the previous role has ended, once. The driver logs the reason, because only the driver knows of pauses.
+    /// Takes the reason why the previous role has ended. The driver logs it, because only the driver knows of pauses.
     pub fn take_role_end(&mut self) -> Option<RoleEnd> {
         self.last_end.take()
     }

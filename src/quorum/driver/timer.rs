@@ -38,12 +38,10 @@ impl QuorumPeer {
             match core.wake_at.map(|at| (at, at.ms_since(self.clock.now()))) {
                 Some((_, 0)) => return true,
                 Some((at, ms)) => {
-                    self.pipeline
-                        .context
-                        .events
-                        .sleep(self.clock.instant(at), || {
-                            self.timer.wait_for(&mut core, Duration::from_millis(ms));
-                        })
+                    let events = &self.pipeline.context.events;
+                    events.sleep(self.clock.instant(at), || {
+                        self.timer.wait_for(&mut core, Duration::from_millis(ms));
+                    });
                 }
                 None => self.timer.wait(&mut core),
             }

@@ -24,7 +24,9 @@ fn add(watches: &mut Watches, conn: ConnId, path: &str, modes: Modes) {
 
 #[test]
 fn listing_batch_is_bounded_by_watch_count() {
-    let (mut watches, conns, paths) = (Watches::default(), 7, 5000);
+    let mut watches = Watches::default();
+    let conns = 7;
+    let paths = 5000;
     for path in 0..paths {
         for conn in 0..conns {
             add(
