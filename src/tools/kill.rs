@@ -114,12 +114,15 @@ impl Kill<'_> {
             result.map_err(|why| format!("{}: {why}", member.name()))
         });
         let was_connected = results.contains(&Ok(true));
+        if !was_connected && let Some(why) = results.into_iter().find_map(Result::err) {
+            return Err(Obstacle::Transient(if is_global {
+                format!("waiting for the expiry, because the client may be at {why}")
+            } else {
+                format!("the leader has no such session, but a local one may be at {why}")
+            }));
+        }
         if !is_global {
             return Ok(was_connected);
-        }
-        if !was_connected && let Some(why) = results.into_iter().find_map(Result::err) {
-            let why = format!("waiting for the expiry, because the client may be at {why}");
-            return Err(Obstacle::Transient(why));
         }
         leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session.0)?;
         sync(&leader)?;

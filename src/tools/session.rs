@@ -5,7 +5,7 @@ use base::timestamp::{iso_date, local};
 use clap::{Args, Subcommand};
 
 use crate::arguments::Environment;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::kill::{self, KillArgs};
 use crate::remote::RemoteArgs;
 use crate::responses::{RemoteMembers, cell};
@@ -38,8 +38,10 @@ enum Change {
 }
 
 pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<()> {
-    if let Some(Change::Kill(arguments)) = &arguments.change {
-        return kill::run(arguments, environment);
+    match (&arguments.change, &arguments.who) {
+        (Some(Change::Kill(arguments)), None) => return kill::run(arguments, environment),
+        (Some(Change::Kill(_)), Some(_)) => return Err(Error::wrong("write `session kill ID`")),
+        (None, _) => {}
     }
     let remote = arguments.remote.open(environment)?;
     let members = RemoteMembers::find(&remote);

@@ -334,7 +334,9 @@ impl Session {
                 _ if event.kind != EventType::NONE => return Ok(event),
                 KeeperState::DISCONNECTED if is_connected => {
                     is_connected = false;
-                    note("disconnected: changes are not reported until a server responds again");
+                    note(
+                        "disconnected: changes and an expiry go unnoticed until a server responds again",
+                    );
                 }
                 KeeperState::SYNC_CONNECTED if !is_connected => {
                     is_connected = true;

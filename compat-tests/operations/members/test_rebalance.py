@@ -19,9 +19,9 @@ SETTINGS = {"maxSessionTimeout": TIMEOUT_MS, "maxClientCnxns": 0}
 
 def connect(count, server, others):
     """Sessions at `server`, each of which goes round-robin through its own order of the addresses."""
-    sessions = []
+    sessions, rng = [], random.Random(count)
     for _ in range(count):
-        ports = [server.port, *(other.port for other in random.sample(others, len(others)))]
+        ports = [server.port, *(other.port for other in rng.sample(others, len(others)))]
         session = Session(ports.copy, TIMEOUT_MS)
         session.read_timeout_s = PATIENCE
         session.connect()

@@ -32,16 +32,16 @@ impl AdminCommand {
     pub const SLOW: AdminCommand = AdminCommand(8);
     /// [`crate::additions::drain::RebalanceRequest`], and its response.
     pub const REBALANCE: AdminCommand = AdminCommand(9);
+    /// The name of an order, and the offset of a page. The response ranks the member's clients, in JSON.
+    pub const CLIENTS: AdminCommand = AdminCommand(11);
+    /// No body. The response is a list of `base::events::Record` in JSON.
+    pub const EVENTS: AdminCommand = AdminCommand(12);
     /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
     /// A session. The response is whether this member had its connection, or has ended it as a local session.
     pub const DISCONNECT_SESSION: AdminCommand = AdminCommand(21);
     /// A revoked session. The response is empty.
     pub const CLOSE_SESSION: AdminCommand = AdminCommand(22);
-    /// The name of an order, and the offset of a page. The response ranks the member's clients, in JSON.
-    pub const CLIENTS: AdminCommand = AdminCommand(11);
-    /// No body. The response is a list of `base::events::Record` in JSON.
-    pub const EVENTS: AdminCommand = AdminCommand(12);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
