@@ -27,6 +27,8 @@ use crate::time;
 
 /// A member may differ from the mean by a tenth, or by this many clients.
 const TOLERANCE_MIN: i32 = 20;
+/// Backpressure, whatever `--over` says: a client that waits behind too many others may lose its session.
+const RECONNECTING_MAX: i64 = 500;
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
@@ -118,6 +120,12 @@ impl Spread {
         self.0.values().copied().map(i64::from).sum()
     }
 
+    /// How many more clients may be disconnected now, if there are `expected` clients in all.
+    fn disconnects_max(&self, expected: i64) -> i32 {
+        let reconnecting = (expected - self.total()).clamp(0, RECONNECTING_MAX);
+        (RECONNECTING_MAX - reconnecting) as i32
+    }
+
     /// Rounded up, so that there is a place for every client.
     fn mean(&self) -> i32 {
         (self.total() as f64 / self.0.len() as f64).ceil() as i32
@@ -155,7 +163,7 @@ impl Rebalancing<'_> {
                 });
             }
         }
-        let total = spread.total();
+        let mut total = spread.total();
         let first_mean = spread.mean();
         let mut mean = first_mean;
         let excess: i32 = members
@@ -171,9 +179,12 @@ impl Rebalancing<'_> {
             let share_left = time_left().div_duration_f64(time_planned);
             let mut is_done = true;
             let mut returned = 0;
+            let mut budget = spread.disconnects_max(total);
             for member in &members {
                 let allowance = f64::from((member.before.clients - mean).max(0)) * share_left;
-                let counts = self.ask(&member.session, mean + allowance as i32)?;
+                let clients_max = (mean + allowance as i32).max(spread.0[&member.id] - budget);
+                let counts = self.ask(&member.session, clients_max)?;
+                budget = (budget - counts.closed).max(0);
                 if counts.closed > 0 {
                     closed_at = Instant::now();
                 }
@@ -185,8 +196,11 @@ impl Rebalancing<'_> {
             self.progress.at(self.closed);
             // New clients raise the mean, but clients that are on their way must not lower the mean.
             mean = first_mean.max(spread.mean());
-            let have_arrived = spread.total() >= total || closed_at.elapsed() > RETURN_TIME;
-            if is_done && have_arrived {
+            if closed_at.elapsed() > RETURN_TIME {
+                // The missing clients have left for good.
+                total = spread.total();
+            }
+            if is_done && spread.total() >= total {
                 break;
             }
             // If no client knows the emptier members, every client would be disconnected in vain.
@@ -213,6 +227,13 @@ impl Rebalancing<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_that_are_not_back_delay_further_disconnects() {
+        let spread = Spread([(ServerId(1), 9000), (ServerId(2), 1000)].into());
+        let budgets = [9000, 10_000, 10_400, 12_000].map(|all| spread.disconnects_max(all));
+        assert_eq!(budgets, [500, 500, 100, 0]);
+    }
 
     #[test]
     fn small_differences_are_no_imbalance() {
