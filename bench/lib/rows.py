@@ -224,7 +224,8 @@ FLEET = FleetRow("fleet/voters", "fleet", 5, 15_000, kinds=(JAVA, FERRO))
 FLEET_ROWS = [
     FLEET,
     FleetRow("fleet/observers", "fleet", 5, 15_000, observers=20),
-    FleetRow("fleet/large", "fleet", 5, 70_000),
+    # With fewer members, one of them would need more than 20,000 file descriptors.
+    FleetRow("fleet/large", "fleet", 5, 70_000, observers=3),
     FleetRow("watches/12-million", "watches", 1, 3_000, paths=4_000, limit_gib=1),
     FleetRow("watches/100-million", "watches", 1, 10_000, paths=10_000, limit_gib=4),
 ]
