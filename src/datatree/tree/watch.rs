@@ -76,19 +76,6 @@ pub enum Table {
     Child,
 }
 
-/// A path that has watches.
-struct Watched {
-    path: Box<str>,
-    watchers: WatcherSet,
-}
-
-impl Watched {
-    /// The memory beside the slot.
-    fn bytes(&self) -> usize {
-        INDEXED_BYTES + allocated(self.path.len()) + self.watchers.heap_bytes()
-    }
-}
-
 /// A connection that has watches.
 struct Watcher {
     conn: ConnId,
@@ -120,7 +107,7 @@ fn unshared_bytes(path: &str, modes: Modes) -> usize {
     if modes.is_empty() {
         return 0;
     }
-    let exact = size_of::<Watched>() + INDEXED_BYTES + allocated(path.len());
+    let exact = Slots::<WatcherSet>::ENTRY_BYTES + INDEXED_BYTES + path.len();
     exact + usize::from(is_prefix(path, modes)) * prefix_bytes(path)
 }
 
@@ -139,7 +126,8 @@ pub struct Full;
 
 /// The watches of all connections. All large tables are chunked or sharded, so growing never copies much at once.
 pub struct Watches {
-    paths: Slots<Watched>,
+    /// Named by the paths.
+    paths: Slots<WatcherSet>,
     by_path: PathIndex,
     watchers: Slots<Watcher>,
     by_conn: HashMap<ConnId, u32, RandomState>,
@@ -238,9 +226,9 @@ impl Watches {
 
     /// The connections that watch exactly this path in one of the `wanted` modes.
     pub fn watchers_of(&self, path: &str, wanted: Modes) -> Vec<(ConnId, Modes)> {
-        let watched = self.find(path).into_iter().map(|at| &self.paths[at]);
-        watched
-            .flat_map(|watched| watched.watchers.iter(wanted))
+        self.find(path)
+            .into_iter()
+            .flat_map(|at| self.paths[at].iter(wanted))
             .map(|(number, modes)| (self.watchers[number].conn, modes))
             .collect()
     }
@@ -258,7 +246,7 @@ impl Watches {
             }
             let at = self.watchers[number].paths.last();
             let at = at.expect("a watcher has a path");
-            path_bytes += self.paths[at].path.len();
+            path_bytes += self.paths.name(at).len();
             self.change(at, number, self.modes(at, number), Modes::default());
         }
         self.by_conn.contains_key(&conn)
@@ -303,7 +291,7 @@ impl Watches {
         // Removing a watch invalidates this cache key.
         self.here.of = Some((at, table));
         self.here.conns.clear();
-        for (number, modes) in self.paths[at].watchers.iter(reach) {
+        for (number, modes) in self.paths[at].iter(reach) {
             self.here.conns.push(self.watchers[number].conn);
             if modes.intersects(once) {
                 self.here.fired.push((number, modes));
@@ -331,7 +319,7 @@ impl Watches {
         seen.resize(self.watchers.end().div_ceil(u64::BITS) as usize, 0);
         // A connection may watch hundreds of levels, so each level is compared by words.
         for (top, at) in self.recursive.likely_over(parent) {
-            let blocks = || self.paths[*at].watchers.blocks(Modes::RECURSIVE);
+            let blocks = || self.paths[*at].blocks(Modes::RECURSIVE);
             let has_more = blocks().any(|block| block.bits & !seen[block.word as usize] != 0);
             if !has_more || !parent.starts_with(top) {
                 continue;
@@ -350,33 +338,30 @@ impl Watches {
     }
 
     fn find(&self, path: &str) -> Option<u32> {
-        let is_match = |at: NodeId| &*self.paths[at.0].path == path;
+        let is_match = |at: NodeId| self.paths.name(at.0) == path;
         let found = self.by_path.find(self.by_path.hash(path), is_match);
         found.map(|at| at.0)
     }
 
     fn modes(&self, at: u32, number: u32) -> Modes {
-        self.paths[at].watchers.modes(number)
+        self.paths[at].modes(number)
     }
 
     fn insert_path(&mut self, path: &str) -> u32 {
-        let watched = Watched {
-            path: path.into(),
-            watchers: WatcherSet::default(),
-        };
-        self.heap_bytes += watched.bytes();
-        let at = self.paths.insert(watched);
+        let at = self.paths.insert(path, WatcherSet::default());
+        self.heap_bytes += INDEXED_BYTES;
         self.by_path.insert(self.by_path.hash(path), NodeId(at));
         at
     }
 
     fn insert_watcher(&mut self, conn: ConnId) -> u32 {
-        let number = self.watchers.insert(Watcher {
+        let watcher = Watcher {
             conn,
             paths: PathSet::default(),
             count: 0,
             unshared_bytes: 0,
-        });
+        };
+        let number = self.watchers.insert("", watcher);
         self.by_conn.insert(conn, number);
         self.heap_bytes += WATCHER_BYTES;
         number
@@ -384,19 +369,18 @@ impl Watches {
 
     /// Changes a watcher's modes on a path. Forgets the watcher and the path if they have no watches left.
     fn change(&mut self, at: u32, number: u32, before: Modes, after: Modes) {
-        let watched = &mut self.paths[at];
-        let watcher = &mut self.watchers[number];
-        let path = &*watched.path;
-        let set_bytes = watched.watchers.heap_bytes() + watcher.paths.heap_bytes();
+        let (path, watchers) = self.paths.get_mut(at);
+        let (_, watcher) = self.watchers.get_mut(number);
+        let set_bytes = watchers.heap_bytes() + watcher.paths.heap_bytes();
         if is_prefix(path, before) == is_prefix(path, after) {
-            watched.watchers.change(number, before, after);
+            watchers.change(number, before, after);
         } else {
-            let was_indexed = watched.watchers.has(Modes::RECURSIVE);
-            watched.watchers.change(number, before, after);
+            let was_indexed = watchers.has(Modes::RECURSIVE);
+            watchers.change(number, before, after);
             if !was_indexed {
                 self.recursive.insert(path, at);
                 self.heap_bytes += prefix_bytes(path);
-            } else if !watched.watchers.has(Modes::RECURSIVE) {
+            } else if !watchers.has(Modes::RECURSIVE) {
                 self.recursive.remove(path);
                 self.heap_bytes -= prefix_bytes(path);
             }
@@ -411,7 +395,7 @@ impl Watches {
         }
         watcher.unshared_bytes += unshared_bytes(path, after);
         watcher.unshared_bytes -= unshared_bytes(path, before);
-        self.heap_bytes += watched.watchers.heap_bytes() + watcher.paths.heap_bytes();
+        self.heap_bytes += watchers.heap_bytes() + watcher.paths.heap_bytes();
         self.heap_bytes -= set_bytes;
         self.total = self.total + after.count() - before.count();
         self.here.of = None;
@@ -420,10 +404,9 @@ impl Watches {
             self.by_conn.remove(&self.watchers.remove(number).conn);
             self.heap_bytes -= WATCHER_BYTES;
         }
-        if watched.watchers.is_empty() {
-            self.heap_bytes -= watched.bytes();
-            let hash = self.by_path.hash(&*watched.path);
-            self.by_path.remove(hash, NodeId(at));
+        if watchers.is_empty() {
+            self.heap_bytes -= INDEXED_BYTES + watchers.heap_bytes();
+            self.by_path.remove(self.by_path.hash(path), NodeId(at));
             self.paths.remove(at);
         }
         self.charge.resize_in_steps(self.bytes());
@@ -457,9 +440,6 @@ impl Watches {
             excess = excess.saturating_sub(*bytes);
             is_needed
         });
-        if !holders.is_empty() {
-            self.charge.account().count_refusal();
-        }
         holders
     }
 
@@ -498,14 +478,14 @@ impl Watches {
         let mut work = 0;
         while *next < self.paths.end() && work < BATCH_WATCHES {
             let watched = self.paths.get(*next);
-            work += watched.map_or(1, |watched| watched.watchers.len());
+            work += watched.map_or(1, |(_, watchers)| watchers.len());
             *next += 1;
         }
         let watched = (first..*next).filter_map(|at| self.paths.get(at));
-        (work > 0).then_some(watched.map(|watched| {
-            let watchers = watched.watchers.iter(Modes::DATA_TABLE);
+        (work > 0).then_some(watched.map(|(path, watchers)| {
+            let watchers = watchers.iter(Modes::DATA_TABLE);
             let conns = watchers.map(|(number, _)| self.watchers[number].conn);
-            (&*watched.path, conns)
+            (path, conns)
         }))
     }
 }

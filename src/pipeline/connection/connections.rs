@@ -24,6 +24,7 @@ use crate::flow::gate::Gate;
 
 pub struct Connections {
     watchers: Mutex<Watchers>,
+    watch_memory: Account,
     /// Budget for unsent responses.
     pub(crate) output: Arc<BufferBudget>,
     gate: Arc<Gate>,
@@ -43,6 +44,7 @@ impl Connections {
     pub(crate) fn new(memory: &MemoryBudget, gate: Arc<Gate>) -> Connections {
         Connections {
             watchers: Rank::Watchers.mutex(Watchers::new(&memory.watches)),
+            watch_memory: memory.watches.clone(),
             output: BufferBudget::new(memory.output.clone()),
             gate,
             overruns: Mutex::default(),
@@ -102,6 +104,14 @@ impl Connections {
         self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
     }
 
+    /// Call after the tree has grown, which can take the watches' memory faster than a periodic check notices.
+    #[inline]
+    pub(crate) fn evict_displaced_watches(&self) {
+        if self.watch_memory.is_exceeded() {
+            self.enforce_watch_budget();
+        }
+    }
+
     /// Closes the connections whose watches keep all others from adding any.
     pub(crate) fn enforce_watch_budget(&self) {
         let evicted = self.watchers.lock().watches.to_evict();
@@ -109,6 +119,7 @@ impl Connections {
             let Some(client) = self.get(conn).filter(|client| client.state().is_open()) else {
                 continue;
             };
+            self.watch_memory.count_refusal();
             tracing::warn!(
                 remote = %client.remote,
                 "closing a connection: {} KiB of watches, watch budget exhausted",

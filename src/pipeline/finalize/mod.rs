@@ -96,6 +96,7 @@ impl Final for FinalProcessor {
                 output.bytes = 0;
             }
             self.connections.enforce_response_budget();
+            self.connections.evict_displaced_watches();
         }
         deliver(output.to_flush);
         let took = began.elapsed();

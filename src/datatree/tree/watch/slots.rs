@@ -1,37 +1,41 @@
 //! A slab that numbers its entries densely, and returns memory as they go.
+//!
+//! A client may leave, and with it most entries. The others must not pin that client's memory, neither in the slab nor in
+//! the allocator's pages. So a chunk packs its entries and their names into one vector each, and shrinks both.
 
 use std::collections::BTreeSet;
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, Range};
 
 use crate::tree::size_class::allocated;
 
 /// A place in a chunk fits into a byte.
-const CHUNK: u32 = 256;
+const PLACES: usize = 256;
+/// A chunk with this many bytes of names is full, which bounds the time to repack the chunk.
+const NAMES_BYTES_MAX: usize = 64 << 10;
 
-/// Entries never move, so growing copies nothing. A new entry goes into the first chunk that has space.
+/// Each entry has a name, which may be empty. A new entry goes into the first chunk that has space.
 pub(super) struct Slots<T> {
-    chunks: Vec<Chunk<T>>,
+    chunks: Vec<Option<Box<Chunk<T>>>>,
     /// The chunks that are not full.
-    vacant: BTreeSet<u32>,
-    /// The number of chunks that hold memory.
-    chunks_used: usize,
+    vacant: BTreeSet<usize>,
     len: usize,
+    bytes: usize,
 }
 
 struct Chunk<T> {
-    entries: Vec<Option<T>>,
-    free: Vec<u8>,
+    entries: Vec<Entry<T>>,
+    /// The place of each entry, followed by the free places.
+    places: [u8; PLACES],
+    /// The inverse of `places`.
+    positions: [u8; PLACES],
+    /// Also has the names of removed entries, until the chunk is repacked.
+    names: String,
+    names_len: usize,
 }
 
-impl<T> Chunk<T> {
-    const EMPTY: Chunk<T> = Chunk {
-        entries: Vec::new(),
-        free: Vec::new(),
-    };
-
-    fn len(&self) -> u32 {
-        (self.entries.len() - self.free.len()) as u32
-    }
+struct Entry<T> {
+    name: Range<u32>,
+    value: T,
 }
 
 impl<T> Default for Slots<T> {
@@ -39,57 +43,68 @@ impl<T> Default for Slots<T> {
         Slots {
             chunks: Vec::new(),
             vacant: BTreeSet::new(),
-            chunks_used: 0,
             len: 0,
+            bytes: 0,
         }
     }
 }
 
 impl<T> Slots<T> {
+    /// The memory of an entry in a full chunk, without its name.
+    pub(super) const ENTRY_BYTES: usize = size_of::<Entry<T>>() + size_of::<Chunk<T>>() / PLACES;
+
     /// Returns the entry's number.
-    pub(super) fn insert(&mut self, entry: T) -> u32 {
-        let index = self.vacant.first().copied().unwrap_or_else(|| {
-            let index = self.chunks.len() as u32;
-            self.chunks.push(Chunk::EMPTY);
+    pub(super) fn insert(&mut self, name: &str, value: T) -> u32 {
+        let index = self.vacant.first().copied().unwrap_or(self.chunks.len());
+        if index == self.chunks.len() {
+            self.chunks.push(None);
             self.vacant.insert(index);
-            index
-        });
-        let chunk = &mut self.chunks[index as usize];
-        if chunk.entries.is_empty() {
-            chunk.entries.reserve_exact(CHUNK as usize);
-            self.chunks_used += 1;
-        }
-        let place = chunk.free.pop().map_or(chunk.entries.len(), usize::from);
-        match chunk.entries.get_mut(place) {
-            Some(slot) => *slot = Some(entry),
-            None => chunk.entries.push(Some(entry)),
-        }
-        if chunk.len() == CHUNK {
-            self.vacant.remove(&index);
         }
         self.len += 1;
-        index * CHUNK + place as u32
+        let place = self.change(index, |chunk| chunk.insert(name, value));
+        (index * PLACES) as u32 + u32::from(place)
     }
 
     pub(super) fn remove(&mut self, number: u32) -> T {
-        let chunk = &mut self.chunks[(number / CHUNK) as usize];
-        if chunk.len() == CHUNK {
-            self.vacant.insert(number / CHUNK);
-        }
-        let place = (number % CHUNK) as u8;
-        let entry = chunk.entries[usize::from(place)].take();
-        chunk.free.push(place);
-        if chunk.len() == 0 {
-            *chunk = Chunk::EMPTY;
-            self.chunks_used -= 1;
-        }
         self.len -= 1;
-        entry.expect("the number is in use")
+        self.change(number as usize / PLACES, |chunk| chunk.remove(number))
     }
 
-    pub(super) fn get(&self, number: u32) -> Option<&T> {
-        let chunk = self.chunks.get((number / CHUNK) as usize)?;
-        chunk.entries.get((number % CHUNK) as usize)?.as_ref()
+    fn change<R>(&mut self, index: usize, change: impl FnOnce(&mut Chunk<T>) -> R) -> R {
+        let slot = &mut self.chunks[index];
+        self.bytes -= slot.as_ref().map_or(0, |chunk| chunk.bytes());
+        let chunk = slot.get_or_insert_with(|| Box::new(Chunk::new()));
+        let was_full = chunk.is_full();
+        let result = change(chunk);
+        if chunk.is_full() {
+            self.vacant.remove(&index);
+        } else if was_full {
+            self.vacant.insert(index);
+        }
+        if chunk.entries.is_empty() {
+            *slot = None;
+        } else {
+            self.bytes += chunk.bytes();
+        }
+        result
+    }
+
+    pub(super) fn get(&self, number: u32) -> Option<(&str, &T)> {
+        let chunk = self.chunks.get(number as usize / PLACES)?.as_ref()?;
+        let entry = chunk.entries.get(chunk.position(number))?;
+        Some((entry.name(&chunk.names), &entry.value))
+    }
+
+    pub(super) fn name(&self, number: u32) -> &str {
+        self.get(number).expect("the number is in use").0
+    }
+
+    pub(super) fn get_mut(&mut self, number: u32) -> (&str, &mut T) {
+        let chunk = self.chunks[number as usize / PLACES].as_deref_mut();
+        let chunk = chunk.expect("the number is in use");
+        let position = chunk.position(number);
+        let entry = &mut chunk.entries[position];
+        (entry.name(&chunk.names), &mut entry.value)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -98,12 +113,11 @@ impl<T> Slots<T> {
 
     /// All numbers are below this one.
     pub(super) fn end(&self) -> u32 {
-        self.chunks.len() as u32 * CHUNK
+        (self.chunks.len() * PLACES) as u32
     }
 
-    /// Includes the free slots between the entries.
     pub(super) fn bytes(&self) -> usize {
-        self.chunks_used * allocated(CHUNK as usize * size_of::<Option<T>>())
+        self.bytes
     }
 }
 
@@ -111,14 +125,86 @@ impl<T> Index<u32> for Slots<T> {
     type Output = T;
 
     fn index(&self, number: u32) -> &T {
-        self.get(number).expect("the number is in use")
+        self.get(number).expect("the number is in use").1
     }
 }
 
-impl<T> IndexMut<u32> for Slots<T> {
-    fn index_mut(&mut self, number: u32) -> &mut T {
-        let chunk = &mut self.chunks[(number / CHUNK) as usize];
-        let slot = &mut chunk.entries[(number % CHUNK) as usize];
-        slot.as_mut().expect("the number is in use")
+impl<T> Chunk<T> {
+    fn new() -> Chunk<T> {
+        let identity = std::array::from_fn(|place| place as u8);
+        Chunk {
+            entries: Vec::new(),
+            places: identity,
+            positions: identity,
+            names: String::new(),
+            names_len: 0,
+        }
     }
+
+    /// Beyond the entries if the number is free.
+    fn position(&self, number: u32) -> usize {
+        self.positions[number as usize % PLACES].into()
+    }
+
+    fn is_full(&self) -> bool {
+        self.entries.len() == PLACES || self.names_len >= NAMES_BYTES_MAX
+    }
+
+    /// Returns the entry's place.
+    fn insert(&mut self, name: &str, value: T) -> u8 {
+        if self.names.capacity() - self.names.len() < name.len() {
+            self.repack(name.len() + self.names_len / 4);
+        }
+        let place = self.places[self.entries.len()];
+        self.names_len += name.len();
+        let name = append(&mut self.names, name);
+        self.entries.push(Entry { name, value });
+        if self.is_full() && self.names.capacity() > allocated(self.names_len) {
+            self.repack(0);
+        }
+        place
+    }
+
+    fn remove(&mut self, number: u32) -> T {
+        let position = self.position(number);
+        let entry = self.entries.swap_remove(position);
+        let last = self.entries.len();
+        self.places.swap(position, last);
+        for moved in [position, last] {
+            self.positions[usize::from(self.places[moved])] = moved as u8;
+        }
+        self.names_len -= entry.name.len();
+        if self.entries.len() <= self.entries.capacity() / 4 {
+            self.entries.shrink_to_fit();
+        }
+        if self.names_len < self.names.capacity() / 2 {
+            self.repack(0);
+        }
+        entry.value
+    }
+
+    fn repack(&mut self, spare_bytes: usize) {
+        let mut names = String::with_capacity(allocated(self.names_len + spare_bytes));
+        for entry in &mut self.entries {
+            entry.name = append(&mut names, entry.name(&self.names));
+        }
+        self.names = names;
+    }
+
+    fn bytes(&self) -> usize {
+        let entries = self.entries.capacity() * size_of::<Entry<T>>();
+        allocated(size_of::<Chunk<T>>()) + allocated(entries) + self.names.capacity()
+    }
+}
+
+impl<T> Entry<T> {
+    fn name<'a>(&self, names: &'a str) -> &'a str {
+        &names[self.name.start as usize..self.name.end as usize]
+    }
+}
+
+fn append(names: &mut String, name: &str) -> Range<u32> {
+    let start = names.len() as u32;
+    names.push_str(name);
+    start..names.len() as u32
 }

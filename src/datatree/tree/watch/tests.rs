@@ -131,7 +131,7 @@ fn trigger_does_not_scan_each_connection_at_each_level() {
     let looked_at = w
         .recursive
         .over(&path)
-        .map(|(_, at)| &w.paths[*at].watchers);
+        .map(|(_, at)| &w.paths[*at]);
     let looked_at = looked_at.map(|there| there.blocks(Modes::ANY).count());
     assert!(looked_at.sum::<usize>() <= 10 * LEVELS as usize);
     assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(conns()));
@@ -169,6 +169,22 @@ fn unshared_watch_takes_its_path_and_at_most_84_bytes() {
             add(&mut w, ConnId(number % conns), &path, Modes::PERSISTENT);
         }
         assert!(w.bytes() <= 51_200 * (84 + 16), "{} bytes", w.bytes());
+    }
+}
+
+#[test]
+fn few_watches_do_not_pin_the_memory_of_a_connection_that_has_left() {
+    let mut w = Watches::default();
+    let path = |number: usize| format!("/{number:0width$}", width = number % 200);
+    for number in 0..50_000 {
+        let conn = if number % 250 == 0 { B } else { A };
+        add(&mut w, conn, &path(number), Modes::DATA);
+    }
+    let before = w.bytes();
+    while w.remove_some(A) {}
+    assert!(w.bytes() < before / 20, "{} of {before} bytes", w.bytes());
+    for number in 0..50_000 {
+        assert_eq!(w.has(B, &path(number), Modes::DATA), number % 250 == 0);
     }
 }
 
