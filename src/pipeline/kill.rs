@@ -18,7 +18,7 @@ use crate::finalize::audit;
 #[derive(Debug, PartialEq, Eq)]
 pub struct NotLeading;
 
-/// Who ends the session.
+/// The administrator that ends the session.
 #[derive(Clone, Copy)]
 pub struct Killer<'a> {
     pub name: &'a str,

@@ -122,6 +122,10 @@ impl Kill<'_> {
             }));
         }
         if !is_global {
+            if was_connected && self.revoke(&leader)? {
+                let why = "the local session has just become a global one";
+                return Err(Obstacle::Transient(why.to_owned()));
+            }
             return Ok(was_connected);
         }
         leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session.0)?;

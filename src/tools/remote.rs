@@ -3,7 +3,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -25,6 +25,7 @@ use proto::membership::Membership;
 use crate::arguments::Environment;
 use crate::error::{Error, Result, bail};
 use crate::output::Output;
+use crate::progress::Progress;
 use crate::text::escaped;
 
 const DEFAULT_SERVER: &str = "localhost:2181";
@@ -304,6 +305,10 @@ impl Remote {
         for (scheme, secret) in &self.auth {
             client.add_auth(scheme, secret.as_bytes());
         }
+        let names: Vec<String> = addresses.iter().map(Address::to_string).collect();
+        let names = escaped(&names.join(","));
+        let waiting = || Progress::new(format!("waiting for {names}"), 0);
+        let _progress = io::stderr().is_terminal().then(waiting);
         // A read is the first request, because not every request can be repeated after a lost connection.
         let began = Instant::now();
         let why = loop {
@@ -328,15 +333,13 @@ impl Remote {
                 _ => break client.last_failure().unwrap_or_else(|| code.to_string()),
             }
         };
-        let names: Vec<String> = addresses.iter().map(Address::to_string).collect();
         // `why` is about the last member only.
-        let hint = if names.len() > 1 && client.state() == State::Connecting {
+        let hint = if addresses.len() > 1 && client.state() == State::Connecting {
             ". `ferrokeeper ensemble` shows the other members, and whether they have a quorum"
         } else {
             ""
         };
-        let (names, why) = (escaped(&names.join(",")), escaped(&why));
-        bail!("cannot connect to {names}: {why}{hint}")
+        bail!("cannot connect to {names}: {}{hint}", escaped(&why))
     }
 
     /// Sends a four-letter command, and returns the response.
@@ -368,7 +371,7 @@ impl Remote {
             let _ = sender.send(response.map_err(explained));
         })?;
         receiver.recv_timeout(limit).unwrap_or_else(|_| {
-            let text = format!("no response within {limit:?}");
+            let text = format!("no response within {limit:?}: frozen, overloaded or cut off");
             Err(io::Error::new(io::ErrorKind::TimedOut, text))
         })
     }

@@ -113,7 +113,7 @@ pub struct CreateArgs {
     /// Keep running, and hold the znode until Ctrl-C
     #[arg(long, short)]
     ephemeral: bool,
-    /// Who may do what, separated by commas
+    /// The entries of the ACL, separated by commas
     #[arg(
         long,
         value_name = "SCHEME:ID:PERMISSIONS",

@@ -33,6 +33,16 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
     {
         return verdict;
     }
+    if facts.state == SessionState::Alive
+        && let Some(silent_ms) = overdue_ms(facts)
+    {
+        let text = format!(
+            "The session is alive. But its client has been silent for {} s of the timeout's {} s, and may be frozen.",
+            silent_ms / 1000,
+            facts.timeout_ms / 1000
+        );
+        return ("alive", text);
+    }
     let (cause, text) = match facts.state {
         SessionState::Alive => ("alive", "The session is alive."),
         SessionState::Closed => ("closed", "Nobody's fault: the client closed the session."),
@@ -48,6 +58,15 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
         ),
     };
     (cause, text.to_owned())
+}
+
+/// For how long an open connection has been silent, if the client has missed a ping.
+fn overdue_ms(facts: &Facts<'_>) -> Option<i64> {
+    let last = facts.last?;
+    let connection = last.connection()?;
+    let silent_ms = last.entry.unix_ms - connection.heard_unix_ms;
+    let is_overdue = connection.state == ConnectionState::Open && silent_ms > facts.timeout_ms / 2;
+    is_overdue.then_some(silent_ms)
 }
 
 fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {

@@ -111,7 +111,9 @@ impl ConnectionState {
             Self::Reset => "was reset from the client's side",
             Self::Evicted => "was evicted for using too much memory",
             Self::NoQuorum => "was closed by the server, which had no leader or no quorum",
-            Self::Shed => "was closed by an operator's drain, rebalance, shed or change of ports",
+            Self::Shed => {
+                "was closed by an operator's session kill, drain, rebalance, shed or change of ports"
+            }
             Self::Moved => "was replaced by another connection",
             Self::Rejected => "was closed by the server, as after a bad request or a failed login",
             Self::SessionClosed => "ended with the session",

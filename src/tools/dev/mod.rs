@@ -151,6 +151,7 @@ async fn orphaned(parent: u32) {
     while parent_id() == parent {
         tokio::time::sleep(PARENT_POLL_INTERVAL).await;
     }
+    progress::note("Stopping, because the parent process has ended. --detach keeps `dev` running.");
 }
 
 async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {

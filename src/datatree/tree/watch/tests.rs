@@ -128,10 +128,7 @@ fn trigger_does_not_scan_each_connection_at_each_level() {
         }
     }
     let path = "/a".repeat(LEVELS as usize + 1);
-    let looked_at = w
-        .recursive
-        .over(&path)
-        .map(|(_, at)| &w.paths[*at]);
+    let looked_at = w.recursive.over(&path).map(|(_, at)| &w.paths[*at]);
     let looked_at = looked_at.map(|there| there.blocks(Modes::ANY).count());
     assert!(looked_at.sum::<usize>() <= 10 * LEVELS as usize);
     assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(conns()));
