@@ -84,6 +84,11 @@ fn ballast_survives_a_power_failure() {
 }
 
 #[test]
+fn lease_that_an_earlier_delay_has_ended_is_not_blamed_on_a_narrow_link() {
+    assert_eq!(SEARCH.run(64_101_198..=64_101_198).failures, []);
+}
+
+#[test]
 fn injected_server_bugs_are_detected() {
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,

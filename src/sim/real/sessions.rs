@@ -64,6 +64,8 @@ pub(crate) struct SessionChecker {
     dead: Vec<(SessionId, Time)>,
     /// The members may not have noticed yet that there is no service.
     no_service_until: Time,
+    /// A delay outlasts its disturbance until the last delayed packet has arrived.
+    delayed_until: Time,
     is_resting: bool,
     flapping: Option<Flapping>,
     pub relay: Option<RelayScript>,
@@ -97,14 +99,17 @@ impl World {
         } else {
             *self.rng.pick(DISTURBANCES)
         };
+        let is_still_delayed = self.now < self.sessions.delayed_until;
         for driver in &mut self.drivers {
             let client = &driver.client;
             let is_idle = client.role == Role::Holder && client.leaving.is_none();
-            driver.is_protected = match disturbance {
+            let outlasts_a_delay = is_idle && client.timeout_ms >= LONG_TIMEOUT_MS;
+            let is_protected = match disturbance {
                 Disturbance::NarrowLink | Disturbance::LeaderStall => is_idle,
                 Disturbance::LongLeaderStall => is_idle && driver.server() != Some(leader),
-                _ => is_idle && client.timeout_ms >= LONG_TIMEOUT_MS,
+                _ => outlasts_a_delay,
             };
+            driver.is_protected = is_protected && (outlasts_a_delay || !is_still_delayed);
         }
         if let Some(fault) = self.scenario.relay_fault {
             self.nemesis_at = threads::NEVER;
@@ -156,11 +161,14 @@ impl World {
             }
             Disturbance::OneWayCut => self.wires.block([direction].into()),
             Disturbance::OneWayDelay => {
-                let delay = Impairment::Delay(self.rng.between(100, 1500) * MS);
+                let delay = self.rng.between(100, 1500) * MS;
+                self.sessions.delayed_until = until + delay;
+                let delay = Impairment::Delay(delay);
                 self.wires.impaired.insert(direction, delay);
             }
             Disturbance::GrowingDelay => {
                 let (since, percent) = (self.now, self.rng.between(10, 60));
+                self.sessions.delayed_until = until + (until - since) * percent / 100;
                 let delay = Impairment::GrowingDelay { since, percent };
                 self.wires.impaired.insert(direction, delay);
             }
