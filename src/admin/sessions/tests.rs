@@ -71,6 +71,16 @@ fn only_an_outage_that_the_client_suffered_is_blamed() {
 }
 
 #[test]
+fn living_client_that_has_missed_a_ping_is_suspected() {
+    let verdict = |heard_s| {
+        let all = [lost(130, 1, Open, heard_s), ended(SessionState::Alive)];
+        explain(1, &all, false).verdict
+    };
+    assert_eq!(verdict(120), "The session is alive.");
+    assert!(verdict(110).contains("silent for 20 s of the timeout's 30 s"));
+}
+
+#[test]
 fn silence_before_a_close_is_not_a_kill() {
     assert_eq!(cause(vec![lost(125, 1, Closed, 100)], false), "silent");
 }
