@@ -10,8 +10,9 @@ use crate::tree::size_class::allocated;
 
 /// A place in a chunk fits into a byte.
 const PLACES: usize = 256;
-/// A chunk with this many bytes of names is full, which bounds the time to repack the chunk.
-const NAMES_BYTES_MAX: usize = 64 << 10;
+/// A chunk with this many bytes of names is full, which bounds the time to repack the chunk. The last name
+/// usually still fits into an allocation of 64 KiB.
+const NAMES_BYTES_MAX: usize = 60 << 10;
 
 /// Each entry has a name, which may be empty. A new entry goes into the first chunk that has space.
 pub(super) struct Slots<T> {
