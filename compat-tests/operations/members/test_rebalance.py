@@ -139,7 +139,8 @@ def test_command_gives_up_if_no_client_knows_the_empty_member(sandbox):
 @pytest.mark.java
 def test_java_member_is_left_alone(sandbox):
     ensemble = sandbox.ensemble(["ferrokeeper", "ferrokeeper", "java"], settings=SETTINGS)
-    full, empty, java = ensemble
+    java, empty, full = ensemble
+    assert java.kind == "java"
     of_java = connect(30, java, [full, empty])
     sessions = of_java + connect(60, full, [empty])
     with reconnecting(sessions):
