@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod process;
 pub mod prometheus;
 pub mod slow_log;
+pub mod time;
 pub mod time_slice;
 pub mod timestamp;
 pub mod version;

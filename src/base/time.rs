@@ -1,0 +1,229 @@
+//! Points in time, with one type for each clock, so that mixing clocks does not compile. A length of time is a
+//! [`Duration`].
+//!
+//! | Type | Clock | Used for |
+//! |---|---|---|
+//! | [`WallTime`] | the machine's date, which can jump | transactions, TTLs, logs and reports |
+//! | [`SessionTime`] | monotonic, since the pipeline started | the expiry of sessions, and leases |
+//! | [`PeerTime`] | monotonic, since the quorum peer started | the timers of ZAB |
+//!
+//! Unlike an [`Instant`], these are plain numbers of milliseconds: a state machine takes them as arguments, a model
+//! constructs them, and an atomic stores them. All arithmetic saturates, because a time may come from a peer or a file.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Add, AddAssign, Sub};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+
+pub type WallTime = Time<Wall>;
+pub type SessionTime = Time<Sessions>;
+pub type PeerTime = Time<Peer>;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Wall;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Sessions;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Peer;
+
+/// A reading of the clock `C`. Serialised as milliseconds since the clock's zero.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Time<C>(i64, PhantomData<C>);
+
+impl<C> Time<C> {
+    pub const MIN: Self = Self::from_millis(i64::MIN);
+    pub const ZERO: Self = Self::from_millis(0);
+    pub const MAX: Self = Self::from_millis(i64::MAX);
+
+    pub const fn from_millis(millis: i64) -> Self {
+        Time(millis, PhantomData)
+    }
+
+    pub const fn as_millis(self) -> i64 {
+        self.0
+    }
+}
+
+impl WallTime {
+    pub fn now() -> WallTime {
+        SystemTime::now().into()
+    }
+}
+
+impl From<SystemTime> for WallTime {
+    fn from(time: SystemTime) -> WallTime {
+        WallTime::ZERO + time.duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+}
+
+impl<C> Add<Duration> for Time<C> {
+    type Output = Self;
+
+    #[inline]
+    fn add(self, length: Duration) -> Self {
+        Self::from_millis(self.0.saturating_add(length.millis_i64()))
+    }
+}
+
+impl<C: Copy> AddAssign<Duration> for Time<C> {
+    fn add_assign(&mut self, length: Duration) {
+        *self = *self + length;
+    }
+}
+
+impl<C> Sub<Duration> for Time<C> {
+    type Output = Self;
+
+    #[inline]
+    fn sub(self, length: Duration) -> Self {
+        Self::from_millis(self.0.saturating_sub(length.millis_i64()))
+    }
+}
+
+impl<C> Sub for Time<C> {
+    type Output = Duration;
+
+    /// Zero if `earlier` is later, as for an [`Instant`].
+    #[inline]
+    fn sub(self, earlier: Self) -> Duration {
+        millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+impl<C> fmt::Debug for Time<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}ms", self.0)
+    }
+}
+
+/// A [`Time`] that threads share.
+#[derive(Default)]
+pub struct AtomicTime<C>(AtomicI64, PhantomData<C>);
+
+impl<C> AtomicTime<C> {
+    pub const fn new(time: Time<C>) -> Self {
+        AtomicTime(AtomicI64::new(time.0), PhantomData)
+    }
+
+    #[inline]
+    pub fn load(&self, order: Ordering) -> Time<C> {
+        Time::from_millis(self.0.load(order))
+    }
+
+    #[inline]
+    pub fn store(&self, time: Time<C>, order: Ordering) {
+        self.0.store(time.0, order);
+    }
+
+    #[inline]
+    pub fn swap(&self, time: Time<C>, order: Ordering) -> Time<C> {
+        Time::from_millis(self.0.swap(time.0, order))
+    }
+
+    #[inline]
+    pub fn fetch_max(&self, time: Time<C>, order: Ordering) -> Time<C> {
+        Time::from_millis(self.0.fetch_max(time.0, order))
+    }
+}
+
+/// The monotonic clock `C`, which reads zero at its start.
+#[derive(Clone, Copy)]
+pub struct Clock<C>(Instant, PhantomData<C>);
+
+impl<C> Clock<C> {
+    pub fn start() -> Self {
+        Clock(Instant::now(), PhantomData)
+    }
+
+    #[inline]
+    pub fn now(self) -> Time<C> {
+        self.at(Instant::now())
+    }
+
+    #[inline]
+    pub fn at(self, instant: Instant) -> Time<C> {
+        Time::ZERO + (instant - self.0)
+    }
+
+    /// When the clock reads `time`. The start, for an earlier time.
+    pub fn instant(self, time: Time<C>) -> Instant {
+        self.0 + (time - Time::ZERO)
+    }
+}
+
+/// A length of time from the wire, a file or a setting. Zero if the number is negative.
+#[inline]
+pub fn millis(count: impl Into<i64>) -> Duration {
+    Duration::from_millis(count.into().max(0).unsigned_abs())
+}
+
+/// Whole milliseconds, for the wire, files and metrics. Saturates.
+pub trait AsMillis: Sized {
+    fn millis_i64(self) -> i64;
+
+    #[inline]
+    fn millis_i32(self) -> i32 {
+        self.millis_i64().try_into().unwrap_or(i32::MAX)
+    }
+
+    #[inline]
+    fn millis_u64(self) -> u64 {
+        self.millis_i64().unsigned_abs()
+    }
+}
+
+impl AsMillis for Duration {
+    #[inline]
+    fn millis_i64(self) -> i64 {
+        self.as_millis().try_into().unwrap_or(i64::MAX)
+    }
+}
+
+/// A [`Duration`] in a record. Serialised as whole milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "i64", into = "i64")]
+pub struct Millis(pub Duration);
+
+impl From<i64> for Millis {
+    fn from(count: i64) -> Millis {
+        Millis(millis(count))
+    }
+}
+
+impl From<Millis> for i64 {
+    fn from(length: Millis) -> i64 {
+        length.0.millis_i64()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arithmetic_saturates() {
+        let second = Duration::from_secs(1);
+        let time = SessionTime::from_millis(1500);
+        assert_eq!(time - (time - second), second);
+        assert_eq!(time - (time + second), Duration::ZERO);
+        assert_eq!(time + Duration::MAX, SessionTime::MAX);
+        assert_eq!(SessionTime::MIN - second, SessionTime::MIN);
+        assert_eq!(SessionTime::MAX - SessionTime::MIN, millis(i64::MAX));
+        assert_eq!(millis(-1), Duration::ZERO);
+        assert_eq!(Duration::MAX.millis_i32(), i32::MAX);
+    }
+
+    #[test]
+    fn records_hold_milliseconds() {
+        let record = (WallTime::from_millis(-7), Millis(Duration::from_secs(2)));
+        let json = serde_json::to_string(&record).unwrap();
+        assert_eq!(json, "[-7,2000]");
+        assert_eq!(record, serde_json::from_str(&json).unwrap());
+    }
+}
