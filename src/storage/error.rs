@@ -1,7 +1,7 @@
 //! Storage errors, with advice for the operator.
 //!
 //! Every variant says what happened and where. Actionable errors end with what to do. This file must not depend on
-//! RocksDB: `state.rs` translates RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
+//! RocksDB: `state` translates RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
 //! (whose messages are kept verbatim) and `IOException`.
 
 use std::io::ErrorKind;

@@ -40,20 +40,20 @@ use crate::{clients, lock, sessions, slow};
 
 /// A single document, so that one request loads everything.
 const PAGE: &str = concat!(
-    include_str!("dashboard/page/head.html"),
+    include_str!("page/head.html"),
     "<style>\n",
-    include_str!("dashboard/page/page.css"),
+    include_str!("page/page.css"),
     "</style>\n",
-    include_str!("dashboard/page/page.html"),
+    include_str!("page/page.html"),
     "<script>\n",
-    include_str!("dashboard/page/page.js"),
-    include_str!("dashboard/page/events.js"),
-    include_str!("dashboard/page/session.js"),
-    include_str!("dashboard/page/charts.js"),
-    include_str!("dashboard/page/overview.js"),
-    include_str!("dashboard/page/waits.js"),
-    include_str!("dashboard/page/tree.js"),
-    include_str!("dashboard/page/tabs.js"),
+    include_str!("page/page.js"),
+    include_str!("page/events.js"),
+    include_str!("page/session.js"),
+    include_str!("page/charts.js"),
+    include_str!("page/overview.js"),
+    include_str!("page/waits.js"),
+    include_str!("page/tree.js"),
+    include_str!("page/tabs.js"),
     "</script>\n",
 );
 /// The page loads no external resources, contacts no other server and cannot be framed.
