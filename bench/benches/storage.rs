@@ -26,7 +26,8 @@ fn open(directory: &Path) -> Storage {
 }
 
 fn append(log: &mut Log) {
-    let (mut bytes, mut zxid) = (Vec::new(), log.last_zxid());
+    let mut bytes = Vec::new();
+    let mut zxid = log.last_zxid();
     for _ in 0..GROUP_TXNS {
         zxid += 1;
         let header = TxnHeader {

@@ -319,7 +319,8 @@ fn is_write(kind: i32) -> bool {
 /// The xid, the opcode and the body of a request.
 fn parse(request: &[u8]) -> Result<(i32, i32, &[u8])> {
     ensure!(request.len() >= 8, "a request without a header");
-    let (xid, kind) = (wire::i32_at(request, 0)?, wire::i32_at(request, 4)?);
+    let xid = wire::i32_at(request, 0)?;
+    let kind = wire::i32_at(request, 4)?;
     Ok((xid, kind, &request[8..]))
 }
 

@@ -195,7 +195,8 @@ mod tests {
     /// Moves the packets of one outbox to the other end of its link, and returns their types.
     fn deliver(from: &mut Replica, outbox: usize, to: &mut Replica, link: usize) -> Vec<i32> {
         let bytes = std::mem::take(&mut from.outboxes[outbox]);
-        let (mut rest, mut kinds) = (&bytes[..], Vec::new());
+        let mut rest = &bytes[..];
+        let mut kinds = Vec::new();
         while let Some((packet, after)) = wire::next_frame(rest).unwrap() {
             to.receive(link, packet).unwrap();
             kinds.push(wire::i32_at(packet, 0).unwrap());
@@ -222,8 +223,9 @@ mod tests {
     /// With the client's request and its response, these are nine messages.
     #[test]
     fn write_at_follower_takes_seven_packets_and_three_syncs() {
-        let (mut leader, mut a, mut b) =
-            (Replica::leader(2), Replica::follower(), Replica::follower());
+        let mut leader = Replica::leader(2);
+        let mut a = Replica::follower();
+        let mut b = Replica::follower();
         a.submit(7, b"x");
         assert_eq!(deliver(&mut a, 0, &mut leader, 0), [REQUEST]);
         assert_eq!(deliver(&mut leader, 0, &mut a, 0), [PROPOSAL]);
@@ -246,8 +248,9 @@ mod tests {
 
     #[test]
     fn committed_writes_wait_for_the_local_sync() {
-        let (mut leader, mut slow, mut fast) =
-            (Replica::leader(2), Replica::follower(), Replica::follower());
+        let mut leader = Replica::leader(2);
+        let mut slow = Replica::follower();
+        let mut fast = Replica::follower();
         leader.submit(1, b"x");
         leader.submit(2, b"y");
         sync(&mut leader);

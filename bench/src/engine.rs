@@ -208,7 +208,8 @@ impl<W: Workload> Run<'_, W> {
 
     fn receive(&mut self, token: usize, scratch: &mut [u8]) -> Result<()> {
         let waiting = &mut self.waiting[token];
-        let (work, meter) = (&mut *self.work, &mut *self.meter);
+        let work = &mut *self.work;
+        let meter = &mut *self.meter;
         let mut answered = 0;
         let mut now = 0;
         let open = self.conns[token].receive(scratch, |_, frame| {

@@ -37,7 +37,8 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
     let mut sending = true;
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
-    let (mut measure_at, mut end_at) = (u64::MAX, u64::MAX);
+    let mut measure_at = u64::MAX;
+    let mut end_at = u64::MAX;
     let mut last_progress = now_ns();
     loop {
         if armed == watchers && measure_at == u64::MAX {

@@ -24,7 +24,8 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     let mut conns: Vec<Conn> = Vec::new();
     let mut sessions: Vec<Session> = Vec::new();
     let interval_ns = limits.session_timeout_ms as u64 * 1_000_000 / 3;
-    let (mut measure_at, mut end_at) = (u64::MAX, u64::MAX);
+    let mut measure_at = u64::MAX;
+    let mut end_at = u64::MAX;
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
     loop {

@@ -147,7 +147,8 @@ mod tests {
     fn several_processes_are_summed() {
         let own = std::process::id();
         assert!(super::sum(&[]).unwrap().is_none());
-        let (one, two) = (super::sum(&[own]), super::sum(&[own, own]));
+        let one = super::sum(&[own]);
+        let two = super::sum(&[own, own]);
         assert!(two.unwrap().unwrap().rss_kib > one.unwrap().unwrap().rss_kib);
     }
 

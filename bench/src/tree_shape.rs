@@ -78,8 +78,8 @@ mod tests {
     fn leaves_are_unique_and_well_formed_and_have_parents() {
         let tree = FillTree::new(250_000);
         let [_, groups, parents] = tree.inner_levels();
-        let (groups, parents): (HashSet<_>, HashSet<_>) =
-            (groups.into_iter().collect(), parents.into_iter().collect());
+        let groups: HashSet<_> = groups.into_iter().collect();
+        let parents: HashSet<_> = parents.into_iter().collect();
         let mut seen = HashSet::new();
         for n in 0..tree.leaves() {
             let leaf = tree.leaf(n);

@@ -326,7 +326,8 @@ mod tests {
     #[test]
     fn template_matches_encoder() {
         let template = Template::new("/a/n", |o, path| set(o, 0, path, b"data"));
-        let (mut made, mut wanted) = (Vec::new(), Vec::new());
+        let mut made = Vec::new();
+        let mut wanted = Vec::new();
         template.put(&mut made, 77, 1234);
         set(&mut wanted, 77, "/a/n00001234", b"data");
         assert_eq!(made, wanted);

@@ -126,7 +126,8 @@ fn new_leader_counts_the_touches_that_it_has_not_reported() {
 
 #[test]
 fn protocol_passes_under_faults() {
-    let (seeds, mut accidents) = (count("SIM_SEEDS", 4000), 0);
+    let seeds = count("SIM_SEEDS", 4000);
+    let mut accidents = 0;
     for seed in 0..seeds {
         let outcome = run(seed, Options::default());
         assert_eq!(outcome.violation, None, "seed {seed}");

@@ -25,7 +25,8 @@ fn utf16(text: &str) -> Vec<u16> {
 
 #[test]
 fn text_encoding_matches_java() {
-    let (mut encoded, mut decoded) = (0, 0);
+    let mut encoded = 0;
+    let mut decoded = 0;
     for line in GOLDEN.lines() {
         let [verb, from, to] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             panic!("{line}");

@@ -69,7 +69,8 @@ pub(crate) fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id
 
 /// The sender of a request, for the log: `alice from 10.0.0.1:5000`.
 pub(crate) fn who(request: &AdminRequest) -> String {
-    let (users, remote) = (users(&request.ids), request.client.remote);
+    let users = users(&request.ids);
+    let remote = request.client.remote;
     if users.is_empty() {
         format!("a client from {remote}")
     } else {
@@ -89,7 +90,8 @@ mod tests {
         let acl = vec![AclEntry::new(perm::READ, "digest", "bob:x")];
         let tree = tree(&[("/a", acl), ("/a/open", vec![AclEntry::world(perm::ALL)])]);
         let providers = Providers::new(AuthSettings::default()).expect("they are valid");
-        let (bob, root) = ([Id::new("digest", "bob:x")], [Id::new(scheme::SUPER, "")]);
+        let bob = [Id::new("digest", "bob:x")];
+        let root = [Id::new(scheme::SUPER, "")];
         for (path, by_anybody, by_bob) in [
             ("/", true, true),
             ("/a", true, true),
@@ -116,7 +118,8 @@ mod tests {
         let tree = tree(&nodes);
         let providers = Providers::new(AuthSettings::default()).expect("they are valid");
         let may = |path: &str, id: &Id| may_find(&tree, &providers, path, std::slice::from_ref(id));
-        let (user, root) = (Id::new("digest", "user0:x"), Id::new(scheme::SUPER, ""));
+        let user = Id::new("digest", "user0:x");
+        let root = Id::new(scheme::SUPER, "");
         assert!(may(&paths[4], &user));
         assert!(!may(&paths[5], &user) && may(&paths[5], &root));
     }
@@ -142,7 +145,9 @@ mod tests {
     fn enforced_auth_schemes_apply_to_http() {
         let providers = Providers::new(Default::default()).expect("they are valid");
         let ids = |all: &[&str]| -> Vec<Id> { all.iter().map(|s| Id::new(*s, "a")).collect() };
-        let (nobody, address, bob) = (ids(&[]), ids(&["ip"]), ids(&["digest"]));
+        let nobody = ids(&[]);
+        let address = ids(&["ip"]);
+        let bob = ids(&["digest"]);
         let root = ids(&["super", "digest"]);
         let may = |schemes: &[&str], ids: &[Id]| {
             let schemes: Vec<String> = schemes.iter().map(|s| (*s).to_owned()).collect();

@@ -169,7 +169,8 @@ impl Backup {
         if let Err(denied) = authorized.await {
             return Ok(Err(denied));
         }
-        let (pipeline, state) = (self.pipeline.clone(), self.state.clone());
+        let pipeline = self.pipeline.clone();
+        let state = self.state.clone();
         let put = move || {
             let (snapshot, zxid) = reader.finish_file().map_err(io::Error::other)?;
             pipeline

@@ -24,7 +24,8 @@ pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
 }
 
 pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
-    let (pipeline, stats) = (&status.pipeline, &status.pipeline.stats);
+    let pipeline = &status.pipeline;
+    let stats = &status.pipeline.stats;
     let latency_ms = stats.latency_ms.totals();
     sink("avg_latency", Float(latency_ms.average()));
     sink("max_latency", Int(latency_ms.max));

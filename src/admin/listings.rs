@@ -32,7 +32,8 @@ pub(crate) struct SessionStats {
 }
 
 pub(crate) fn session_stats(client: &Client) -> Option<SessionStats> {
-    let (session, stats) = (client.session()?, &client.stats);
+    let session = client.session()?;
+    let stats = &client.stats;
     let answered = stats.answered.load(Relaxed).max(1) as i64;
     Some(SessionStats {
         session_id: session.id.0,
@@ -132,7 +133,8 @@ pub(crate) fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec
     const PIECE: usize = 4096;
     let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
     let owners = owners(&pipeline.tree());
-    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
     for owner in owners {
         let mut paths = Vec::new();
         loop {
@@ -169,7 +171,8 @@ pub(crate) struct WatchSummary {
 }
 
 pub(crate) fn watch_summary(pipeline: &Pipeline) -> WatchSummary {
-    let (mut summary, mut conns) = (WatchSummary::default(), HashSet::new());
+    let mut summary = WatchSummary::default();
+    let mut conns = HashSet::new();
     pipeline.connections.each_data_watch(|_, watching| {
         let before = summary.num_total_watches;
         for conn in watching {
@@ -188,7 +191,8 @@ pub(crate) fn watches_by_session(
     pipeline: &Pipeline,
     bytes_max: usize,
 ) -> impl Iterator<Item = (i64, Vec<String>)> {
-    let (mut by_conn, mut bytes) = (BTreeMap::<ConnId, Vec<String>>::new(), 0);
+    let mut by_conn = BTreeMap::<ConnId, Vec<String>>::new();
+    let mut bytes = 0;
     pipeline.connections.each_data_watch(|path, conns| {
         for conn in conns {
             by_conn.entry(conn).or_default().push(path.to_owned());
@@ -206,7 +210,8 @@ pub(crate) fn watches_by_path(
     pipeline: &Pipeline,
     bytes_max: usize,
 ) -> impl Iterator<Item = (String, Vec<i64>)> {
-    let (mut by_path, mut bytes) = (Vec::new(), 0);
+    let mut by_path = Vec::new();
+    let mut bytes = 0;
     pipeline.connections.each_data_watch(|path, conns| {
         let conns: Vec<ConnId> = conns.collect();
         if !conns.is_empty() {

@@ -328,7 +328,8 @@ impl LockReport {
     /// Returns the client's session, unless the connection is closed.
     fn add_client(&mut self, client: &Client) -> Option<String> {
         let session = client.open_session()?.id.to_string();
-        let (address, users) = (client.remote.to_string(), users(&client.ids()));
+        let address = client.remote.to_string();
+        let users = users(&client.ids());
         self.clients
             .insert(session.clone(), Connection { address, users });
         Some(session)

@@ -235,7 +235,8 @@ impl Report {
 
     /// This server's response to a status query.
     pub(crate) fn to_lines(&self) -> String {
-        let (version, zxid) = (base::version::FULL, self.zxid.unwrap_or_default());
+        let version = base::version::FULL;
+        let zxid = self.zxid.unwrap_or_default();
         let mut text = format!("Zookeeper version: {version}\nZxid: {zxid}\n");
         text += &format!("Mode: {}\n", self.mode());
         text += &format!(

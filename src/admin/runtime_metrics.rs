@@ -33,7 +33,8 @@ pub(crate) fn expose(out: &mut Exposition) {
     ] {
         out.gauge(name, value);
     }
-    let (heap, max) = (usage.heap_bytes as f64, usage.memory_bytes_max as f64);
+    let heap = usage.heap_bytes as f64;
+    let max = usage.memory_bytes_max as f64;
     for (what, heap, other) in [
         ("used", heap, 0.0),
         ("committed", heap, 0.0),

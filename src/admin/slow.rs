@@ -71,7 +71,8 @@ pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Ve
 
 /// The waits that ended after that time. The caller has checked that the user may operate the server.
 fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
-    let (mut requests, mut counts) = (pipeline.context.slow_log.requests(), BTreeMap::new());
+    let mut requests = pipeline.context.slow_log.requests();
+    let mut counts = BTreeMap::new();
     requests.retain(|request| request.unix_ms >= since_unix_ms);
     for request in &requests {
         *counts.entry(request.cause).or_default() += request.count;

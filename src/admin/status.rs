@@ -109,7 +109,8 @@ impl Status {
             None => "looking",
         };
         let tree = self.pipeline.tree();
-        let (zxid, nodes) = (tree.last_zxid(), tree.node_count() as u64 + 1);
+        let zxid = tree.last_zxid();
+        let nodes = tree.node_count() as u64 + 1;
         drop(tree);
         Summary {
             version: Some(base::version::FULL.to_owned()),

@@ -29,7 +29,8 @@ pub(crate) fn status_of(rig: &Rig, dir: &Path, settings: &str) -> Status {
     )
     .unwrap();
     let config = Config::load(&file, &Default::default()).unwrap().0;
-    let (storage, pipeline) = (StorageConfig::new(dir), rig.pipeline.clone());
+    let storage = StorageConfig::new(dir);
+    let pipeline = rig.pipeline.clone();
     let store = storage::open(&storage).unwrap().0;
     let backup = Backup {
         pipeline,

@@ -137,7 +137,8 @@ impl Alarm {
     }
 
     fn log(&self) {
-        let (name, text) = (self.kind.name(), self.describe(|_| true));
+        let name = self.kind.name();
+        let text = self.describe(|_| true);
         match self.kind.severity() {
             Severity::Critical => tracing::error!("alarm {name}: {text}"),
             Severity::Warning => tracing::warn!("alarm {name}: {text}"),
@@ -168,7 +169,8 @@ impl Alarms {
 
     /// Logs the alarm if new. Otherwise replaces the text, and keeps the start time.
     pub fn raise(&self, mut alarm: Alarm) {
-        let (key, now) = ((alarm.kind, alarm.member), Instant::now());
+        let key = (alarm.kind, alarm.member);
+        let now = Instant::now();
         let mut all = self.raised.lock();
         if let Some(raised) = all.get_mut(&key) {
             alarm.since_unix_ms = raised.alarm.since_unix_ms;

@@ -261,7 +261,8 @@ fn machine_bytes(meminfo: &str) -> Option<u64> {
 fn cgroup_limit(mounted: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, group) = (parts.next()?, parts.next()?);
+        let controllers = parts.next()?;
+        let group = parts.next()?;
         let (top, file) = match controllers {
             "" => (mounted.to_owned(), "memory.max"),
             _ if controllers.split(',').any(|one| one == "memory") => {
@@ -317,7 +318,8 @@ mod tests {
     #[test]
     fn reservations_are_returned_when_dropped() {
         let account = Account::with_limit(100);
-        let (mut first, second) = (account.reserve(60), account.reserve(50));
+        let mut first = account.reserve(60);
+        let second = account.reserve(50);
         assert!(account.used() == 110 && account.is_exceeded());
         first.resize(10);
         drop(second);

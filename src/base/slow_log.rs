@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn only_the_overlap_of_a_stall_counts() {
-        let (log, start) = (SlowLog::default(), Instant::now());
+        let log = SlowLog::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         (0..1000).for_each(|n| log.add_disk_stall(at(n * 1000)..at(n * 1000 + 100)));
         assert_eq!(log.disk_stalls.lock().len(), DISK_STALLS_MAX);

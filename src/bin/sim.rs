@@ -100,7 +100,8 @@ fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
     } else {
         InjectedBug::OF_PROTOCOL
     };
-    let (mut passed, mut missed) = (0, 0);
+    let mut passed = 0;
+    let mut missed = 0;
     for bug in bugs {
         let name = format!("{bug:?}");
         let caught = if is_real {
@@ -151,7 +152,8 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
     };
     let began = Instant::now();
     let found = search.run(seeds);
-    let (passed, failed) = (found.passed, found.failures.len());
+    let passed = found.passed;
+    let failed = found.failures.len();
     if let Some((seed, what)) = found.failures.first() {
         println!("seed {seed} failed: {what}");
         println!(
@@ -207,8 +209,12 @@ fn main() -> ExitCode {
     if !args.trace && args.seed.is_none() {
         std::panic::set_hook(Box::new(|_| {}));
     }
-    let (mut failed, mut events, mut committed, mut epochs) = (0u64, 0, 0, 0);
-    let (mut ran, mut accidents) = (0, 0);
+    let mut failed = 0u64;
+    let mut events = 0;
+    let mut committed = 0;
+    let mut epochs = 0;
+    let mut ran = 0;
+    let mut accidents = 0;
     for seed in from..to {
         ran += 1;
         let outcome = sim::run(seed, options);

@@ -6,7 +6,8 @@ use proto::{Acl, Id};
 const PERMISSIONS: [(char, i32); 5] = [('c', 4), ('d', 8), ('r', 1), ('w', 2), ('a', 16)];
 
 pub fn entry(scheme: &str, id: &str, perms: i32) -> Acl<'static> {
-    let (scheme, id) = (scheme.to_owned().into(), id.to_owned().into());
+    let scheme = scheme.to_owned().into();
+    let id = id.to_owned().into();
     let id = Id { scheme, id };
     Acl { perms, id }
 }

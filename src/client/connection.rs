@@ -134,7 +134,8 @@ impl Connection {
 
     /// Resolves when the read timeout expires, counted from the last bytes received before this call.
     pub(super) fn silence(&self) -> impl Future<Output = io::Error> + use<> {
-        let (last_received, limit) = (self.last_received, self.read_timeout);
+        let last_received = self.last_received;
+        let limit = self.read_timeout;
         async move {
             sleep_until(last_received + limit).await;
             io::Error::other(format!("received nothing from the server for {limit:?}"))
@@ -185,7 +186,8 @@ pub(super) async fn read_write_address(
 ) -> io::Result<SocketAddr> {
     let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
     let ask = |address| async move {
-        let (mut stream, mut answer) = (open(address, host, tls).await?, [0; 2]);
+        let mut stream = open(address, host, tls).await?;
+        let mut answer = [0; 2];
         stream.write_all(b"isro").await?;
         stream.read_exact(&mut answer).await?;
         match &answer {
@@ -265,7 +267,8 @@ mod tests {
                 Ok(address)
             }
         };
-        let (limit, mut last) = (Duration::from_secs(6), None);
+        let limit = Duration::from_secs(6);
+        let mut last = None;
         for expected in [second, third, second] {
             let began = Instant::now();
             let reached = try_each(all.to_vec(), limit, None, &mut last, dial).await;
@@ -278,7 +281,8 @@ mod tests {
     async fn read_write_address_is_tried_first() {
         let all = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
         let all @ [left, _, writer] = all.map(|address| address.parse().unwrap());
-        let (limit, mut last) = (Duration::from_secs(6), Some(left));
+        let limit = Duration::from_secs(6);
+        let mut last = Some(left);
         let dial = |address| async move { Ok(address) };
         let reached = try_each(all.to_vec(), limit, Some(writer), &mut last, dial).await;
         assert_eq!(reached.unwrap(), writer);

@@ -32,7 +32,8 @@ impl Write {
             acl: Some(acl.to_vec()),
             flags,
         };
-        let (ephemeral, sequential) = (i32::from(kind.ephemeral), i32::from(kind.sequential));
+        let ephemeral = i32::from(kind.ephemeral);
+        let sequential = i32::from(kind.sequential);
         match kind.ttl_ms {
             // A `CreateTtlRequest` has one more field.
             Some(ttl) => Write::new(OpCode::CREATE_TTL, (request(5 + sequential), ttl)),
@@ -87,7 +88,8 @@ impl Client {
     }
 
     pub fn begin_set_acl(&self, path: &str, acl: &[Acl<'_>], version: i32) -> Response<Stat> {
-        let (path, acl) = (self.prepend_chroot(path).into(), Some(acl.to_vec()));
+        let path = self.prepend_chroot(path).into();
+        let acl = Some(acl.to_vec());
         let request = SetAclRequest { path, acl, version };
         self.call(OpCode::SET_ACL, request, record)
     }

@@ -209,7 +209,8 @@ impl Session {
         for _ in 0..count {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
-            let (first, last) = (self.writer.take(), &mut self.address);
+            let first = self.writer.take();
+            let last = &mut self.address;
             let tls = self.options.tls.as_deref();
             let dial = Connection::dial(&server, limit, first, last, tls, &self.identity);
             let why = match dial.await {
@@ -260,7 +261,8 @@ impl Session {
         let mut last_sent = Instant::now();
         let mut writer = std::pin::pin!(self.find_read_write_server());
         loop {
-            let (ping_at, silence) = (last_sent + self.granted / 3, connection.silence());
+            let ping_at = last_sent + self.granted / 3;
+            let silence = connection.silence();
             tokio::select! {
                 frame = connection.frame() => self.handle_frame(&frame?)?,
                 request = self.requests.recv() => {

@@ -61,7 +61,8 @@ fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
 /// Parses a DNS response (RFC 1035, RFC 2782).
 fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
     let number = |at: usize| Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?));
-    let (questions, records) = (number(4)?, number(6)?);
+    let questions = number(4)?;
+    let records = number(6)?;
     let mut at = HEADER_BYTES;
     for _ in 0..questions {
         // Type and class follow the name.
@@ -84,7 +85,8 @@ fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
 
 /// The name that begins at `at`, and where the next field begins.
 fn name(message: &[u8], mut at: usize) -> Option<(String, usize)> {
-    let (mut labels, mut end) = (Vec::new(), None);
+    let mut labels = Vec::new();
+    let mut end = None;
     for _ in 0..STEPS_MAX {
         match usize::from(*message.get(at)?) {
             0 => return Some((labels.join("."), end.unwrap_or(at + 1))),

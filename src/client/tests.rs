@@ -121,7 +121,8 @@ fn client_moves_from_read_only_to_read_write_server() {
     first.set_read_timeout(Some(patience)).unwrap();
     let answering = std::thread::spawn(move || {
         for answer in [b"ro", b"rw"] {
-            let ((mut stream, _), mut word) = (listener.accept().unwrap(), [0; 4]);
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut word = [0; 4];
             stream.read_exact(&mut word).unwrap();
             assert_eq!(&word, b"isro");
             stream.write_all(answer).unwrap();

@@ -82,7 +82,8 @@ impl ClientTls {
         };
         let key_store = settings.client_key_store.as_ref();
         let key_store = key_store.or(Some(&settings.key_store));
-        let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
+        let protocols = settings.protocols;
+        let suites = &settings.cipher_suites;
         Ok(ClientTls {
             config: context::for_client(key_store, trust_store, protocols, suites)?,
             verifies_host: settings.verify_server_host,

@@ -120,7 +120,8 @@ impl Diagnostics {
             Origin::Property(_) => format!("{origin}: {why}"),
             Origin::Arguments => format!("{key}: {why}"),
         };
-        let (line, key) = (origin.line(), Some(key.to_owned()));
+        let line = origin.line();
+        let key = Some(key.to_owned());
         self.errors.push(ConfigError { line, key, message });
     }
 

@@ -59,7 +59,9 @@ fn decode(bytes: &[u8]) -> String {
 
 /// Joins continued lines, and drops comments and blank lines. Each result has the number of its first line.
 fn logical_lines(text: &str) -> Vec<(u32, String)> {
-    let (mut lines, mut joined, mut first) = (Vec::new(), String::new(), 0);
+    let mut lines = Vec::new();
+    let mut joined = String::new();
+    let mut first = 0;
     // The additional empty line completes a last line that ends with a backslash.
     let text = text.replace("\r\n", "\n") + "\n";
     for (number, line) in (1..=u32::MAX).zip(text.split(['\n', '\r'])) {

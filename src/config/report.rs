@@ -59,7 +59,8 @@ pub fn check(
     for text in missing {
         found.general(Level::Warn, text);
     }
-    let (notices, mut errors) = (found.notices.iter(), found.errors);
+    let notices = found.notices.iter();
+    let mut errors = found.errors;
     errors.dedup();
     let (hints, warnings): (Vec<_>, _) = notices.partition(|notice| notice.level == Level::Info);
     section("Good to know", &hints, &mut text);

@@ -86,7 +86,9 @@ impl Settings {
     }
 
     fn take_line(&mut self, line: RawSetting, diagnostics: &mut Diagnostics) {
-        let (spelling, value, origin) = (line.key, line.value, line.origin);
+        let spelling = line.key;
+        let value = line.value;
+        let origin = line.origin;
         // Java ignores such a line, so it must not take effect after a migration to this server.
         let unprefixed = spelling.strip_prefix("zookeeper.").and_then(keys::find);
         if let Some(Found { name, .. }) = unprefixed {

@@ -83,7 +83,9 @@ pub(crate) fn definition(flag: &str) -> Option<(String, String)> {
 
 /// The flags in a variable. The JVM removes quotes from its own variables, and a shell script does not.
 pub fn split_flags(name: &str, text: &str) -> Vec<String> {
-    let (mut flags, mut flag, mut quote) = (Vec::new(), String::new(), None);
+    let mut flags = Vec::new();
+    let mut flag = String::new();
+    let mut quote = None;
     for next in text.chars().chain([' ']) {
         match quote {
             Some(open) if next == open => quote = None,

@@ -113,7 +113,8 @@ pub fn users(ids: &[Id]) -> Vec<String> {
         (scheme::SUPER, _) => "super".to_owned(),
         _ => id.id.to_string(),
     };
-    let (mut shown, mut left) = (Vec::new(), USERS_BYTES_MAX);
+    let mut shown = Vec::new();
+    let mut left = USERS_BYTES_MAX;
     for mut name in users.map(name) {
         // Each name costs one extra byte, so that the number of empty names is bounded too.
         if name.len() >= left {
@@ -137,7 +138,8 @@ mod tests {
     fn reader_must_see_the_data_and_the_unmasked_acl() {
         let providers = &Providers::new(AuthSettings::default()).unwrap();
         let alice = |perms| AclEntry::new(perms, "digest", "alice:hash");
-        let (stranger, as_alice) = ([], [Id::new("digest", "alice:hash")]);
+        let stranger = [];
+        let as_alice = [Id::new("digest", "alice:hash")];
         for (list, seen) in [
             (vec![AclEntry::world(perm::READ)], [true, true]),
             (vec![alice(perm::ALL)], [false, true]),

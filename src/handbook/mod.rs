@@ -283,7 +283,8 @@ mod tests {
     fn every_alarm_has_an_entry_with_its_severity() {
         let page = Page::find("alarms").unwrap();
         for kind in AlarmKind::ALL {
-            let (name, severity) = (kind.name(), kind.severity().name());
+            let name = kind.name();
+            let severity = kind.severity().name();
             let group = page.section(&format!("{severity} alarms"), 120).unwrap();
             assert!(group.contains(&format!("\n### {name}\n")), "{name}");
         }

@@ -91,7 +91,9 @@ fn read(file: &str) -> Result<String, String> {
 
 /// `#` begins a comment. A quote ends with its line, and only within quotes is the backslash special.
 fn split_argument_file(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut rest = text.chars().chain(['\n']).peekable();
     while let Some(next) = rest.next() {
         match (quote, next) {

@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn a_limit_of_20000_has_room_for_19000_clients_beside_open_tables() {
-        let (tables, others) = (2 * 64, 32);
+        let tables = 2 * 64;
+        let others = 32;
         assert!(!is_reserved(19_000 + tables + others, 20_000));
     }
 

@@ -199,9 +199,11 @@ mod tests {
     #[tokio::test]
     async fn waiting_sources_are_served_round_robin() {
         let semaphore = Arc::new(FairSemaphore::new(1, 0));
-        let (taken, order) = (semaphore.take(source(1)), Arc::new(Mutex::new(Vec::new())));
+        let taken = semaphore.take(source(1));
+        let order = Arc::new(Mutex::new(Vec::new()));
         let tasks = [1, 1, 1, 1, 2, 2, 3].map(|n| {
-            let (semaphore, order) = (semaphore.clone(), order.clone());
+            let semaphore = semaphore.clone();
+            let order = order.clone();
             tokio::spawn(
                 async move { semaphore.run(source(n), move || order.lock().push(n)).await },
             )
@@ -223,7 +225,8 @@ mod tests {
     async fn waiter_gets_the_spare_permit_of_its_source() {
         let semaphore = FairSemaphore::new(1, 1);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-        let (_shared, mut spare) = (semaphore.take(source(1)), semaphore.take(source(2)));
+        let _shared = semaphore.take(source(1));
+        let mut spare = semaphore.take(source(2));
         let mut queue = [(); 3].map(|()| Box::pin(semaphore.wait_fairly(source(2))));
         for next in 0..queue.len() {
             for waiting in &mut queue[next..] {

@@ -43,7 +43,8 @@ pub async fn check_peer(
     if chain.is_empty() || !context.checks_peers() {
         return Ok(());
     }
-    let (context, host) = (context.clone(), dialled.map(str::to_owned));
+    let context = context.clone();
+    let host = dialled.map(str::to_owned);
     let check = move || context.check_peer(&chain, remote, host.as_deref(), &current);
     pool.run(remote, check).await.map_err(|e| e.to_string())?
 }

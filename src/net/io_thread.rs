@@ -31,7 +31,8 @@ pub fn runtime() -> io::Result<Runtime> {
         wanted: false,
         waker: None,
     }));
-    let (parking, waking) = (idle.clone(), idle.clone());
+    let parking = idle.clone();
+    let waking = idle.clone();
     let runtime = Builder::new_current_thread()
         .enable_all()
         .on_thread_park(move || parking.lock().begin_idle())
@@ -90,7 +91,8 @@ impl IdleState {
 async fn spin(idle: Arc<Mutex<IdleState>>) {
     loop {
         poll_fn(|cx| idle.lock().poll_wanted(cx)).await;
-        let (began, before) = (Instant::now(), WORK.get());
+        let began = Instant::now();
+        let before = WORK.get();
         let in_vain = loop {
             // Runs all ready tasks and polls the sockets.
             tokio::task::yield_now().await;

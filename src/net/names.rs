@@ -94,7 +94,8 @@ impl Names {
         host: &str,
         resolver: impl FnOnce(&str) -> io::Result<Vec<SocketAddr>> + Send + 'static,
     ) -> (Duration, watch::Receiver<()>) {
-        let (now, mut names) = (Instant::now(), self.0.lock());
+        let now = Instant::now();
+        let mut names = self.0.lock();
         if names.len() >= NAMES_MAX
             && let Some(oldest) = names.values().map(|name| name.asked_at).min()
         {
@@ -110,7 +111,8 @@ impl Names {
         // A runtime that shuts down drops a lookup without running it.
         name.lookup.take_if(|(_, end)| end.has_changed().is_err());
         let (began, end) = name.lookup.get_or_insert_with(|| {
-            let (host, (running, end)) = (host.to_owned(), watch::channel(()));
+            let host = host.to_owned();
+            let (running, end) = watch::channel(());
             tokio::task::spawn_blocking(move || {
                 self.record(&host, resolver(&host));
                 drop(running);

@@ -51,7 +51,8 @@ struct Cost {
 
 impl Cost {
     fn is_worth(self, against: Cost) -> bool {
-        let (mine, others) = (self.time.as_nanos(), against.time.as_nanos());
+        let mine = self.time.as_nanos();
+        let others = against.time.as_nanos();
         mine * u128::from(against.work) * 100 <= others * u128::from(self.work) * WORTH_PERCENT
     }
 }
@@ -211,7 +212,8 @@ mod tests {
         /// Runs for `time`. Returns the percentage of idle periods that began with a spin.
         fn run(&mut self, time: Duration) -> u32 {
             let end = self.now + time;
-            let (mut requests, spins) = (0, self.spins);
+            let mut requests = 0;
+            let spins = self.spins;
             while self.now < end {
                 self.request();
                 requests += 1;

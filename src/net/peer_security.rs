@@ -48,10 +48,12 @@ impl PeerSecurity {
         let Some((context, checks)) = self.tls.as_ref().filter(|_| self.dials) else {
             return Ok(PeerStream::plain(tcp));
         };
-        let (remote, current) = (tcp.peer_addr()?, context.current());
+        let remote = tcp.peer_addr()?;
+        let current = context.current();
         let client = current.client.clone();
         let client = client.ok_or_else(|| io::Error::other("there is no trust store"))?;
-        let (ip, host) = (remote.ip(), host.trim_matches(['[', ']']));
+        let ip = remote.ip();
+        let host = host.trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ip.into());
         let stream = PeerStream::connect(tcp, client, name).await?;
         let checked = check_peer(checks, context, current, stream.tls(), ip, Some(host));
@@ -73,7 +75,8 @@ impl PeerSecurity {
             }
             return Err(io::Error::other("Blocked insecure connection attempt"));
         }
-        let (ip, current) = (remote.ip().to_canonical(), context.current());
+        let ip = remote.ip().to_canonical();
+        let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
         let checked = check_peer(checks, context, current, stream.tls(), ip, None);
         checked.await.map_err(denied)?;

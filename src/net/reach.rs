@@ -220,7 +220,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn first_reachable_address_comes_first() {
         let (_listening, good) = answers().await;
-        let (silent, refused) = (silent().await, reserved());
+        let silent = silent().await;
+        let refused = reserved();
         let short = Duration::from_millis(50);
         let addresses = [silent.address, refused, good];
         // The check has practically no timeout, so finishing shows that it did not wait for the unresponsive address.
@@ -248,7 +249,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn addresses_are_tried_sequentially_without_a_successful_check() {
         let (_listening, good) = answers().await;
-        let (silent, refused) = (silent().await, reserved());
+        let silent = silent().await;
+        let refused = reserved();
         let short = Duration::from_millis(50);
         let one_by_one = [(silent.address, false), (good, true)];
         let addresses = [silent.address, good];

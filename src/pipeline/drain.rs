@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn shedding_answers_the_writes_in_flight() {
         let rig = Rig::new();
-        let (first, _second) = (rig.connected(), rig.connected());
+        let first = rig.connected();
+        let _second = rig.connected();
         rig.send(&first, &create(1, "/a", 0));
         assert!(rig.pipeline.set_drained(true));
         let counts = rig.pipeline.shed_clients(1);

@@ -56,10 +56,8 @@ impl Pipeline {
 /// Serves a request of a connection that has no other request outstanding.
 #[cold]
 pub(crate) fn serve(context: &Context, state: &mut State, tree: &Tree, xid: i32, body: &[u8]) {
-    let (response, zxid) = (
-        execute(context, state, tree, body),
-        state.zxid_to_tell(tree),
-    );
+    let response = execute(context, state, tree, body);
+    let zxid = state.zxid_to_tell(tree);
     put_reply(state.out(), xid, zxid, |out| {
         response.map(|response| put(out, &response))
     });
@@ -74,7 +72,8 @@ fn execute(
     let leadership = context.leadership.get().ok_or(ErrorCode::UNIMPLEMENTED)?;
     let request: HandOverRequest =
         jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
-    let (providers, ids) = (&context.rules.providers, &*state.ids);
+    let providers = &context.rules.providers;
+    let ids = &*state.ids;
     let allowed = User { providers, ids }.authorize(Right::ManageMembers, tree);
     allowed.map_err(|_| ErrorCode::NO_AUTH)?;
     let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);

@@ -139,7 +139,8 @@ impl Pipeline {
         let Some(cost) = self.hold.0.lock().take() else {
             return;
         };
-        let (metrics, ms) = (&self.stats.metrics, self.now_ms() - cost.since_ms);
+        let metrics = &self.stats.metrics;
+        let ms = self.now_ms() - cost.since_ms;
         self.context.events.record(Event::Outage {
             outage: Outage::Election,
             length_ms: ms,
@@ -163,7 +164,8 @@ impl Pipeline {
         if !self.context.gate.may_hold(now_ms) {
             return None;
         }
-        let (mut closed, mut next_ms) = (0, i64::MAX);
+        let mut closed = 0;
+        let mut next_ms = i64::MAX;
         for client in self.connections.all() {
             let Some(session) = client.open_session() else {
                 continue;

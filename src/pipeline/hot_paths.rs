@@ -119,7 +119,8 @@ impl HotPaths {
     /// to date.
     pub fn end_interval(&self, received: &Counter) {
         let mut began = self.began.lock();
-        let (now, received) = (Instant::now(), received.get());
+        let now = Instant::now();
+        let received = received.get();
         let (since, before) = began.replace((now, received)).unwrap_or((now, 0));
         drop(began);
         // `srst` resets the counter.
@@ -186,7 +187,8 @@ fn estimate(mut sampled: Vec<Requests>, weight: f64) -> Vec<Requests> {
     let is_exact = weight <= 1.0 && sampled.len() <= PATHS_MAX;
     let mut paths = Vec::new();
     for (rank, one) in sampled.iter().enumerate() {
-        let (reads, writes) = (one.reads * weight, one.writes * weight);
+        let reads = one.reads * weight;
+        let writes = one.writes * weight;
         if is_exact || rank < PATHS_MAX / 2 && one.count() > 1.0 {
             add(&mut paths, &one.path, reads, writes);
         } else {
@@ -324,14 +326,16 @@ mod tests {
             hot.beat(400_000, SECOND);
         }
         let paths = hot.top(8 * SECOND);
-        let (half, quarter) = (paths[0].reads_per_s, paths[1].reads_per_s);
+        let half = paths[0].reads_per_s;
+        let quarter = paths[1].reads_per_s;
         assert!((180_000.0..220_000.0).contains(&half), "{half}");
         assert!((80_000.0..120_000.0).contains(&quarter), "{quarter}");
     }
 
     #[test]
     fn multi_counts_for_its_first_path() {
-        let (mut multi, op) = (Vec::new(), OpCode::MULTI);
+        let mut multi = Vec::new();
+        let op = OpCode::MULTI;
         put(&mut multi, &RequestHeader { xid: 1, op });
         put(&mut multi, &MultiHeader::request(OpCode::DELETE));
         put(&mut multi, &Text::from("/a"));

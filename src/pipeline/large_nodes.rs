@@ -92,7 +92,8 @@ impl Progress {
     fn scan_batch(&mut self, tree: &Tree) {
         let (nodes, next) = tree.some(self.next.unwrap_or(NodeId::ROOT), BATCH_NODES);
         for (id, node) in nodes {
-            let (list, data) = (tree.listing_bytes(id), node.data_len());
+            let list = tree.listing_bytes(id);
+            let data = node.data_len();
             if list.max(data) >= NEAR_BYTES {
                 self.seen.add(LargeNode {
                     path: tree.path_of(id),

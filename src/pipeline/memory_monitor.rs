@@ -34,10 +34,8 @@ impl MemoryMonitor {
 
     pub(crate) fn check(&self, context: &Context, alarms: &Alarms) {
         let limit = &context.rules.tree_limit;
-        let (bytes, bytes_max) = (
-            context.tree.read().content_bytes(),
-            limit.content_bytes_max(),
-        );
+        let bytes = context.tree.read().content_bytes();
+        let bytes_max = limit.content_bytes_max();
         let was_low = alarms.is_raised(AlarmKind::MemoryLow);
         let warning = is_low(bytes / (bytes_max / 10).max(1), was_low).then(|| {
             format!(

@@ -219,7 +219,8 @@ mod tests {
     }
 
     fn prove(user: &str) -> Step {
-        let (settings, mut exchange) = (settings(), None);
+        let settings = settings();
+        let mut exchange = None;
         let Step::Challenge(challenge) = settings.step(&mut exchange, b"") else {
             panic!("no challenge");
         };
@@ -278,7 +279,8 @@ mod tests {
 
     #[test]
     fn an_exchange_begins_with_an_empty_token() {
-        let (settings, mut exchange) = (settings(), None);
+        let settings = settings();
+        let mut exchange = None;
         let step = settings.step(&mut exchange, b"x");
         assert!(matches!(step, Step::Failed(Failure::InitialResponse)));
     }

@@ -78,8 +78,10 @@ impl SessionTracker<'_> {
     /// timeout covers: those before their handshake or after their last request. Also ends the waits for memory that
     /// stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
-        let (now, now_ms) = (Instant::now(), self.0.context.now_ms());
-        let (context, input) = (self.0.context, &self.0.context.limits.input);
+        let now = Instant::now();
+        let now_ms = self.0.context.now_ms();
+        let context = self.0.context;
+        let input = &self.0.context.limits.input;
         self.0.connections.output.check();
         for client in self.0.connections.all() {
             context.waits(&client, &mut client.state(), now).output();
@@ -123,7 +125,8 @@ impl SessionTracker<'_> {
 
     pub(crate) fn check_sessions(self, now_ms: i64) {
         let context = self.0.context;
-        let (mut due, role_before) = (Vec::new(), context.role());
+        let mut due = Vec::new();
+        let role_before = context.role();
         context.sessions.expired(now_ms, &mut due);
         for session in due {
             if let Some(deadline_ms) = self.extended_deadline_ms(&session, now_ms) {
@@ -185,7 +188,8 @@ impl SessionTracker<'_> {
         let conn = session.conn();
         let client = conn.and_then(|conn| self.0.connections.get(conn));
         let disk_stall = || self.0.sync.keeps_from_clients_for();
-        let (context, liveness) = (self.0.context, &self.0.context.liveness);
+        let context = self.0.context;
+        let liveness = &self.0.context.liveness;
         if context.role() == Role::Leading
             && !session.is_local()
             && self.may_hold_locks(session, now_ms)

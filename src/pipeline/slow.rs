@@ -155,7 +155,8 @@ impl WaitRecorder<'_> {
 
     /// Call periodically. Records a full socket that accepts nothing, with the last operation and the unsent bytes.
     pub(crate) fn output(&mut self) {
-        let (output, (sent_bytes, since)) = (&self.state.output, self.state.waits.output);
+        let output = &self.state.output;
+        let (sent_bytes, since) = self.state.waits.output;
         if output.status() != SendStatus::Full {
             return;
         }
@@ -207,7 +208,8 @@ impl WaitRecorder<'_> {
             count: 1,
         };
         if self.context.slow_log.add(&request) {
-            let (path, ms) = (request.path.as_deref().unwrap_or("-"), request.waited_ms);
+            let path = request.path.as_deref().unwrap_or("-");
+            let ms = request.waited_ms;
             tracing::warn!(
                 remote = %request.address,
                 session = %request.session,

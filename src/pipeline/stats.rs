@@ -50,10 +50,8 @@ const NOTHING_PROPOSED: i64 = -1;
 impl ProposalBytes {
     /// Not safe for concurrent callers: call only under the member's core lock.
     pub fn proposed(&self, sizes: impl Iterator<Item = usize>) {
-        let (mut min, mut max) = (
-            self.min.load(Ordering::Relaxed),
-            self.max.load(Ordering::Relaxed),
-        );
+        let mut min = self.min.load(Ordering::Relaxed);
+        let mut max = self.max.load(Ordering::Relaxed);
         for size in sizes {
             let size = size as i64;
             if min == NOTHING_PROPOSED || size < min {

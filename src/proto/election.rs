@@ -192,7 +192,9 @@ impl Notification {
         let mut rest = payload;
         let state = rest.get_i32();
         let state = PeerState::from_number(state).ok_or(NotificationError::State(state))?;
-        let (leader, zxid, election_epoch) = (rest.get_i64(), rest.get_i64(), rest.get_i64());
+        let leader = rest.get_i64();
+        let zxid = rest.get_i64();
+        let election_epoch = rest.get_i64();
         let mut notification = Notification {
             state,
             leader,

@@ -60,7 +60,8 @@ impl Settings {
         security: PeerSecurity,
         auth: Option<Arc<PeerAuth>>,
     ) -> Settings {
-        let (ensemble, tick) = (&config.ensemble, millis(config.tick_ms));
+        let ensemble = &config.ensemble;
+        let tick = millis(config.tick_ms);
         let connect_ticks = ensemble.connect_to_leader_limit_ticks;
         Settings {
             id,

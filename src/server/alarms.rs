@@ -90,7 +90,8 @@ impl AlarmMonitor {
 
     fn slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
         let count = self.slow_syncs.recent(self.log.slow_syncs(), now);
-        let (busy, threshold) = (pipeline.sync.is_busy_for(), self.fsync_threshold);
+        let busy = pipeline.sync.is_busy_for();
+        let threshold = self.fsync_threshold;
         let what = if busy >= threshold.max(Duration::from_secs(1)) * SLOW_SYNCS_MIN {
             format!(
                 "a write to the log has been waiting for {} s",
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn short_outage_raises_no_alarm() {
-        let (mut lasting, began) = (Lasting::default(), Instant::now());
+        let mut lasting = Lasting::default();
+        let began = Instant::now();
         let polls = [true, true, true, false, true, true, true, true, false];
         let shown = polls.into_iter().zip(0..).filter_map(|(holds, second)| {
             lasting.filter(holds.then_some(second), began + Duration::from_secs(second))
@@ -192,7 +194,8 @@ mod tests {
 
     #[test]
     fn slow_syncs_are_forgotten_after_a_quiet_minute() {
-        let (mut slow, began) = (SlowSyncs::default(), Instant::now());
+        let mut slow = SlowSyncs::default();
+        let began = Instant::now();
         let polls = [(0, 1), (50, 3), (100, 3), (110, 3), (111, 4)];
         let recent = polls.map(|(s, total)| slow.recent(total, began + Duration::from_secs(s)));
         assert_eq!(recent, [1, 3, 3, 0, 1]);

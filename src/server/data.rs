@@ -57,7 +57,8 @@ pub(crate) fn load(
     metrics.dbinittime.record(opened.took.as_millis() as i64);
     metrics.startup_txns_loaded.record(opened.replayed as i64);
     pipeline.sync.poll_free_space(&store.log);
-    let (log, state) = (store.log, Arc::new(store.state));
+    let log = store.log;
+    let state = Arc::new(store.state);
     let stores = Stores {
         log: log.handle(),
         state: state.clone(),

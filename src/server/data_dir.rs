@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn hang_counts_from_a_commit_and_slowness_is_remembered() {
         use DataDirHealth::{Hangs, Slow, Works};
-        let (mut monitor, start) = (DataDirMonitor::new(Duration::ZERO), Instant::now());
+        let mut monitor = DataDirMonitor::new(Duration::ZERO);
+        let start = Instant::now();
         for (second, is_writing, applied, expected) in [
             (2, true, 1, Works),
             (3, true, 1, Slow),

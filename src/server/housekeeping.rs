@@ -34,7 +34,8 @@ pub(crate) fn write_files(
     data_dir: &Path,
     writing_since: &WritingSince,
 ) {
-    let (mut is_last, mut positions_due) = (false, Instant::now());
+    let mut is_last = false;
+    let mut positions_due = Instant::now();
     let mut has_warned = false;
     while !is_last {
         std::thread::park_timeout(SWEEP);
@@ -76,7 +77,8 @@ pub(crate) struct Housekeeper {
 
 impl Housekeeper {
     pub(crate) fn new(config: &Config, alarms: AlarmMonitor) -> Housekeeper {
-        let (now, tick) = (Instant::now(), Duration::from_millis(config.tick_ms.into()));
+        let now = Instant::now();
+        let tick = Duration::from_millis(config.tick_ms.into());
         Housekeeper {
             containers: Containers::new(&config.container, now),
             alarms,

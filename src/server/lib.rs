@@ -178,7 +178,8 @@ async fn join(
         quorum::start_standalone(&mut stores)?;
         return Ok(None);
     };
-    let (pipeline, security) = (pipeline.clone(), tls.peers.clone());
+    let pipeline = pipeline.clone();
+    let security = tls.peers.clone();
     let member = QuorumPeer::new(config, ServerId(id), pipeline, stores, security, auth);
     member.await.map(Some)
 }

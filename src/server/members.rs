@@ -31,7 +31,8 @@ pub fn ask_all(
 
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let ask = |id: &ServerId| {
-        let (id, net) = (*id, net.clone());
+        let id = *id;
+        let net = net.clone();
         runtime.spawn(async move { timeout(limit, net.ask(id)).await? })
     };
     let queries: Vec<_> = others.iter().map(ask).collect();

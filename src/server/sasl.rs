@@ -115,7 +115,8 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
     let (service, acceptor) = acceptor(login, default_realm.as_deref(), place)?;
     // If no default realm is configured, use the server's own realm.
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
-    let (host, realm) = (config.removes_host, config.removes_realm);
+    let host = config.removes_host;
+    let realm = config.removes_realm;
     let names = LocalNames::new(&config.name_rules, &default_realm, host, realm)
         .map_err(|e| unusable("security.auth_to_local", e))?;
     tracing::info!(

@@ -32,7 +32,8 @@ struct Pool {
 
 impl SaslPool for Pool {
     fn submit(&self, remote: IpAddr, work: SaslWork) -> Job {
-        let (pipeline, permits) = (self.pipeline.clone(), self.permits.clone());
+        let pipeline = self.pipeline.clone();
+        let permits = self.permits.clone();
         let run = move || {
             if let Some(pipeline) = pipeline.upgrade() {
                 work(&pipeline);

@@ -47,12 +47,16 @@ impl Threads {
         let housekeeper = Housekeeper::new(config, alarms);
         let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {
-            let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
+            let pipeline = pipeline.clone();
+            let member = member.cloned();
+            let stop = stop.clone();
             let run = move || housekeeper.run(&pipeline, member.as_ref(), &stop);
             thread("clock", run)?
         };
         let files = {
-            let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
+            let pipeline = pipeline.clone();
+            let member = member.cloned();
+            let stop = stop.clone();
             let data_dir = config.data_dir.clone();
             let run = move || write_files(&pipeline, member.as_ref(), &stop, &data_dir, &since);
             thread("files", run)?

@@ -143,7 +143,8 @@ impl World {
         }
         let is_lost = |id: ServerId| intact().all(|other| other.id != id);
         let has_all = |other: &Server| {
-            let (stable, truth) = (&other.disk.stable, &self.oracle.truth);
+            let stable = &other.disk.stable;
+            let truth = &self.oracle.truth;
             let is_replaced = other.process.as_ref().is_some_and(|p| !p.peer.has_tree());
             let zxids = [truth.last(), victim.disk.stable.last()];
             // An older epoch may end in transactions that a later leader has dropped.

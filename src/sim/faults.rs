@@ -119,7 +119,8 @@ impl World {
         };
         let next = self.now + self.rng.below(pause);
         self.schedule(next, Event::HandOver);
-        let (asked, successor) = (self.victim(), self.rng.index(self.servers.len()));
+        let asked = self.victim();
+        let successor = self.rng.index(self.servers.len());
         if self.rng.chance(200) {
             let node = *self.rng.pick(&[asked, successor]);
             self.servers[node].crash_in = Some(self.rng.between(1, 30));

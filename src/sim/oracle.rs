@@ -50,7 +50,8 @@ impl Oracle {
         let new = Oracle::new(self.delivery.servers(), self.configs.newest().clone());
         let old = std::mem::replace(self, new);
         self.violation = old.violation;
-        let (log, applied) = (&survivor.log, survivor.checkpoint.zxid);
+        let log = &survivor.log;
+        let applied = survivor.checkpoint.zxid;
         let state = &old.truth.committed[..old.truth.position(applied)];
         let state = state.iter().map(|txn| (txn.zxid, &txn.bytes));
         let rest = log.txns.range(log.after(applied)..);

@@ -21,7 +21,8 @@ const SEQUENTIAL_WITH_TTL: i32 = 6;
 
 /// An ACL that grants all permissions to one identity.
 fn acl(scheme: &'static str, id: &'static str) -> Option<Vec<Acl<'static>>> {
-    let (scheme, id) = (Text::from(scheme), Text::from(id));
+    let scheme = Text::from(scheme);
+    let id = Text::from(id);
     Some(vec![Acl {
         perms: datatree::auth::perm::ALL,
         id: Id { scheme, id },

@@ -5,7 +5,8 @@ use crate::{Options, run};
 #[test]
 fn runs_are_deterministic() {
     for seed in [1, 77, 4711] {
-        let (a, b) = (run(seed, Options::default()), run(seed, Options::default()));
+        let a = run(seed, Options::default());
+        let b = run(seed, Options::default());
         let stats = |o: &crate::Outcome| (o.events, o.committed, o.epochs, o.violation.clone());
         assert_eq!(stats(&a), stats(&b));
         assert!(a.committed > 0, "seed {seed} did nothing");

@@ -149,7 +149,8 @@ impl World {
     /// group.
     pub(crate) fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
         let server = &mut self.servers[node];
-        let (incarnation, time) = (server.incarnation, server.clock_ms(self.now) as i64);
+        let incarnation = server.incarnation;
+        let time = server.clock_ms(self.now) as i64;
         let Some(process) = &mut server.process else {
             return;
         };

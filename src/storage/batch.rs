@@ -63,13 +63,15 @@ impl CheckpointBatch {
     /// `table_bytes`. This keeps reallocation and page faults out of the tree lock, unless the nodes are large.
     pub fn preallocate(&mut self, nodes: usize, table_bytes: usize) {
         self.changes.reserve(nodes);
-        let (len, wanted) = (self.bytes.len(), nodes * NODE_BYTES);
+        let len = self.bytes.len();
+        let wanted = nodes * NODE_BYTES;
         if self.bytes.capacity() - len < wanted {
             let more = wanted + table_bytes.saturating_sub(len);
             self.bytes.reserve_exact(more);
             self.resident = len;
         }
-        let (from, to) = (self.resident.max(len), len + wanted);
+        let from = self.resident.max(len);
+        let to = len + wanted;
         for place in (from..to).step_by(PAGE_BYTES) {
             self.bytes.spare_capacity_mut()[place - len].write(0);
         }

@@ -194,7 +194,8 @@ impl StorageError {
     }
 
     pub(super) fn damaged(what: &'static str, place: &Path, why: impl Into<String>) -> Self {
-        let (place, why) = (place.to_path_buf(), why.into());
+        let place = place.to_path_buf();
+        let why = why.into();
         Self::Damaged { what, place, why }
     }
 

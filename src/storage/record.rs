@@ -194,7 +194,8 @@ mod tests {
             cversion: 9,
             aversion: -1,
         };
-        let (acl, data) = (3, Some(&b"x"[..]));
+        let acl = 3;
+        let data = Some(&b"x"[..]);
         let mut bytes = Vec::new();
         encode(&StoredNode { stat, acl, data }, &mut bytes);
         assert_eq!(

@@ -155,7 +155,8 @@ impl Repairs {
     /// Counts and logs a repair. Durable on return.
     pub fn record(&self, why: &str) -> Result<LastRepair, StorageError> {
         let count = self.last().map_or(0, |last| last.count).saturating_add(1);
-        let (unix_ms, why) = (wall_ms(), why.to_owned());
+        let unix_ms = wall_ms();
+        let why = why.to_owned();
         let text = format!("{count}\n{unix_ms}\n{why}\n");
         atomic_file::replace(&self.path, text.as_bytes())
             .map_err(|e| StorageError::io("writing", &self.path, e))?;

@@ -83,7 +83,8 @@ impl Drop for ChownGuard {
     fn drop(&mut self) {
         match self.give(&self.place) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                let (place, uid) = (self.place.display(), self.uid);
+                let place = self.place.display();
+                let uid = self.uid;
                 tracing::warn!("cannot change the owner of {place} from root to user {uid}: {e}");
             }
             _ => {}

@@ -85,7 +85,8 @@ pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
 }
 
 pub(crate) fn no_data(data_dir: &Path) -> Error {
-    let (dir, copies) = (data_dir.display(), quarantine::dir(data_dir));
+    let copies = quarantine::dir(data_dir);
+    let dir = data_dir.display();
     let mut text = format!(
         "this server has no data in {dir} that can be read. Use another member, or restore a backup. To start \
          here without data, run `ferrokeeper recover zoo.cfg --empty`"

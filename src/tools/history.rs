@@ -58,7 +58,8 @@ struct Filter {
 }
 
 pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
-    let (source, wanted) = (&arguments.source, &arguments.filter);
+    let source = &arguments.source;
+    let wanted = &arguments.filter;
     let json = arguments.output.is_json();
     let config = (!source.is_dir()).then(|| environment.load(source));
     let config = config.transpose()?;
@@ -403,7 +404,8 @@ fn change(op: OpCode, body: &[u8]) -> Result<Change, jute::Error> {
 /// `digest` ids contain password hashes, so show only the user name.
 fn acl_text(acl: &[Acl<'_>]) -> String {
     let entry = |entry: &Acl<'_>| {
-        let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
+        let scheme = entry.id.scheme.or_empty();
+        let id = entry.id.id.or_empty();
         let id = match (scheme, id.split_once(':')) {
             ("digest", Some((user, _))) => user,
             _ => id,
@@ -431,7 +433,8 @@ mod tests {
     /// The server had purged its log between two backups.
     #[test]
     fn transactions_after_gap_are_listed() {
-        let (dir, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let aside = tempfile::tempdir().unwrap();
         let txns = storage::testing::golden_txns();
         let parts = [&txns[..2], &txns[4..6], &txns[8..9]];
         std::fs::create_dir(dir.path().join("version-2")).unwrap();

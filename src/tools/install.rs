@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn restore_picks_unseen_epoch() {
         const HOUR_MS: i64 = 3_600_000;
-        let (end, now) = (Zxid::new(Epoch(3), 7), 1_798_000_000_000);
+        let end = Zxid::new(Epoch(3), 7);
+        let now = 1_798_000_000_000;
         let first = unseen_epoch(end, now);
         // An election every two seconds.
         assert!(unseen_epoch(end, now + HOUR_MS).0 > first.0 + 1800);

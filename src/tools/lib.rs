@@ -107,7 +107,8 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     let Err(error) = dispatch(tool, &Environment { server, client }) else {
         return ExitCode::SUCCESS;
     };
-    let (text, exit_code) = (error.to_string(), error.exit_code());
+    let text = error.to_string();
+    let exit_code = error.exit_code();
     if exit_code != 0 && !text.is_empty() {
         let _ = writeln!(io::stderr(), "{text}");
     }

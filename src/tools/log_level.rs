@@ -81,7 +81,8 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
         for_ms: duration.as_millis() as i64,
     };
     let results = in_parallel(members, |member| (member, ask(&remote, member, &request)));
-    let (mut text, mut failures) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut failures = Vec::new();
     for (member, result) in &results {
         match result {
             Ok(state) => {
@@ -127,7 +128,8 @@ fn ask(
 }
 
 fn describe(state: &LogLevelResponse) -> String {
-    let (level, configured) = (&state.level, &state.configured);
+    let level = &state.level;
+    let configured = &state.configured;
     if state.left_ms <= 0 || level == configured {
         return level.clone();
     }

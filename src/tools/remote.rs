@@ -73,7 +73,8 @@ pub(crate) struct RemoteArgs {
 impl RemoteArgs {
     /// Reads the files that the options name. Contacts no server.
     pub(crate) fn open(&self, environment: &Environment) -> Result<Remote> {
-        let (remote, server) = (self.without_servers(environment)?, self.server());
+        let remote = self.without_servers(environment)?;
+        let server = self.server();
         if Path::new(server).is_file() {
             return remote.at_file(&environment.load(Path::new(server))?);
         }
@@ -355,7 +356,8 @@ impl Remote {
         limit: Duration,
     ) -> io::Result<String> {
         let tls = self.tls_for(std::slice::from_ref(address));
-        let (address, word) = (address.clone(), word.to_owned());
+        let address = address.clone();
+        let word = word.to_owned();
         let (sender, receiver) = mpsc::channel();
         // Detached, because a lookup cannot be cancelled. The socket's own timeouts end the thread.
         thread::Builder::new().spawn(move || {

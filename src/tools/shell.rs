@@ -30,7 +30,9 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
     } else {
         (server.to_owned(), options.without_servers(environment)?)
     };
-    let (tls, login, auth) = (remote.given_tls, remote.login, remote.auth);
+    let tls = remote.given_tls;
+    let login = remote.login;
+    let auth = remote.auth;
     let security = Security { tls, login, auth };
     if !as_java {
         // If this call fails, Ctrl-C leaves the session to expire.

@@ -41,7 +41,8 @@ impl Staging {
 
     /// Durably moves one file, if that file was staged.
     pub(crate) fn move_file(&self, name: &str, dir: &Path) -> Result<()> {
-        let (staged, place) = (self.0.join(name), dir.join(name));
+        let staged = self.0.join(name);
+        let place = dir.join(name);
         if !staged.exists() {
             return Ok(());
         }

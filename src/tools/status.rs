@@ -24,12 +24,14 @@ pub struct StatusArgs {
 }
 
 pub(super) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<()> {
-    let (target, options) = (arguments.target.as_deref(), &arguments.remote);
+    let target = arguments.target.as_deref();
+    let options = &arguments.remote;
     if target.is_some() && options.has_server_option() {
         return Err(Error::wrong("name either SERVER or --server, not both"));
     }
     let remote = open(target.unwrap_or(options.server()), options, environment)?;
-    let (addresses, json) = (remote.addresses(), options.output.is_json());
+    let addresses = remote.addresses();
+    let json = options.output.is_json();
     let tls = remote.given_tls;
     let mut down = Vec::new();
     for Address { host, port } in &addresses {
@@ -70,7 +72,8 @@ fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result
 
 /// Prints the server's status. If the server is not serving, returns the reason and prints no JSON.
 fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Result<Option<String>> {
-    let (mut out, is_secure) = (io::stdout(), tls.is_some());
+    let mut out = io::stdout();
+    let is_secure = tls.is_some();
     if !json {
         writeln!(
             out,

@@ -13,10 +13,8 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let power = count.checked_ilog(1024).unwrap_or(0);
-    let (value, unit) = (
-        count as f64 / 1024f64.powi(power as i32),
-        UNITS[power as usize],
-    );
+    let value = count as f64 / 1024f64.powi(power as i32);
+    let unit = UNITS[power as usize];
     let decimals = usize::from(power > 0 && value < 9.95);
     format!("{value:.decimals$} {unit}")
 }

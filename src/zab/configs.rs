@@ -194,7 +194,8 @@ mod tests {
         let old = config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2 version=5");
         let new = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=6");
         let mut configs = Configs::new(ServerId(1), true, old, None);
-        let (mut disk, mut out) = (disk(), Vec::new());
+        let mut disk = disk();
+        let mut out = Vec::new();
         let met = |configs: &Configs, ids: &[i64]| configs.met(|id| ids.contains(&id.0));
         assert!(met(&configs, &[1, 2]));
         configs.see(new.clone(), &mut disk, &mut out);
@@ -221,7 +222,8 @@ mod tests {
         let old = config("server.1=a:1:2 version=5");
         let newer = config("server.2=a:1:2 version=6");
         let mut off = Configs::new(ServerId(1), false, old.clone(), Some(newer.clone()));
-        let (mut disk, mut out) = (disk(), Vec::new());
+        let mut disk = disk();
+        let mut out = Vec::new();
         off.see(newer.clone(), &mut disk, &mut out);
         off.commit(newer.clone(), &mut disk, &mut out);
         assert_eq!((off.last_seen(), out.len()), (&old, 0));

@@ -22,7 +22,8 @@ pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
 /// leader may have lost track of what it sent to this learner.
 pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
     let log = ctx.disk.log();
-    let (last, next) = (log.last(), txn.zxid);
+    let last = log.last();
+    let next = txn.zxid;
     if next.epoch() > epoch {
         // Logging the transaction would wrongly prove that its epoch was entered.
         return Err(format!("a proposal {next} in epoch {}", epoch.0));

@@ -299,7 +299,8 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
-        let (zxid, end) = (Zxid(packet.zxid), self.told);
+        let zxid = Zxid(packet.zxid);
+        let end = self.told;
         let Some(observer) = self.links.get(&link) else {
             return Ok(());
         };
@@ -321,7 +322,8 @@ impl ObserverMaster {
 
     /// Sends all transactions after `after`, then NEWLEADER.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, by_snapshot: bool, ctx: &mut Ctx<'_>) {
-        let (end, form) = (self.told, HistoryForm::Committed);
+        let end = self.told;
+        let form = HistoryForm::Committed;
         let from_memory = self.send_from_log(link, after, end, form, ctx);
         for txn in self.recent.between(from_memory, end) {
             ctx.send_committed(link, txn, form);

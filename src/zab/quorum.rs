@@ -164,7 +164,8 @@ mod tests {
         let weight_of = |ids: &mut dyn Iterator<Item = &ServerId>| -> i64 {
             ids.map(|id| weights.get(id).copied().unwrap_or(0)).sum()
         };
-        let (mut won, mut counted) = (0, 0);
+        let mut won = 0;
+        let mut counted = 0;
         for servers in membership.groups.values() {
             let total = weight_of(&mut servers.iter());
             let mine = weight_of(&mut servers.iter().filter(|id| set.contains(id)));

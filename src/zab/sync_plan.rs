@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn epoch_rolled_back_by_restore_needs_snapshot() {
-        let (backup, end) = (z(1, 2), z(9, 1));
+        let backup = z(1, 2);
+        let end = z(9, 1);
         let mut log = LogShape::starting_at(backup);
         log.append(end).unwrap();
         assert_eq!(plan_sync(z(2, 0), &log, end, 10), Snap);

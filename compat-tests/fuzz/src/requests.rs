@@ -160,7 +160,8 @@ impl Server {
         let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
             return;
         };
-        let (scheme, data) = (packet.scheme.as_str(), packet.auth.as_bytes());
+        let scheme = packet.scheme.as_str();
+        let data = packet.auth.as_bytes();
         let outcome = self
             .rules
             .providers
@@ -177,7 +178,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     macro_rules! request {
         ($op:ident $(, $field:expr)*) => { encoded((OpCode::$op, $($field,)*)) };
     }
-    let (data, open) = (Buffer::from(&b"x"[..]), vec![(31, "world", "anyone")]);
+    let data = Buffer::from(&b"x"[..]);
+    let open = vec![(31, "world", "anyone")];
     let acl = vec![
         (31, "auth", ""),
         (1, "ip", "127.0.0.0/8"),

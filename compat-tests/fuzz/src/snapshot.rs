@@ -45,7 +45,8 @@ fn read(mut reader: SnapshotReader, bytes: &[u8], piece_len: usize) -> Option<Tr
 
 /// Checks that a learner can read the snapshot of a tree.
 pub(crate) fn pass_on(tree: &Tree) {
-    let (mut writer, mut stream) = (SnapshotWriter::packet(tree), Vec::new());
+    let mut writer = SnapshotWriter::packet(tree);
+    let mut stream = Vec::new();
     while writer.fill(tree, 1024, &mut stream) {}
     let mut reader = SnapshotReader::packet(Tree::bare(true), LIMITS);
     assert_eq!(reader.push(&stream), Ok(stream.len()));
@@ -66,7 +67,8 @@ fn sealed(file: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let (files, packets) = (golden("snapshot"), golden("packet"));
+    let files = golden("snapshot");
+    let packets = golden("packet");
     assert_eq!(sealed(&files[0]), files[0]);
     let seed = |bytes: &Vec<u8>| [&[200], &bytes[..]].concat();
     files.iter().chain(&packets).map(seed).collect()

@@ -306,7 +306,8 @@ impl Ensemble {
     }
 
     fn is_witness(state: &State, at: usize) -> bool {
-        let (subject, witness) = (&state.members[state.subject], &state.members[at]);
+        let subject = &state.members[state.subject];
+        let witness = &state.members[at];
         vote::is_stale(
             subject.history(),
             Some(&witness.position),
@@ -379,7 +380,8 @@ impl Ensemble {
     }
 
     fn join(&self, state: &mut State, at: usize, leader: usize) -> Option<()> {
-        let (member, epoch) = (&state.members[at], state.members[leader].accepted);
+        let member = &state.members[at];
+        let epoch = state.members[leader].accepted;
         require(
             member.role == Role::Looking && member.accepted <= epoch && !self.stays_out(member),
         )?;
@@ -544,7 +546,8 @@ impl Ensemble {
     fn after_sync<'a>(&self, state: &'a State, at: usize) -> Option<&'a [Txn]> {
         require(state.members[at].role == Role::Following || self.is(Wrong::SyncWithoutPartner))?;
         let (of, leader) = state.leader_of(at)?;
-        let (log, committed) = (&state.members[of].log, leader.committed?);
+        let log = &state.members[of].log;
+        let committed = leader.committed?;
         Some(if self.is(Wrong::SyncOmitsEarlyCommits) {
             &log[..committed]
         } else {

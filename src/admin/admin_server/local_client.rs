@@ -95,7 +95,8 @@ pub(super) async fn call(
     op: OpCode,
     record: &impl Serialize,
 ) -> Result<(), Failure> {
-    let (answers, outbox) = (ResponseBuffer::default(), Arc::<Outbox>::default());
+    let answers = ResponseBuffer::default();
+    let outbox = Arc::<Outbox>::default();
     let client = pipeline.connections.add_as(
         remote,
         ids.into(),
@@ -154,9 +155,11 @@ impl LocalConnection {
 
     /// Passes a frame to the pipeline, waiting in the same queues as any other client.
     async fn say(&self, frame: Vec<u8>) {
-        let (mut rest, mut pacer) = (frame, Pacer::new(self.outbox.scheduler.clone()));
+        let mut rest = frame;
+        let mut pacer = Pacer::new(self.outbox.scheduler.clone());
         loop {
-            let (pipeline, client) = (self.pipeline.clone(), self.client.clone());
+            let pipeline = self.pipeline.clone();
+            let client = self.client.clone();
             // Takes locks and may write the log, so it runs on a blocking thread.
             let receive = move || {
                 let received = pipeline.receive(&client, &rest, Some(pacer.begin_batch()));
@@ -235,7 +238,8 @@ mod tests {
             version: -1,
         };
         let first = rig.pipeline.context.limits.admission.join(0);
-        let (client, write) = (line.client.clone(), request(XID, OpCode::SET_DATA, &record));
+        let client = line.client.clone();
+        let write = request(XID, OpCode::SET_DATA, &record);
         let saying = tokio::spawn(async move { line.say(write).await });
         while !client.is_kept_waiting() && !saying.is_finished() {
             tokio::task::yield_now().await;

@@ -58,7 +58,8 @@ impl AdminServer {
         context: Option<Arc<Context>>,
         status: &Arc<Status>,
     ) -> Result<Option<HttpPort>, OpenError> {
-        let (config, settings) = (&status.config, &status.config.admin);
+        let config = &status.config;
+        let settings = &status.config.admin;
         let is_without_its_certificates = settings.tls.is_some() && context.is_none();
         if !settings.enabled || is_without_its_certificates {
             return Ok(None);
@@ -71,7 +72,8 @@ impl AdminServer {
         };
         let idle = Duration::from_millis(settings.idle_ms.into());
         let interval = Duration::from_millis(settings.rate_interval_ms.into());
-        let (asked, url) = (&settings.address, &settings.command_url);
+        let asked = &settings.address;
+        let url = &settings.command_url;
         let must_start = settings.is_explicit && !config.is_distributed();
         let server = AdminServer {
             dashboard: Dashboard::new(status.clone()),
@@ -126,7 +128,8 @@ impl AdminServer {
             };
         }
         if !self.hosts.allow(request) {
-            let (remote, path) = (request.remote, &head.path);
+            let remote = request.remote;
+            let path = &head.path;
             tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
             return json(403, &response::error(OTHER_NAME));
         }
@@ -236,7 +239,8 @@ impl AdminServer {
         reply: Reply,
         request: &Request,
     ) -> impl FnOnce() -> String + Send + use<> {
-        let (status, arguments) = (self.status.clone(), request.head.arguments.clone());
+        let status = self.status.clone();
+        let arguments = request.head.arguments.clone();
         let name = command.name();
         move || json::print(&commands::finished(reply(&status, &arguments), name))
     }

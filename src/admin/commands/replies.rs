@@ -187,8 +187,10 @@ fn sizes([last, min, max]: [i64; 3]) -> Value {
 }
 
 pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
-    let (role, stats) = (status.role(), &status.pipeline.stats);
-    let (summary, latency_ms) = (status.summary(role), stats.latency_ms.totals());
+    let role = status.role();
+    let stats = &status.pipeline.stats;
+    let summary = status.summary(role);
+    let latency_ms = stats.latency_ms.totals();
     let [data, log] = status.directory_sizes();
     // Not recorded.
     let response_sizes = sizes([-1; 3]);

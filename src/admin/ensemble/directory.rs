@@ -56,7 +56,8 @@ impl Directory {
         // What a member says of itself comes last, and wins.
         announcements.sort_by_key(|(is_own, _)| *is_own);
         for (_, of) in announcements {
-            let (plain, secure) = (of.plain.clone(), of.secure.clone());
+            let plain = of.plain.clone();
+            let secure = of.secure.clone();
             self.announced
                 .insert(ServerId(of.id), ClientAddresses { plain, secure });
         }

@@ -271,7 +271,8 @@ impl Survey {
         let Some(leader) = self.leader() else {
             return self;
         };
-        let (id, epoch) = (leader.id, leader.reported().and_then(|report| report.epoch));
+        let id = leader.id;
+        let epoch = leader.reported().and_then(|report| report.epoch);
         let zxid = leader.reported().and_then(|report| report.zxid);
         for member in self.members.iter_mut().filter(|member| member.id != id) {
             if let Ok(report) = &member.report

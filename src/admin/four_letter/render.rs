@@ -24,7 +24,8 @@ pub(super) fn reply(
     argument: &[u8],
     out: &mut String,
 ) -> fmt::Result {
-    let (pipeline, bytes_max) = (&status.pipeline, status.pools.listing_bytes_max());
+    let pipeline = &status.pipeline;
+    let bytes_max = status.pools.listing_bytes_max();
     let hand_over = |to| {
         if let Some(member) = &status.member {
             member.request_hand_over(to, SessionId::NONE.0);
@@ -71,7 +72,8 @@ pub(super) fn reply(
         ("dump", _) => dump(status, out),
         ("wchs", _) => {
             let watches = listings::watch_summary(pipeline);
-            let (connections, paths) = (watches.num_connections, watches.num_paths);
+            let connections = watches.num_connections;
+            let paths = watches.num_paths;
             writeln!(out, "{connections} connections watching {paths} paths")?;
             writeln!(out, "Total watches:{}", watches.num_total_watches)
         }
@@ -128,9 +130,12 @@ fn server(status: &Status, role: Option<Role>, has_clients: bool, out: &mut Stri
         out.write_str("Clients:\n")?;
         connections(status, |_, _| Ok(()), out)?;
     }
-    let (summary, stats) = (status.summary(role), &status.pipeline.stats);
+    let summary = status.summary(role);
+    let stats = &status.pipeline.stats;
     let latency = stats.latency_ms.totals();
-    let (min, avg, max) = (latency.min, Double(latency.average()), latency.max);
+    let min = latency.min;
+    let avg = Double(latency.average());
+    let max = latency.max;
     writeln!(out, "Latency min/avg/max: {min}/{avg}/{max}")?;
     writeln!(out, "Received: {}", summary.received)?;
     writeln!(out, "Sent: {}", stats.sent.get())?;
@@ -155,7 +160,8 @@ fn connections(
     out: &mut String,
 ) -> fmt::Result {
     for client in status.pipeline.connections.all() {
-        let (peer, ops) = (Address(client.remote), listings::interest_ops(&client));
+        let peer = Address(client.remote);
+        let ops = listings::interest_ops(&client);
         write!(out, " {peer}[{ops:x}](queued={}", client.queued())?;
         write!(out, ",recved={}", client.stats.received.load(Relaxed))?;
         write!(out, ",sent={}", client.stats.sent.load(Relaxed))?;

@@ -137,7 +137,8 @@ fn responses_while_not_serving() {
 #[test]
 fn srvr_and_stat() {
     let server = server();
-    let (pipeline, stats) = (&server.rig.pipeline, &server.rig.pipeline.stats);
+    let pipeline = &server.rig.pipeline;
+    let stats = &server.rig.pipeline.stats;
     let remote = "[::1]:36306".parse().unwrap();
     pipeline
         .connections
@@ -183,7 +184,9 @@ fn leader() -> Server {
 fn cons_and_crst() {
     let server = server();
     let client = server.rig.connected().client;
-    let (id, since, stats) = (client.session().unwrap().id, client.since_ms, &client.stats);
+    let id = client.session().unwrap().id;
+    let since = client.since_ms;
+    let stats = &client.stats;
     assert_eq!(server.ask("crst"), "Connection stats reset.\n");
     stats.last_response_ms.store(1906447, Relaxed);
     assert_eq!(
@@ -212,7 +215,8 @@ fn cons_and_crst() {
 #[test]
 fn conf_and_dirs() {
     let mut server = Server::new(Rig::new(), &format!("{ALLOW_ALL}\ntickTime=2000"));
-    let (dir, config) = (server.dir.path(), &mut server.status.config);
+    let dir = server.dir.path();
+    let config = &mut server.status.config;
     (config.data_dir, config.data_log_dir) = (dir.join("a"), dir.join("b"));
     for (dir, bytes) in [(&config.data_dir, 671), (&config.data_log_dir, 672)] {
         std::fs::create_dir(dir).unwrap();
@@ -316,7 +320,8 @@ fn short_responses() {
 
 #[test]
 fn lists_of_watches_are_bounded() {
-    let (mut text, groups) = (String::new(), [("0x1", ["/p"; 100]); 2]);
+    let mut text = String::new();
+    let groups = [("0x1", ["/p"; 100]); 2];
     render::watches(groups.into_iter(), 10, &mut text).unwrap();
     assert_eq!(text, "0x1\n\t/p\n\t/p\n\n");
 }
@@ -338,7 +343,8 @@ fn mntr() {
     let stats = &leader.rig.pipeline.stats;
     stats.metrics.fsynctime.record(3);
     stats.latency_ms.record_many(33, 0, 18, 8);
-    let (text, version) = (leader.ask_as(Some(Role::Leader), "mntr"), version::FULL);
+    let text = leader.ask_as(Some(Role::Leader), "mntr");
+    let version = version::FULL;
     assert!(text.starts_with(&format!("zk_version\t{version}\nzk_server_state\tleader\n")));
     for line in [
         "zk_avg_latency\t4.125",

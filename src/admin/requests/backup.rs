@@ -163,7 +163,8 @@ impl RemoteBackups {
 fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
     let identity = data_identity(&data.storage).map_err(refused)?;
     let tree = data.pipeline.tree();
-    let (applied, digest) = (tree.applied_zxid().0, tree.digest_sum());
+    let applied = tree.applied_zxid().0;
+    let digest = tree.digest_sum();
     drop(tree);
     // A member's tree may be ahead of its log.
     crate::backup::wait_for(|| (log.last_zxid() >= applied).then_some(())).map_err(refused)?;
@@ -188,7 +189,8 @@ fn log_chunk(
     let Some(mut log) = log.read_after(after.min(up_to)) else {
         return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
     };
-    let (mut txns, sees_all) = (Vec::new(), reader.passes_every_acl());
+    let mut txns = Vec::new();
+    let sees_all = reader.passes_every_acl();
     while txns.len() < CHUNK_BYTES
         && let Some((zxid, txn)) = log.next().map_err(refused)?
         && zxid <= up_to

@@ -88,7 +88,8 @@ fn execute(
         command if KILL_STEPS.contains(&command) => Right::ReplaceTree,
         _ => Right::Operate,
     };
-    let (user, tree) = (status.pipeline.user(&request.ids), status.pipeline.tree());
+    let user = status.pipeline.user(&request.ids);
+    let tree = status.pipeline.tree();
     let applied = tree.applied_zxid().0;
     user.authorize(right, tree).map_err(|why| match why {
         Forbidden::NoAdministrator => AdminError::Code(ErrorCode::NO_AUTH),

@@ -33,7 +33,8 @@ fn page(pipeline: &Pipeline, from: i64, bytes_max: usize) -> TopResponse {
     let mut clients = pipeline.connections.all();
     clients.retain(|client| i64::from(client.id.0) >= from);
     clients.sort_unstable_by_key(|client| client.id);
-    let (mut response, mut bytes) = (TopResponse::default(), 0);
+    let mut response = TopResponse::default();
+    let mut bytes = 0;
     for client in clients {
         if bytes >= bytes_max {
             response.next = client.id.0.into();
@@ -88,7 +89,8 @@ mod tests {
         let rig = Rig::new();
         let _without_session = rig.peer();
         let peers = [(); 5].map(|()| rig.connected());
-        let (mut from, mut pages) = (0, Vec::new());
+        let mut from = 0;
+        let mut pages = Vec::new();
         loop {
             let page = page(&rig.pipeline, from, 2 * CONNECTION_BYTES);
             pages.push(Vec::from_iter(page.connections.iter().map(|c| c.session)));

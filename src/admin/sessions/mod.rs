@@ -156,7 +156,8 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
 
 /// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
 fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<> {
-    let (pipeline, now_ms) = (&status.pipeline, status.pipeline.now_ms());
+    let pipeline = &status.pipeline;
+    let now_ms = status.pipeline.now_ms();
     let mut present = vec![Entry::new(wall_ms() - now_ms, 0, Event::Started)];
     for client in pipeline.connections.all() {
         present.extend(client.entry(ConnectionState::Open, now_ms));

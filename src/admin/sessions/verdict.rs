@@ -103,7 +103,8 @@ fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -
         let Event::Outage(outage, length_ms) = one.entry.event else {
             return None;
         };
-        let (patience_ms, is_here) = (facts.timeout_ms / 3, one.server == last.server);
+        let patience_ms = facts.timeout_ms / 3;
+        let is_here = one.server == last.server;
         let period = one.began_unix_ms() + patience_ms..=one.entry.unix_ms + SLACK_MS;
         let is_affected = if was_given_up {
             is_here || connection.was_waiting

@@ -15,7 +15,8 @@ const ROUTINE: &str = "ferrokeeper/clients";
 const INCIDENTS: &str = "ferrokeeper/clients-incidents";
 
 pub(super) fn write(data_dir: &Path, entries: &[Entry]) -> io::Result<()> {
-    let (mut routine, mut incidents) = (Vec::new(), Vec::new());
+    let mut routine = Vec::new();
+    let mut incidents = Vec::new();
     for entry in entries {
         let is_incident = match &entry.event {
             Event::Session(record) => record.state == SessionState::Expired,

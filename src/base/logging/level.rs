@@ -127,7 +127,8 @@ mod tests {
                 tracing::enabled!(Level::DEBUG),
             ]
         };
-        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let now = Instant::now();
+        let second = Duration::from_secs(1);
         assert_eq!(enabled(), [true, false]);
         raise(Level::DEBUG, now + second);
         revert_if_due(now);

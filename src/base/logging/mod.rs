@@ -180,7 +180,9 @@ impl Line<'_> {
     fn text(&self, out: &mut impl fmt::Write) -> fmt::Result {
         let time = timestamp::local(self.unix_ms, "%F %T,%3f");
         let id = self.my_id.map_or(String::new(), |id| id.to_string());
-        let (level, thread, number) = (self.level, self.thread, self.number);
+        let level = self.level;
+        let thread = self.thread;
+        let number = self.number;
         let logger = short(self.logger);
         write!(
             out,
@@ -319,7 +321,8 @@ mod tests {
 
     #[test]
     fn problem_is_logged_once_a_minute_or_when_it_changes() {
-        let (mut trouble, now) = (RepeatFilter::default(), Instant::now());
+        let mut trouble = RepeatFilter::default();
+        let now = Instant::now();
         let soon = now + Duration::from_secs(1);
         assert!(trouble.should_log("refused", now));
         assert!(!trouble.should_log("refused", soon));

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn flooding_call_site_is_rate_limited() {
-        let (mut flood, begin) = (CallSiteLimiter::default(), Instant::now());
+        let mut flood = CallSiteLimiter::default();
+        let begin = Instant::now();
         let mut lines = |call_site, ms| {
             let now = begin + Duration::from_millis(ms);
             let admitted = (0..1000).filter_map(|_| flood.admit(call_site, now));

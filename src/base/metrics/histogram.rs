@@ -59,7 +59,8 @@ impl DetailedSummary {
     /// For each fraction, the smallest value that is at least as large as that fraction of the recorded values; 0 if
     /// nothing was recorded.
     pub fn percentiles<const N: usize>(&self, fractions: [f64; N]) -> [i64; N] {
-        let (counts, max) = (self.counts(), self.totals().max);
+        let counts = self.counts();
+        let max = self.totals().max;
         fractions.map(|fraction| percentile(&counts, max, fraction).unwrap_or(0))
     }
 
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn recent_percentiles_cover_values_since_last_call() {
-        let (summary, mut recent) = (DetailedSummary::default(), Recent::default());
+        let summary = DetailedSummary::default();
+        let mut recent = Recent::default();
         let mut look = |summary: &DetailedSummary| recent.percentiles(summary, [0.5, 1.0]);
         assert_eq!(look(&summary), [0, 0]);
         summary.record_many(5, 100);

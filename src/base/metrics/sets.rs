@@ -116,7 +116,8 @@ impl SummarySet {
         let first = first.map(|key| (key, &nothing));
         let all = entries.iter().map(|(key, summary)| (&**key, summary));
         for (key, summary) in first.into_iter().chain(all) {
-            let (totals, key) = (summary.totals(), ("key", key));
+            let totals = summary.totals();
+            let key = ("key", key);
             // Sets have no percentiles. Java also reports NaN when few values were recorded recently.
             out.sample(name, &[key, ("quantile", "0.5")], f64::NAN);
             out.sample(&format!("{name}_count"), &[key], totals.count as f64);
@@ -164,7 +165,8 @@ mod tests {
     #[test]
     fn keys_without_values_are_omitted_from_mntr() {
         let set = DetailedSummarySet::default();
-        let (slow, _silent) = (set.of("1"), set.of("2"));
+        let slow = set.of("1");
+        let _silent = set.of("2");
         slow.record(7);
         let mut names = Vec::new();
         set.dump("ack_latency", &mut |name, _| names.push(name.to_owned()));
@@ -195,7 +197,8 @@ mod tests {
 
     #[test]
     fn learner_series_are_exposed_before_the_first_value() {
-        let (sizes, times) = (SummarySet::default(), DetailedSummarySet::default());
+        let sizes = SummarySet::default();
+        let times = DetailedSummarySet::default();
         let mut windows = Windows::new(std::time::Instant::now());
         let mut text = |sizes: &SummarySet, times: &DetailedSummarySet| {
             let mut out = Exposition::new(Vec::new(), false);
@@ -204,7 +207,8 @@ mod tests {
             out.text()
         };
         assert!(!text(&sizes, &times).contains("key"));
-        let (size, time) = (sizes.of("2"), times.of("2"));
+        let size = sizes.of("2");
+        let time = times.of("2");
         let found = text(&sizes, &times);
         for line in ["size_sum{key=\"2\",} 0.0", "time_count{key=\"2\",} 0.0"] {
             assert!(found.contains(line), "{line} in\n{found}");

@@ -29,7 +29,8 @@ impl Stages {
             ("ferrokeeper_log_sync_seconds", &self.sync),
             ("ferrokeeper_apply_seconds", &self.apply),
         ] {
-            let (bucket, totals) = (format!("{name}_bucket"), stage.totals());
+            let bucket = format!("{name}_bucket");
+            let totals = stage.totals();
             out.family(name, Kind::Histogram);
             for (limit, count) in LIMITS_US.iter().zip(stage.at_most(LIMITS_US)) {
                 let limit = (*limit as f64 / 1e6).to_string();

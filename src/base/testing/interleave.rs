@@ -39,7 +39,8 @@ pub(crate) fn lock_interleaved<G>(mut try_lock: impl FnMut() -> Option<G>) -> Op
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send>>) {
     let bug = injected_bug::injected();
     let start = |run: Box<dyn FnOnce() + Send>| {
-        let ((go, goes), (stand, stands)) = (channel(), channel());
+        let (go, goes) = channel();
+        let (stand, stands) = channel();
         let thread = std::thread::spawn(move || {
             let _ = goes.recv();
             let _ = OWN.with(|own| own.set(Handover(stand, goes)));

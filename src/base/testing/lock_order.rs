@@ -138,7 +138,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "wrong lock order: Leaf (u16 at")]
     fn a_plain_lock_is_a_leaf() {
-        let (outer, inner) = (Mutex::new(0u8), Mutex::<u16>::default());
+        let outer = Mutex::new(0u8);
+        let inner = Mutex::<u16>::default();
         let _guards = (outer.lock(), inner.lock());
     }
 
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn try_lock_is_free_but_counts_as_held() {
-        let (tree, prep) = (Tree.mutex(()), Prep.mutex(()));
+        let tree = Tree.mutex(());
+        let prep = Prep.mutex(());
         let first = prep.lock();
         let _second = tree.try_lock();
         drop(first);
@@ -167,8 +169,10 @@ mod tests {
     #[test]
     #[should_panic(expected = "wrong lock order: Prep")]
     fn a_wait_takes_its_lock_again() {
-        let (prep, leaf) = (Prep.mutex(()), Mutex::new(()));
-        let (mut outer, _inner) = (prep.lock(), leaf.lock());
+        let prep = Prep.mutex(());
+        let leaf = Mutex::new(());
+        let mut outer = prep.lock();
+        let _inner = leaf.lock();
         Condvar::new().wait_for(&mut outer, Duration::ZERO);
     }
 }

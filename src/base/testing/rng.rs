@@ -65,7 +65,9 @@ mod tests {
 
     #[test]
     fn the_same_seed_gives_the_same_numbers() {
-        let (mut a, mut b, mut c) = (Rng::new(7), Rng::new(7), Rng::new(8));
+        let mut a = Rng::new(7);
+        let mut b = Rng::new(7);
+        let mut c = Rng::new(8);
         let first: Vec<u64> = (0..50).map(|_| a.next_u64()).collect();
         assert_eq!(first, (0..50).map(|_| b.next_u64()).collect::<Vec<_>>());
         assert_ne!(first, (0..50).map(|_| c.next_u64()).collect::<Vec<_>>());

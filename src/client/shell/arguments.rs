@@ -56,7 +56,8 @@ impl Arguments {
             match argument.as_str() {
                 "-server" | "--server" | "--auth" | "--cacert" | "--cert" | "--key" | "-output"
                 | "--output" => {
-                    let (name, value) = (argument.trim_start_matches('-'), value(&argument)?);
+                    let name = argument.trim_start_matches('-');
+                    let value = value(&argument)?;
                     parsed.connection.push(format!("--{name}={value}"));
                 }
                 "-timeout" | "--timeout" => {

@@ -285,7 +285,8 @@ mod tests {
             client: Arc::default(),
             edited: Arc::default(),
         };
-        let (line, history) = ("help\u{a0}who", FileHistory::new());
+        let line = "help\u{a0}who";
+        let history = FileHistory::new();
         let found = completions.complete(line, line.len(), &Context::new(&history));
         let (start, found) = found.expect("it has no error");
         assert_eq!((&line[start..], &*found[0].display), ("who", "whoami"));

@@ -92,7 +92,8 @@ pub(super) fn for_clients(
         }
         // Java would start without listening on any port, because without myid no `server.N` line is known to be this
         // server's.
-        let (id, line) = (only?.id, part(only?)?);
+        let id = only?.id;
+        let line = part(only?)?;
         let text = format!("no {key} and no myid; {line} is taken from server.{id}, the only one");
         r.diagnostics.general(Level::Warn, text);
         Some(line.clone())

@@ -63,7 +63,8 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
 
 pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
     let expected = "a number of hours, or a number with one of the units ms s m h d";
-    let (key, parse) = ("autopurge.purgeInterval", values::hours_or_duration_ms);
+    let key = "autopurge.purgeInterval";
+    let parse = values::hours_or_duration_ms;
     let interval_ms = r.parsed(key, 0, expected, parse);
     let (interval_ms, text) = match r.setting(key) {
         Some(setting) => (

@@ -235,8 +235,10 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let reverse_lookup = r.boolean(&key("allowReverseDnsLookup"), is_quorum);
     let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
     let crl = r.boolean(&key("crl"), crl_by_default);
-    let (ocsp, supplier) = (key("ocsp"), key("context.supplier.class"));
-    let (wants_ocsp, has_supplier) = (r.boolean(&ocsp, false), r.text(&supplier).is_some());
+    let ocsp = key("ocsp");
+    let supplier = key("context.supplier.class");
+    let wants_ocsp = r.boolean(&ocsp, false);
+    let has_supplier = r.text(&supplier).is_some();
 
     let user = user?;
     if detection_ms < 1 {
@@ -261,7 +263,8 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
         r.error(&supplier, message);
     }
     // An invalid location has already been reported, so it counts as set.
-    let (keys, trust) = (key("keyStore.location"), key("trustStore.location"));
+    let keys = key("keyStore.location");
+    let trust = key("trustStore.location");
     if r.text(&keys).is_none() {
         let message = format!("Keystore is required for SSL server: {keys} is not set");
         r.error(user, message);
@@ -307,7 +310,8 @@ fn store_with(
     is_used: bool,
     r: &mut Reader<'_>,
 ) -> Option<TlsStore> {
-    let (location_key, type_key) = (format!("{key}.location"), format!("{key}.type"));
+    let location_key = format!("{key}.location");
+    let type_key = format!("{key}.type");
     let password = r.nonempty_or(&format!("{key}.password"), "");
     let kind = r.nonempty(&type_key);
     let location = r.nonempty(&location_key).filter(|_| is_used)?;

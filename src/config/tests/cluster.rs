@@ -185,12 +185,10 @@ fn advice_about_the_size_of_an_ensemble() {
             .collect::<Vec<_>>()
             .join("\n")
     };
-    let (one, two, three, four) = (
-        "server.1=a:1:2\n",
-        "server.2=b:1:2\n",
-        "server.3=c:1:2\n",
-        "server.4=d:1:2\n",
-    );
+    let one = "server.1=a:1:2\n";
+    let two = "server.2=b:1:2\n";
+    let three = "server.3=c:1:2\n";
+    let four = "server.4=d:1:2\n";
     assert!(
         told(&format!("{one}{two}"))
             .contains("No server failure will be tolerated. You need at least 3 servers.")

@@ -86,7 +86,8 @@ fn only_error(text: &str) -> String {
 
 /// The keys that `build` reads, with their defaults.
 fn keys_read() -> BTreeMap<String, Option<String>> {
-    let (settings, mut diagnostics) = (Settings::default(), Default::default());
+    let settings = Settings::default();
+    let mut diagnostics = Default::default();
     let mut reader = Reader::new(&settings, &mut diagnostics);
     build::read(Default::default(), &mut reader);
     reader.asked
@@ -149,7 +150,8 @@ fn keys_of_unsupported_features_warn_or_fail() {
             _ if switch.starts_with(&name) => switch.to_owned(),
             _ => format!("{switch}\n{name}={value}"),
         };
-        let (begin, listed) = (format!(": {name}: "), format!("{name} (./zoo.cfg:"));
+        let begin = format!(": {name}: ");
+        let listed = format!("{name} (./zoo.cfg:");
         let alone = format!(": {name} has no effect: ");
         let is_told = match try_read(&format!("{BASE}{text}"), "") {
             Ok(loaded) => warnings(&loaded)

@@ -285,7 +285,8 @@ fn metrics_have_one_port() {
         ("httpPort=2 httpsPort=2", (2, true, true, 0)),
     ] {
         let loaded = read(&prometheus(&format!("{ports} {stores}")));
-        let (it, warned) = (&loaded.0.metrics, warnings(&loaded).len());
+        let it = &loaded.0.metrics;
+        let warned = warnings(&loaded).len();
         let found = (
             it.address.port,
             it.accepts_plaintext,
@@ -300,11 +301,10 @@ fn metrics_have_one_port() {
 
 #[test]
 fn metrics_ask_for_a_certificate_by_default() {
-    let (key, trust) = (
-        "ssl.keyStore.location=/k.pem",
-        "ssl.trustStore.location=/t.jks",
-    );
-    let (no_need, no_wish) = ("ssl.need.client.auth=false", "ssl.want.client.auth=false");
+    let key = "ssl.keyStore.location=/k.pem";
+    let trust = "ssl.trustStore.location=/t.jks";
+    let no_need = "ssl.need.client.auth=false";
+    let no_wish = "ssl.want.client.auth=false";
     let text = |settings: &[&str]| prometheus(&format!("httpsPort=2 {}", settings.join(" ")));
     let asked = |settings: &[&str]| read(&text(settings)).0.metrics.tls.unwrap().client_auth;
     assert_eq!(asked(&[key, trust]), ClientAuth::Need);

@@ -95,7 +95,8 @@ pub struct AclEntry {
 
 impl AclEntry {
     pub fn new(perms: i32, scheme: impl Into<Box<str>>, id: impl Into<Box<str>>) -> Self {
-        let (scheme, id): (Box<str>, Box<str>) = (scheme.into(), id.into());
+        let scheme: Box<str> = scheme.into();
+        let id: Box<str> = id.into();
         let addresses = match &*scheme {
             scheme::IP => ip::Pattern::parse(&id).map(Box::new),
             _ => None,

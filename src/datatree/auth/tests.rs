@@ -91,7 +91,8 @@ fn the_super_digest_grants_super() {
 
 #[test]
 fn outcomes_of_the_other_schemes() {
-    let (providers, data) = (all(), Some(&b"x"[..]));
+    let providers = all();
+    let data = Some(&b"x"[..]);
     let address = AuthOutcome::Added(vec![id("ip", "127.0.0.1")]);
     for (scheme, data, outcome) in [
         (Some("ip"), None, address.clone()),

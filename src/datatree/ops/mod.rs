@@ -176,7 +176,8 @@ impl WorkMeter {
             return check();
         }
         let mut checked = self.checked.borrow_mut();
-        let (checked, key) = (checked.get_or_insert_default(), (acl.as_ptr().addr(), perm));
+        let checked = checked.get_or_insert_default();
+        let key = (acl.as_ptr().addr(), perm);
         if let Some(&(may, weight)) = checked.get(&key) {
             self.entries.set(self.entries.get() + 1);
             return self.charge(weight * ids.len()).map(|()| may);

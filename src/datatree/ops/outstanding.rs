@@ -211,7 +211,8 @@ impl Pending {
         let path = path::shown(path);
         let hash = self.hash(path);
         let number = self.first + self.changes.len() as u64;
-        let (changes, first) = (&self.changes, self.first);
+        let changes = &self.changes;
+        let first = self.first;
         let at = |number: u64| &changes[(number - first) as usize];
         let is_match = |number: &u64| at(*number).path == path;
         let before = match self.newest.entry(hash, is_match, |number| at(*number).hash) {
@@ -396,7 +397,8 @@ impl Pending {
         bytes_max: usize,
     ) -> Option<Vec<String>> {
         let is_few = |id: &_| (tree.below(*id).nodes as usize) < max;
-        let (mut paths, mut bytes) = (Vec::new(), 0);
+        let mut paths = Vec::new();
+        let mut bytes = 0;
         for id in tree.from(tree.find(top).filter(is_few)?) {
             let path = tree.path_of(id);
             bytes += path.len();
@@ -428,7 +430,8 @@ impl Pending {
             let newest = self.newest.find(outstanding.hash, |last| *last == number);
             newest.is_some()
         };
-        let (mut made, mut gone) = (Vec::new(), HashSet::new());
+        let mut made = Vec::new();
+        let mut gone = HashSet::new();
         for (number, outstanding) in (self.first..).zip(&self.changes) {
             let path = &*outstanding.path;
             if !is_in(path) || !is_latest(number, outstanding) {
@@ -450,7 +453,8 @@ impl Pending {
         let stored = id.into_iter().flat_map(|id| tree.from(id));
         let stored = stored.filter(|id| !gone.contains(id));
         let stored = stored.map(|id| tree.path_of(id));
-        let (mut paths, mut bytes) = (Vec::new(), 0);
+        let mut paths = Vec::new();
+        let mut bytes = 0;
         for path in made.into_iter().map(str::to_owned).chain(stored) {
             bytes += path.len();
             if bytes > bytes_max {
@@ -499,7 +503,8 @@ mod tests {
 
     #[test]
     fn rollback_restores_previous_outstanding_change() {
-        let (tree, mut pending) = (Tree::new(true), Pending::default());
+        let tree = Tree::new(true);
+        let mut pending = Pending::default();
         outstanding(&mut pending, &tree, 1, 11);
         let digest = pending.digest(&tree);
         pending.begin();
@@ -515,7 +520,8 @@ mod tests {
 
     #[test]
     fn latest_change_is_visible_until_applied() {
-        let (tree, mut pending) = (Tree::new(true), Pending::default());
+        let tree = Tree::new(true);
+        let mut pending = Pending::default();
         for zxid in 1..=3 {
             outstanding(&mut pending, &tree, zxid, 10 + zxid as i32);
         }
@@ -532,7 +538,8 @@ mod tests {
 
     #[test]
     fn rollback_without_earlier_change_falls_back_to_tree() {
-        let (tree, mut pending) = (Tree::new(true), Pending::default());
+        let tree = Tree::new(true);
+        let mut pending = Pending::default();
         pending.begin();
         outstanding(&mut pending, &tree, 1, 11);
         pending.roll_back();

@@ -121,7 +121,8 @@ fn recount(tree: &mut Tree, tracked: &str) {
 /// The stats znode data for a subtree, including its root.
 fn usage(tree: &Tree, tracked: &str) -> Vec<u8> {
     let (count, bytes) = tree.find(tracked).map_or((0, 0), |top| {
-        let (below, own) = (tree.below(top), tree.node(top).data_len());
+        let below = tree.below(top);
+        let own = tree.node(top).data_len();
         (i64::from(below.nodes) + 1, below.bytes as i64 + own as i64)
     });
     QuotaUsage { count, bytes }.to_string().into_bytes()

@@ -48,7 +48,8 @@ impl<'t> ReadContext<'t> {
         if self.tree.acl_is_open(node) {
             return Ok(());
         }
-        let (providers, acl) = (&self.rules.providers, self.tree.acl(node));
+        let providers = &self.rules.providers;
+        let acl = self.tree.acl(node);
         if self.work_meter.check(providers, acl, perm, self.ids)? {
             Ok(())
         } else {

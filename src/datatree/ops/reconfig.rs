@@ -154,7 +154,8 @@ fn next_members(
     let next = match request.new_members.as_str() {
         Some(text) => change::replace(text, members.limits),
         None => {
-            let (joining, leaving) = (&request.joining_servers, &request.leaving_servers);
+            let joining = &request.joining_servers;
+            let leaving = &request.leaving_servers;
             change::adjust(last, joining.as_str(), leaving.as_str(), members.limits)
         }
     };

@@ -75,7 +75,8 @@ impl TreeLimit {
 
     /// For a write that does not fit: what takes the memory, and what the operator can do.
     pub(super) fn explain_refusal(&self, tree: &Tree, growth: isize) -> String {
-        let (free_slots, checkpoint) = (tree.free_slot_bytes(), tree.checkpoint_bytes());
+        let free_slots = tree.free_slot_bytes();
+        let checkpoint = tree.checkpoint_bytes();
         let content = tree.content_bytes().saturating_add_signed(growth);
         let (bytes_max, advice) = if content > self.content_bytes_max() {
             (self.content_bytes_max(), "delete znodes".to_owned())

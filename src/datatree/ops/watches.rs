@@ -125,8 +125,10 @@ fn catch_up(events: &mut Vec<u8>, kind: EventType, path: &str) {
 
 /// Appends a framed watch notification.
 pub fn put_event(out: &mut Vec<u8>, zxid: i64, kind: EventType, path: &str) {
-    let (xid, err) = (base::ids::Xid::NOTIFICATION.0, ErrorCode::OK);
-    let (state, path) = (KeeperState::SYNC_CONNECTED, Text::from(path));
+    let xid = base::ids::Xid::NOTIFICATION.0;
+    let err = ErrorCode::OK;
+    let state = KeeperState::SYNC_CONNECTED;
+    let path = Text::from(path);
     let event = WatcherEvent { kind, state, path };
     put_frame(out, &(ReplyHeader { xid, zxid, err }, event));
 }

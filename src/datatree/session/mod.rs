@@ -563,7 +563,8 @@ impl Sessions {
 
     /// Moves the expiry to `at_ms`, if that is earlier.
     pub fn shorten(&self, session: &Arc<Session>, at_ms: i64) {
-        let (mut table, expires) = (self.table.lock(), self.bucket(at_ms));
+        let mut table = self.table.lock();
+        let expires = self.bucket(at_ms);
         session.expires_at_ms.fetch_min(expires, Ordering::Relaxed);
         if expires < session.check_at_ms.load(Ordering::Relaxed) {
             table.schedule_check(expires, session.clone());
@@ -617,8 +618,10 @@ impl Sessions {
 
     /// Extends a session that [`Sessions::expired`] returned, although its client has not been heard from.
     pub fn prolong(&self, session: Arc<Session>, until_ms: i64) {
-        let (before, until) = (session.expires_at_ms(), self.bucket(until_ms));
-        let (at, order) = (&session.expires_at_ms, Ordering::Relaxed);
+        let before = session.expires_at_ms();
+        let until = self.bucket(until_ms);
+        let at = &session.expires_at_ms;
+        let order = Ordering::Relaxed;
         // Changes nothing if the session was touched in the meantime.
         if before < until && at.compare_exchange(before, until, order, order).is_ok() {
             session.given_ms.fetch_add(until - before, order);

@@ -235,7 +235,8 @@ mod tests {
     #[test]
     fn acl_id_is_stable_while_referenced() {
         let mut table = AclTable::default();
-        let (a, b) = (table.take(list("a")), table.take(list("b")));
+        let a = table.take(list("a"));
+        let b = table.take(list("b"));
         assert_eq!((table.take(list("a")), table.by_list.len()), (a, 3));
         table.release(a);
         assert_eq!(table.take(list("a")), a);

@@ -117,7 +117,9 @@ mod tests {
         for path in ["/a", "/a/b", "/a/b/c"] {
             create(&mut tree, path);
         }
-        let (mut cursor, mut steps, mut more) = (Cursor::new(&tree), Vec::new(), true);
+        let mut cursor = Cursor::new(&tree);
+        let mut steps = Vec::new();
+        let mut more = true;
         while more {
             let mut visited = Vec::new();
             more = cursor.advance(&tree, |path, _| {

@@ -221,7 +221,8 @@ impl Table {
     /// Removes an entry by backward shifting: later entries move up, but never before their home slot.
     fn remove(&mut self, at: usize) {
         self.used -= 1;
-        let (mut hole, mut next) = (at, self.next_slot(at));
+        let mut hole = at;
+        let mut next = self.next_slot(at);
         while self.entries[next] != Entry::EMPTY {
             let home = self.home(self.entries[next].tag());
             if self.distance(home, next) >= self.distance(hole, next) {

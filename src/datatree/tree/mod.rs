@@ -247,7 +247,8 @@ impl Tree {
     }
 
     pub fn stat(&self, node: &Node) -> Stat {
-        let (stat, kind) = (node.stat_fields(), self.kind(node));
+        let stat = node.stat_fields();
+        let kind = self.kind(node);
         client_stat(&stat, kind, node.data_len(), node.child_count())
     }
 
@@ -309,7 +310,8 @@ impl Tree {
     /// Iterates over a subtree in pre-order.
     pub fn from(&self, top: NodeId) -> impl Iterator<Item = NodeId> {
         let next_of = move |id: &NodeId| {
-            let (mut at, mut next) = (*id, self.children(*id).next);
+            let mut at = *id;
+            let mut next = self.children(*id).next;
             while next == NodeId::NONE {
                 if at == top {
                     return None;
@@ -600,7 +602,8 @@ impl Tree {
         let node = self.slab.get_mut(id);
         let old = node.data_len();
         node.set_data(data);
-        let (new, parent) = (node.data_len(), node.parent);
+        let new = node.data_len();
+        let parent = node.parent;
         if new != old {
             let name_len = node.name().len();
             self.node_bytes += size_class::allocated(name_len + new);
@@ -704,7 +707,8 @@ impl Tree {
 
     /// Like [`Tree::insert`], but leaves out the path index.
     fn link(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
-        let (name_len, data_len) = (node.name().len(), node.data_len());
+        let name_len = node.name().len();
+        let data_len = node.data_len();
         let kind = self.kind(&node);
         self.ensure_dir(parent);
         let first = self.dir_mut(parent).first;

@@ -479,7 +479,8 @@ mod tests {
 
     #[test]
     fn slab_matches_a_model_while_chunks_are_released_and_refilled() {
-        let (mut slab, mut model) = (Slab::default(), BTreeMap::new());
+        let mut slab = Slab::default();
+        let mut model = BTreeMap::new();
         let mut serial = 0;
         // Each round inserts nodes, and then removes a range of ids. The last number is the free slots that remain.
         for (inserts, removed, free) in [

@@ -40,7 +40,8 @@ fn is_plain(path: &str) -> bool {
     }
     const AT_ONCE: usize = 16;
     // The first byte is a slash.
-    let (before, bytes) = (&path.as_bytes()[..path.len() - 1], &path.as_bytes()[1..]);
+    let before = &path.as_bytes()[..path.len() - 1];
+    let bytes = &path.as_bytes()[1..];
     let (Some(last_before), Some(last)) = (
         before.last_chunk::<AT_ONCE>(),
         bytes.last_chunk::<AT_ONCE>(),
@@ -112,7 +113,8 @@ mod tests {
     #[test]
     fn is_joined_detects_any_byte_or_length_difference() {
         for (parent_len, name_len) in (0..40).flat_map(|p| (1..40).map(move |n| (p, n))) {
-            let (parent, name) = ("p".repeat(parent_len), "n".repeat(name_len));
+            let parent = "p".repeat(parent_len);
+            let name = "n".repeat(name_len);
             let path = format!("{parent}/{name}").into_bytes();
             assert!(is_joined(&path, &parent, &name));
             assert!(!is_joined(&[&path[..], b"n"].concat(), &parent, &name));

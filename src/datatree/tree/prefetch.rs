@@ -33,7 +33,8 @@ impl Tree {
         for hash in hashes {
             black_box(self.index.preload(*hash));
         }
-        let (mut ids, mut found) = ([NodeId::ROOT; BATCH_SIZE], 0);
+        let mut ids = [NodeId::ROOT; BATCH_SIZE];
+        let mut found = 0;
         for id in hashes.iter().filter_map(|hash| self.index.propose(*hash)) {
             ids[found] = id;
             found += 1;

@@ -101,8 +101,10 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
     /// Yields the hash and length of each prefix of `path` that ends a component, starting with the root. Each hash is
     /// chained from the previous one.
     fn prefixes(&self, path: &str) -> impl Iterator<Item = (u64, usize)> {
-        let (path, seed) = (path.as_bytes(), &self.seed);
-        let (mut hash, mut end) = (ROOT, 0);
+        let path = path.as_bytes();
+        let seed = &self.seed;
+        let mut hash = ROOT;
+        let mut end = 0;
         let below = std::iter::from_fn(move || {
             let rest = path.get(end + 1..).filter(|rest| !rest.is_empty())?;
             let name = rest.split(|byte| *byte == b'/').next()?;

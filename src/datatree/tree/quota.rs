@@ -248,9 +248,11 @@ pub(crate) fn exceeds(
             limit,
         })
     };
-    let (soft, hard) = (limits.count, limits.count_hard);
+    let soft = limits.count;
+    let hard = limits.count_hard;
     let count = check(Dimension::Count, usage.count, count_change, soft, hard);
-    let (soft, hard) = (limits.bytes, limits.bytes_hard);
+    let soft = limits.bytes;
+    let hard = limits.bytes_hard;
     let bytes = check(Dimension::Bytes, usage.bytes, bytes_change, soft, hard);
     let is_refused = count.is_some_and(|count| count.hard);
     count.into_iter().chain(bytes.filter(|_| !is_refused))

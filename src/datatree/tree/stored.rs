@@ -241,7 +241,8 @@ mod tests {
     use super::*;
 
     fn restore_sorted<'a>(paths: impl IntoIterator<Item = &'a str>) -> Result<Tree, String> {
-        let (mut tree, mut sorted) = (Tree::bare(false), SortedRestore::default());
+        let mut tree = Tree::bare(false);
+        let mut sorted = SortedRestore::default();
         for path in paths {
             sorted.node(&mut tree, path, StoredNode::default())?;
         }

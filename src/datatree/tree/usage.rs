@@ -206,7 +206,8 @@ mod tests {
         let mut tree = Tree::bare(true);
         let mut ids = create_many(&mut tree, "a");
         tree.set_last_zxid(Zxid(1));
-        let (mut image, mut cursor) = (tree.begin_image(), Cursor::new(&tree));
+        let mut image = tree.begin_image();
+        let mut cursor = Cursor::new(&tree);
         let last = ids.pop().unwrap();
         ids.iter().for_each(|id| tree.delete(*id, 2));
         assert!(ids.iter().all(|id| tree.live_node(*id).is_none()));

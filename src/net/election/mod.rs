@@ -146,7 +146,8 @@ impl ElectionNet {
     pub async fn start(
         config: ElectionNetConfig,
     ) -> Result<(ElectionNet, ElectionInbox), ElectionNetError> {
-        let (committed, last_seen) = (&config.committed, config.last_seen.as_ref());
+        let committed = &config.committed;
+        let last_seen = config.last_seen.as_ref();
         let line = committed.servers.get(&config.id);
         let line = line.or_else(|| last_seen?.servers.get(&config.id));
         let own = line.or(config.unlisted.as_ref());

@@ -77,7 +77,8 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Head, usize)>, Refused> {
         all.map(|(_, value)| value.to_ascii_lowercase())
             .collect::<Vec<_>>()
     };
-    let (encodings, lengths) = (values("transfer-encoding"), values("content-length"));
+    let encodings = values("transfer-encoding");
+    let lengths = values("content-length");
     let framing = framing(&encodings, &lengths, minor)?;
     if minor >= 1 && values("host").len() != 1 {
         return Err(BAD_REQUEST);
@@ -161,7 +162,8 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
     let mut arguments = HashMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, value) = (decode(name, true)?, decode(value, true)?);
+        let name = decode(name, true)?;
+        let value = decode(value, true)?;
         arguments.entry(name).or_insert(value);
     }
     Some(arguments)

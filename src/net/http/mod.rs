@@ -272,7 +272,8 @@ impl HttpPort {
         };
         let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
-        let (checks, ip) = (&self.checks, remote.ip());
+        let checks = &self.checks;
+        let ip = remote.ip();
         if let Err(why) = check_peer(checks, context, current, stream.tls(), ip, None).await {
             tracing::warn!(%remote, "a certificate is not accepted: {why}");
             return Err(crate::denied(why));
@@ -427,7 +428,8 @@ impl Connection {
         if self.stream.shutdown().await.is_err() {
             return;
         }
-        let (mut rest, mut sink) = (self.stream.take(UNREAD_BYTES_MAX), tokio::io::sink());
+        let mut rest = self.stream.take(UNREAD_BYTES_MAX);
+        let mut sink = tokio::io::sink();
         let drain = tokio::io::copy(&mut rest, &mut sink);
         let _ = self.slot.wait(Duration::from_secs(1), drain).await;
     }

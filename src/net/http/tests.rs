@@ -7,7 +7,8 @@ use super::*;
 
 /// Returns a port that has practically no idle timeout, and its address.
 fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
-    let (any, idle) = (([127, 0, 0, 1], 0).into(), Duration::from_secs(3600));
+    let any = ([127, 0, 0, 1], 0).into();
+    let idle = Duration::from_secs(3600);
     let port = HttpPort::bind(any, Transport::Plain, idle, site).unwrap();
     let address = port.local_addr().unwrap();
     (port, address)
@@ -222,7 +223,8 @@ impl Site for Files {
 
 #[tokio::test]
 async fn stalled_download_is_aborted_on_eviction() {
-    let (places, file) = (ConnectionSlots::new(1), tempfile::tempfile().unwrap());
+    let places = ConnectionSlots::new(1);
+    let file = tempfile::tempfile().unwrap();
     file.set_len(FILE_BYTES).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let site = Arc::new(Files(places.clone(), file));
@@ -233,7 +235,8 @@ async fn stalled_download_is_aborted_on_eviction() {
     slow.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
     slow.readable().await.unwrap();
     let _other = places.enter([10, 0, 0, 1].into()).unwrap();
-    let (mut piece, mut came) = (vec![0; 1 << 20], 0);
+    let mut piece = vec![0; 1 << 20];
+    let mut came = 0;
     while let Ok(len @ 1..) = slow.read(&mut piece).await {
         came += len as u64;
     }
@@ -298,7 +301,8 @@ async fn busy_source_does_not_starve_others() {
     let server = tokio::spawn(port.run());
     let is_worked_for = async |source: u8| {
         let begun = || site.0.load(Ordering::Relaxed);
-        let (socket, before) = (tokio::net::TcpSocket::new_v4().unwrap(), begun());
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        let before = begun();
         socket.bind(([127, 0, 0, source], 0).into()).unwrap();
         let mut client = socket.connect(address).await.unwrap();
         client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
@@ -358,7 +362,8 @@ async fn is_answered_beside(first: &str, more: &str) -> bool {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.set_send_buffer_size(4 * PIECE_BYTES as u32).unwrap();
         let (mut input, mut output) = socket.connect(address).await.unwrap().into_split();
-        let (first, more) = (format!("{first}{more}"), more.clone());
+        let first = format!("{first}{more}");
+        let more = more.clone();
         tasks.spawn(async move {
             output.write_all(first.as_bytes()).await.unwrap();
             while output.write_all(more.as_bytes()).await.is_ok() {}

@@ -50,7 +50,9 @@ impl KerberosLearner {
         dialled: &str,
         remote: IpAddr,
     ) -> Result<(), AuthError> {
-        let (learner, hosts, dialled) = (self.clone(), hosts.clone(), dialled.to_owned());
+        let learner = self.clone();
+        let hosts = hosts.clone();
+        let dialled = dialled.to_owned();
         let begin = move || {
             let host = learner.server.host(|| hosts.principal_host(&dialled));
             Client::begin(&learner.initiator, learner.server.service(), &host)
@@ -119,7 +121,8 @@ impl KerberosServer {
                 } => break (client, authorization),
             }
         };
-        let (name, hosts) = (client.to_string(), hosts.clone());
+        let name = client.to_string();
+        let hosts = hosts.clone();
         if authorization.is_some_and(|other| other != name) {
             return Err(AuthError::Protocol(
                 "a member must not act as another principal",
@@ -235,7 +238,8 @@ mod tests {
     #[test]
     fn authorization_follows_a_reconfiguration() {
         let hosts = MemberHosts::default();
-        let (old, new) = (config("server.1=old:1:2"), config("server.2=new:1:2"));
+        let old = config("server.1=old:1:2");
+        let new = config("server.2=new:1:2");
         hosts.set(&old, Some(&new));
         assert!(authorizes(&hosts, "zk/old") && authorizes(&hosts, "zk/new"));
         hosts.set(&new, None);

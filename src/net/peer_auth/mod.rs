@@ -247,7 +247,9 @@ async fn send(stream: &mut impl Stream, status: i32, token: Option<&[u8]>) -> io
 /// Consumes exactly one message: bytes that follow the exchange may have arrived already.
 async fn receive(stream: &mut impl Stream, read: &mut BytesMut) -> Result<Message, AuthError> {
     fill(stream, read, HEADER_BYTES).await?;
-    let (magic, status, length) = (read.get_i64(), read.get_i32(), read.get_i32());
+    let magic = read.get_i64();
+    let status = read.get_i32();
+    let length = read.get_i32();
     if magic != QuorumAuthPacket::MAGIC {
         return Err(AuthError::Protocol(
             "the peer did not send a quorum SASL packet",

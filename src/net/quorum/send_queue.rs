@@ -128,7 +128,8 @@ impl SendQueue {
     /// A queue's share is half of what is free in the account. One stalled learner thus takes a third of the account,
     /// two take a quarter each, and memory always remains for the other learners and for stubs.
     fn exceeds_share(&self, added: usize) -> bool {
-        let (bytes, account) = (self.bytes + added, self.charge.account());
+        let bytes = self.bytes + added;
+        let account = self.charge.account();
         let share = || account.limit().saturating_sub(account.used()) / 2;
         bytes >= hooks::scaled(STEP_BYTES) && bytes > hooks::scaled(share())
     }

@@ -352,8 +352,10 @@ async fn chunks_for_disconnected_learners_are_bounded() {
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     let mut come_and_leave = |host: u8| {
         let (end, ended) = std::sync::mpsc::channel();
-        let (mut output, remote) = (Vec::new(), SocketAddr::from(([10, 0, 0, host], 1)));
-        let (pieces, silence) = (Box::new(Slow(ended)), LIMITS.snapshot_silence);
+        let mut output = Vec::new();
+        let remote = SocketAddr::from(([10, 0, 0, host], 1));
+        let pieces = Box::new(Slow(ended));
+        let silence = LIMITS.snapshot_silence;
         let queue = Mutex::new(SendQueue::new(&links.account));
         let writing = links.write_chunks(&mut output, remote, &queue, pieces, silence);
         assert!(std::pin::pin!(writing).poll(&mut cx).is_pending());
@@ -435,7 +437,8 @@ fn progress_on_a_partial_packet_is_reported() {
         let mut pair = pair(Recorder::default()).await;
         let long = vec![0; 1 << 19];
         let bytes = bytes_of(&[QuorumPacket::with_data(PacketKind::PROPOSAL, 1, long)]);
-        let (heard, far) = (pair.heard.clone(), &mut pair.far);
+        let heard = pair.heard.clone();
+        let far = &mut pair.far;
         let talk = async {
             for some in bytes.chunks(100) {
                 far.write_all(some).await.unwrap();
@@ -466,8 +469,10 @@ impl Chunks for Unavailable {
 fn urgent_packets_are_sent_while_a_chunk_is_unavailable() {
     test(async {
         let (mut output, mut far) = tokio::io::duplex(64);
-        let (links, remote) = (links_with(usize::MAX), ([127, 0, 0, 1], 1).into());
-        let (chunks, silence) = (Box::new(Unavailable), Duration::from_secs(600));
+        let links = links_with(usize::MAX);
+        let remote = ([127, 0, 0, 1], 1).into();
+        let chunks = Box::new(Unavailable);
+        let silence = Duration::from_secs(600);
         let queue = Mutex::new(SendQueue::new(&links.account));
         let pings = async {
             for ping in [1, 2, 3].map(|zxid| QuorumPacket::new(PacketKind::PING, zxid)) {
@@ -490,7 +495,8 @@ fn pings_overtake_forwarded_requests() {
     const ASKED: i64 = 640;
     test(async {
         let mut pair = pair(Recorder::default()).await;
-        let (heard, far) = (pair.heard.clone(), &mut pair.far);
+        let heard = pair.heard.clone();
+        let far = &mut pair.far;
         let talk = async {
             while heard.ups.lock().is_empty() {
                 tokio::task::yield_now().await;
@@ -503,7 +509,8 @@ fn pings_overtake_forwarded_requests() {
             }
             link.send(&QuorumPacket::new(PacketKind::PING, -1));
             link.flush();
-            let (mut came, mut bytes) = (Vec::new(), BytesMut::new());
+            let mut came = Vec::new();
+            let mut bytes = BytesMut::new();
             while came.len() < ASKED as usize + 1 {
                 far.read_buf(&mut bytes).await.unwrap();
                 while let Some(packet) = QuorumPacket::decode(&mut bytes, 1 << 20).unwrap() {
@@ -629,7 +636,8 @@ fn wildcard_listener_accepts_ipv4_and_ipv6() {
 #[tokio::test]
 async fn exhausted_account_closes_only_the_largest_learner() {
     let links = Arc::new(links_with(1 << 20));
-    let (heard, slots) = (Arc::new(Recorder::default()), InboundSlots::default());
+    let heard = Arc::new(Recorder::default());
+    let slots = InboundSlots::default();
     let listener = listen("127.0.0.1", 0, false).await.unwrap();
     let mut far_ends = Vec::new();
     for is_learner in [true, true, false] {
@@ -637,7 +645,9 @@ async fn exhausted_account_closes_only_the_largest_learner() {
         far_ends.push(TcpStream::connect(address).await.unwrap());
         let (near, remote) = listener.accept().await.unwrap();
         let slot = is_learner.then(|| slots.enter(remote).unwrap());
-        let (links, events, near) = (links.clone(), heard.clone(), PeerStream::plain(near));
+        let links = links.clone();
+        let events = heard.clone();
+        let near = PeerStream::plain(near);
         tokio::spawn(async move {
             let run = links.run(near, BytesMut::new(), remote, events, LIMITS, slot);
             run.await;

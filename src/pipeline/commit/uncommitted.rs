@@ -117,7 +117,8 @@ impl Uncommitted {
         while group.bytes.len() < hooks::scaled(READ_BYTES_MAX) {
             match reader.next()? {
                 Some((zxid, txn)) if zxid <= up_to.0 => {
-                    let (zxid, last) = (Zxid(zxid), group.last);
+                    let zxid = Zxid(zxid);
+                    let last = group.last;
                     assert!(
                         zxid.follows(last),
                         "the log has a hole: {last}, then {zxid}"

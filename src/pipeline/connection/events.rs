@@ -96,7 +96,8 @@ impl EventCollector {
         acl: Option<&AclList>,
         recipients: Vec<ConnId>,
     ) -> usize {
-        let (hash, number) = (self.hash(watching, acl), self.audiences.len());
+        let hash = self.hash(watching, acl);
+        let number = self.audiences.len();
         self.numbers
             .insert_unique(hash, (hash, number), |(hash, _)| *hash);
         self.audiences.push(Audience {
@@ -116,7 +117,8 @@ impl EventCollector {
         if audience.recipients.is_empty() {
             return;
         }
-        let (number, start) = (self.list.len() as u32, self.frames.len());
+        let number = self.list.len() as u32;
+        let start = self.frames.len();
         put_event(&mut self.frames);
         self.list.push(Event {
             start: start as u32,

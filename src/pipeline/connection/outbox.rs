@@ -110,7 +110,8 @@ mod tests {
         let sends = Counted::default();
         let client = |n| {
             let remote = "127.0.0.1:1000".parse().expect("it is an address");
-            let (sink, outbox) = (Box::new(sends.clone()), outbox.clone());
+            let sink = Box::new(sends.clone());
+            let outbox = outbox.clone();
             let budget = BufferBudget::new(Account::with_limit(usize::MAX));
             let charge = budget.charge_for(ConnId(n));
             let gate = Arc::new(Gate::new(SessionClock::start()));

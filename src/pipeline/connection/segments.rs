@@ -220,7 +220,8 @@ impl Segments {
         let tail = (!self.tail.is_empty()).then_some(&self.tail[..]);
         let contiguous = self.queue.iter().map(Segment::as_slice).chain([tail]);
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for (slot, slice) in slices.iter_mut().zip(contiguous.map_while(|slice| slice)) {
             *slot = IoSlice::new(slice);
             count += 1;

@@ -97,7 +97,8 @@ impl Xid64 {
                 return out;
             };
             let prefix = u64::from_be_bytes(*prefix);
-            let (length, alias) = ((prefix >> 32) as usize, prefix as i32);
+            let length = (prefix >> 32) as usize;
+            let alias = prefix as i32;
             if std::mem::replace(&mut self.is_established, true) {
                 put_prefix(&mut out, length, self.xid_of(alias));
             } else {

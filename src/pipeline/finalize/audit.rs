@@ -124,7 +124,8 @@ pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<Record>) {
     if header.op == OpCode::CLOSE_SESSION {
         let session = SessionId(header.client_id);
         for id in tree.ephemerals_of(session) {
-            let (session, path) = (session.to_string(), tree.path_of(id));
+            let session = session.to_string();
+            let path = tree.path_of(id);
             let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
             let fields = [
                 ("session", Some(&*session)),
@@ -202,7 +203,8 @@ fn completed(
     (txn, applied): (&[u8], &Applied<'_>),
     records: &mut Vec<Record>,
 ) {
-    let (op, mut body) = (request.op, &*request.body);
+    let op = request.op;
+    let mut body = &*request.body;
     let common = Common {
         session: session.to_string(),
         users: users(&request.ids),
@@ -446,7 +448,8 @@ fn create_mode(flags: i32) -> Option<&'static str> {
 
 fn acl_text(acl: &[Acl<'_>]) -> String {
     let entry = |entry: &Acl<'_>| {
-        let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
+        let scheme = entry.id.scheme.or_empty();
+        let id = entry.id.id.or_empty();
         let id = without_hash(scheme, id);
         let letters = [(4, 'c'), (8, 'd'), (1, 'r'), (2, 'w'), (16, 'a')];
         let set = letters.iter().filter(|(bit, _)| entry.perms & bit != 0);
@@ -542,7 +545,8 @@ mod tests {
             body: body.into(),
         };
         let logged = |results: &[(OpCode, Applied<'_>)]| {
-            let (applied, mut records) = (Applied::Multi(results.to_vec()), Vec::new());
+            let applied = Applied::Multi(results.to_vec());
+            let mut records = Vec::new();
             completed(SessionId(1), &request, (&[], &applied), &mut records);
             let operations = records.iter().map(|record| {
                 let fields = record.text.split('\t').skip(3);

@@ -140,7 +140,8 @@ impl FinalProcessor {
             audit: &mut output.audit,
             metrics: &mut output.metrics,
         };
-        let (mut count, mut prefetched) = (0, 0);
+        let mut count = 0;
+        let mut prefetched = 0;
         while count < txns.len()
             && !chunk.dispatcher.took_long()
             && output.bytes + chunk.dispatcher.output_bytes < OUTPUT_BYTES_MAX
@@ -174,12 +175,14 @@ impl FinalProcessor {
         if self.forwarder.has_suspended() {
             self.complete_earlier_syncs(txn, chunk);
         }
-        let (previous, nodes_before) = (chunk.tree.applied_zxid(), chunk.tree.node_count());
+        let previous = chunk.tree.applied_zxid();
+        let nodes_before = chunk.tree.node_count();
         let (header, applied) = match ops::apply(chunk.tree, txn, &mut chunk.dispatcher) {
             Ok(done) => done,
             Err(e) => panic!("cannot decode a server-generated transaction: {e}"),
         };
-        let (zxid, session) = (Zxid(header.zxid), SessionId(header.client_id));
+        let zxid = Zxid(header.zxid);
+        let session = SessionId(header.client_id);
         assert!(zxid.follows(previous), "applied {zxid} after {previous}");
         chunk.dispatcher.end_txn();
         if settings.audit {

@@ -96,7 +96,8 @@ impl FinalProcessor {
                 return Some(since);
             }
             Some(Waiting::Connect(terms)) => {
-                let (id, now_ms) = (SessionId(header.client_id), self.context.now_ms());
+                let id = SessionId(header.client_id);
+                let now_ms = self.context.now_ms();
                 let session = self.context.sessions.track(id, terms.timeout_ms, now_ms);
                 welcome::session_opened(&self.context, client, state, session, terms);
             }
@@ -153,7 +154,8 @@ impl FinalProcessor {
                 bytes,
             } => {
                 drop(held);
-                let (body, ids) = (&*body, &*ids);
+                let body = &*body;
+                let ids = &*ids;
                 let read = QueuedRead {
                     xid,
                     op,
@@ -176,7 +178,8 @@ impl FinalProcessor {
                 let request = (OpCode::SYNC, ops::leading_path(&body), body.len());
                 let recorder = context.waits(client, state, Instant::now());
                 recorder.queued(since, request, Duration::ZERO);
-                let (op, ids) = (Read::Sync, state.ids.clone());
+                let op = Read::Sync;
+                let ids = state.ids.clone();
                 read::execute(context, client, state, tree, watches, xid, op, &body, &ids);
                 return Some(since);
             }
@@ -329,7 +332,8 @@ impl ResponseMetrics<'_> {
         let Some(batch) = self.unrecorded.take() else {
             return;
         };
-        let (took_us, took_ms) = (batch.took.as_micros() as i64, batch.took.as_millis() as i64);
+        let took_us = batch.took.as_micros() as i64;
+        let took_ms = batch.took.as_millis() as i64;
         let stats = &self.context.stats;
         stats.stages.write.record_many(took_us, batch.txns);
         stats.answered(batch.responses, took_ms);

@@ -194,7 +194,8 @@ impl<'a> WatchDispatcher<'a> {
                     }
                     self.grouping_work += to.len() * (1 + acl.map_or(0, |acl| auth::weight(acl)));
                 }
-                let (clients, readers) = (&self.watchers.clients, &mut self.readers);
+                let clients = &self.watchers.clients;
+                let readers = &mut self.readers;
                 let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
                     (Some(acl), Some(client)) => readers.may_read(*conn, &client.state().ids, acl),
                     (None, Some(_)) => true,
@@ -397,11 +398,13 @@ mod tests {
     #[test]
     fn long_acl_is_not_rechecked_for_each_event() {
         let rig = Rig::new();
-        let (pipeline, to) = (&rig.pipeline, [rig.connected().client.id]);
+        let pipeline = &rig.pipeline;
+        let to = [rig.connected().client.id];
         let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);
         let lists = [list(perm::WRITE), list(perm::READ)];
         let _tree = pipeline.context.tree.write();
-        let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
+        let mut watchers = pipeline.connections.watchers();
+        let mut to_flush = Vec::new();
         let metrics = &pipeline.stats.metrics;
         let mut dispatcher = WatchDispatcher::new(
             &mut watchers,

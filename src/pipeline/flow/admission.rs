@@ -249,7 +249,8 @@ mod tests {
 
     #[test]
     fn released_capacity_wakes_the_head_and_is_granted_in_order() {
-        let (admission, wakes) = (admission(), Arc::new(Wakes::default()));
+        let admission = admission();
+        let wakes = Arc::new(Wakes::default());
         let waker = Waker::from(wakes.clone());
         let full = admission.charge(1, LIMIT + 1);
         let [cancelled, mut first, mut second] = [(); 3].map(|()| admission.join(2 * LIMIT));

@@ -80,7 +80,8 @@ pub struct Waiter {
 
 impl Waiter {
     pub fn poll(&mut self, waker: &Waker) -> Poll<Permit> {
-        let (budget, account) = (&self.budget, &self.budget.account);
+        let budget = &self.budget;
+        let account = &self.budget.account;
         let mut queue = budget.queue.lock();
         if !queue.waiters.poll_head(self.position, waker) {
             return Poll::Pending;

@@ -205,8 +205,10 @@ pub struct PollWatermark {
 
 impl PollWatermark {
     pub fn ask(&self, now_ms: i64) {
-        let (none, now_ms) = (0, now_ms.max(1));
-        let (done, seen) = (Ordering::AcqRel, Ordering::Relaxed);
+        let none = 0;
+        let now_ms = now_ms.max(1);
+        let done = Ordering::AcqRel;
+        let seen = Ordering::Relaxed;
         let asked = &self.asked_at_ms;
         let is_first = asked.compare_exchange(none, now_ms, done, seen).is_ok();
         let waker = is_first.then(|| self.waker.lock().take()).flatten();

@@ -228,7 +228,8 @@ mod tests {
 
     #[test]
     fn quick_batches_never_use_up_the_slice() {
-        let (mut scheduler, mut debt) = (Scheduler::default(), Debt::default());
+        let mut scheduler = Scheduler::default();
+        let mut debt = Debt::default();
         for _ in 0..1000 {
             assert!(!scheduler.charge(&mut debt, CpuShare::Free, QUICK));
         }
@@ -247,7 +248,8 @@ mod tests {
 
     #[test]
     fn queue_runs_in_order_and_for_one_slice_in_each_round() {
-        let (mut scheduler, waker) = (Scheduler::default(), Waker::noop());
+        let mut scheduler = Scheduler::default();
+        let waker = Waker::noop();
         let positions = [(); 51].map(|()| scheduler.queue.join());
         for pair in positions.windows(2) {
             assert!(!scheduler.poll_turn(pair[1], waker));
@@ -262,18 +264,21 @@ mod tests {
 
     #[test]
     fn debt_takes_two_slow_batches_and_ends_with_a_quick_one() {
-        let (mut scheduler, mut debt) = (contended(), Debt::default());
+        let mut scheduler = contended();
+        let mut debt = Debt::default();
         let shares = [Duration::from_secs(1), SLOW, SLOW, QUICK].map(|took| {
             scheduler.charge(&mut debt, CpuShare::CheapOnly, took);
             scheduler.share(&debt)
         });
-        let (cheap, none) = (CpuShare::CheapOnly, CpuShare::None);
+        let cheap = CpuShare::CheapOnly;
+        let none = CpuShare::None;
         assert_eq!(shares, [cheap, none, none, cheap]);
     }
 
     #[test]
     fn idle_connection_loses_its_debt() {
-        let (mut scheduler, mut debt) = (contended(), Debt::default());
+        let mut scheduler = contended();
+        let mut debt = Debt::default();
         for _ in 0..2 {
             scheduler.charge(&mut debt, CpuShare::CheapOnly, SLOW);
         }
@@ -287,7 +292,8 @@ mod tests {
 
     #[test]
     fn debt_does_not_matter_on_an_idle_thread() {
-        let (mut scheduler, mut debt) = (Scheduler::default(), Debt::default());
+        let mut scheduler = Scheduler::default();
+        let mut debt = Debt::default();
         for _ in 0..2 {
             scheduler.charge(&mut debt, CpuShare::Free, SLOW);
         }

@@ -406,7 +406,8 @@ mod tests {
     #[test]
     fn session_requests_are_exempt_from_wait_limit() {
         let throttle = RequestThrottle::new(settings());
-        let (limit, long) = (Duration::from_millis(50), Duration::from_millis(51));
+        let limit = Duration::from_millis(50);
+        let long = Duration::from_millis(51);
         assert!(!throttle.is_too_late(OpCode::CREATE, limit));
         for op in [
             OpCode::CREATE,

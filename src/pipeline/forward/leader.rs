@@ -87,9 +87,11 @@ impl LearnerRequests<'_> {
         // Time spent waiting for the locks is not charged, because others caused it.
         let began = Instant::now();
         let mut slice = TimeSlice::new(began, *time_left);
-        let (mut submitted, mut decoded) = (0, Ok(()));
+        let mut submitted = 0;
+        let mut decoded = Ok(());
         // Consecutive requests from one client share their identities.
-        let (mut sent_ids, mut ids) = (&[][..], Vec::new());
+        let mut sent_ids = &[][..];
+        let mut ids = Vec::new();
         for packet in packets {
             let request = match ForwardedRequest::decode(packet) {
                 Ok(request) => request,

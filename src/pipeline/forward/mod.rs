@@ -160,7 +160,8 @@ impl RequestNumbers {
 impl Forwarder {
     /// Seeding the request numbers from the clock makes them differ across restarts.
     pub(crate) fn new(context: Arc<Context>) -> Forwarder {
-        let (server, wall_ms) = (context.settings.session_id_byte, wall_ms());
+        let server = context.settings.session_id_byte;
+        let wall_ms = wall_ms();
         Forwarder {
             context,
             forward: OnceLock::new(),

@@ -85,7 +85,8 @@ impl<'a> Batch<'a> {
         body: &[u8],
         ids: &[Id],
     ) -> (i32, bool) {
-        let (context, forwarder) = (self.stages.context, self.stages.forwarder);
+        let context = self.stages.context;
+        let forwarder = self.stages.forwarder;
         let number = forwarder.write(session, xid, op.code(), body, ids);
         self.forwarded = true;
         let forwarding = Forwarding::of(op, body, ids);
@@ -102,7 +103,8 @@ impl<'a> Batch<'a> {
         xid: i32,
         body: &[u8],
     ) -> bool {
-        let (context, forwarder) = (self.stages.context, self.stages.forwarder);
+        let context = self.stages.context;
+        let forwarder = self.stages.forwarder;
         if context.role() == Role::Learner {
             let permit = context.limits.admission.charge(1, body.len());
             forwarder.sync(client, session, xid, body, permit);
@@ -140,7 +142,8 @@ impl<'a> Batch<'a> {
             forwarder,
             ..
         } = self.stages;
-        let (took, last_zxid) = (self.now.elapsed(), self.tree.last_zxid());
+        let took = self.now.elapsed();
+        let last_zxid = self.tree.last_zxid();
         drop(self.tree);
         if self.forwarded {
             forwarder.flush();
@@ -151,7 +154,9 @@ impl<'a> Batch<'a> {
             commit.request_syncs();
         }
         if self.answered > 0 {
-            let (stats, count, took_ms) = (&context.stats, self.answered, took.as_millis() as i64);
+            let stats = &context.stats;
+            let count = self.answered;
+            let took_ms = took.as_millis() as i64;
             stats
                 .stages
                 .read

@@ -59,7 +59,8 @@ pub(crate) fn receive(
     stages.connections.enforce_response_budget();
     let mut batch = Batch::new(stages);
     let mut state = client.state();
-    let (began, is_established) = (batch.now, state.phase == Phase::Established);
+    let began = batch.now;
+    let is_established = state.phase == Phase::Established;
     let mut reader = FrameReader {
         hot_paths: hot_paths.is_counting().then_some(hot_paths),
         context: stages.context,
@@ -259,7 +260,8 @@ impl<'b> FrameReader<'_, 'b> {
     /// Starts skipping an oversized request if possible, and otherwise closes the connection.
     #[cold]
     fn reject_frame(&mut self, error: &FrameError) -> Option<(&'b [u8], &'b [u8])> {
-        let (client, state) = (self.router.client, &mut *self.router.state);
+        let client = self.router.client;
+        let state = &mut *self.router.state;
         match *error {
             FrameError::TooLong { length, .. }
                 if state.phase == Phase::Established && length <= SKIPPED_BYTES_MAX =>
@@ -323,7 +325,8 @@ impl<'b> FrameReader<'_, 'b> {
         let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
             return Ok(());
         };
-        let (state, route) = (&*self.router.state, ops::route(header.op));
+        let state = &*self.router.state;
+        let route = ops::route(header.op);
         let cost = Cost::of(&self.router.batch.tree, route, body, &state.ids);
         if self.is_output_contended
             && matches!(route, Route::Read(_))
@@ -365,7 +368,8 @@ impl<'b> FrameReader<'_, 'b> {
 
     #[cold]
     fn ask_throttle(&mut self, throttle: &RequestThrottle, frame: &[u8], after: &[u8]) -> Verdict {
-        let (state, batch) = (&*self.router.state, &mut *self.router.batch);
+        let state = &*self.router.state;
+        let batch = &mut *self.router.batch;
         let op = match state.phase {
             Phase::New => OpCode::CREATE_SESSION,
             _ => jute::from_slice::<RequestHeader>(frame).map_or(OpCode(0), |header| header.op),
@@ -460,7 +464,8 @@ impl<'b> FrameReader<'_, 'b> {
     fn finish(&mut self) -> (usize, usize) {
         if self.frames > 0 {
             self.router.count_requests();
-            let (stats, frames) = (&self.context.stats, self.frames as u64);
+            let stats = &self.context.stats;
+            let frames = self.frames as u64;
             let bytes = self.input.len() - self.rest.len();
             stats.metrics.bytes_received_count.add(bytes as u64);
             stats.received.add(frames);

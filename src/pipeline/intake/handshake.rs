@@ -192,7 +192,8 @@ struct Handshake<'a> {
 
 impl Handshake<'_> {
     fn open(self, batch: &mut Batch<'_>) {
-        let (role, prep) = (self.context.role(), batch.stages.prep);
+        let role = self.context.role();
+        let prep = batch.stages.prep;
         if self.context.settings.local_sessions && role != Role::Standalone {
             self.open_local();
         } else if role == Role::ReadOnly
@@ -205,7 +206,8 @@ impl Handshake<'_> {
     }
 
     fn open_local(self) {
-        let (context, timeout_ms) = (self.context, self.terms.timeout_ms);
+        let context = self.context;
+        let timeout_ms = self.terms.timeout_ms;
         let sessions = &context.sessions;
         let session = sessions.track_local(sessions.new_id(), timeout_ms, context.now_ms());
         session_opened(context, self.client, self.state, session, self.terms);
@@ -230,7 +232,8 @@ impl Handshake<'_> {
 
     fn resume(mut self, batch: &mut Batch<'_>, pending: &PendingHandshake) -> Option<Resumed> {
         let id = pending.session;
-        let (context, remote) = (self.context, self.client.remote);
+        let context = self.context;
+        let remote = self.client.remote;
         let is_local = || context.sessions.get(id).is_some_and(|one| one.is_local());
         if context.role() == Role::ReadOnly && batch.tree.session_timeout(id).is_some() {
             tracing::info!("Refusing global session reconnection in RO mode {remote}");
@@ -254,7 +257,8 @@ impl Handshake<'_> {
     }
 
     fn resume_here(mut self, batch: &Batch<'_>, id: SessionId) -> Option<Resumed> {
-        let (context, sessions) = (self.context, &self.context.sessions);
+        let context = self.context;
+        let sessions = &self.context.sessions;
         match sessions.get(id).filter(|session| session.is_resumable()) {
             Some(session) => {
                 session.move_here(batch.stages.prep.prepared().unwrap_or_default());
@@ -290,7 +294,8 @@ impl Handshake<'_> {
 
     /// Attaches a live session to this connection, and sends the response.
     fn attach(&mut self, session: &Arc<Session>) -> Resumed {
-        let (context, timeout_ms) = (self.context, self.terms.timeout_ms);
+        let context = self.context;
+        let timeout_ms = self.terms.timeout_ms;
         let sessions = &context.sessions;
         sessions.touch_with(session, timeout_ms, context.now_ms());
         let before = session.attach(self.client.id);

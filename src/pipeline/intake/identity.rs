@@ -89,7 +89,9 @@ fn submit_sasl(context: &Context, client: &Arc<Client>, state: &mut State, xid: 
     let pool = pool.expect("the pool is set before the client ports open");
     let remote = client.remote.ip();
     let charge = context.limits.input.account().reserve(token.len());
-    let (client, token, mut exchange) = (client.clone(), token.to_vec(), state.sasl.take());
+    let client = client.clone();
+    let token = token.to_vec();
+    let mut exchange = state.sasl.take();
     let work = move |pipeline: &Pipeline| {
         let sasl = pipeline.context.settings.sasl.as_ref();
         let sasl = sasl.expect("only a server with SASL submits a step");
@@ -181,7 +183,8 @@ fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id])
 
 /// Clients expect a token field even with an error, so a null token is sent.
 fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
-    let (header, token) = (ReplyHeader { xid, zxid: 0, err }, token.into());
+    let header = ReplyHeader { xid, zxid: 0, err };
+    let token = token.into();
     let mut reply = Vec::new();
     ops::put_frame(&mut reply, &(header, SetSaslResponse { token }));
     reply

@@ -37,7 +37,8 @@ pub(crate) fn upgrade_for(
     op: Write,
     body: &[u8],
 ) -> Result<(), NoUpgrade> {
-    let (context, forwarder) = (batch.stages.context, batch.stages.forwarder);
+    let context = batch.stages.context;
+    let forwarder = batch.stages.forwarder;
     if !ops::needs_global_session(op, body) {
         return Ok(());
     }
@@ -80,10 +81,12 @@ pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut State, x
         let client_log = &batch.stages.context.events.client_log;
         session.log_end(client_log, record, wall_ms());
     }
-    let (is_first, since) = (state.queue.is_empty(), batch.now);
+    let is_first = state.queue.is_empty();
+    let since = batch.now;
     state.queue.push_back(Waiting::CloseLocal { xid, since });
     if is_first {
-        let (finalize, tree) = (batch.stages.finalize, &batch.tree);
+        let finalize = batch.stages.finalize;
+        let tree = &batch.tree;
         let mut watches = batch.stages.connections.watches();
         batch.answered += finalize.respond_to_waiting(client, state, tree, &mut watches, &mut None);
     }

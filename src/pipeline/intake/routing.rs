@@ -222,7 +222,8 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Sends a write to prep or to the leader, unless this server can respond without a transaction.
     fn submit(&mut self, op: Write, request: Incoming<'_>) {
-        let (context, Incoming { xid, body, .. }) = (self.context, &request);
+        let context = self.context;
+        let Incoming { xid, body, .. } = &request;
         if op == Write::CloseSession {
             self.state.set_end_reason(ConnectionState::SessionClosed);
         }
@@ -273,7 +274,8 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// On a learner: forwards a write to the leader.
     fn forward(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
-        let (context, Incoming { xid, body, large }) = (self.context, request);
+        let context = self.context;
+        let Incoming { xid, body, large } = request;
         let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
             return;
         };

@@ -170,7 +170,8 @@ impl DiskSpace {
     /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a separate one. A full
     /// state disk never blocks deletes: they stay in the log until a snapshot fits.
     pub(crate) fn note(&self, now_us: u64, left: Headroom, for_state: Option<Headroom>) {
-        let (mut reserved, mut step) = (left.reserved, poll_step(left));
+        let mut reserved = left.reserved;
+        let mut step = poll_step(left);
         if let Some(state) = for_state {
             reserved = reserved.max(left.bytes - (state.bytes - state.reserved));
             step = step.min(poll_step(state));

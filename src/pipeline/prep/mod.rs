@@ -192,19 +192,22 @@ impl Preparing<'_> {
     /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must
     /// schedule once it has released all locks.
     pub(crate) fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
-        let (processor, queue) = (self.processor, &mut *self.queue);
+        let processor = self.processor;
+        let queue = &mut *self.queue;
         let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
             return Wake::Nobody;
         };
         prep.group.source.add(source);
-        let (before, now) = (self.before, prep.outstanding());
+        let before = self.before;
+        let now = prep.outstanding();
         if let Some(last) = prep
             .group
             .txns
             .last_mut()
             .filter(|_| now.txns > before.txns)
         {
-            let (txns, bytes) = (now.txns - before.txns, now.bytes - before.bytes);
+            let txns = now.txns - before.txns;
+            let bytes = now.bytes - before.bytes;
             last.completion
                 .hold(processor.admission.charge(txns, bytes));
         }

@@ -162,7 +162,8 @@ impl Prep {
             "applied {prepared:?} up to {last}, but only {:?} were outstanding",
             self.outstanding
         );
-        let (txns, bytes) = (txns - prepared.txns, bytes - prepared.bytes);
+        let txns = txns - prepared.txns;
+        let bytes = bytes - prepared.bytes;
         assert!(
             self.last.0 - last.0 == txns as i64 && (txns == 0) == (bytes == 0),
             "{txns} transactions with {bytes} bytes are outstanding between {last} and {}",

@@ -345,7 +345,8 @@ impl SyncProcessor {
             self.context.slow_log.add_disk_stall(began..began + took);
         }
         if took >= PAUSE_MIN && self.disk.is_inline() {
-            let (now_ms, took_ms) = (self.context.now_ms(), took.as_millis() as i64);
+            let now_ms = self.context.now_ms();
+            let took_ms = took.as_millis() as i64;
             self.context.liveness.record_disk_stall(now_ms, took_ms);
         }
         if took >= OUTAGE_MIN {

@@ -17,7 +17,8 @@ impl Administration for Recorder {
 }
 
 fn administered() -> (Rig, Arc<Mutex<Vec<Vec<u8>>>>) {
-    let (rig, bodies) = (Rig::new(), Arc::default());
+    let rig = Rig::new();
+    let bodies = Arc::default();
     let recorder = Recorder(Arc::clone(&bodies));
     rig.pipeline.serve_admin(Box::new(recorder));
     (rig, bodies)
@@ -35,9 +36,11 @@ fn admin(xid: i32, body: &[u8]) -> Vec<u8> {
 #[test]
 fn request_runs_alone_and_in_order() {
     let (rig, bodies) = administered();
-    let (peer, other) = (rig.connected(), rig.connected());
+    let peer = rig.connected();
+    let other = rig.connected();
     let consumed = |input: &[u8]| rig.pipeline.receive(&peer.client, input, None).consumed;
-    let (command, write) = (admin(2, b"body"), create(3, "/b", 0));
+    let command = admin(2, b"body");
+    let write = create(3, "/b", 0);
     rig.send(&peer, &create(1, "/a", 0));
     assert_eq!(consumed(&command), 0);
     rig.disk();
@@ -77,7 +80,8 @@ fn malformed_and_large_requests_are_not_submitted() {
     let peer = rig.connected();
     rig.send(&peer, &bare(1, OpCode::ADMIN));
     rig.send(&peer, &admin(2, &[0; 5000]));
-    let (malformed, large) = (ErrorCode::MARSHALLING_ERROR, ErrorCode::BAD_ARGUMENTS);
+    let malformed = ErrorCode::MARSHALLING_ERROR;
+    let large = ErrorCode::BAD_ARGUMENTS;
     assert_eq!(rig.answers(&peer), [(1, malformed.0), (2, large.0)]);
     assert!(bodies.lock().is_empty());
 }

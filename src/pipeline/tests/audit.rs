@@ -22,7 +22,8 @@ fn write_is_audited_once_after_client_disconnects() {
         hang_up(&alone, alone.connected(), "/alone");
         alone.disk();
 
-        let (mut leader, mut learner) = (Server::of(audited()), Server::of(audited()));
+        let mut leader = Server::of(audited());
+        let mut learner = Server::of(audited());
         leader.pipeline().lead(Epoch(1));
         learner.pipeline().learn(Epoch(1));
         let peer = client_of(&mut learner, &mut leader);

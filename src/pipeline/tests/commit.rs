@@ -80,7 +80,8 @@ fn role_end_drops_unproposed_and_keeps_logged_txns() {
 
 #[test]
 fn txns_logged_before_and_after_role_start_are_delivered() {
-    let (mut leader, mut learner) = (Server::leader(), Server::new());
+    let mut leader = Server::leader();
+    let mut learner = Server::new();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.rig.connect_responses(&peer);
@@ -106,7 +107,8 @@ fn txns_logged_before_and_after_role_start_are_delivered() {
 
 #[test]
 fn member_tracks_disk_latency() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     learner
@@ -133,7 +135,8 @@ fn counts(server: &Server) -> [u64; 4] {
 
 #[test]
 fn a_leader_and_a_learner_measure_how_long_a_transaction_takes() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     let mut txns = leader.commit();
@@ -179,7 +182,8 @@ impl Final for Delivered {
 #[test]
 fn a_long_history_is_written_in_groups_and_its_start_is_read_from_the_log() {
     let mut learner = Server::new();
-    let (pipeline, delivered) = (learner.rig.pipeline.clone(), Delivered::default());
+    let pipeline = learner.rig.pipeline.clone();
+    let delivered = Delivered::default();
     let mut receive = |zxids: std::ops::RangeInclusive<i64>| {
         for zxid in zxids.map(Zxid) {
             // One MiB including the length prefix.

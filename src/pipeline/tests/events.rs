@@ -44,7 +44,8 @@ fn told(peer: &Peer) -> (usize, Vec<String>) {
         peer.client.flush();
     }
     let sent = std::mem::take(&mut *peer.wire.0.lock());
-    let (mut rest, mut told) = (&sent[..], Vec::new());
+    let mut rest = &sent[..];
+    let mut told = Vec::new();
     while let Some((mut frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
         let header: ReplyHeader = jute::read(&mut frame).unwrap();
         told.push(match header.xid {
@@ -82,7 +83,8 @@ fn many_events_are_shared_between_connections() {
         rig.send(&writer, &create(1, path, 0));
     }
     let only = |perms, scheme, id| {
-        let (scheme, id) = (Text::from(scheme), Text::from(id));
+        let scheme = Text::from(scheme);
+        let id = Text::from(id);
         let id = Id { scheme, id };
         Some(vec![Acl { perms, id }])
     };

@@ -13,7 +13,8 @@ impl Rig {
     fn bodies(&self, peer: &Peer) -> Vec<Vec<u8>> {
         peer.client.flush();
         let sent = std::mem::take(&mut *peer.wire.0.lock());
-        let (mut rest, mut bodies) = (&sent[..], Vec::new());
+        let mut rest = &sent[..];
+        let mut bodies = Vec::new();
         while let Some((mut frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
             let header: ReplyHeader = jute::read(&mut frame).unwrap();
             assert_eq!(header.err, ErrorCode::OK);
@@ -268,7 +269,8 @@ fn list_requests_honour_filters_and_limits() {
 #[test]
 fn extended_multi_read_supports_more_reads_and_watches() {
     let rig = Rig::new();
-    let (peer, other) = (rig.connected(), rig.connected());
+    let peer = rig.connected();
+    let other = rig.connected();
     rig.send(&peer, &get(1, "/keeper/feature_flags"));
     rig.bodies(&peer);
     let body = framed(|out| {
@@ -414,7 +416,8 @@ fn records_match_clickhouse_keeper_wire_format() {
     const DATA_AND_ACL: &str =
         "00000001 78 00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65";
     const END: &str = "ffffffff 01 ffffffff";
-    let (any, names) = ("ff".repeat(56), "00000001 00000001 62");
+    let any = "ff".repeat(56);
+    let names = "00000001 00000001 62";
     // Opcode, request body and response. A path in the response stands for that znode's Stat.
     let records = [
         (501, format!("{A} ffffffff"), String::new()),
@@ -541,7 +544,8 @@ fn forbidden_subtree_is_skipped_by_list_and_blocks_removal() {
 #[test]
 fn watches_fire_only_for_actual_changes() {
     let rig = Rig::new();
-    let (peer, other) = (rig.connected(), rig.connected());
+    let peer = rig.connected();
+    let other = rig.connected();
     rig.send(&other, &[create(1, "/a", 0), create(2, "/a/b", 0)].concat());
     rig.disk();
     let exists = |xid, path| request(xid, OpCode::EXISTS, &read(path, true));

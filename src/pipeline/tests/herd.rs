@@ -47,8 +47,10 @@ struct Reader {
 
 impl Reader {
     fn send(rig: &Rig, mut requests: &[u8]) -> Reader {
-        let (socket, remote) = (Socket::default(), "127.0.0.1:1000".parse().unwrap());
-        let (connections, sink) = (&rig.pipeline.connections, Box::new(socket.clone()));
+        let socket = Socket::default();
+        let remote = "127.0.0.1:1000".parse().unwrap();
+        let connections = &rig.pipeline.connections;
+        let sink = Box::new(socket.clone());
         let client = connections.add(remote, Vec::new(), sink, Arc::default());
         rig.pipeline.receive(&client, &connect(), None);
         rig.disk();
@@ -82,7 +84,8 @@ impl Reader {
     /// The error code and the body of each response.
     fn responses(&self, step: usize) -> Vec<(i32, Vec<u8>)> {
         let received = self.drain(step);
-        let (mut rest, mut responses) = (&received[..], Vec::new());
+        let mut rest = &received[..];
+        let mut responses = Vec::new();
         while let Some((mut frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
             let header: ReplyHeader = jute::read(&mut frame).unwrap();
             responses.push((header.err.0, frame.to_vec()));
@@ -108,7 +111,8 @@ fn write(rig: &Rig, path: &'static str, version: u8) {
 
 /// The body of a getData response, from the current tree.
 fn data_and_stat(rig: &Rig, path: &str) -> Vec<u8> {
-    let (tree, mut body) = (rig.pipeline.tree(), Vec::new());
+    let tree = rig.pipeline.tree();
+    let mut body = Vec::new();
     let node = tree.get(path).unwrap();
     put(&mut body, &(Buffer::from(node.data()), tree.stat(node)));
     body

@@ -25,7 +25,8 @@ impl std::task::Wake for Wakes {
 }
 
 fn learner_with_client() -> (Server, Server, Peer) {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     (leader, learner, peer)
 }
@@ -41,7 +42,8 @@ fn responds(server: &Server, peer: &Peer) -> bool {
 }
 
 fn watch(server: &Server, peer: &Peer, path: &'static str) {
-    let (path, watch) = (Text::from(path), true);
+    let path = Text::from(path);
+    let watch = true;
     let exists = request(1, OpCode::EXISTS, &ExistsRequest { path, watch });
     server.rig.send(peer, &exists);
     assert_eq!(server.rig.answers(peer), [(1, NO_NODE)]);
@@ -152,7 +154,8 @@ fn held_session_is_reported_to_the_new_leader() {
 #[test]
 fn change_of_role_is_no_sign_of_life() {
     let (_, learner, peer) = learner_with_client();
-    let (pipeline, session) = (learner.pipeline(), peer.client.session().unwrap());
+    let pipeline = learner.pipeline();
+    let session = peer.client.session().unwrap();
     assert!(responds(&learner, &peer));
     pipeline.forwarder.take_touched();
     pipeline.hold_clients(None);
@@ -294,7 +297,8 @@ fn connection_is_closed_after_a_third_of_its_timeout() {
 #[test]
 fn hold_without_a_lease_counts_from_the_last_ping() {
     let (_, learner, _) = learner_with_client();
-    let (pipeline, heard_at) = (learner.pipeline(), Instant::now());
+    let pipeline = learner.pipeline();
+    let heard_at = Instant::now();
     std::thread::sleep(Duration::from_millis(2));
     pipeline.hold_clients(Some(heard_at));
     assert_eq!(

@@ -26,11 +26,14 @@ fn checking_session_too_early_orphans_an_ephemeral() {
 
 #[test]
 fn no_ephemeral_outlives_its_session() {
-    let (mut created, mut refused) = (0, 0);
+    let mut created = 0;
+    let mut refused = 0;
     for seed in 0..SEEDS {
         let rig = Arc::new(Rig::new());
         let peer = Arc::new(rig.connected());
-        let (creating, expiring, applying) = (rig.clone(), rig.clone(), rig.clone());
+        let creating = rig.clone();
+        let expiring = rig.clone();
+        let applying = rig.clone();
         let client = peer.clone();
         interleave(
             seed,
@@ -67,12 +70,15 @@ fn no_ephemeral_outlives_its_session() {
 /// A local session's expiry races with its upgrade. Exactly one of the two wins.
 #[test]
 fn local_session_either_expires_or_is_upgraded() {
-    let (mut expired, mut known) = (0, 0);
+    let mut expired = 0;
+    let mut known = 0;
     for seed in 0..SEEDS / 4 {
         let (mut leader, learner) = super::local::leader_and_learner(true);
         let (peer, session) = super::local::client_of(&learner);
-        let (peer, pipeline) = (Arc::new(peer), learner.rig.pipeline.clone());
-        let (client, expiring) = (peer.clone(), pipeline.clone());
+        let peer = Arc::new(peer);
+        let pipeline = learner.rig.pipeline.clone();
+        let client = peer.clone();
+        let expiring = pipeline.clone();
         interleave(
             seed,
             vec![
@@ -111,7 +117,8 @@ fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
         rig.send(&first, &create(1, "/lock", EPHEMERAL));
         let peers = [rig.peer(), rig.peer()].map(Arc::new);
         let resume = |peer: &Arc<Peer>| -> Box<dyn FnOnce() + Send> {
-            let (rig, peer) = (rig.clone(), peer.clone());
+            let rig = rig.clone();
+            let peer = peer.clone();
             Box::new(move || {
                 rig.send(&peer, &greeting(session, 4000, false));
                 rig.connect_responses(&peer);
@@ -134,8 +141,10 @@ fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
     for seed in 0..SEEDS {
         let (_leader, learner) = super::local::leader_and_learner(true);
         let (_old, session) = super::local::client_of(&learner);
-        let (peer, pipeline) = (Arc::new(learner.rig.peer()), learner.rig.pipeline.clone());
-        let (client, expiring) = (peer.clone(), pipeline.clone());
+        let peer = Arc::new(learner.rig.peer());
+        let pipeline = learner.rig.pipeline.clone();
+        let client = peer.clone();
+        let expiring = pipeline.clone();
         let shorter = greeting(session.id, session.timeout_ms() - 1, false);
         interleave(
             seed,
@@ -158,7 +167,8 @@ fn a_local_session_that_is_closed_while_it_is_resumed_leaves_no_connection() {
         let (old, session) = super::local::client_of(&learner);
         let new = learner.rig.peer();
         let says = |peer: &Peer, frame: Vec<u8>| -> Box<dyn FnOnce() + Send> {
-            let (pipeline, client) = (learner.rig.pipeline.clone(), peer.client.clone());
+            let pipeline = learner.rig.pipeline.clone();
+            let client = peer.client.clone();
             Box::new(move || {
                 pipeline.receive(&client, &frame, None);
             })
@@ -175,7 +185,8 @@ fn a_local_session_that_is_closed_while_it_is_resumed_leaves_no_connection() {
 fn replaced_connection_does_not_kill_the_closing_one() {
     let (_leader, learner) = super::local::leader_and_learner(true);
     let (old, session) = super::local::client_of(&learner);
-    let (rig, new) = (&learner.rig, learner.rig.peer());
+    let rig = &learner.rig;
+    let new = learner.rig.peer();
     rig.send(&new, &greeting(session.id, session.timeout_ms(), false));
     rig.send(&new, &[create(1, "/a", 0), close(2)].concat());
     rig.pipeline.disconnect(&old.client);

@@ -28,7 +28,8 @@ fn leader_responds_only_after_commit() {
 #[test]
 fn sync_on_leader_waits_for_quorum_and_earlier_writes() {
     let mut leader = Server::leader();
-    let (writer, reader) = (leader.rig.peer(), leader.rig.peer());
+    let writer = leader.rig.peer();
+    let reader = leader.rig.peer();
     for peer in [&writer, &reader] {
         leader.rig.send(peer, &connect());
         leader.commit();
@@ -56,7 +57,8 @@ fn sync_on_leader_waits_for_quorum_and_earlier_writes() {
 #[test]
 fn sync_on_leader_keeps_order_with_later_writes() {
     let mut leader = Server::leader();
-    let (writer, peer) = (leader.rig.peer(), leader.rig.peer());
+    let writer = leader.rig.peer();
+    let peer = leader.rig.peer();
     for peer in [&writer, &peer] {
         leader.rig.send(peer, &connect());
         leader.commit();
@@ -92,7 +94,8 @@ fn sync_on_leader_keeps_order_with_later_writes() {
 
 #[test]
 fn moved_session_cannot_write_on_old_server() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
     let elsewhere = LinkId(8);
@@ -114,7 +117,8 @@ fn moved_session_cannot_write_on_old_server() {
 
 #[test]
 fn late_touch_from_old_server_keeps_new_timeout() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let before = client_of(&mut learner, &mut leader);
     let id = before.client.session().unwrap().id;
     let peer = leader.rig.peer();
@@ -128,14 +132,16 @@ fn late_touch_from_old_server_keeps_new_timeout() {
 
 #[test]
 fn session_outlives_its_timeout_while_a_report_is_missing() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let id = client_of(&mut learner, &mut leader)
         .client
         .session()
         .unwrap()
         .id;
     let pipeline = leader.pipeline();
-    let (session, heard_ms) = (pipeline.sessions().get(id).unwrap(), pipeline.now_ms());
+    let session = pipeline.sessions().get(id).unwrap();
+    let heard_ms = pipeline.now_ms();
     pipeline.sessions().touch(&session, heard_ms);
     let greeting = leases::Greeting {
         server: base::ids::ServerId(2),
@@ -226,7 +232,8 @@ fn invalid_forwarded_request_yields_exactly_one_txn() {
     ask(OpCode::CLOSE_SESSION, &[]);
     create_as(&leader, LINK, unknown, 1, "/a");
     let codes: Vec<i32> = leader.commit().iter().map(error_of).collect();
-    let (expired, unimplemented) = (ErrorCode::SESSION_EXPIRED.0, ErrorCode::UNIMPLEMENTED.0);
+    let expired = ErrorCode::SESSION_EXPIRED.0;
+    let unimplemented = ErrorCode::UNIMPLEMENTED.0;
     assert_eq!(
         codes,
         [
@@ -243,7 +250,8 @@ fn invalid_forwarded_request_yields_exactly_one_txn() {
 
 #[test]
 fn only_leader_expires_sessions() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap();
     learner.pipeline().session_tracker().expire_sessions();

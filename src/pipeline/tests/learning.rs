@@ -16,9 +16,11 @@ fn clients_are_rejected_without_a_leader() {
 
 #[test]
 fn forwarded_write_completes_when_its_txn_is_delivered() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
-    let (a, b) = (create(1, "/a", 0), create(2, "/a", 0));
+    let a = create(1, "/a", 0);
+    let b = create(2, "/a", 0);
     learner
         .rig
         .send(&peer, &[a, b, get(3, "/a"), get(4, "/b")].concat());
@@ -37,7 +39,8 @@ fn forwarded_write_completes_when_its_txn_is_delivered() {
 
 #[test]
 fn small_forwarded_write_is_charged_with_its_packet() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let frame = create(1, "/a", 0);
     learner.rig.send(&peer, &frame);
@@ -47,7 +50,8 @@ fn small_forwarded_write_is_charged_with_its_packet() {
 
 #[test]
 fn txns_of_other_sessions_complete_no_request() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &create(1, "/a", 0));
     let other = leader.rig.peer();
@@ -65,7 +69,8 @@ fn txns_of_other_sessions_complete_no_request() {
 
 #[test]
 fn syncs_complete_in_order_after_earlier_writes() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(
         &peer,
@@ -99,7 +104,8 @@ fn syncs_complete_in_order_after_earlier_writes() {
 
 #[test]
 fn forwarded_write_is_outstanding_until_delivered() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let writes = [create(1, "/a", 0), create(2, "/b", 0)];
     learner.rig.send(&peer, &writes.concat());
@@ -116,11 +122,13 @@ fn forwarded_write_is_outstanding_until_delivered() {
 
 #[test]
 fn reconnect_waits_for_revalidation() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let old = client_of(&mut learner, &mut leader);
     let id = old.client.session().unwrap().id;
     let resume = greeting(id, 5000, false);
-    let (valid, refused) = (learner.rig.peer(), learner.rig.peer());
+    let valid = learner.rig.peer();
+    let refused = learner.rig.peer();
     learner.rig.send(&valid, &resume);
     learner.rig.send(&refused, &resume);
     assert_eq!(*learner.upstream.revalidations.lock(), [(id, 5000); 2]);
@@ -143,7 +151,8 @@ fn reconnect_waits_for_revalidation() {
 
 #[test]
 fn touched_sessions_are_reported_once() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let id = peer.client.session().unwrap().id;
     learner
@@ -164,7 +173,8 @@ fn touched_sessions_are_reported_once() {
 
 #[test]
 fn late_create_session_keeps_new_timeout() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let first = leader.rig.peer();
     leader.rig.send(&first, &connect());
     let beginning = leader.commit();
@@ -183,7 +193,8 @@ fn late_create_session_keeps_new_timeout() {
 /// The leader uses the last reported timeout, and the client may stay silent for longer than the old one.
 #[test]
 fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let old = client_of(&mut learner, &mut leader);
     let id = old.client.session().unwrap().id;
     learner.rig.send(&old, &ping());
@@ -202,9 +213,11 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
 
 #[test]
 fn renegotiated_timeout_is_reported_to_each_leader() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let old = client_of(&mut learner, &mut leader);
-    let (pipeline, id) = (learner.pipeline(), old.client.session().unwrap().id);
+    let pipeline = learner.pipeline();
+    let id = old.client.session().unwrap().id;
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
     pipeline.revalidated(id, true);
@@ -216,9 +229,11 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
 #[test]
 fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
     let learner = Server::learner();
-    let (pipeline, id) = (learner.pipeline(), SessionId(7));
+    let pipeline = learner.pipeline();
+    let id = SessionId(7);
     pipeline.sessions().track_created(id, 4000, 0);
-    let (forwarder, observer) = (&pipeline.forwarder, base::ids::LinkId(99));
+    let forwarder = &pipeline.forwarder;
+    let observer = base::ids::LinkId(99);
     forwarder.revalidate_for_observer(observer, id, 20_000, || {});
     pipeline.revalidated(id, true);
     pipeline.session_tracker().touch_remote(LINK, id, 4000, 0);
@@ -228,11 +243,13 @@ fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
 /// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
 #[test]
 fn session_closed_during_revalidation_is_not_resumed() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let old = client_of(&mut learner, &mut leader);
     let other = client_of(&mut learner, &mut leader);
     let [id, other_id] = [&old, &other].map(|peer| peer.client.session().unwrap().id);
-    let (late, valid) = (learner.rig.peer(), learner.rig.peer());
+    let late = learner.rig.peer();
+    let valid = learner.rig.peer();
     learner.rig.send(&late, &greeting(id, 4000, false));
     learner.rig.send(&valid, &greeting(other_id, 4000, false));
     let upstream = &learner.pipeline().forwarder;
@@ -252,7 +269,8 @@ fn session_closed_during_revalidation_is_not_resumed() {
 
 #[test]
 fn a_learner_forgets_sessions_that_ended() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let session = Arc::downgrade(&peer.client.session().unwrap());
     learner.rig.send(&peer, &close(1));
@@ -308,7 +326,8 @@ fn eager_acl_check_rejects_without_forwarding() {
 
 #[test]
 fn forwarded_bytes_are_bounded() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let data = vec![0; 1_000_000];
     let write = |xid| {
@@ -352,10 +371,12 @@ fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
 /// Java's learners reject a client that has seen this zxid, although Java's leader sends it.
 #[test]
 fn epoch_start_zxid_is_sent_only_to_clients_that_saw_it() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
-    let (applied, begin) = (Zxid::new(Epoch(1), 1), Zxid::new(Epoch(2), 0));
+    let applied = Zxid::new(Epoch(1), 1);
+    let begin = Zxid::new(Epoch(2), 0);
     leader.pipeline().stop_serving();
     leader.pipeline().lead(Epoch(2));
     learner.pipeline().stop_serving();

@@ -167,7 +167,8 @@ fn expensive_reads_are_not_queued_behind_a_write() {
 /// The leader may be slow to respond, and all forwarded requests share one connection.
 #[test]
 fn large_syncs_trigger_backpressure() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let long = SyncRequest {
         path: Text::from(format!("/{}", "x".repeat(400_000))),
@@ -190,7 +191,9 @@ fn large_syncs_trigger_backpressure() {
 
 /// Feeds `bytes` in small chunks, as a socket would. Returns the peak size of the receive buffer.
 fn send_in_pieces(rig: &Rig, peer: &Peer, bytes: &[u8]) -> usize {
-    let (mut unread, mut wanted, mut kept) = (Vec::new(), 0, 0);
+    let mut unread = Vec::new();
+    let mut wanted = 0;
+    let mut kept = 0;
     for piece in bytes.chunks(1000) {
         unread.extend_from_slice(piece);
         while !unread.is_empty() && unread.len() >= wanted {
@@ -359,10 +362,8 @@ fn a_quota_that_is_malformed_or_has_no_path_is_refused() {
         rig.disk();
         rig.answers(&peer)[0].1
     };
-    let (limits, refused) = (
-        "/zookeeper/quota/a/zookeeper_limits",
-        ErrorCode::BAD_ARGUMENTS.0,
-    );
+    let limits = "/zookeeper/quota/a/zookeeper_limits";
+    let refused = ErrorCode::BAD_ARGUMENTS.0;
     assert_eq!(outcome("/zookeeper/quota/a", ""), OK);
     assert_eq!(
         outcome("/zookeeper/quota/zookeeper_limits", "count=1"),
@@ -443,7 +444,8 @@ fn learner_limits_short_but_expensive_requests() {
         flags: 0,
     };
     let swelling = request(1, OpCode::CREATE, &swelling);
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     for costly in [
         multi(OpCode::DELETE, &delete(1, "/a"), 500),
         multi(OpCode::REMOVE_RECURSIVE, &removal, 1),
@@ -484,7 +486,8 @@ fn a_filtered_list_behind_a_write_stays_in_the_input() {
 
 #[test]
 fn forwarded_writes_stay_charged_after_disconnect() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let under_way = |learner: &Server| learner.pipeline().outstanding_bytes();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a").repeat(3));
@@ -498,7 +501,8 @@ fn forwarded_writes_stay_charged_after_disconnect() {
 
 #[test]
 fn a_client_of_the_leader_cannot_use_the_number_of_a_learners_write() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a"));
     learner.pipeline().disconnect(&peer.client);
@@ -515,7 +519,8 @@ fn a_client_of_the_leader_cannot_use_the_number_of_a_learners_write() {
 
 #[test]
 fn write_delivered_during_disconnect_is_not_charged() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a"));
     peer.client.give_up();
@@ -527,7 +532,8 @@ fn write_delivered_during_disconnect_is_not_charged() {
 
 #[test]
 fn forwarded_syncs_stay_charged_after_disconnect() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &super::member::sync(1));
     learner.pipeline().disconnect(&peer.client);
@@ -548,7 +554,8 @@ fn a_learner_sends_fewer_multis_if_they_have_many_removals() {
             }
             put(out, &MultiHeader::END);
         });
-        let (mut leader, mut learner) = (Server::leader(), Server::learner());
+        let mut leader = Server::leader();
+        let mut learner = Server::learner();
         let peer = client_of(&mut learner, &mut leader);
         let mut sent = 0;
         while !learner.pipeline().context.limits.admission.is_full() {
@@ -557,6 +564,7 @@ fn a_learner_sends_fewer_multis_if_they_have_many_removals() {
         }
         sent
     };
-    let (of_one, of_many) = (sent(1), sent(10));
+    let of_one = sent(1);
+    let of_many = sent(10);
     assert!(3 * of_many <= of_one, "{of_many} and {of_one}");
 }

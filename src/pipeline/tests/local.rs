@@ -20,7 +20,8 @@ fn server(id: u8, upgrades: bool) -> Server {
 }
 
 pub(super) fn leader_and_learner(upgrades: bool) -> (Server, Server) {
-    let (leader, learner) = (server(LEADER, upgrades), server(LEARNER, upgrades));
+    let leader = server(LEADER, upgrades);
+    let learner = server(LEARNER, upgrades);
     leader.pipeline().lead(Epoch(1));
     learner.pipeline().learn(Epoch(1));
     (leader, learner)

@@ -27,7 +27,8 @@ fn read_sees_earlier_writes_but_not_later_ones() {
 #[test]
 fn other_sessions_do_not_wait() {
     let rig = Rig::new();
-    let (writer, reader) = (rig.connected(), rig.connected());
+    let writer = rig.connected();
+    let reader = rig.connected();
     rig.send(&writer, &create(1, "/a", 0));
     rig.send(&reader, &get(1, "/a"));
     assert_eq!(rig.answers(&reader), [(1, NO_NODE)]);
@@ -74,14 +75,17 @@ fn early_error_response_keeps_request_order() {
 #[test]
 fn closing_ends_the_session_and_its_ephemerals() {
     let rig = Rig::new();
-    let (peer, other) = (rig.connected(), rig.connected());
+    let peer = rig.connected();
+    let other = rig.connected();
     let burst = [create(1, "/e", 1), close(2), get(3, "/e")];
     rig.send(&peer, &burst.concat());
     rig.disk();
     assert_eq!(rig.answers(&peer), [(1, OK), (2, OK)]);
     let next = peer.client.next(Waker::noop(), false);
     assert_eq!(next, Next::AwaitEnd);
-    let (now, second, patience) = (Instant::now(), Duration::from_secs(1), Duration::MAX);
+    let now = Instant::now();
+    let second = Duration::from_secs(1);
+    let patience = Duration::MAX;
     assert!(!peer.client.is_idle_too_long(now, patience));
     assert!(peer.client.is_idle_too_long(now + second, patience));
     let exists = ExistsRequest {

@@ -32,7 +32,8 @@ fn set_watches_fires_only_for_readable_znodes() {
 #[test]
 fn x509_auth_requires_client_certificate() {
     let rig = Rig::new();
-    let (shown, other) = (rig.connected(), rig.connected());
+    let shown = rig.connected();
+    let other = rig.connected();
     shown.client.state().ids = rig.pipeline.rules().providers.x509_ids("CN=a").into();
     for (peer, error) in [(shown, ErrorCode::OK), (other, ErrorCode::AUTH_FAILED)] {
         let before = peer.client.ids();
@@ -96,7 +97,9 @@ fn events_respect_acls_with_many_identities() {
 #[test]
 fn the_events_of_one_transaction_come_in_its_order() {
     let rig = Rig::new();
-    let (writer, all, one) = (rig.connected(), rig.connected(), rig.connected());
+    let writer = rig.connected();
+    let all = rig.connected();
+    let one = rig.connected();
     for path in ["/a", "/b", "/c"] {
         rig.send(&writer, &create(1, path, 0));
     }
@@ -138,7 +141,8 @@ fn the_events_of_one_transaction_come_in_its_order() {
     let told = |peer: &Peer| {
         peer.client.flush();
         let sent = std::mem::take(&mut *peer.wire.0.lock());
-        let (mut rest, mut told) = (&sent[..], Vec::new());
+        let mut rest = &sent[..];
+        let mut told = Vec::new();
         while let Some((mut frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
             jute::read::<ReplyHeader>(&mut frame).unwrap();
             let event: WatcherEvent<'_> = jute::read(&mut frame).unwrap();

@@ -55,7 +55,8 @@ struct Members {
 
 impl Members {
     fn of(first: ServingPeriod, local_sessions: bool) -> Members {
-        let (leader, learner) = (server(2, local_sessions), server(1, local_sessions));
+        let leader = server(2, local_sessions);
+        let learner = server(1, local_sessions);
         lead(&leader, first);
         learn(&learner, first);
         Members { leader, learner }

@@ -15,7 +15,8 @@ use crate::role::Role;
 
 #[test]
 fn former_leader_prepares_nothing_and_logs_proposals() {
-    let (mut next, mut old) = (Server::new(), Server::leader());
+    let mut next = Server::new();
+    let mut old = Server::leader();
     next.pipeline().lead(Epoch(2));
     let writer = next.rig.peer();
     next.rig.send(&writer, &connect());
@@ -66,7 +67,8 @@ fn containers_are_not_removed_during_restore() {
         scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
         let _stop = Stop(&rig.pipeline);
         rig.pipeline.sync.await_disk();
-        let (pipeline, (tell, told)) = (rig.pipeline.clone(), channel());
+        let pipeline = rig.pipeline.clone();
+        let (tell, told) = channel();
         // This job continues once the restore is queued for the log.
         rig.pipeline.sync.log_job(Box::new(move |_| {
             wait_until(|| !pipeline.prep.queue().sealed.is_empty());
@@ -90,7 +92,8 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (log, state) = stores(dir.path());
     let rig = Rig::new();
-    let (mut earlier, at) = (Tree::new(true), Zxid(1));
+    let mut earlier = Tree::new(true);
+    let at = Zxid(1);
     earlier.add_session(SessionId(7), 4000);
     earlier.set_last_zxid(at);
     std::thread::scope(|scope| {
@@ -101,7 +104,8 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
         rig.send(&peer, &create(1, "/a", 0));
         wait_until(|| rig.answers(&peer) == [(1, OK)]);
         let seen = rig.pipeline.tree().last_zxid();
-        let (pipeline, (restored, is_restored)) = (rig.pipeline.clone(), channel());
+        let pipeline = rig.pipeline.clone();
+        let (restored, is_restored) = channel();
         let (found, finds) = channel();
         // Block writes until the restore returns: the disk then holds what a restart would find.
         rig.pipeline.sync.log_job(Box::new(move |_| {
@@ -166,7 +170,8 @@ fn queue_stays_locked_between_sealed_check_and_open_group() {
 /// A member that lost its leader may still be applying transactions when the next leader's snapshot arrives.
 #[test]
 fn old_commits_are_not_applied_to_installed_snapshot() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
     // More than is applied per acquisition of the tree's lock.
@@ -181,7 +186,8 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
     other.set_last_zxid(next);
     let mut log = learner.log.take().unwrap();
     let install = learner.state.files().stage(&other).unwrap();
-    let (pipeline, state) = (learner.pipeline(), &learner.state);
+    let pipeline = learner.pipeline();
+    let state = &learner.state;
     std::thread::scope(|scope| {
         // The applying thread needs this lock between two chunks.
         let queue = pipeline.prep.queue();
@@ -217,7 +223,8 @@ fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
 /// Some clients restart their xids on each connection.
 #[test]
 fn txn_from_earlier_connection_completes_no_request() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
     let elsewhere = LinkId(8);
@@ -249,7 +256,8 @@ fn txn_from_earlier_connection_completes_no_request() {
 
 #[test]
 fn sync_response_is_routed_to_its_requester() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let observer = LinkId(9);
     let pipeline = learner.rig.pipeline.clone();
@@ -266,7 +274,8 @@ fn sync_response_is_routed_to_its_requester() {
 
 #[test]
 fn sync_gets_no_response_after_role_ends() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     let pipeline = learner.pipeline();
     pipeline.stop_serving();
@@ -279,7 +288,8 @@ fn sync_gets_no_response_after_role_ends() {
 #[test]
 fn server_pause_does_not_expire_sessions() {
     let rig = Rig::new();
-    let (peer, gone) = (rig.connected(), rig.connected());
+    let peer = rig.connected();
+    let gone = rig.connected();
     rig.pipeline.disconnect(&gone.client);
     let session = |peer: &Peer| peer.client.session().unwrap();
     let later = rig.pipeline.now_ms() + 10_000;
@@ -296,7 +306,8 @@ fn server_pause_does_not_expire_sessions() {
     assert!(session(&peer).is_closing(), "once for each time");
 
     // While the whole process is paused, heartbeats from other servers' clients are missed too.
-    let (other, last) = (SessionId(7), later + 20_000);
+    let other = SessionId(7);
+    let last = later + 20_000;
     let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
     rig.pipeline
         .context
@@ -334,7 +345,8 @@ fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
 
 #[test]
 fn a_read_at_a_learner_waits_for_writes_of_the_last_connection() {
-    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
     let old = client_of(&mut learner, &mut leader);
     learner.rig.send(&old, &create(1, "/lock", 1));
     let new = resumed(&learner, &leader, old.client.session().unwrap().id);

@@ -220,7 +220,8 @@ fn event_after_huge_response_does_not_close_connection() {
     let writer = rig.connected();
     {
         let mut tree = rig.pipeline.context.tree.write();
-        let (big, zxid) = (tree.find("/big").unwrap(), tree.last_zxid().0);
+        let big = tree.find("/big").unwrap();
+        let zxid = tree.last_zxid().0;
         tree.set_data(big, Some(&vec![7; 65 << 20]), 1, zxid, 0);
     }
     let read = GetDataRequest {
@@ -283,8 +284,10 @@ fn large_responses_behind_a_write_come_a_few_at_a_time() {
 
 #[test]
 fn partial_sends_keep_responses_intact_and_ordered() {
-    let (rig, peer) = (Rig::new(), Wire::default());
-    let (room, wire) = (Narrow::default(), peer.clone());
+    let rig = Rig::new();
+    let peer = Wire::default();
+    let room = Narrow::default();
+    let wire = peer.clone();
     struct Both(Narrow, Wire);
     impl Sink for Both {
         fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
@@ -445,7 +448,8 @@ fn large_read_waits_until_others_have_received_their_responses() {
     clients[..2]
         .iter()
         .for_each(|(client, _)| ask(&rig, client));
-    let (late, wakes) = (&clients[2].0, Arc::new(Wakes::default()));
+    let late = &clients[2].0;
+    let wakes = Arc::new(Wakes::default());
     let reads = [get(1, "/"), get(2, "/big")];
     let received = rig.pipeline.receive(late, &reads.concat(), None);
     assert_eq!(received.consumed, reads[0].len());
@@ -526,7 +530,8 @@ fn expensive_read_behind_a_write_is_served_by_its_own_task() {
 #[test]
 fn few_reads_with_long_acl_are_queued_behind_a_write() {
     let rig = Rig::new();
-    let (writer, early) = (rig.connected(), rig.connected());
+    let writer = rig.connected();
+    let early = rig.connected();
     let long = format!("user:{}", "x".repeat(500_000));
     let acl = ("/a", vec![(31, "digest", &*long)], -1);
     rig.send(&writer, &create(1, "/a", 0));
@@ -560,7 +565,8 @@ fn chatty_client_does_not_monopolise_flushing_thread() {
     }
     let rig = Rig::new();
     let socket = Asking(rig.pipeline.clone(), Arc::default());
-    let (remote, sink) = ("127.0.0.1:1000".parse().unwrap(), Box::new(socket.clone()));
+    let remote = "127.0.0.1:1000".parse().unwrap();
+    let sink = Box::new(socket.clone());
     let connections = &rig.pipeline.connections;
     let client = connections.add(remote, Vec::new(), sink, Arc::default());
     *socket.1.lock() = vec![client.clone(); 100];
@@ -622,7 +628,8 @@ fn heavy_readers_are_limited() {
 #[test]
 fn queued_reads_of_growing_child_list_are_bounded() {
     let rig = Rig::new();
-    let (writer, modest) = (rig.connected(), rig.connected());
+    let writer = rig.connected();
+    let modest = rig.connected();
     let readers = [(); 40].map(|()| rig.connected());
     let child = create(1, format!("/{}", "x".repeat(1_000_000)).leak(), 2);
     rig.send(&writer, &[child.repeat(4), set(2, "/", 1_000_000)].concat());

@@ -50,7 +50,8 @@ fn drain(peer: &Peer) -> Vec<Vec<u8>> {
         peer.client.flush_rest();
     }
     let sent = std::mem::take(&mut *peer.wire.0.lock());
-    let (mut rest, mut frames) = (&sent[..], Vec::new());
+    let mut rest = &sent[..];
+    let mut frames = Vec::new();
     while let Some((frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
         frames.push(frame.to_vec());
         rest = after;
@@ -65,7 +66,8 @@ fn xids(frames: &[Vec<u8>]) -> Vec<i64> {
 }
 
 fn connected(rig: &Rig) -> Peer {
-    let (wire, remote) = (Wire::default(), "127.0.0.1:1000".parse().unwrap());
+    let wire = Wire::default();
+    let remote = "127.0.0.1:1000".parse().unwrap();
     let sink = Box::new(SlowWire {
         wire: wire.clone(),
         sends: AtomicUsize::new(0),
@@ -93,7 +95,8 @@ fn set(path: &'static str, data: &[u8]) -> impl serde::Serialize {
 #[test]
 fn handshake_waits_for_the_byte_beyond_its_length() {
     let rig = Rig::new();
-    let (peer, bytes) = (rig.peer(), handshake(false));
+    let peer = rig.peer();
+    let bytes = handshake(false);
     for length in 1..bytes.len() {
         let received = rig.pipeline.receive(&peer.client, &bytes[..length], None);
         assert_eq!(received.consumed, 0);
@@ -147,7 +150,8 @@ fn oversized_request_gets_its_error() {
 #[test]
 fn output_differs_only_in_the_xids() {
     let rig = Rig::new();
-    let (peer, writer) = (connected(&rig), rig.connected());
+    let peer = connected(&rig);
+    let writer = rig.connected();
     let others: Vec<_> = (0..20).map(|_| rig.connected()).collect();
     rig.send(&writer, &create(1, "/a", 0));
     rig.send(
@@ -162,7 +166,8 @@ fn output_differs_only_in_the_xids() {
             rig.send(other, &frame);
         }
     };
-    let (path, mode) = (Text::from("/a"), 0);
+    let path = Text::from("/a");
+    let mode = 0;
     send_all(
         1,
         request(1, OpCode::ADD_WATCH, &AddWatchRequest { path, mode }),

@@ -63,7 +63,8 @@ fn tree_check() {
 
 #[test]
 fn hand_over() {
-    let (why, ticket) = (Refusal::LAGS, 9);
+    let why = Refusal::LAGS;
+    let ticket = 9;
     let request = |to| HandOverMessage::Request { to, ticket };
     for (message, golden) in [
         (request(None), "0/8 ffffffffffffffff 9/8"),
@@ -198,7 +199,9 @@ fn other_bytes_in_javas_packets() {
 
 #[test]
 fn requests_of_tools() {
-    let (path, after, limit) = (Text::from("/"), Text::from("a"), 3);
+    let path = Text::from("/");
+    let after = Text::from("a");
+    let limit = 3;
     let page = GetChildrenPageRequest { path, after, limit };
     assert_record(
         (OpCode::GET_CHILDREN_PAGE, page),

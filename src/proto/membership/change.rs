@@ -65,7 +65,8 @@ pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
             "server {id} is in a group and has no weight"
         )));
     }
-    let (voters, observers) = (next.voters().count(), next.observers().count());
+    let voters = next.voters().count();
+    let observers = next.observers().count();
     match voters {
         0 if !limits.standalone_enabled => Err(Unreadable("no participants are left".to_owned())),
         1 if limits.standalone_enabled && observers > 0 => Err(Unreadable(
@@ -86,7 +87,8 @@ pub fn adjust(
         let why = "incremental reconfig is not supported with hierarchical quorums (groups)";
         return Err(BadArguments(why.to_owned()));
     }
-    let (joining, leaving) = (joining.unwrap_or_default(), leaving.unwrap_or_default());
+    let joining = joining.unwrap_or_default();
+    let leaving = leaving.unwrap_or_default();
     check_length(joining)?;
     check_length(leaving)?;
     let mut next = last.clone();
@@ -267,11 +269,9 @@ mod tests {
             next.file_lines().join(" ")
         };
         let line = |id, host, role| format!("server.{id}={host}:1:2:{role};0.0.0.0:3");
-        let (one, two, three) = (
-            line(1, "a", "participant"),
-            line(2, "b", "participant"),
-            line(3, "c", "participant"),
-        );
+        let one = line(1, "a", "participant");
+        let two = line(2, "b", "participant");
+        let three = line(3, "c", "participant");
         assert_eq!(adjust(None, None), format!("{one} {two} {three}"));
         assert_eq!(adjust(None, Some("3")), format!("{one} {two}"));
         assert_eq!(
@@ -380,7 +380,8 @@ mod tests {
     fn a_list_that_is_too_long_is_not_read() {
         for (blanks, expected) in [(60 << 10, 0), (64 << 10, -8)] {
             let long = |list: &str| format!("{list}{}", " ".repeat(blanks));
-            let (joining, leaving) = (long("server.4=d:1:2;3"), long("3"));
+            let joining = long("server.4=d:1:2;3");
+            let leaving = long("3");
             let codes = [
                 code(adjust(&three(), Some(&joining), None, USUAL)),
                 code(adjust(&three(), None, Some(&leaving), USUAL)),

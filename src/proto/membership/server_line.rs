@@ -54,7 +54,8 @@ impl fmt::Display for ServerLine {
         write!(f, "server.{}=", self.id)?;
         for (at, address) in self.addresses.iter().enumerate() {
             let separator = if at == 0 { "" } else { "|" };
-            let (quorum, election_port) = (address.quorum(), address.election_port);
+            let quorum = address.quorum();
+            let election_port = address.election_port;
             write!(f, "{separator}{quorum}:{election_port}")?;
         }
         write!(f, ":{}", self.role)?;

@@ -29,7 +29,8 @@ impl<T> CombiningLock<T> {
         is_more_left: impl Fn() -> bool,
         do_one: impl Fn(T),
     ) -> bool {
-        let (mut is_own, mut slice) = (true, None);
+        let mut is_own = true;
+        let mut slice = None;
         loop {
             let Some(mut doing) = self.doing.try_lock() else {
                 return false;
@@ -67,11 +68,9 @@ mod tests {
 
     #[test]
     fn combining_is_time_limited() {
-        let (work, left, done) = (
-            CombiningLock::default(),
-            Cell::new(0),
-            RefCell::new(Vec::new()),
-        );
+        let work = CombiningLock::default();
+        let left = Cell::new(0);
+        let done = RefCell::new(Vec::new());
         let leave_one = |queue: &mut VecDeque<i32>| {
             left.set(left.get() + 1);
             queue.push_back(left.get());

@@ -212,7 +212,8 @@ impl Events for Outbound {
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
         for packet in &*packets {
             check(packet).map_err(|wrong| {
-                let (kind, zxid) = (packet.kind, Zxid(packet.zxid));
+                let kind = packet.kind;
+                let zxid = Zxid(packet.zxid);
                 format!("server {} sent {kind} {zxid}: {wrong}", self.leader)
             })?;
         }

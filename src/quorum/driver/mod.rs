@@ -97,7 +97,8 @@ impl Core {
         let is_response = zxid.0 != NO_ZXID;
         let touches = Touch::encode_all(&self.step_leases(leases::Input::Report { is_response }));
         let mut response = QuorumPacket::with_data(PacketKind::PING, zxid.0, touches);
-        let (peer, outbox) = (&self.peer, &mut self.outbox);
+        let peer = &self.peer;
+        let outbox = &mut self.outbox;
         self.extensions.report_observers(peer, &mut response);
         self.sessions.send(outbox, link, &response);
     }
@@ -179,7 +180,8 @@ impl QuorumPeer {
 
     /// Shows an input to the parts before the state machine gets it. Returns the link of a learner's greeting.
     fn observe(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
-        let (peer, outbox) = (&core.peer, &mut core.outbox);
+        let peer = &core.peer;
+        let outbox = &mut core.outbox;
         match input {
             Input::Persisted(Mark::Log(zxid)) => {
                 core.order.durable(*zxid);
@@ -234,7 +236,9 @@ impl QuorumPeer {
     }
 
     pub(crate) fn execute(&self, core: &mut Core, output: Output) {
-        let (peer, outbox, prep) = (&core.peer, &mut core.outbox, &self.pipeline.prep);
+        let peer = &core.peer;
+        let outbox = &mut core.outbox;
+        let prep = &self.pipeline.prep;
         match output {
             // Broadcast.
             Output::Send(link, packet) if is_broadcast(packet.kind) => outbox.send(link, &packet),

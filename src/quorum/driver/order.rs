@@ -65,14 +65,16 @@ mod tests {
     use super::*;
 
     fn append(zxid: i64) -> Output {
-        let (zxid, bytes) = (Zxid(zxid), bytes::Bytes::new());
+        let zxid = Zxid(zxid);
+        let bytes = bytes::Bytes::new();
         Output::Persist(Write::Append(vec![Txn { zxid, bytes }]))
     }
 
     #[test]
     fn truncation_and_snapshot_may_reuse_zxids() {
         let mut order = ZxidOrder::new(Zxid(3), Zxid(5));
-        let (link, zxid) = (LinkId(1), Zxid(1));
+        let link = LinkId(1);
+        let zxid = Zxid(1);
         for reset in [Write::Truncate(Zxid(3)), Write::Snapshot { link, zxid }] {
             order.check(&Output::Persist(reset));
             order.check(&append(4));

@@ -83,7 +83,8 @@ impl QuorumPeer {
     /// Holds the connections, unless this member is not going to serve them from its current tree.
     fn hold_clients(&self) {
         let core = self.core.lock();
-        let (peer, pinged_at) = (&core.peer, core.sessions.pinged_at);
+        let peer = &core.peer;
+        let pinged_at = core.sessions.pinged_at;
         let is_listed = peer.own_line().is_some();
         let holds = is_listed
             && peer.exclusion().is_none()
@@ -150,7 +151,8 @@ impl QuorumPeer {
         // see the new tree, and their watches would miss the changes in between.
         let (done, last_role_ends) = oneshot::channel();
         core.outbox.defer(Deferred::Barrier(done));
-        let (member, delay) = (self.feed.member(), self.links.dial_delay(&core.peer));
+        let member = self.feed.member();
+        let delay = self.links.dial_delay(&core.peer);
         let events = Arc::new(Outbound {
             member: member.clone(),
             leader,
@@ -218,7 +220,8 @@ impl QuorumPeer {
         }
         core.extensions.serve(&core.peer, &mut core.outbox);
         self.listen(core);
-        let (peer, outbox) = (&core.peer, &mut core.outbox);
+        let peer = &core.peer;
+        let outbox = &mut core.outbox;
         outbox.defer(Deferred::ServingPeriod(ServingPeriod {
             epoch,
             fenced_since: peer.fenced_since(),
@@ -269,7 +272,8 @@ impl QuorumPeer {
     /// Passes the membership to the leader's prep stage. Later changes are passed under the same lock.
     fn publish_members(&self) {
         let core = self.core.lock();
-        let (id, limits) = (self.settings.id, self.settings.change_limits);
+        let id = self.settings.id;
+        let limits = self.settings.change_limits;
         let mut members = Members::new(id, limits, is_quorum, core.peer.committed_config());
         members.set_synced(core.peer.synced_followers());
         self.pipeline.prep.set_members(members);

@@ -117,7 +117,8 @@ impl QuorumPeer {
         let mut core = self.core.lock();
         core.monitor.mismatches.update(count, applied);
         let has_mismatches = core.monitor.mismatches.are_recent;
-        let (verdict, status) = (core.peer.tree_verdict(), core.peer.status());
+        let verdict = core.peer.tree_verdict();
+        let status = core.peer.status();
         drop(core);
         let text = alarm_text(verdict, status, may_repair, has_mismatches);
         self.pipeline.alarms.set(AlarmKind::TreesDiffer, text);

@@ -97,7 +97,8 @@ mod tests {
 
     /// Whether notifications at these seconds, each under the link with that number, prove a duplicate.
     fn is_proven(notifications: impl IntoIterator<Item = (u64, u64)>) -> bool {
-        let (mut duplicates, began) = (Duplicates::new(Duration::from_secs(10)), Instant::now());
+        let mut duplicates = Duplicates::new(Duration::from_secs(10));
+        let began = Instant::now();
         notifications.into_iter().any(|(second, link)| {
             let at = began + Duration::from_secs(second);
             duplicates.is_proven(ServerId(2), (Epoch(1), Some(LinkId(link))), at)

@@ -34,7 +34,8 @@ impl ElectionPort {
         config: &Config,
         settings: &Settings,
     ) -> Result<(ElectionPort, ElectionInbox), JoinError> {
-        let (security, auth) = (settings.security.clone(), settings.auth.clone());
+        let security = settings.security.clone();
+        let auth = settings.auth.clone();
         let started =
             ElectionNet::start(election_config(config, settings.id, security, auth)).await;
         let (net, inbox) = started.map_err(|e| JoinError::Ensemble(e.to_string()))?;

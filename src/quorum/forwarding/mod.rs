@@ -205,7 +205,8 @@ impl Forwarding {
         packets: &[QuorumPacket],
         is_learning: bool,
     ) -> Result<Option<usize>, PacketError> {
-        let (mut taken, mut time_left) = (0, TIME_SLICE);
+        let mut taken = 0;
+        let mut time_left = TIME_SLICE;
         while let rest @ [first, ..] = &packets[taken..] {
             // Consecutive writes go through prep as one batch.
             let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];

@@ -59,7 +59,8 @@ impl Links {
     async fn accept(self: Arc<Self>, host: String, port: u16, events: Arc<dyn Events>) {
         let listener = self.listener(&host, port).await;
         quorum::accept(listener, &self.inbound, |stream, remote, slot| {
-            let (links, events) = (self.clone(), events.clone());
+            let links = self.clone();
+            let events = events.clone();
             tokio::spawn(async move {
                 if let Err(e) = links.serve(stream, remote, slot, events).await {
                     tracing::warn!("closing the connection of a learner at {remote}: {e}");

@@ -79,7 +79,8 @@ impl Links {
         };
         // A separate task, because the link outlives the connection attempt.
         tokio::spawn(async move {
-            let (transport, limits) = (&self.transport, self.settings.link_limits);
+            let transport = &self.transport;
+            let limits = self.settings.link_limits;
             let link = transport.run(stream, BytesMut::new(), remote, events, limits, None);
             link.await;
         });

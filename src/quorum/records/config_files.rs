@@ -240,7 +240,8 @@ mod tests {
     /// turn.
     fn is_open_after(ports: &[&str], is_replaced: bool) -> bool {
         let dir = tempfile::tempdir().unwrap();
-        let (dir, id) = (dir.path(), ServerId(1));
+        let dir = dir.path();
+        let id = ServerId(1);
         let lines = |ports| format!("server.1=a:1:2{ports}\nserver.2=b:1:2");
         let zoo_cfg = format!(
             "dataDir={0}\ndynamicConfigFile={0}/zoo.cfg.dynamic.5\ninitLimit=5\nsyncLimit=2\n\

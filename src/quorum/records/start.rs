@@ -43,7 +43,8 @@ impl Records {
 /// The durable state. A missing epoch file defaults to the epoch of the last transaction. That epoch can also be higher
 /// than the files say, because a standalone server's counter overflows into the next epoch.
 fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Durable, JoinError> {
-    let (log, epochs) = (shape(&stores.log)?, &mut stores.epochs);
+    let log = shape(&stores.log)?;
+    let epochs = &mut stores.epochs;
     let of_log = log.last().epoch();
     let current_epoch = epochs.current().map_or(of_log, Epoch);
     // The data may have been wiped while the dynamic configuration files were kept. The next reconfiguration needs a
@@ -52,7 +53,8 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
     let of_config = Zxid(config.membership.version.max(seen)).epoch();
     let accepted_epoch = epochs.accepted().map_or(of_log, Epoch);
     let accepted_epoch = accepted_epoch.max(current_epoch).max(of_log).max(of_config);
-    let (dir, autocreate) = (&config.data_log_dir, config.db_autocreate);
+    let dir = &config.data_log_dir;
+    let autocreate = config.db_autocreate;
     let durable = Durable {
         accepted_epoch,
         current_epoch,
@@ -135,7 +137,8 @@ pub fn forget_initialize(data_log_dir: &Path) -> Result<(), JoinError> {
 
 /// Call before a standalone server takes writes.
 pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
-    let (before, last) = (stores.epochs.record(), Zxid(stores.log.last_zxid()));
+    let before = stores.epochs.record();
+    let last = Zxid(stores.log.last_zxid());
     let was_member = before.identity.is_some();
     let record = identity::start_standalone(before, fresh_identity(), last);
     if record == *before {

@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn lost_leader_is_absent_until_heard_from_and_recorded_once() {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
-        let (leader, failure) = (ServerId(3), RoleEnd::Failure("silence".to_owned()));
+        let leader = ServerId(3);
+        let failure = RoleEnd::Failure("silence".to_owned());
         recorder.connections_are([leader].into());
         recorder.serves(Status::Following(leader), Epoch(1));
         recorder.role_ended(failure.clone());

@@ -62,7 +62,8 @@ impl Heard {
         now: i64,
         metrics: &Metrics,
     ) -> Option<i64> {
-        let (mut proposals, mut commits) = (0, 0);
+        let mut proposals = 0;
+        let mut commits = 0;
         let mut proposed = Ages::new(&metrics.proposal_latency);
         let mut committed = Ages::new(&metrics.commit_propagation_latency);
         for packet in packets {
@@ -185,12 +186,11 @@ mod tests {
 
     #[test]
     fn proposal_and_commit_latency_start_at_creation() {
-        let (mut heard, metrics) = (Heard::default(), Metrics::default());
+        let mut heard = Heard::default();
+        let metrics = Metrics::default();
         let sums = |metrics: &Metrics| {
-            let (proposed, committed) = (
-                metrics.proposal_latency.totals(),
-                metrics.commit_propagation_latency.totals(),
-            );
+            let proposed = metrics.proposal_latency.totals();
+            let committed = metrics.commit_propagation_latency.totals();
             (
                 (proposed.count, proposed.sum),
                 (committed.count, committed.sum),

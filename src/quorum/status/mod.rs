@@ -38,7 +38,8 @@ pub struct MemberView {
 impl QuorumPeer {
     pub fn position(&self) -> Position {
         let core = self.core.lock();
-        let (peer, learners) = (&core.peer, core.peer.learners());
+        let peer = &core.peer;
+        let learners = core.peer.learners();
         let (role, leader) = match peer.status() {
             Status::Looking => None,
             Status::Leading => Some((Role::Leader, self.settings.id)),
@@ -83,7 +84,8 @@ impl QuorumPeer {
     pub fn members(&self) -> Vec<MemberView> {
         let position = self.position();
         let own_port = self.client_ports().and_then(|[plain, _]| plain);
-        let (learners, servers) = (&position.learners, &position.membership.servers);
+        let learners = &position.learners;
+        let servers = &position.membership.servers;
         let host = |server: &ServerLine| server.addresses.first().map(|at| at.host.clone());
         let own_host = servers.get(&self.settings.id).and_then(host);
         let view = |server: &ServerLine| {

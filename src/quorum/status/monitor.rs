@@ -64,7 +64,8 @@ impl Monitor {
     }
 
     pub(crate) fn serves(&mut self, peer: &Peer, epoch: Epoch) {
-        let (status, metrics) = (peer.status(), &self.pipeline.stats.metrics);
+        let status = peer.status();
+        let metrics = &self.pipeline.stats.metrics;
         self.recorder.serves(status, epoch);
         self.report_lost_writes(peer);
         if let Some(since) = self.unavailable.take() {

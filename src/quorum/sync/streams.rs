@@ -292,7 +292,8 @@ mod tests {
             files,
             ..
         } = opened;
-        let (purged, next) = (Zxid::new(Epoch(1), 7), Zxid::new(Epoch(2), 1));
+        let purged = Zxid::new(Epoch(1), 7);
+        let next = Zxid::new(Epoch(2), 1);
         tree.set_last_zxid(purged);
         let install = files.stage(&tree).unwrap();
         install.switch(&mut log, &state).unwrap();

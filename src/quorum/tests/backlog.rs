@@ -198,7 +198,8 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     member.pipeline.sessions().track(SESSION, 4000, 0);
     let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
-    let (not_applied_yet, expired) = (SessionId(8), SessionId(9));
+    let not_applied_yet = SessionId(8);
+    let expired = SessionId(9);
     for session in [SESSION, not_applied_yet, expired] {
         let session_id = session.0;
         let question = Touch {

@@ -171,7 +171,8 @@ fn said(state: PeerState) -> Notification {
 
 /// The notifications that the other members send to a looking member.
 fn notifications() -> [Input; 3] {
-    let (leads, follows) = (PeerState::Leading, PeerState::Following);
+    let leads = PeerState::Leading;
+    let follows = PeerState::Following;
     [
         (LEADER, leads),
         (ServerId(3), follows),
@@ -672,7 +673,8 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
 #[tokio::test]
 async fn any_leader_ends_the_sessions_of_a_backup() {
     let dir = tempfile::tempdir().unwrap();
-    let (restored, live) = (SessionId(1), SessionId(2));
+    let restored = SessionId(1);
+    let live = SessionId(2);
     let mut tree = datatree::tree::Tree::new(true);
     tree.set_last_zxid(Zxid(2));
     tree.add_session(restored, datatree::session::RESTORED_TIMEOUT_MS);
@@ -729,7 +731,8 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     turn().await;
     turn().await;
     let port = follower.listener.local_addr().unwrap().port();
-    let (leader, settings) = ([("127.0.0.1".to_owned(), port)], &member.settings);
+    let leader = [("127.0.0.1".to_owned(), port)];
+    let settings = &member.settings;
     let dialled = quorum::dial(&leader, &settings.dialling, &settings.security);
     let (mut own, _) = dialled.await.unwrap();
     own.write_all(b"test").await.unwrap();
@@ -819,7 +822,8 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
     follower.say(&[info]).await;
     follower.hears().await;
-    let (tree, mut bytes) = (datatree::tree::Tree::new(true), Vec::new());
+    let tree = datatree::tree::Tree::new(true);
+    let mut bytes = Vec::new();
     let mut writer = storage::snapshot::SnapshotWriter::packet(&tree);
     while writer.fill(&tree, 1 << 20, &mut bytes) {}
     let [snap, new_leader] =
@@ -850,7 +854,8 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
         Ok(())
     }));
     let bytes_max = driver::inputs::JOINING_BYTES_MAX;
-    let (mut packets, txns) = (vec![QuorumPacket::new(PacketKind::DIFF, 0)], 48);
+    let mut packets = vec![QuorumPacket::new(PacketKind::DIFF, 0)];
+    let txns = 48;
     for zxid in begin + 1..=begin + txns {
         let long = [txn(zxid), vec![0; bytes_max / 32]].concat();
         packets.push(QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, long));

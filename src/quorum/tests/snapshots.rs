@@ -31,7 +31,8 @@ fn root_data(member: &QuorumPeer) -> Vec<u8> {
 }
 
 fn empty_snapshot() -> Vec<u8> {
-    let (tree, mut bytes) = (Tree::new(true), Vec::new());
+    let tree = Tree::new(true);
+    let mut bytes = Vec::new();
     let mut writer = SnapshotWriter::packet(&tree);
     while writer.fill(&tree, 1 << 20, &mut bytes) {}
     bytes

@@ -189,7 +189,8 @@ impl Context {
 
     /// Protects the integrity of a message, without encryption.
     pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let (api, input) = (self.credentials.api, Input::new(message));
+        let api = self.credentials.api;
+        let input = Input::new(message);
         api.call("sign a message", COMPLETE, |minor, output| {
             // SAFETY: the context and the input are live, and the null pointer is for an optional result.
             unsafe { (api.gss_wrap)(minor, self.handle, 0, 0, &input, null_mut(), output) }
@@ -198,7 +199,8 @@ impl Context {
 
     /// Also rejects a token that is repeated or out of sequence.
     pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
-        let (api, input) = (self.credentials.api, Input::new(token));
+        let api = self.credentials.api;
+        let input = Input::new(token);
         api.call("verify a message", COMPLETE, |minor, output| {
             // SAFETY: the context and the input are live, and the null pointers are for optional results.
             unsafe { (api.gss_unwrap)(minor, self.handle, &input, output, null_mut(), null_mut()) }
@@ -362,7 +364,8 @@ pub(super) struct Profile {
 
 impl Profile {
     pub(crate) fn read() -> Result<Profile, Error> {
-        let (api, mut handle) = (api()?, null_mut());
+        let api = api()?;
+        let mut handle = null_mut();
         // SAFETY: the pointer is valid for the result.
         let code = unsafe { (api.krb5_init_context)(&mut handle) };
         if code == 0 {

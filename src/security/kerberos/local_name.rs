@@ -177,7 +177,8 @@ fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> 
 fn parse(text: &str) -> Result<Vec<Rule>, String> {
     const EXPECTED: &str = "rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g";
     let syntax = Regex::new(RULE).expect("the pattern is valid");
-    let (mut rules, mut rest) = (Vec::new(), text.trim_ascii_start());
+    let mut rules = Vec::new();
+    let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
         let invalid = || format!("Invalid rule: {rest:?}; {EXPECTED}");
         let rule = syntax.captures(rest).ok_or_else(invalid)?;
@@ -196,7 +197,8 @@ fn parse(text: &str) -> Result<Vec<Rule>, String> {
 fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, String> {
     let no_number = || format!("a $ in {text:?} is not followed by a number");
     let digit = |c: char| Some(c.to_digit(10)? as usize);
-    let (mut pieces, mut rest) = (Vec::new(), text.chars().peekable());
+    let mut pieces = Vec::new();
+    let mut rest = text.chars().peekable();
     while let Some(next) = rest.next() {
         pieces.push(match next {
             '\\' if is_replacement => Piece::Literal(rest.next().ok_or_else(no_number)?),

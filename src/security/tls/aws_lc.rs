@@ -59,7 +59,8 @@ impl X509 {
         unsafe {
             let subject = sys::X509_get_subject_name(raw.get());
             if sys::X509_NAME_cmp(subject, sys::X509_get_issuer_name(raw.get())) == 0 {
-                let (kind, text) = (sys::V_ASN1_UTF8STRING, c"leaf".as_ptr().cast());
+                let kind = sys::V_ASN1_UTF8STRING;
+                let text = c"leaf".as_ptr().cast();
                 sys::X509_NAME_add_entry_by_NID(subject, sys::NID_title, kind, text, -1, -1, 0);
             }
         }
@@ -120,7 +121,8 @@ impl Crl {
     /// Also returns `None` if the CRL has no nextUpdate, which Java requires.
     pub(crate) fn parse(der: &[u8]) -> Option<Crl> {
         let raw = decode(der, sys::d2i_X509_CRL, sys::X509_CRL_free)?;
-        let (mut this_update, mut next_update) = (0, 0);
+        let mut this_update = 0;
+        let mut next_update = 0;
         // SAFETY: the CRL is alive and owns both times. Only nextUpdate is optional.
         let has_dates = unsafe {
             let next = sys::X509_CRL_get0_nextUpdate(raw.get());
@@ -151,7 +153,8 @@ impl Crl {
     }
 
     fn number(&self) -> Option<Owned<sys::ASN1_INTEGER>> {
-        let (crl, none) = (self.raw.get(), ptr::null_mut());
+        let crl = self.raw.get();
+        let none = ptr::null_mut();
         // SAFETY: the CRL is alive. For this extension the result is null or a new ASN1_INTEGER.
         unsafe {
             let number = sys::X509_CRL_get_ext_d2i(crl, sys::NID_crl_number, none, none);
@@ -364,7 +367,8 @@ impl<T> Drop for Owned<T> {
 
 /// Parses all of `der` with a `d2i` function.
 fn decode<T>(der: &[u8], d2i: Decode<T>, free: Free<T>) -> Option<Owned<T>> {
-    let (mut next, length) = (der.as_ptr(), c_long::try_from(der.len()).ok()?);
+    let mut next = der.as_ptr();
+    let length = c_long::try_from(der.len()).ok()?;
     // SAFETY: `d2i` reads at most `length` bytes, and returns null or a new object that does not point into them.
     let parsed = unsafe {
         let parsed = Owned::new(d2i(ptr::null_mut(), &raw mut next, length), free);

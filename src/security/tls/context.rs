@@ -206,7 +206,8 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         Some(store) => Some(trust_of(store)?),
         None => trust_in_servers.clone(),
     };
-    let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
+    let protocols = settings.protocols;
+    let suites = &settings.cipher_suites;
     let unusable = |e: rustls::Error| store::error(&settings.key_store, e.to_string());
 
     let server = ServerConfig::builder_with_provider(provider(suites))
@@ -261,7 +262,8 @@ pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
         .filter_map(|key| key.chain.into_iter().next());
     let trust = new_trust(store, own.collect())?;
     let keys = Keys::read(settings.client_key_store.as_ref().unwrap_or(store))?;
-    let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
+    let protocols = settings.protocols;
+    let suites = &settings.cipher_suites;
     client_of(Some(keys), trust, protocols, suites).map_err(|e| store::error(store, e.to_string()))
 }
 

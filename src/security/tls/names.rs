@@ -127,7 +127,8 @@ fn printed(name: &GeneralName<'_>) -> String {
 
 /// A `*` matches only within one label.
 fn matches(host: &str, pattern: &str) -> bool {
-    let (host, pattern) = (host.to_lowercase(), pattern.to_lowercase());
+    let host = host.to_lowercase();
+    let pattern = pattern.to_lowercase();
     let Some((before, after)) = pattern.split_once('*') else {
         return host == pattern;
     };

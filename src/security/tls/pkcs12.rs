@@ -234,8 +234,10 @@ struct BagAttributes {
 impl BagAttributes {
     /// A bag may end with a SET, which has a SEQUENCE { type, SET of values } for each attribute.
     fn parse(bag: Element<'_>) -> Option<BagAttributes> {
-        let (mut attrs, mut bag) = (BagAttributes::default(), list(bag.whole)?);
-        let (_kind, _value) = (bag.any()?, bag.any()?);
+        let mut attrs = BagAttributes::default();
+        let mut bag = list(bag.whole)?;
+        let _kind = bag.any()?;
+        let _value = bag.any()?;
         if bag.is_empty() {
             return Some(attrs);
         }

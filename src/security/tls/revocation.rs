@@ -399,7 +399,8 @@ mod tests {
     #[test]
     fn crl_dates_have_15_minutes_of_grace() {
         let chain = trusting(&["listing"]).chain(&certificates("chains/listed.pem"));
-        let (chain, list) = (chain.unwrap(), crl("version-1"));
+        let chain = chain.unwrap();
+        let list = crl("version-1");
         let at = |now| is_listed(&chain, &list, now);
         assert_eq!(at(list.next_update + 14 * 60), Ok(true));
         assert_eq!(
@@ -516,7 +517,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
         let place = format!("file://{}", file.path().display());
-        let (lists, began) = (CrlCache::default(), Instant::now());
+        let lists = CrlCache::default();
+        let began = Instant::now();
         let cached = crl("none");
         lists.place(&place, began).lock().list = Some(cached.clone());
         assert!(Arc::ptr_eq(
@@ -544,7 +546,8 @@ mod tests {
 
     #[test]
     fn replayed_old_crl_does_not_undo_a_revocation() {
-        let (old, new) = (crl("before"), crl("revoking"));
+        let old = crl("before");
+        let new = crl("revoking");
         // The CRLs arrive in this order. Only `revoking` lists the certificate.
         let told = |order: &[&Arc<Crl>], revoking: &Crl| {
             let lists = CrlCache::default();
@@ -633,7 +636,8 @@ mod tests {
     fn failed_host_is_retried_only_without_a_working_mirror() {
         let is_asked_again = |places: &[&str]| {
             let lists = CrlCache::default();
-            let (began, asked) = (Instant::now(), Some(Instant::now() - FRESH / 2));
+            let began = Instant::now();
+            let asked = Some(Instant::now() - FRESH / 2);
             let failed = lists.place("test:failed", began);
             failed.lock().asked = asked;
             lists.place("test:mirror", began).lock().list = Some(crl("none"));

@@ -517,7 +517,8 @@ fn every_byte_arrives_once_through_a_socket_that_is_always_full() {
         wire.down.room = room;
         let length = if room < 100 { 20_000 } else { 300_000 };
         let sent: Vec<u8> = (0..length).map(|n: u32| (n % 251) as u8).collect();
-        let (mut at, mut received) = (0, Vec::new());
+        let mut at = 0;
+        let mut received = Vec::new();
         let mut out = [0; 1000];
         while received.len() < sent.len() {
             if at < sent.len() {
@@ -552,7 +553,9 @@ fn tiny_records_make_the_reader_yield() {
     for (bytes_in_record, is_interrupted) in [(1, true), (500, false)] {
         let (client, server, mut wire) = shake_hands(&tls, &tls, 1 << 20).unwrap();
         let data = vec![7; bytes_in_record];
-        let (mut sent, mut received, mut turns) = (0, 0, 0);
+        let mut sent = 0;
+        let mut received = 0;
+        let mut turns = 0;
         while wire.up.bytes.len() < 200_000 {
             sent += client.try_write(&mut wire.client(), &data).unwrap();
         }

@@ -54,7 +54,9 @@ impl Trust {
         certificates: Vec<CertificateDer<'static>>,
         known: WebPkiSupportedAlgorithms,
     ) -> Result<Trust, String> {
-        let (mut stored, mut anchors, mut hints) = (Vec::new(), Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut anchors = Vec::new();
+        let mut hints = Vec::new();
         for (n, der) in certificates.iter().enumerate() {
             let certificate = parse(der).map_err(|e| format!("certificate {}: {e}", n + 1))?;
             stored.push((certificate.subject.der.to_vec(), certificate.key.to_vec()));
@@ -150,7 +152,8 @@ impl Trust {
 /// `anchor`, then those of `others` whose issuer names lead to `anchor`, the nearest first. AWS-LC takes the first
 /// issuer that fits and never backtracks, so a CA's cross-certificate from another root would end the search.
 fn issuers_below(anchor: &X509, others: &[X509]) -> Vec<X509> {
-    let (mut found, mut rest) = (vec![anchor.clone()], others.to_vec());
+    let mut found = vec![anchor.clone()];
+    let mut rest = others.to_vec();
     let mut next = 0;
     while let Some(issuer) = found.get(next).cloned() {
         found.extend(rest.extract_if(.., |one| one.names_as_issuer(&issuer)));

@@ -168,7 +168,8 @@ fn lists(points: Reader<'_>) -> Option<Vec<&str>> {
 }
 
 fn name_of(sequence: Element<'_>) -> Option<Name<'_>> {
-    let (der, mut rest) = (sequence.whole, Reader::new(sequence.contents));
+    let der = sequence.whole;
+    let mut rest = Reader::new(sequence.contents);
     let mut parts = Vec::new();
     while !rest.is_empty() {
         let attributes = rest.enter(SET)?.all()?.into_iter().map(attribute_of);

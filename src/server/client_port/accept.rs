@@ -90,7 +90,8 @@ impl ClientPort {
                 Err(e) => return tracing::warn!(%remote, "cannot wait for a connection: {e}"),
             };
             if let Some((socket, tls_ids)) = begun {
-                let (pipeline, commands) = (port.pipeline.clone(), port.commands.clone());
+                let pipeline = port.pipeline.clone();
+                let commands = port.commands.clone();
                 connection::serve(socket, remote, tls_ids, outbox, pipeline, commands).await;
             }
             drop(guard);
@@ -98,12 +99,14 @@ impl ClientPort {
     }
 
     fn admit(self: &Arc<Self>, socket: &Raw, remote: SocketAddr) -> Result<CountGuard, String> {
-        let (port, ip) = (self.clone(), remote.ip());
+        let port = self.clone();
+        let ip = remote.ip();
         let max = self.total_max;
         if max > 0 && self.counts.total.load(Ordering::Relaxed) >= max {
             return Err(format!("Too many connections max allowed is {max}"));
         }
-        let (mut by_ip, max) = (self.counts.by_ip.lock(), self.per_ip_max);
+        let mut by_ip = self.counts.by_ip.lock();
+        let max = self.per_ip_max;
         let count = by_ip.entry(ip).or_default();
         if max > 0 && *count >= max {
             return Err(format!("Too many connections from {ip} - max is {max}"));
@@ -165,7 +168,8 @@ mod tests {
         let rush: io::Result<Vec<_>> = (0..RUSH).map(|_| TcpStream::connect(address)).collect();
         let (mut config, _) = Config::embedded(&Default::default()).map_err(io::Error::other)?;
         config.connections_per_ip_max = 0;
-        let (loops, pipeline) = (Loops::inside(&Handle::current()), Rig::new().pipeline);
+        let loops = Loops::inside(&Handle::current());
+        let pipeline = Rig::new().pipeline;
         let port = ClientPort::new(
             &config,
             Security::Plain,

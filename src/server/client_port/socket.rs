@@ -76,7 +76,8 @@ impl Socket {
     }
 
     pub(crate) fn output(&self) -> Box<dyn Sink> {
-        let (raw, tls) = (self.fd.get_ref().clone(), self.tls.clone());
+        let raw = self.fd.get_ref().clone();
+        let tls = self.tls.clone();
         Box::new(Output { raw, tls })
     }
 
@@ -111,7 +112,8 @@ impl Socket {
         let remote = raw.peer_addr()?.as_socket();
         let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();
         let step = || {
-            let (session, raw) = (session.clone(), raw.clone());
+            let session = session.clone();
+            let raw = raw.clone();
             handshakes::OF_CLIENTS.run(remote, move || session.handshake(&mut &*raw))
         };
         let mut waits_for = step().await??;

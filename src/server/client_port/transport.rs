@@ -145,7 +145,8 @@ impl ClientSecurity {
         }
         let socket = secured.map_err(Refused::Io)?.ok_or(Refused::Quietly)?;
         drop(under_way);
-        let (session, ip) = (socket.tls(), remote.ip());
+        let session = socket.tls();
+        let ip = remote.ip();
         let checked = check_peer(&self.checks, &self.context, current, session, ip, None);
         checked.await.map_err(Refused::Untrusted)?;
         let chain = session.and_then(|session| session.peer_certificates());

@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn a_write_takes_effect_as_often_as_the_client_is_told() {
         let mut effects = three_writes();
-        let (ok, error) = (ErrorCode::OK, ErrorCode::NODE_EXISTS);
+        let ok = ErrorCode::OK;
+        let error = ErrorCode::NODE_EXISTS;
         assert_eq!(checker(effects.answered(1, Zxid(5), ok)), Some(ONCE));
         assert_eq!(effects.applied(1, Zxid(5)), Ok(()));
         assert_eq!(checker(effects.applied(1, Zxid(6))), Some(ONCE));

@@ -69,7 +69,8 @@ pub fn expires(
 
 /// Checks the tree after all clients have left and the longest session timeout has passed.
 pub fn all_gone(truth: &Truth) -> Verdict {
-    let (nodes, sessions) = (truth.tree.ephemeral_count(), truth.tree.sessions().count());
+    let nodes = truth.tree.ephemeral_count();
+    let sessions = truth.tree.sessions().count();
     if nodes + sessions == 0 {
         return Ok(());
     }

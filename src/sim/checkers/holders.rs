@@ -15,7 +15,8 @@ pub fn check(truth: &Truth, client: &Client, now: Time) -> Verdict {
     if !client.holds_locks(now) || (client.timeout_ms as u64) < TIMEOUT_MS_MIN {
         return Ok(());
     }
-    let (session, silent_ms) = (client.session, (now - client.heard_at) / MS);
+    let session = client.session;
+    let silent_ms = (now - client.heard_at) / MS;
     match truth.expiry_of(session) {
         Some(zxid) => violated(
             NAME,

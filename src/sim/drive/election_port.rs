@@ -13,10 +13,8 @@ impl World {
     pub(super) fn notify(&mut self, node: NodeIx, to: ServerId, notification: &Notification) {
         let server = &self.servers[node];
         let votes = |process: &Process| {
-            let (committed, seen) = (
-                process.peer.committed_config(),
-                process.peer.last_seen_config(),
-            );
+            let committed = process.peer.committed_config();
+            let seen = process.peer.last_seen_config();
             committed.is_voter(server.id) && (committed.is_voter(to) || seen.is_voter(to))
         };
         if server.process.as_ref().is_some_and(votes) {

@@ -62,7 +62,8 @@ impl World {
             return;
         };
         dial.tries += 1;
-        let (to, tries) = (dial.to, dial.tries);
+        let to = dial.to;
+        let tries = dial.tries;
         let listens = self.servers[to]
             .process
             .as_ref()
@@ -177,7 +178,8 @@ impl World {
         let Some(wire) = self.network.wires.get_mut(&id) else {
             return;
         };
-        let (sender, receiver) = (*wire.end(from), *wire.end(from.other()));
+        let sender = *wire.end(from);
+        let receiver = *wire.end(from.other());
         if self.network.is_blocked(sender.node, receiver.node) {
             // This direction is blocked. TCP would keep retransmitting.
             let again = self.now + 20 * MS;

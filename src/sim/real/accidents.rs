@@ -237,7 +237,8 @@ impl World {
         if self.rng.chance(500) || !self.all_have_a_write() {
             directories::remove_data(&dir);
             directories::mark_new(&dir);
-            let (id, address) = (victim + 1, sockets::address(victim, QUORUM_PORT + 1));
+            let id = victim + 1;
+            let address = sockets::address(victim, QUORUM_PORT + 1);
             let election_port = ELECTION_PORT + 1;
             zoo_cfg += &format!("standaloneEnabled=false\nserver.{id}={address}:{election_port}\n");
         }

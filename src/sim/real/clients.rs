@@ -63,7 +63,8 @@ pub(crate) fn encode(request: &Request, passwords: &Passwords) -> Vec<u8> {
             })])
         }
         Request::Auth(credentials) => {
-            let (xid, op) = (AUTH_XID, OpCode::AUTH);
+            let xid = AUTH_XID;
+            let op = OpCode::AUTH;
             frame(&[
                 record(&RequestHeader { xid, op }),
                 requests::auth(credentials),
@@ -187,7 +188,8 @@ impl Connection {
             });
         }
         let op = self.asked.pop_front();
-        let (mut error, mut path) = (header.err, None);
+        let mut error = header.err;
+        let mut path = None;
         if error == ErrorCode::OK {
             match op {
                 Some(OpCode::CREATE) => {

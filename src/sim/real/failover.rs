@@ -176,7 +176,8 @@ impl World {
         let Some(round) = &mut self.round else {
             return Ok(());
         };
-        let (failure, took) = (round.failure, self.now - round.began_at);
+        let failure = round.failure;
+        let took = self.now - round.began_at;
         let wrong =
             |what: &str| violated(NAME, format!("{} ms after {failure:?}: {what}", took / MS));
         let serves = |node: &Node| node.serves() && node.epoch == self.newest;

@@ -63,7 +63,8 @@ impl World {
                 node.compared = node.applied;
                 let truth = &self.truth.tree;
                 if image::digest(&tree) != *committed.get_or_insert_with(|| image::digest(truth)) {
-                    let (zxid, how) = (node.applied, image::difference(&tree, truth));
+                    let zxid = node.applied;
+                    let how = image::difference(&tree, truth);
                     return violated(NAME, format!("at {zxid} server {} has {how}", at + 1));
                 }
             }
@@ -79,7 +80,8 @@ impl World {
         let Some(client) = client.filter(|_| self.must_serve) else {
             return Ok(());
         };
-        let (now_ms, heard_ms) = (self.now / MS, client.heard_at / MS);
+        let now_ms = self.now / MS;
+        let heard_ms = client.heard_at / MS;
         let timeout_ms = client.timeout_ms as u64;
         ephemerals::expires(session, now_ms, heard_ms, timeout_ms, EXPIRY_SLACK_MS)
     }

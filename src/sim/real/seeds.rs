@@ -109,7 +109,8 @@ impl Search<'_> {
         let worlds = worlds.filter(|(_, world)| !self.only_failovers || is_failover(world));
         let worlds =
             worlds.filter(|(_, world)| !self.only_observer_masters || world.has_observer_master());
-        let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
+        let worlds = Mutex::new(worlds);
+        let found = Mutex::new(Found::default());
         let next = || {
             if self.keeps_going || found.lock().failures.is_empty() {
                 worlds.lock().next()

@@ -167,7 +167,8 @@ impl World {
                 self.wires.impaired.insert(direction, delay);
             }
             Disturbance::GrowingDelay => {
-                let (since, percent) = (self.now, self.rng.between(10, 60));
+                let since = self.now;
+                let percent = self.rng.between(10, 60);
                 self.sessions.delayed_until = until + (until - since) * percent / 100;
                 let delay = Impairment::GrowingDelay { since, percent };
                 self.wires.impaired.insert(direction, delay);

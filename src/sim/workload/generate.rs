@@ -76,7 +76,8 @@ impl Client {
             }
             46..50 => {
                 let other = (key + 1) % KEYS;
-                let (first, second) = (self.value(history), self.value(history));
+                let first = self.value(history);
+                let second = self.value(history);
                 let set = |value| Call::Set {
                     value,
                     expected: -1,

@@ -136,7 +136,8 @@ impl Client {
 
     fn use_rights(&mut self) -> Asked {
         let owner = self.rng.between(1, 2);
-        let (path, is_own) = (format!("/own{owner}"), owner == self.number);
+        let path = format!("/own{owner}");
+        let is_own = owner == self.number;
         let (op, body) = match self.rng.below(6) {
             0..3 if is_own => (OpCode::CREATE, requests::create_own(&path, PERSISTENT)),
             3 => (OpCode::SET_ACL, requests::set_own_acl(&path)),

@@ -79,11 +79,9 @@ fn log_of(numbers: std::ops::RangeInclusive<i64>, tail: &[u8]) -> Vec<u8> {
 
 #[test]
 fn consecutive_logs_are_read_in_order() {
-    let (a, b, c) = (
-        log_of(1..=9, &[0; 99]),
-        log_of(10..=10, b""),
-        log_of(11..=23, &[0; 5]),
-    );
+    let a = log_of(1..=9, &[0; 99]);
+    let b = log_of(10..=10, b"");
+    let c = log_of(11..=23, &[0; 5]);
     let dir = directory(&[
         ("log.500000001", &a),
         ("log.50000000a", &b),

@@ -95,6 +95,7 @@ struct Seal<'a> {
 }
 
 fn put_seal(out: &mut Vec<u8>, sum: &adler2::Adler32) {
-    let (sum, end) = (sum.checksum().into(), END.into());
+    let sum = sum.checksum().into();
+    let end = END.into();
     put(out, &Seal { sum, end });
 }

@@ -180,7 +180,8 @@ impl SnapshotReader {
             self.tree.start_digest_grace();
         }
         ops::recount_quotas(&mut self.tree);
-        let (tree, digest) = (self.tree, self.digest);
+        let tree = self.tree;
+        let digest = self.digest;
         Ok(Snapshot { tree, digest })
     }
 

@@ -210,7 +210,8 @@ fn fuzzy_tree_checks_digests_once_consistent() {
     }
     // Make the tree fuzzy: the zxid is older than the content, and one ACL is not known yet.
     let node = early.find("/a/b").unwrap();
-    let (owned, aversion) = (AclList::from([datatree::auth::AclEntry::world(0)]), 0);
+    let owned = AclList::from([datatree::auth::AclEntry::world(0)]);
+    let aversion = 0;
     early.set_acl(node, owned, aversion);
     early.set_last_zxid(Zxid(0x5_0000_0002));
     for (_, txn) in txns().into_iter().skip(2) {
@@ -311,7 +312,9 @@ fn a_transaction_without_a_digest_does_not_settle_a_tree() {
 #[test]
 fn trailer_sections_are_optional() {
     let bytes = golden_bytes("snapshot");
-    let (seal, digest, zxid) = (8 + 4 + 1, 8 + 4 + 8, 8);
+    let seal = 8 + 4 + 1;
+    let digest = 8 + 4 + 8;
+    let zxid = 8;
     let last = seal + zxid;
     for cut in [0, last, last + seal + digest] {
         let file = read(true, &bytes[..bytes.len() - cut], 64).unwrap();
@@ -333,7 +336,9 @@ fn trailer_sections_are_optional() {
 #[test]
 fn truncation_and_bit_flips_are_detected() {
     let bytes = golden_bytes("snapshot");
-    let (seal, digest, zxid) = (13, 20, 8);
+    let seal = 13;
+    let digest = 20;
+    let zxid = 8;
     let good = [0, seal + zxid, seal + zxid + seal + digest];
     for len in 0..bytes.len() {
         let is_good = good.contains(&(bytes.len() - len));
@@ -546,7 +551,8 @@ proptest! {
         for txn in &history.txns[began..] {
             ops::apply(&mut tree, txn, &mut ops::Unwatched).unwrap();
         }
-        let (mut mended, mut exact) = (content(&tree), content(&history.tree));
+let mut mended = content(&tree);
+let mut exact = content(&history.tree);
         if !lists_ephemerals {
             // Without that list, no transaction records a node that was deleted before it was written.
             for (_, stat, ..) in mended.0.values_mut().chain(exact.0.values_mut()) {

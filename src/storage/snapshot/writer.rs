@@ -156,7 +156,8 @@ impl SnapshotWriter {
                 put(out, &AclRecord { key, list });
             }
             Stage::Nodes => {
-                let (keys, closed) = (&self.keys, self.closed_key);
+                let keys = &self.keys;
+                let closed = self.closed_key;
                 let more = self.cursor.advance(tree, |path, node| {
                     let key = if tree.acl_is_open(node) {
                         OPEN_KEY

@@ -85,7 +85,8 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     let deleted = deleted.unwrap_or_default();
     let mut text = format!("backed up: {summary}");
     if deleted.files > 0 {
-        let (files, size) = (deleted.files, text::bytes(deleted.bytes));
+        let files = deleted.files;
+        let size = text::bytes(deleted.bytes);
         text += &format!("\ndeleted: {files} files ({size}) that --keep no longer needs");
     }
     arguments.remote.output.print(text, json(&summary, deleted))

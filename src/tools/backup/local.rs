@@ -34,7 +34,8 @@ impl LocalServer<'_> {
     pub(crate) fn open(config: &Config) -> Result<LocalServer<'_>> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
-        let (asked_ms, served) = (wall_ms(), served(config));
+        let asked_ms = wall_ms();
+        let served = served(config);
         let view = open_view(config, served.as_ref().and_then(|report| report.zxid))?;
         check_and_warn(config, &view)?;
         if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
@@ -96,7 +97,8 @@ fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
 
 impl Source for LocalServer<'_> {
     fn extent(&self) -> Result<Extent> {
-        let (config, logged) = (self.config, self.view.log.last_zxid());
+        let config = self.config;
+        let logged = self.view.log.last_zxid();
         let applied = self.served.as_ref().and_then(|report| report.zxid);
         let (committed, until_ms) = match applied {
             // No later run can add the end of a salvaged log.

@@ -102,11 +102,15 @@ impl Manifest {
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{FIRST_LINE}\n");
         for base in &self.bases {
-            let (zxid, taken_ms) = (base.zxid, base.taken_ms);
+            let zxid = base.zxid;
+            let taken_ms = base.taken_ms;
             text += &format!("snapshot {zxid:x} {taken_ms} {}\n", base.file.text());
         }
         for log in &self.segments {
-            let (after, last, ms, crc) = (log.after, log.last, log.last_time_ms, log.last_crc);
+            let after = log.after;
+            let last = log.last;
+            let ms = log.last_time_ms;
+            let crc = log.last_crc;
             let file = log.file.text();
             text += &format!("log {after:x} {last:x} {ms} {crc:08x} {file}\n");
         }
@@ -156,7 +160,8 @@ impl Manifest {
     pub(crate) fn chain(&self, zxid: i64, up_to: i64) -> Option<Vec<&Segment>> {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| (segment.after, std::cmp::Reverse(segment.last)));
-        let (mut chain, mut at) = (Vec::new(), zxid);
+        let mut chain = Vec::new();
+        let mut at = zxid;
         for segment in segments {
             if at >= up_to || segment.last <= at {
                 continue;

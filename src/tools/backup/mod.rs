@@ -128,7 +128,8 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
     }
     let mut base = None;
     if whole || gap || had.is_none() {
-        let (staging, last) = (Staging::begin(dir)?, run.manifest.last_zxid());
+        let staging = Staging::begin(dir)?;
+        let last = run.manifest.last_zxid();
         let (zxid, nodes) = run.stage_snapshot(&staging)?;
         base = Some((zxid, nodes));
         gap |= had.is_some() && !source.has_log_after(last)?;
@@ -202,8 +203,11 @@ impl Run<'_> {
         let is_one_epoch = Zxid(after).epoch() == Zxid(end).epoch();
         let total = if is_one_epoch { end - after } else { 0 };
         let progress = Progress::new("copying transactions", total.max(0) as u64);
-        let (mut writer, mut allowed) = (None, 0);
-        let (mut last, mut last_time_ms, mut last_crc) = (after, 0, 0);
+        let mut writer = None;
+        let mut allowed = 0;
+        let mut last = after;
+        let mut last_time_ms = 0;
+        let mut last_crc = 0;
         let source = self.source;
         let is_complete = source.read_log(after, end, &mut |zxid, txn| {
             let (_, writer) = match &mut writer {
@@ -239,7 +243,8 @@ impl Run<'_> {
 
 /// The number of transactions in the log after `zxid`.
 pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64> {
-    let (mut reader, mut count) = (log.read_from(zxid + 1), 0);
+    let mut reader = log.read_from(zxid + 1);
+    let mut count = 0;
     while reader.next()?.is_some() {
         count += 1;
     }
@@ -423,7 +428,8 @@ mod tests {
     #[test]
     fn incremental_backup_requires_same_history() {
         let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
-        let (to, txns) = (dirs[0].path(), golden_txns());
+        let to = dirs[0].path();
+        let txns = golden_txns();
         let idle = server(dirs[1].path(), &txns[..5]);
         take(&idle, to, false).unwrap();
 
@@ -488,7 +494,8 @@ mod tests {
     #[test]
     fn restarted_member_with_lower_commit_point_adds_nothing() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
-        let (to, txns) = (dirs[0].path(), golden_txns());
+        let to = dirs[0].path();
+        let txns = golden_txns();
         take(&server(dirs[1].path(), &txns[..8]), to, false).unwrap();
 
         let member = |committed, logged| {
@@ -533,7 +540,8 @@ mod tests {
     /// A leader's fuzzy snapshot may contain half of a multi.
     #[test]
     fn fuzzy_member_is_not_backed_up() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let mut config = server(dir.path(), &golden_txns()[..5]);
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
         let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
@@ -545,7 +553,8 @@ mod tests {
 
     #[test]
     fn backup_starts_where_fuzzy_snapshot_becomes_consistent() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let txns = golden_txns();
         let config = server(dir.path(), &txns[..5]);
         append(&config, &txns[5..9]);
@@ -557,7 +566,8 @@ mod tests {
 
     #[test]
     fn a_restored_member_is_not_exported_before_its_sessions_have_ended() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let config = server(dir.path(), &golden_txns()[..5]);
         let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
         for is_restored in [true, false] {
@@ -583,17 +593,16 @@ mod tests {
     #[test]
     fn restore_closes_sessions_and_starts_new_epoch() {
         let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
-        let (to, txns) = (dirs[0].path(), golden_txns());
+        let to = dirs[0].path();
+        let txns = golden_txns();
         take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
         take(&server(dirs[2].path(), &txns[..9]), to, false).unwrap();
         for (name, target, last) in [
             ("earlier", Target::Zxid(txns[6].0), txns[6].0),
             ("end", Target::End, txns[8].0),
         ] {
-            let (file, data) = (
-                dirs[3].path().join(name),
-                dirs[3].path().join(last.to_string()),
-            );
+            let file = dirs[3].path().join(name);
+            let data = dirs[3].path().join(last.to_string());
             let text = format!(
                 "dataDir={}\nclientPort=1\nextendedTypesEnabled=true\n",
                 data.display()
@@ -641,8 +650,10 @@ mod tests {
 
     #[test]
     fn snapshot_time_is_not_before_its_last_transaction() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (mut txns, later) = (golden_txns(), wall_ms() + 3_600_000);
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
+        let mut txns = golden_txns();
+        let later = wall_ms() + 3_600_000;
         // The transaction is an hour ahead of this machine's clock.
         txns[4].1[20..28].copy_from_slice(&later.to_be_bytes());
         take(&server(dir.path(), &txns[..5]), to.path(), false).unwrap();
@@ -652,7 +663,8 @@ mod tests {
 
     #[test]
     fn future_until_time_is_corrected_by_next_backup() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let config = server(dir.path(), &golden_txns()[..5]);
         take(&config, to.path(), false).unwrap();
         let read = || Manifest::read(to.path()).unwrap().unwrap();
@@ -665,7 +677,8 @@ mod tests {
 
     #[test]
     fn failed_backup_leaves_no_partial_files() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let txns = golden_txns();
         let config = server(dir.path(), &txns[..5]);
         let in_the_way = files(to.path()).join(format!("snapshot.{:x}", txns[4].0));
@@ -680,7 +693,8 @@ mod tests {
     /// The directory may be a mount point that other users can access and keep files in.
     #[test]
     fn a_backup_keeps_incomplete_files_in_its_own_directory() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let of_others = to.path().join(STAGING).join("file");
         fs::create_dir(to.path().join(STAGING)).unwrap();
         fs::write(&of_others, "").unwrap();
@@ -697,7 +711,8 @@ mod tests {
     fn backup_whose_log_does_not_fit_leaves_no_snapshot() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(1);
-            let (dir, mut txns) = (tempfile::tempdir().unwrap(), golden_txns());
+            let dir = tempfile::tempdir().unwrap();
+            let mut txns = golden_txns();
             txns[4].1.resize(2 << 20, 0);
             let refused = take(&server(dir.path(), &txns[..5]), disk.dir.path(), false);
             let refused = refused.unwrap_err().to_string();
@@ -708,7 +723,8 @@ mod tests {
 
     #[test]
     fn only_one_backup_is_written_to_a_directory_at_a_time() {
-        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let config = server(dir.path(), &golden_txns()[..5]);
         let other = lock_directory(to.path()).unwrap();
         let refused = take(&config, to.path(), false).unwrap_err().to_string();
@@ -766,7 +782,8 @@ mod tests {
     #[test]
     fn purge_during_a_run_forces_new_snapshot() {
         let [to, old, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        let (to, txns) = (to.path(), golden_txns());
+        let to = to.path();
+        let txns = golden_txns();
         take(&server(old.path(), &txns[..3]), to, false).unwrap();
         let later = server(new.path(), &txns[..9]);
         let purging = Purging(LocalServer::open(&later).unwrap(), txns[7].0);
@@ -781,7 +798,8 @@ mod tests {
     #[test]
     fn backup_ending_in_snapshot_rejects_other_history() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
-        let (to, txns) = (dirs[0].path(), golden_txns());
+        let to = dirs[0].path();
+        let txns = golden_txns();
         take(&server(dirs[1].path(), &txns[..9]), to, false).unwrap();
         // As if taken from a member that has just installed a snapshot from its leader.
         let mut manifest = Manifest::read(to).unwrap().unwrap();
@@ -799,7 +817,8 @@ mod tests {
     #[test]
     fn backup_ending_at_epoch_start_continues_on_another_member() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
-        let (to, mut txns) = (dirs[0].path(), golden_txns());
+        let to = dirs[0].path();
+        let mut txns = golden_txns();
         take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
         let mut manifest = Manifest::read(to).unwrap().unwrap();
         manifest.segments.clear();
@@ -818,7 +837,8 @@ mod tests {
     fn a_copy_of_the_log_does_not_fill_the_servers_disk() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(64);
-            let (to, mut txns) = (disk.dir.path().join("backup"), golden_txns());
+            let to = disk.dir.path().join("backup");
+            let mut txns = golden_txns();
             take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
             for (_, txn) in &mut txns[5..] {
                 txn.resize(500_000, 0);
@@ -836,7 +856,8 @@ mod tests {
     fn small_log_copy_respects_server_disk_reserve() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
-            let (to, txns) = (disk.dir.path().join("backup"), golden_txns());
+            let to = disk.dir.path().join("backup");
+            let txns = golden_txns();
             take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
             let config = server(disk.dir.path(), &txns[5..6]);
             disk.leave(4 << 20);

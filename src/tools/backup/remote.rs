@@ -105,7 +105,8 @@ impl RemoteServer {
             let response = self.ask(Part::SNAPSHOT, 0, 0)?;
             let chunk: SnapshotChunk<'_> = self.decode(&response)?;
             if !chunk.is_pending {
-                let (nodes, bytes) = (chunk.nodes as usize, chunk.total_bytes as u64);
+                let nodes = chunk.nodes as usize;
+                let bytes = chunk.total_bytes as u64;
                 return Ok((Zxid(chunk.zxid), nodes, bytes));
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -118,7 +119,8 @@ impl RemoteServer {
     fn download(&self, path: &Path, total_bytes: u64) -> Result<()> {
         let failed = &in_file(path);
         let mut file = File::create(path).map_err(failed)?;
-        let (progress, mut offset) = (Progress::bytes("copying the snapshot", total_bytes), 0);
+        let progress = Progress::bytes("copying the snapshot", total_bytes);
+        let mut offset = 0;
         while offset < total_bytes {
             let response = self.ask(Part::SNAPSHOT, offset as i64, 0)?;
             let chunk: SnapshotChunk<'_> = self.decode(&response)?;

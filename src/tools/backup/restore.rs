@@ -119,11 +119,13 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
 /// The error message for a target outside the backup, with the range that is available.
 fn outside(manifest: &Manifest, target: Target) -> String {
     if let Target::Time(ms) = target {
-        let (time, times) = (iso_date(ms), times(manifest));
+        let time = iso_date(ms);
+        let times = times(manifest);
         return format!("{time} is not in the backup: it has {times}");
     }
     let first = manifest.bases.iter().map(|base| base.zxid).min();
-    let (first, last) = (Zxid(first.unwrap_or(0)), Zxid(manifest.last_zxid()));
+    let first = Zxid(first.unwrap_or(0));
+    let last = Zxid(manifest.last_zxid());
     format!("this zxid is not in the backup: it covers zxids from {first} to {last}")
 }
 
@@ -157,7 +159,8 @@ fn times(manifest: &Manifest) -> String {
     let spans = spans(manifest);
     let told = spans.iter().filter(|span| !span.is_empty());
     let told = told.map(|span| {
-        let (start, end) = (iso_date(*span.start()), iso_date(*span.end()));
+        let start = iso_date(*span.start());
+        let end = iso_date(*span.end());
         format!("from {start} to {end}")
     });
     let told: Vec<String> = told.collect();

@@ -61,7 +61,8 @@ impl Ensemble {
     pub(super) fn configure(&self, settings: &str) -> Result<()> {
         let servers: String = self.members.iter().map(Member::server_line).collect();
         for member in &self.members {
-            let (home, [client, admin, ..]) = (&member.home, member.ports);
+            let home = &member.home;
+            let [client, admin, ..] = member.ports;
             let config = format!(
                 "{settings}\ndataDir={}\nclientPortAddress={MEMBER_IP}\nclientPort={client}\n\
                  admin.serverPort={admin}\n4lw.commands.whitelist=*\nstandaloneEnabled=false\n{servers}",

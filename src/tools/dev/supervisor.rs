@@ -226,7 +226,9 @@ impl Supervisor {
     }
 
     async fn status(&self) -> Result<Outcome> {
-        let (mut text, mut members, mut sessions) = (String::new(), Vec::new(), Vec::new());
+        let mut text = String::new();
+        let mut members = Vec::new();
+        let mut sessions = Vec::new();
         let mut ensemble = self.ensemble.lock().await;
         ensemble.reap().await?;
         for member in &ensemble.members {
@@ -235,7 +237,9 @@ impl Supervisor {
                 None if member.is_frozen => "frozen",
                 None => "down",
             };
-            let (id, address, url) = (member.id, member.address(), member.dashboard());
+            let id = member.id;
+            let address = member.address();
+            let url = member.dashboard();
             text += &format!("Member {id}  {address}  {url}  {state}\n");
             members.push(json!({ "id": id, "address": address, "dashboard": url, "state": state }));
         }

@@ -140,7 +140,8 @@ impl Wanted {
         }
         // A member that listens on one address only is a model for that too.
         let host = line.addresses.first().map(|address| address.host.clone());
-        let (plain, secure) = (model.client.as_ref(), model.secure_client.as_ref());
+        let plain = model.client.as_ref();
+        let secure = model.secure_client.as_ref();
         for (own, of_model) in [(&mut line.client, plain), (&mut line.secure_client, secure)] {
             if let Some(port) = own.as_ref().or(of_model).map(|at| at.port)
                 && own.as_ref().is_none_or(ListenAddress::is_wildcard)

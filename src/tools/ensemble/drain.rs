@@ -211,7 +211,9 @@ fn report(
     leader: Option<i64>,
     counts: DrainResponse,
 ) -> Result<()> {
-    let (closed, closed_local, returned) = (counts.closed, counts.closed_local, counts.returned);
+    let closed = counts.closed;
+    let closed_local = counts.closed_local;
+    let returned = counts.returned;
     let mut text = leader.map_or_else(String::new, |leader| {
         format!("server {leader} is the leader\n")
     });

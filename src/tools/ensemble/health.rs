@@ -66,7 +66,8 @@ fn obstacle(survey: &Survey) -> String {
         let state = state_with_progress(survey, member);
         (state != State::Serving.name()).then(|| format!("{}: {state}", member.name()))
     });
-    let (states, verdict) = (Vec::from_iter(states), survey.verdict());
+    let states = Vec::from_iter(states);
+    let verdict = survey.verdict();
     if !states.is_empty() {
         states.join(", ")
     } else if verdict.health <= Health::Slow {

@@ -142,7 +142,8 @@ impl Plan<'_> {
     pub fn execute(self) -> Result<()> {
         drop(self.locks);
         let mut store = install::salvaged(self.config, &self.view)?;
-        let (survey, epochs) = (&self.proposal.survey, &mut store.epochs);
+        let survey = &self.proposal.survey;
+        let epochs = &mut store.epochs;
         let mut kept = self.proposal.kept;
         if let Some((_, identity)) = self.proposal.joins {
             epochs.set_record(zab::recovery::joined(identity))?;
@@ -263,7 +264,8 @@ fn classify(response: io::Result<String>) -> Response {
 
 impl fmt::Display for Survey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (own, last) = (self.id, self.own.last);
+        let own = self.id;
+        let last = self.own.last;
         writeln!(f, "server {own} (this one): data up to zxid {last}")?;
         for (id, response) in &self.others {
             let state = match response {

@@ -98,7 +98,8 @@ struct Round {
 
 impl Round {
     fn take(remote: &Remote, survey: &Survey, samplers: &mut BTreeMap<Address, Sampler>) -> Round {
-        let (mut round, mut serving) = (Round::default(), Vec::new());
+        let mut round = Round::default();
+        let mut serving = Vec::new();
         for member in &survey.members {
             match member.serving_address() {
                 Ok(at) => serving.push((member, at, samplers.remove(at).unwrap_or_default())),

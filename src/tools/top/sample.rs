@@ -62,8 +62,10 @@ impl Sampler {
 }
 
 fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sample, AdminError> {
-    let (mut connections, mut paths) = (Vec::new(), Vec::new());
-    let (mut from, window_ms) = (0, window.as_millis() as i64);
+    let mut connections = Vec::new();
+    let mut paths = Vec::new();
+    let mut from = 0;
+    let window_ms = window.as_millis() as i64;
     loop {
         let page: TopResponse = client.ask(AdminCommand::TOP, &TopRequest { from, window_ms })?;
         connections.extend(page.connections);

@@ -210,7 +210,8 @@ impl View {
             "USER",
         ]);
         for client in &self.clients {
-            let (connection, load) = (&client.connection, client.load);
+            let connection = &client.connection;
+            let load = client.load;
             table.row(vec![
                 rate(load.requests_per_s),
                 connection.address.clone(),
@@ -242,7 +243,8 @@ impl View {
     fn path_table(&self) -> Table {
         let mut table = Table::new(&[">READS/S", ">WRITES/S", "PATH"]);
         for path in &self.paths {
-            let (reads, writes) = (rate(path.reads_per_s), rate(path.writes_per_s));
+            let reads = rate(path.reads_per_s);
+            let writes = rate(path.writes_per_s);
             table.row(vec![reads, writes, path.path.clone()]);
         }
         table

@@ -54,10 +54,12 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
     });
     let mut table = text::Table::new(&[">SIZE", ">ZNODES", ">EPHEMERALS", "PATH"]);
     for row in usage.largest {
-        let (znodes, ephemerals) = (row.znodes.to_string(), row.ephemerals.to_string());
+        let znodes = row.znodes.to_string();
+        let ephemerals = row.ephemerals.to_string();
         table.row(vec![text::bytes(row.bytes), znodes, ephemerals, row.path]);
     }
-    let (output, omitted) = (arguments.source.remote.output, usage.omitted);
+    let output = arguments.source.remote.output;
+    let omitted = usage.omitted;
     output.print(table, json)?;
     if omitted > 0 && !output.is_json() {
         note(format!(

@@ -14,7 +14,9 @@ pub(super) fn run(source: Source) -> Result<()> {
     let mut out = io::BufWriter::with_capacity(64 << 10, io::stdout().lock());
     // Written with the first znode, so that a dump of a missing path is empty.
     let mut header = Some(format::header(&source.top, source.zxid()));
-    let (mut znodes, mut ephemerals, mut masked) = (0, 0, Warnings::default());
+    let mut znodes = 0;
+    let mut ephemerals = 0;
+    let mut masked = Warnings::default();
     let scope = Scope {
         depth_max: usize::MAX,
         with_data: true,

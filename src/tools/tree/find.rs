@@ -97,7 +97,8 @@ fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> Strin
         session => format!("0x{session:x}"),
     };
     let size = text::bytes(stat.data_length as u64);
-    let (children, time) = (stat.num_children.to_string(), iso_date(stat.mtime));
+    let children = stat.num_children.to_string();
+    let time = iso_date(stat.mtime);
     row([&size, &children, &time, &owner, &path])
 }
 
@@ -109,7 +110,8 @@ fn row([size, children, time, owner, path]: [&str; 5]) -> String {
 impl Filter {
     fn matches(&self, Znode { path, stat, .. }: &Znode) -> bool {
         let (_, name) = client::path::split(path);
-        let (size, children) = (stat.data_length as u64, stat.num_children as u32);
+        let size = stat.data_length as u64;
+        let children = stat.num_children as u32;
         glob_matches(self.name.as_deref().unwrap_or("*"), name)
             && self.min_size.is_none_or(|min| size >= min)
             && self.min_children.is_none_or(|min| children >= min)
@@ -122,7 +124,8 @@ impl Filter {
 
 /// Backtracks only to the last `*`, so the time is at most the product of the lengths.
 fn glob_matches(pattern: &str, name: &str) -> bool {
-    let (mut pattern, mut name) = (pattern.chars(), name.chars());
+    let mut pattern = pattern.chars();
+    let mut name = name.chars();
     let mut last_star = None;
     loop {
         let wanted = pattern.next();

@@ -250,7 +250,8 @@ mod tests {
     use super::*;
 
     fn read_all(dump: &[u8]) -> Result<Vec<Line>, String> {
-        let (mut reader, mut lines) = (Reader::new(dump)?, Vec::new());
+        let mut reader = Reader::new(dump)?;
+        let mut lines = Vec::new();
         loop {
             match reader.read()? {
                 Line::End { .. } => return Ok(lines),
@@ -276,7 +277,8 @@ mod tests {
             (Some(b"\xff\0"), Kind::Persistent),
             (Some("\u{9b}2J".as_bytes()), Kind::Persistent),
         ] {
-            let (data, acl) = (data.map(<[u8]>::to_vec), acl.clone());
+            let data = data.map(<[u8]>::to_vec);
+            let acl = acl.clone();
             let dump = dump(znode(&Znode {
                 data: data.clone(),
                 acl: acl.clone(),

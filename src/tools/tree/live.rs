@@ -136,7 +136,8 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
                     // A load relies on this count, and children may have changed between the responses.
                     znode.stat.num_children = znode.stat.num_children.max(names.len() as i32);
                 }
-                let (parent, depth) = (znode.path.clone(), znode.depth + 1);
+                let parent = znode.path.clone();
+                let depth = znode.depth + 1;
                 slots.push(Slot::Ready(Entry::Znode(znode)));
                 let children = names.iter().map(|name| path::child(&parent, name));
                 slots.extend(children.map(|path| Slot::Named(path, depth)));

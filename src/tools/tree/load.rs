@@ -200,7 +200,8 @@ impl Loader<'_> {
 
     /// Loads some znodes from the front of the queue.
     fn load_batch(&mut self) -> Result<()> {
-        let (mut is_retry, mut attempts) = (false, 0);
+        let mut is_retry = false;
+        let mut attempts = 0;
         let steps = loop {
             let batch = self.batch();
             let steps = retry(&self.client, || self.compare(&batch, is_retry))?;
@@ -259,7 +260,8 @@ impl Loader<'_> {
             may_exist.then(|| (client.begin_get_data(path), client.begin_get_acl(path)))
         };
         let pending: Vec<_> = batch.iter().map(begin).collect();
-        let (overwrite, mut steps) = (self.arguments.overwrite, Vec::new());
+        let overwrite = self.arguments.overwrite;
+        let mut steps = Vec::new();
         for (record, responses) in batch.iter().zip(pending) {
             let found = match responses {
                 None => Found::Missing,
@@ -289,11 +291,14 @@ impl Loader<'_> {
 
     /// The error has the path of the znode that failed, or else of the first one.
     fn write<'a>(&self, batch: &[&'a Record], steps: &[Step]) -> Result<(), (WriteError, &'a str)> {
-        let (mut writes, mut paths) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut paths = Vec::new();
         for (record, step) in batch.iter().copied().zip(steps) {
-            let (path, data) = (record.path.as_str(), record.data.as_deref());
+            let path = record.path.as_str();
+            let data = record.data.as_deref();
             if step.action == Action::Create {
-                let (acl, kind) = (step.initial_acl(record), create_kind(record.kind));
+                let acl = step.initial_acl(record);
+                let kind = create_kind(record.kind);
                 writes.push(Write::create(&self.client, path, data, &acl, kind));
             } else if step.sets_data {
                 writes.push(Write::set_data(&self.client, path, data, ANY_VERSION));

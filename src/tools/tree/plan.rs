@@ -260,10 +260,8 @@ mod tests {
             let step = Step::existing(record, data, &acl, &stat, overwrite);
             (step.action, step.sets_data, step.sets_acl)
         };
-        let (same, differing) = (
-            (Action::Keep, false, false),
-            (Action::KeepDiffering, false, false),
-        );
+        let same = (Action::Keep, false, false);
+        let differing = (Action::KeepDiffering, false, false);
         assert_eq!(step(&bob, b"", &["bob:hash"], 0, true), same);
         assert_eq!(step(&bob, b"", &["bob:x"], 0, true), same);
         assert_eq!(step(&bob, b"new", &["eve:hash"], 0, false), differing);
@@ -288,7 +286,8 @@ mod tests {
 
     #[test]
     fn each_parent_has_its_highest_sequence_number() {
-        let (mut ancestors, mut finished) = (Ancestors::default(), Vec::new());
+        let mut ancestors = Ancestors::default();
+        let mut finished = Vec::new();
         for path in [
             "/",
             "/a",

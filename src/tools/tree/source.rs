@@ -136,7 +136,8 @@ impl Source {
         progress: Progress,
         mut visit: impl FnMut(Entry) -> Result<()>,
     ) -> Result<u64> {
-        let (mut unreadable, mut exists) = (Warnings::default(), false);
+        let mut unreadable = Warnings::default();
+        let mut exists = false;
         let mut visit = |entry: Entry| {
             exists = true;
             progress.add(1);

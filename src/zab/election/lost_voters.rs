@@ -149,7 +149,8 @@ impl Election {
         let proposal = looking(round.proposal);
         let agrees = supporters(&round.received, &proposal);
         let is_present = |id| agrees(id) || round.lost_voters.present.contains(&id);
-        let (id, vote) = (self.settings.id, round.proposal);
+        let id = self.settings.id;
+        let vote = round.proposal;
         let has_history =
             vote.zxid != Vote::LOST_DATA && (vote.peer_epoch > Epoch(0) || vote.zxid > Zxid::ZERO);
         let can_lead = vote.leader == id && has_history && self.configs.quorums[0].has_weight(id);

@@ -157,7 +157,8 @@ impl Leader {
 
     /// Without heartbeats the leader behaves like Java's, and steps down at the last zxid.
     pub(super) fn check_zxid_counter(&mut self, ctx: &mut Ctx<'_>) {
-        let (last, end) = (self.proposals.last(), ctx.config.counter_end);
+        let last = self.proposals.last();
+        let end = ctx.config.counter_end;
         let is_near_end =
             last.epoch() == self.epoch && last.counter() >= end - end / COUNTER_RESERVE_DIVISOR;
         if is_near_end && ctx.config.heartbeat.is_some() {

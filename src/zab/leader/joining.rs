@@ -133,7 +133,8 @@ impl Leader {
             let is_excused = zxid == Zxid(-1) && self.counting != Counting::IntactVoters;
             if !is_excused && (Epoch(current.into()), zxid) > self.credentials {
                 // This learner will never count towards this epoch, and would win an election.
-                let (quorum, id) = (ctx.configs.quorum(), learner.server);
+                let quorum = ctx.configs.quorum();
+                let id = learner.server;
                 if zxid != Zxid(-1) && quorum.is_voter(id) && quorum.has_weight(id) {
                     self.newer_history_at.get_or_insert(ctx.now);
                 }
@@ -205,7 +206,8 @@ impl Leader {
             Phase::Serving => ctx.plan_sync(learner, zxid, end),
             _ => ctx.plan_first_sync(learner, zxid, end),
         };
-        let (trailer, is_serving) = (learner.trailer.as_ref(), self.phase == Phase::Serving);
+        let trailer = learner.trailer.as_ref();
+        let is_serving = self.phase == Phase::Serving;
         identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
         if let Some(after) = open_sync(&mut self.links, link, plan, end, ctx)? {
             self.complete_sync(link, after, false, ctx);
@@ -225,7 +227,8 @@ impl Leader {
 
     /// Sends all transactions after `after`, then NEWLEADER.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, by_snapshot: bool, ctx: &mut Ctx<'_>) {
-        let (readable, end) = (self.readable(ctx), self.committed_for(link));
+        let readable = self.readable(ctx);
+        let end = self.committed_for(link);
         let mut receiving = 0;
         if after < readable {
             receiving = 1;

@@ -269,7 +269,8 @@ impl Leader {
                 | PacketKind::REVALIDATE
                 | PacketKind::PING
                 | PacketKind::SESSIONS => {
-                    let (kind, zxid) = (packet.kind, packet.zxid);
+                    let kind = packet.kind;
+                    let zxid = packet.zxid;
                     ctx.out.push(Output::Forwarded(link, packet));
                     // A PING without a zxid is not a ping response. It only reports live sessions.
                     if kind == PacketKind::PING && zxid != NO_ZXID {

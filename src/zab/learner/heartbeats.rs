@@ -17,7 +17,8 @@ impl Learner {
         let is_lease = packet.kind == PacketKind::LEASE;
         let lease = is_lease.then(|| Lease::from_packet(packet)).flatten();
         let is_ping = packet.kind == PacketKind::PING && matches!(self.phase, Phase::Serving(_));
-        let (pinged, last) = (Zxid(packet.zxid), ctx.disk.log().last());
+        let pinged = Zxid(packet.zxid);
+        let last = ctx.disk.log().last();
         let is_ahead =
             is_ping && self.is_upstream_ferrokeeper && pinged.counter() != 0 && pinged > last;
         if is_ahead {

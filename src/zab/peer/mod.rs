@@ -415,7 +415,8 @@ impl Peer {
     }
 
     fn tell_election(&mut self) {
-        let (committed, newer) = (self.configs.committed(), self.configs.newer());
+        let committed = self.configs.committed();
+        let newer = self.configs.newer();
         self.election.set_configs(committed, newer);
     }
 
@@ -450,7 +451,8 @@ impl Peer {
         assert!(self.disk.has_tree(), "a new role without a tree");
         self.status = status;
         out.push(Output::Became(status));
-        let (floor, attempts) = (self.accepted_elsewhere, self.attempts);
+        let floor = self.accepted_elsewhere;
+        let attempts = self.attempts;
         let counting = self.election.counting();
         self.attempts = attempts.saturating_add(u32::from(status == Status::Leading));
         let (_, mut ctx) = self.role(now, out);
@@ -551,7 +553,8 @@ impl Peer {
             }
             Next::Look => self.look(now, out),
             Next::Resync(leader) => {
-                let (vote, status) = (self.election.vote(), self.status_under(leader));
+                let vote = self.election.vote();
+                let status = self.status_under(leader);
                 self.election.designate(vote, status);
                 self.join(now, leader, true, out);
             }
@@ -595,7 +598,8 @@ impl Peer {
     /// a crash prevented the epoch file from being written. This does not hold for a server that may have lost data.
     /// Returns true if there is nothing to repair.
     fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
-        let (last, disk) = (self.disk.log().last().epoch(), &mut self.disk);
+        let last = self.disk.log().last().epoch();
+        let disk = &mut self.disk;
         if last <= disk.current_epoch() || disk.may_have_lost_data() {
             return true;
         }
@@ -804,7 +808,8 @@ mod tests {
 
     #[test]
     fn step_down_backs_off_when_all_disks_are_full() {
-        let (mut before, mut times) = (None, Vec::new());
+        let mut before = None;
+        let mut times = Vec::new();
         for second in 0..4000 {
             let now = Timestamp(1000 * second);
             if let Some(pause_ms) = step_down_cooldown(before, now) {

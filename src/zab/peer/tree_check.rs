@@ -215,7 +215,8 @@ impl Peer {
         let Some(poll) = &mut self.trees.poll else {
             return Ok(());
         };
-        let (zxid, is_overdue) = (poll.zxid, now >= poll.deadline);
+        let zxid = poll.zxid;
+        let is_overdue = now >= poll.deadline;
         let Some((_, own)) = self.trees.own.filter(|(at, _)| *at == zxid) else {
             self.trees.poll.take_if(|_| is_overdue);
             return Ok(());

@@ -277,7 +277,8 @@ impl Cluster {
         let Some(at) = turn.checked_rem(self.queue.len()) else {
             return false;
         };
-        let (to, channel) = (self.queue[at].0, self.queue[at].1);
+        let to = self.queue[at].0;
+        let channel = self.queue[at].1;
         let first = self
             .queue
             .iter()
@@ -492,7 +493,8 @@ impl Cluster {
                 self.dials.push((from, to));
                 continue;
             }
-            let (near, far) = (LinkId(self.next_link), LinkId(self.next_link + 1));
+            let near = LinkId(self.next_link);
+            let far = LinkId(self.next_link + 1);
             self.next_link += 2;
             self.links.insert(near, (to.0, far));
             self.links.insert(far, (from, near));

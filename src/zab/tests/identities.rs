@@ -136,7 +136,8 @@ fn foreign_configuration_is_ignored_and_refusals_get_no_response() {
         ..said(PeerState::Looking, 3, z(9, 9), 9)
     };
     let mut step = |said| {
-        let (mut out, input) = (Vec::new(), Input::Notification(ServerId(3), said));
+        let mut out = Vec::new();
+        let input = Input::Notification(ServerId(3), said);
         script.peer.step(script.now, input, &mut out);
         out
     };

@@ -162,7 +162,8 @@ fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
 #[test]
 fn leader_gives_up_early_when_vote_is_withdrawn() {
     let config = config(3, members(3, 0));
-    let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
+    let short = config.tick_ms / 2;
+    let long = config.tick_ms * config.init_limit;
     assert_eq!(leads_on_ms(2, 1, false), short, "another candidate");
     assert_eq!(leads_on_ms(3, 2, false), short, "another round");
     assert_eq!(leads_on_ms(3, 1, false), long, "the vote is repeated");
@@ -173,7 +174,8 @@ fn leader_gives_up_early_when_vote_is_withdrawn() {
 #[test]
 fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     let config = config(3, members(3, 0));
-    let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
+    let short = config.tick_ms / 2;
+    let long = config.tick_ms * config.init_limit;
     let mut script = Script::elected_with(config, used(3, 3), &[1]);
     let vote = |leader, round| {
         let looking = proto::election::PeerState::Looking;
@@ -221,7 +223,8 @@ fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
         script.now.0 - began.0
     };
     let config = config(3, members(3, 1));
-    let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
+    let short = config.tick_ms / 2;
+    let long = config.tick_ms * config.init_limit;
     assert_eq!(leads_on_ms(1, false), short);
     assert_eq!(leads_on_ms(1, true), long, "another voter has promised");
     assert_eq!(leads_on_ms(4, false), long, "an observer cannot lead");

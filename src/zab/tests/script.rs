@@ -150,7 +150,8 @@ impl Script {
     }
 
     pub(super) fn elected_with(config: PeerConfig, durable: Durable, by: &[i64]) -> Script {
-        let (last, epoch) = (durable.log.last(), durable.current_epoch.0);
+        let last = durable.log.last();
+        let epoch = durable.current_epoch.0;
         let mut script = Script::new(config, durable);
         script.tick();
         for id in by {
@@ -168,7 +169,8 @@ impl Script {
     }
 
     pub(super) fn leading_two_with(config: PeerConfig, durable: Durable) -> Script {
-        let (last, current) = (durable.log.last(), durable.current_epoch.0);
+        let last = durable.log.last();
+        let current = durable.current_epoch.0;
         let mut script = Script::elected(config, durable);
         for id in [1, 2] {
             script.greet(id, current);

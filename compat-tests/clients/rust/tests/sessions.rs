@@ -10,7 +10,8 @@ use crate::harness::*;
 
 #[tokio::test]
 async fn one_shot_watches() {
-    let (client, other) = (connect(shared()).await, connect(shared()).await);
+    let client = connect(shared()).await;
+    let other = connect(shared()).await;
     let root = home(&client).await;
     let path = format!("{root}/a");
     let (_, created) = client.check_and_watch_stat(&path).await.unwrap();
@@ -43,9 +44,11 @@ async fn one_shot_watches() {
 
 #[tokio::test]
 async fn persistent_watches() {
-    let (client, other) = (connect(shared()).await, connect(shared()).await);
+    let client = connect(shared()).await;
+    let other = connect(shared()).await;
     let root = home(&client).await;
-    let (a, b) = (format!("{root}/a"), format!("{root}/a/b"));
+    let a = format!("{root}/a");
+    let b = format!("{root}/a/b");
     let mut plain = client.watch(&root, AddWatchMode::Persistent).await.unwrap();
     let mut recursive = client
         .watch(&root, AddWatchMode::PersistentRecursive)
@@ -104,7 +107,8 @@ async fn locks_exclude_each_other() {
     client.set_data(&root, b"0", None).await.unwrap();
     let contenders: Vec<_> = (0..CONTENDERS)
         .map(|_| {
-            let (root, directory) = (root.clone(), directory.clone());
+            let root = root.clone();
+            let directory = directory.clone();
             tokio::spawn(async move {
                 let client = connect(shared()).await;
                 for _ in 0..ROUNDS {
@@ -151,7 +155,8 @@ async fn lock_passes_on_when_its_holder_expires() {
 #[tokio::test]
 async fn reconnect_tells_what_was_missed() {
     let relay = Relay::to(shared()).await;
-    let (client, other) = (connect(relay.port).await, connect(shared()).await);
+    let client = connect(relay.port).await;
+    let other = connect(shared()).await;
     let root = home(&other).await;
     let path = |name: &str| format!("{root}/{name}");
     let mut states = client.state_watcher();
@@ -260,7 +265,8 @@ async fn survives(signal: &str) {
     let other = connect_for(server.port, Duration::from_secs(30)).await;
     let root = home(&client).await;
     let id = client.session_id();
-    let (private, directory) = (format!("{root}/private"), format!("{root}/lock"));
+    let private = format!("{root}/private");
+    let directory = format!("{root}/lock");
     client
         .create(
             &private,
@@ -273,7 +279,8 @@ async fn survives(signal: &str) {
     let held = lock(&client, &directory).await;
     let before = client.set_data(&root, b"before", Some(0)).await.unwrap();
     let (_, _, changed) = client.get_and_watch_data(&root).await.unwrap();
-    let (mut states, mut other_states) = (client.state_watcher(), other.state_watcher());
+    let mut states = client.state_watcher();
+    let mut other_states = other.state_watcher();
     for _ in 0..3 {
         states.state();
         other_states.state();

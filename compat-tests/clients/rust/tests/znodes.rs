@@ -161,7 +161,8 @@ async fn containers_and_ttl() {
 async fn multi() {
     let client = connect(shared()).await;
     let root = home(&client).await;
-    let (a, s) = (format!("{root}/a"), format!("{root}/a/s-"));
+    let s = format!("{root}/a/s-");
+    let a = format!("{root}/a");
     let mut writer = client.new_multi_writer();
     writer.add_create(&a, b"1", &PERSISTENT).unwrap();
     writer.add_create(&s, b"", &SEQUENTIAL).unwrap();
@@ -229,7 +230,8 @@ async fn multi_read() {
 
 #[tokio::test]
 async fn acls_and_identities() {
-    let (owner, stranger) = (connect(shared()).await, connect(shared()).await);
+    let owner = connect(shared()).await;
+    let stranger = connect(shared()).await;
     let root = home(&stranger).await;
     let mine = format!("{root}/mine");
     owner.auth("digest", b"user:pass").await.unwrap();

@@ -239,9 +239,16 @@ impl Admin {
                 ensure!(h.err == 0, "exists on a reserved node: {}", h.err);
                 let mut c = Cursor { rest: body };
                 (|| {
-                    let (_, mzxid, _, _) = (c.long()?, counter(c.long()?), c.long()?, c.long()?);
-                    let (version, cversion, aversion) = (c.int()?, c.int()?, c.int()?);
-                    let (_, _, children) = (c.long()?, c.int()?, c.int()?);
+                    let _ = c.long()?;
+                    let mzxid = counter(c.long()?);
+                    let _ = c.long()?;
+                    let _ = c.long()?;
+                    let version = c.int()?;
+                    let cversion = c.int()?;
+                    let aversion = c.int()?;
+                    let _ = c.long()?;
+                    let _ = c.int()?;
+                    let children = c.int()?;
                     let pzxid = counter(c.long()?);
                     Some(Counters {
                         mzxid,

@@ -19,7 +19,8 @@ pub(crate) fn compare(
 ) -> Option<Difference> {
     for (step, (l, r)) in left.steps.iter().zip(&right.steps).enumerate() {
         for i in 0..l.len().max(r.len()) {
-            let (a, b) = (l.get(i), r.get(i));
+            let a = l.get(i);
+            let b = r.get(i);
             if same(a, b) {
                 continue;
             }
@@ -46,7 +47,8 @@ fn signature(a: Option<&Entry>, b: Option<&Entry>) -> String {
     if a.op != b.op || a.client != b.client {
         return format!("{} against {}", kind(Some(a)), kind(Some(b)));
     }
-    let (err_a, err_b) = (word(&a.text, "err="), word(&b.text, "err="));
+    let err_a = word(&a.text, "err=");
+    let err_b = word(&b.text, "err=");
     if err_a != err_b {
         return format!(
             "{}: err {} against {}",
@@ -56,7 +58,8 @@ fn signature(a: Option<&Entry>, b: Option<&Entry>) -> String {
         );
     }
     let parts = |t: &str| t.split(' ').map(str::to_string).collect::<BTreeSet<_>>();
-    let (pa, pb) = (parts(&a.text), parts(&b.text));
+    let pa = parts(&a.text);
+    let pb = parts(&b.text);
     let fields: BTreeSet<&str> = pa
         .symmetric_difference(&pb)
         .map(|w| w.split('=').next().unwrap_or(w))
@@ -108,10 +111,8 @@ mod tests {
         let t = |entries| Transcript {
             steps: vec![entries],
         };
-        let (a, n) = (
-            entry("getData", "xid=1 zxid=+1 err=0 version=1"),
-            entry("notification", "type=1 path=x"),
-        );
+        let a = entry("getData", "xid=1 zxid=+1 err=0 version=1");
+        let n = entry("notification", "type=1 path=x");
         assert!(compare(&t(vec![a.clone()]), &t(vec![a.clone()]), &[]).is_none());
         let found = compare(&t(vec![n, a.clone()]), &t(vec![a.clone()]), &[]);
         assert_eq!(

@@ -163,7 +163,9 @@ fn decoded(op: i32, c: &mut Cursor<'_>) -> Option<()> {
             .try_for_each(|_| c.buffer().map(drop))
             .and_then(|()| c.long().map(drop)),
         14 => loop {
-            let (op, done, _) = (c.int()?, c.boolean()?, c.int()?);
+            let op = c.int()?;
+            let done = c.boolean()?;
+            let _ = c.int()?;
             match op {
                 _ if done => return Some(()),
                 13 => c.buffer().and_then(|_| c.int()).map(drop)?,

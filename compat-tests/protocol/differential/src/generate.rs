@@ -871,7 +871,9 @@ impl Generator {
             2 => Field::str("server.1=127.0.0.1:1:2;3"),
             _ => Field::str("1"),
         };
-        let (joining, leaving, members) = (text(self), text(self), text(self));
+        let joining = text(self);
+        let leaving = text(self);
+        let members = text(self);
         let version = self.rng.one_of(&[-1, 0, 5]);
         Request::new(16, vec![joining, leaving, members, Field::Long(version)])
     }

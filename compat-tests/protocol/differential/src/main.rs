@@ -120,7 +120,8 @@ fn main() -> Result<()> {
     let completed = if let Some(file) = &arguments.replay {
         replay(&arguments, file, &mut report)
     } else if arguments.defects {
-        let (launcher, directory) = (&arguments.launcher, &arguments.directory);
+        let launcher = &arguments.launcher;
+        let directory = &arguments.directory;
         defects::run(launcher, directory, &arguments.right, &mut report)
     } else {
         compare_generated(&arguments, &mut report)
@@ -206,7 +207,8 @@ impl<'a> Comparison<'a> {
             shrunk = self.shrink(script, &mut difference).to_text();
             std::fs::write(&file, &shrunk)?;
         }
-        let (difference, file) = (describe(&difference), file.display());
+        let difference = describe(&difference);
+        let file = file.display();
         Ok(Some(format!("{difference}script: {file}\n{shrunk}")))
     }
 

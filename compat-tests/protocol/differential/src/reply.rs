@@ -85,7 +85,9 @@ impl View {
     pub(crate) fn notification(&self, h: Header, body: &[u8]) -> String {
         let mut c = Cursor { rest: body };
         let decoded = (|| {
-            let (kind, state, path) = (c.int()?, c.int()?, c.string()?);
+            let kind = c.int()?;
+            let state = c.int()?;
+            let path = c.string()?;
             c.end()?;
             Some(format!("type={kind} state={state} path={path}"))
         })();
@@ -131,7 +133,9 @@ impl View {
         };
         let mut out = String::new();
         for index in 0.. {
-            let (kind, done, err) = (c.int()?, c.boolean()?, c.int()?);
+            let kind = c.int()?;
+            let done = c.boolean()?;
+            let err = c.int()?;
             if done {
                 let _ = write!(out, "end={kind},{err}");
                 return Some(out);
@@ -195,10 +199,17 @@ impl View {
     }
 
     fn stat(&mut self, c: &mut Cursor) -> Option<String> {
-        let (czxid, mzxid, ctime, mtime) = (c.long()?, c.long()?, c.long()?, c.long()?);
-        let (version, cversion, aversion) = (c.int()?, c.int()?, c.int()?);
+        let czxid = c.long()?;
+        let mzxid = c.long()?;
+        let ctime = c.long()?;
+        let mtime = c.long()?;
+        let version = c.int()?;
+        let cversion = c.int()?;
+        let aversion = c.int()?;
         let owner = c.long()?;
-        let (length, children, pzxid) = (c.int()?, c.int()?, c.long()?);
+        let length = c.int()?;
+        let children = c.int()?;
+        let pzxid = c.long()?;
         Some(format!(
             "czxid={} mzxid={} ctime={} mtime={} version={version} cversion={cversion} aversion={aversion} \
              owner={} dataLength={length} numChildren={children} pzxid={}{}",
@@ -216,7 +227,9 @@ impl View {
     pub(crate) fn hello(&mut self, body: &[u8]) -> (String, Option<(i64, Vec<u8>)>) {
         let mut c = Cursor { rest: body };
         let decoded = (|| {
-            let (version, timeout, session) = (c.int()?, c.int()?, c.long()?);
+            let version = c.int()?;
+            let timeout = c.int()?;
+            let session = c.long()?;
             let passwd = c.buffer()??.to_vec();
             let read_only = match c.rest {
                 [] => "absent".to_string(),

@@ -331,7 +331,8 @@ impl<'a> Text<'a> {
         }
         if self.eat("(") {
             let perms = self.word().parse()?;
-            let (scheme, id) = (self.field()?, self.field()?);
+            let scheme = self.field()?;
+            let id = self.field()?;
             ensure!(self.eat(")"), "`(` without `)`");
             return Ok(Field::Acl(perms, Box::new(scheme), Box::new(id)));
         }
@@ -370,7 +371,8 @@ impl<'a> Text<'a> {
 
     fn quoted(&mut self) -> Result<Vec<u8>> {
         let end = self.rest.find('"').context("a quote without its end")?;
-        let (text, rest) = (&self.rest[..end], &self.rest[end + 1..]);
+        let text = &self.rest[..end];
+        let rest = &self.rest[end + 1..];
         self.rest = rest;
         let mut out = Vec::new();
         let mut bytes = text.bytes();

@@ -89,7 +89,8 @@ fn look(
     mut search: Search,
     time: Duration,
 ) -> Option<ControlFlow<Value, Search>> {
-    let (slice, find) = (TimeSlice::new(Instant::now(), time), find.to_lowercase());
+    let slice = TimeSlice::new(Instant::now(), time);
+    let find = find.to_lowercase();
     loop {
         let tree = pipeline.tree();
         let Some(parent) = self::find(&tree, wanted) else {
@@ -172,7 +173,8 @@ pub(super) fn subtree(tree: &Tree, top: NodeId) -> Value {
 
 /// Copies the names of one chunk, under one hold of the tree lock.
 fn piece<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let (mut piece, mut bytes) = (Vec::new(), 0);
+    let mut piece = Vec::new();
+    let mut bytes = 0;
     for name in names.take(CHILDREN_SEEN_MAX) {
         piece.push(name.to_owned());
         bytes += name.len();
@@ -221,7 +223,8 @@ mod tests {
             rig.disk();
         }
         let turn = |search| one_piece(&rig, "x", search);
-        let (mut search, mut turns) = (Search::new(CHILDREN_SHOWN), 1);
+        let mut search = Search::new(CHILDREN_SHOWN);
+        let mut turns = 1;
         let answer = loop {
             match turn(search).expect("no child is deleted") {
                 Break(answer) => break crate::json::print(&answer),

@@ -46,7 +46,8 @@ pub(super) async fn edit(
     body: &mut Body<'_>,
 ) -> Result<(), Refused> {
     let ids = editor(status, request)?;
-    let (pipeline, arguments) = (&status.pipeline, &request.head.arguments);
+    let pipeline = &status.pipeline;
+    let arguments = &request.head.arguments;
     let path = arguments.get("path").map_or("", String::as_str);
     // The request must give the expected version, so that the second of two concurrent edits fails.
     let Some(version) = arguments.get("version").and_then(|text| text.parse().ok()) else {
@@ -165,7 +166,8 @@ mod tests {
         let told: Vec<String> = list
             .iter()
             .map(|acl| {
-                let (scheme, id) = (acl.id.scheme.or_empty(), acl.id.id.or_empty());
+                let scheme = acl.id.scheme.or_empty();
+                let id = acl.id.id.or_empty();
                 format!("{scheme}|{id}|{}", acl.perms)
             })
             .collect();

@@ -104,7 +104,8 @@ impl Poller {
             Some((at, poll)) => (poll.clone(), at.elapsed() < CONTINUITY),
             None => (Poll::default(), false),
         };
-        let (mut asked, began_unix_ms) = (JoinSet::new(), wall_ms());
+        let mut asked = JoinSet::new();
+        let began_unix_ms = wall_ms();
         for view in own.members().into_iter().filter(|view| !view.is_self) {
             let way = before.response(view.id).map(|seen| seen.method);
             let own = own.clone();

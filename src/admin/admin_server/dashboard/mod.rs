@@ -177,7 +177,8 @@ impl Dashboard {
         match edit::edit(&self.status, request, body).await {
             Ok(()) => json(200, &json!({ "error": null })),
             Err(edit::Refused(status, why)) => {
-                let (remote, path) = (request.remote, &request.head.path);
+                let remote = request.remote;
+                let path = &request.head.path;
                 tracing::warn!(%remote, "a change by {path} is refused: {why}");
                 json(status, &error(&why))
             }
@@ -186,9 +187,11 @@ impl Dashboard {
 }
 
 fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    let (status, pipeline) = (&asked.status, &asked.status.pipeline);
+    let status = &asked.status;
+    let pipeline = &asked.status.pipeline;
     let role = status.role();
-    let (summary, report) = (status.summary(role), status.report());
+    let summary = status.summary(role);
+    let report = status.report();
     let (data_bytes, ephemerals, global_sessions) = {
         let tree = pipeline.tree();
         (

@@ -11,7 +11,8 @@ pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
     for entry in &acl {
         // The line break and the quotes match zkCli.sh.
-        let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
+        let scheme = entry.id.scheme.or_empty();
+        let id = entry.id.id.or_empty();
         let perms = acl::letters(entry.perms);
         call.out.line(format!("'{scheme},'{id}\n: {perms}"));
     }

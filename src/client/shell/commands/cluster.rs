@@ -37,7 +37,8 @@ pub(super) fn config(call: &Call<'_>) -> Result<Value, Failed> {
 
 /// The config version, followed by the client addresses of all members.
 fn client_string(config: &str) -> String {
-    let (mut version, mut addresses) = ("", Vec::new());
+    let mut version = "";
+    let mut addresses = Vec::new();
     for line in config.lines().map(str::trim) {
         if let Some(text) = line.strip_prefix("version=") {
             version = text;
@@ -57,8 +58,10 @@ fn client_string(config: &str) -> String {
 
 pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
-    let (file, members) = (given.value("file"), given.value("members"));
-    let (joining, leaving) = (given.value("add"), given.value("remove"));
+    let file = given.value("file");
+    let members = given.value("members");
+    let joining = given.value("add");
+    let leaving = given.value("remove");
     let whole = file.is_some() || members.is_some();
     let parts = joining.is_some() || leaving.is_some();
     if !whole && !parts {
@@ -85,7 +88,8 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
         Some(file) => Some(members_of(file)?),
         None => lower(members),
     };
-    let (joining, leaving) = (lower(joining), lower(leaving));
+    let joining = lower(joining);
+    let leaving = lower(leaving);
     let change = Change {
         joining: joining.as_deref(),
         leaving: leaving.as_deref(),

@@ -26,7 +26,8 @@ const TTL_MAX: i64 = 0xff_ffff_ffff;
 
 pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
-    let (ephemeral, sequential) = (given.has("e"), given.has("s"));
+    let ephemeral = given.has("e");
+    let sequential = given.has("s");
     let container = given.has("c");
     if container && (ephemeral || sequential) {
         return Err(Failed::new(
@@ -163,7 +164,8 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
         call.out
             .line("usage: ls [options] path\n -?\n -R\n -s\n -w");
     }
-    let (path, watch) = (call.path(), given.has("w"));
+    let path = call.path();
+    let watch = given.has("w");
     if given.has("R") {
         let mut paths = Vec::new();
         call.client

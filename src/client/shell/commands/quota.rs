@@ -34,7 +34,8 @@ impl StatsTrack {
         let text = jute::decode_utf8(text);
         let entries = text.split([',', ';']).filter_map(|entry| {
             let mut parts = entry.split('=');
-            let (name, number) = (parts.next()?, parts.next()?);
+            let name = parts.next()?;
+            let number = parts.next()?;
             Some((name.to_owned(), number.parse().unwrap_or(-1)))
         });
         StatsTrack(entries.collect())
@@ -80,7 +81,8 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
             return Err(Failed::new(format!("Missing required option: [{all}]")));
         }
         _ => {
-            let (first, second) = (call.given.options[0].0, call.given.options[1].0);
+            let first = call.given.options[0].0;
+            let second = call.given.options[1].0;
             return Err(Failed::new(format!(
                 "The option '{second}' was specified but an option from this group has already been selected: \
                  '{first}'"
@@ -117,7 +119,8 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     }
     no_quota_below(client, path)?;
     no_quota_above(client, path)?;
-    let (open, persistent) = (acl::open(), CreateKind::default());
+    let open = acl::open();
+    let persistent = CreateKind::default();
     let make = |path: &str| match client.exists(path, false)? {
         Some(_) => Ok(()),
         None => match client.create(path, None, &open, persistent) {
@@ -132,7 +135,8 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
         quota = path::child(&quota, name);
         make(&quota)?;
     }
-    let (limits, stats) = (limits_path(path), stats_path(path));
+    let limits = limits_path(path);
+    let stats = stats_path(path);
     if client.exists(&limits, false)?.is_none() {
         let mut track = StatsTrack::default();
         for (_, name, _) in OPTIONS {
@@ -216,7 +220,8 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
 }
 
 pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
-    let (path, client) = (call.path(), call.client);
+    let path = call.path();
+    let client = call.client;
     let limits = limits_path(path);
     if client.exists(&limits, false)?.is_none() {
         call.out.line(format!("Quota does not exist for {path}"));

@@ -191,7 +191,8 @@ pub(crate) fn recursive(
     let (top, node) = ctx.find(path)?;
     ctx.allow(node, perm::READ)?;
     let began = out.len();
-    let (mut count, mut looked_at) = (0u32, 0);
+    let mut count = 0u32;
+    let mut looked_at = 0;
     put(out, &0i32);
     let mut parents = VecDeque::from([top]);
     while let Some(parent) = parents.pop_front() {

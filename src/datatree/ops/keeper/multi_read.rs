@@ -18,8 +18,10 @@ pub(crate) fn multi_read(
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
     let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
-    let (mut rest, began) = (body, out.len());
-    let (mut ops, mut dropped_bytes) = (0, 0);
+    let mut rest = body;
+    let began = out.len();
+    let mut ops = 0;
+    let mut dropped_bytes = 0;
     let limits = &ctx.rules.multi_read;
     let tree_bytes = ctx.tree.below(NodeId::ROOT).bytes as usize;
     loop {
@@ -69,7 +71,8 @@ pub(crate) fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Opti
         if header.done {
             return Some(bytes);
         }
-        let (op, request) = (Read::of(header.op)?, rest);
+        let op = Read::of(header.op)?;
+        let request = rest;
         skip(op, &mut rest).ok()?;
         bytes += estimate_response_bytes(tree, op, request, ids);
     }

@@ -169,7 +169,8 @@ fn remove(
         .rules
         .txn_bytes_max
         .saturating_sub(REST_BYTES + bytes_before);
-    let (pending, max) = (&ctx.pending, REMOVED_MAX.min(limit as usize));
+    let pending = &ctx.pending;
+    let max = REMOVED_MAX.min(limit as usize);
     let mut paths = pending.unchanged_subtree_paths(ctx.tree, top, max, bytes_max);
     if paths.is_none() {
         let mut work = 0;

@@ -21,7 +21,8 @@ fn version(path: &str, version: i32) -> Vec<u8> {
 }
 
 fn check_stat(path: &str, stat: Stat) -> Vec<u8> {
-    let (path, version) = (Text::from(path), -1);
+    let path = Text::from(path);
+    let version = -1;
     let request = CheckStatRequest {
         path,
         version,

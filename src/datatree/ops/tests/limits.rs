@@ -333,7 +333,8 @@ fn shared_acl_is_checked_once_per_read() {
         is_extended: &AtomicBool::new(true),
         shared: Default::default(),
     };
-    let (body, mut out) = (jute::to_vec(&("/many", -1)).unwrap(), Vec::new());
+    let body = jute::to_vec(&("/many", -1)).unwrap();
+    let mut out = Vec::new();
     read(
         &mut ctx,
         Read::ListRecursive,
@@ -370,7 +371,8 @@ fn read_for_clickhouse(
         shared: Default::default(),
     };
     let body = multi(&vec![part.clone(); times], false);
-    let (out, events) = (&mut Vec::new(), &mut Vec::new());
+    let out = &mut Vec::new();
+    let events = &mut Vec::new();
     read(&mut ctx, Read::MultiRead, &body, out, events)
 }
 
@@ -401,7 +403,8 @@ fn uncached_list_is_rejected_over_work_limit() {
             is_extended: &AtomicBool::new(false),
             shared: Default::default(),
         };
-        let (out, events) = (&mut Vec::new(), &mut Vec::new());
+        let out = &mut Vec::new();
+        let events = &mut Vec::new();
         read(&mut ctx, Read::GetChildren, &list, out, events)
     };
     assert_eq!(read(WORK_MAX + 1), Err(LIMIT_EXCEEDED));
@@ -574,7 +577,8 @@ fn failed_lists_count_towards_multi_read_size() {
             shared: Default::default(),
         };
         let body = multi(&vec![part.clone(); count], false);
-        let (out, events) = (&mut Vec::new(), &mut Vec::new());
+        let out = &mut Vec::new();
+        let events = &mut Vec::new();
         read(&mut ctx, Read::MultiRead, &body, out, events)
     };
     assert_eq!(read(5), Ok(()));

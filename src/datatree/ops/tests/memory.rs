@@ -36,7 +36,9 @@ fn fill(server: &mut Server) {
 }
 
 fn set(path: &str, data: &[u8]) -> Vec<u8> {
-    let (path, data, version) = (Text::from(path), Buffer::from(data), -1);
+    let path = Text::from(path);
+    let data = Buffer::from(data);
+    let version = -1;
     jute::to_vec(&SetDataRequest {
         path,
         data,
@@ -51,7 +53,9 @@ fn delete(path: &str) -> Vec<u8> {
 }
 
 fn set_acl(path: &str, acl: Acl<'_>) -> Vec<u8> {
-    let (path, acl, version) = (Text::from(path), Some(vec![acl]), -1);
+    let path = Text::from(path);
+    let acl = Some(vec![acl]);
+    let version = -1;
     jute::to_vec(&SetAclRequest { path, acl, version }).unwrap()
 }
 

@@ -220,10 +220,8 @@ fn without_digests_transactions_end_with_their_record() {
     let mut with = Server::new(Tree::new(true));
     with.submit(1, OpCode::CREATE, &create("/a", b"x", 0));
     server.submit(1, OpCode::CREATE, &create("/a", b"x", 0));
-    let (plain, digested) = (
-        server.waiting.pop_back().unwrap(),
-        with.waiting.pop_back().unwrap(),
-    );
+    let plain = server.waiting.pop_back().unwrap();
+    let digested = with.waiting.pop_back().unwrap();
     assert_eq!(plain.len() + 12, digested.len());
     apply(&mut server.tree, &digested, &mut Unwatched).unwrap();
     apply(&mut with.tree, &plain, &mut Unwatched).unwrap();

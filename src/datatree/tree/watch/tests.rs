@@ -10,7 +10,8 @@ const A: ConnId = ConnId(1);
 const B: ConnId = ConnId(2);
 
 fn fired(watches: &mut Watches, path: &str, table: Table) -> Vec<u32> {
-    let (mut here, mut above) = (Vec::new(), Vec::new());
+    let mut here = Vec::new();
+    let mut above = Vec::new();
     watches.trigger(path, table, &mut here, &mut above);
     assert!(here.is_sorted() && above.is_sorted());
     here.extend(above);
@@ -37,7 +38,8 @@ fn listing_batch_is_bounded_by_watch_count() {
             );
         }
     }
-    let (mut next, mut all) = (0, 0);
+    let mut next = 0;
+    let mut all = 0;
     while let Some(piece) = watches.data_watches(&mut next) {
         let listed: usize = piece.map(|(_, conns)| conns.count()).sum();
         assert!(listed < BATCH_WATCHES + conns, "{listed} at once");
@@ -336,7 +338,8 @@ fn trigger(model: &mut Model, path: &str, table: Table) -> Vec<u32> {
 proptest! {
     #[test]
     fn matches_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
-        let (mut w, mut model) = (Watches::default(), Model::new());
+let mut w = Watches::default();
+let mut model = Model::new();
         // The model's connections get numbers in different words of a bit set.
         let spacers = (100..170).map(ConnId);
         add(&mut w, ConnId(0), "/spacer", Modes::DATA);

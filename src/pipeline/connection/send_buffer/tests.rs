@@ -51,7 +51,8 @@ fn send(buffer: &mut SendBuffer, socket: &Socket, capacity: usize, meanwhile: &[
 
 #[test]
 fn remainder_precedes_what_was_appended_during_the_send() {
-    let ((mut buffer, _), socket) = (buffer(), Socket::default());
+    let (mut buffer, _) = buffer();
+    let socket = Socket::default();
     buffer.tail().extend_from_slice(b"abcd");
     send(&mut buffer, &socket, 1, b"ef");
     assert_eq!((buffer.status(), buffer.len()), (SendStatus::Full, 5));
@@ -64,7 +65,8 @@ fn remainder_precedes_what_was_appended_during_the_send() {
 
 #[test]
 fn output_is_charged_only_while_the_socket_refuses_it() {
-    let ((mut buffer, account), socket) = (buffer(), Socket::default());
+    let (mut buffer, account) = buffer();
+    let socket = Socket::default();
     buffer.tail().extend_from_slice(&[1; 30_000]);
     assert_eq!(account.used(), 0);
     send(&mut buffer, &socket, 1, b"");
@@ -75,7 +77,8 @@ fn output_is_charged_only_while_the_socket_refuses_it() {
 
 #[test]
 fn stalled_connection_does_not_keep_a_mostly_empty_buffer() {
-    let ((mut buffer, account), socket) = (buffer(), Socket::default());
+    let (mut buffer, account) = buffer();
+    let socket = Socket::default();
     buffer.tail().extend_from_slice(&[1; 200_000]);
     send(&mut buffer, &socket, 199_990, b"");
     buffer.tail().push(2);
@@ -85,7 +88,8 @@ fn stalled_connection_does_not_keep_a_mostly_empty_buffer() {
 
 #[test]
 fn stalled_connection_overflows_even_within_the_budget() {
-    let ((mut buffer, _), socket) = (buffer(), Socket::default());
+    let (mut buffer, _) = buffer();
+    let socket = Socket::default();
     buffer.tail().push(1);
     send(&mut buffer, &socket, 0, b"");
     *buffer.tail() = vec![0; OUT_BYTES_MAX - 1];

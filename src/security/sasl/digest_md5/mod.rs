@@ -281,7 +281,8 @@ impl Secret<'_> {
         if let Some(other) = self.authorization {
             a1.extend(format!(":{other}").bytes());
         }
-        let (a1, a2) = (md5_hex(a1), md5_hex(format!("{method}:{}", self.uri)));
+        let a1 = md5_hex(a1);
+        let a2 = md5_hex(format!("{method}:{}", self.uri));
         md5_hex(format!("{a1}:{nonce}:{NONCE_COUNT}:{cnonce}:{QOP}:{a2}"))
     }
 }

@@ -78,7 +78,8 @@ pub(crate) fn serve(
 
 /// Removes the watches of a closed connection. Thousands may close at once, so many watches count as slow work.
 async fn remove_watches(pipeline: &Pipeline, client: &Client) {
-    let (connections, scheduler) = (&pipeline.connections, &client.outbox().scheduler);
+    let connections = &pipeline.connections;
+    let scheduler = &client.outbox().scheduler;
     while scheduler.run(|| connections.forget_some(client)).await {}
 }
 
@@ -106,7 +107,8 @@ impl Connection {
     /// Removes the connection's watches inline if there are few. Removing many may take seconds, so in that case this
     /// releases the permits and buffers, shuts down the socket's write side, and returns the removal as a future.
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
-        let (pipeline, client) = (self.pipeline, self.client);
+        let pipeline = self.pipeline;
+        let client = self.client;
         pipeline.observe_close(&client, &self.receive_buffer);
         pipeline.leave(&client);
         if !pipeline.connections.has_many_watches(&client) {
@@ -353,7 +355,8 @@ impl Connection {
                 Detection::Word => {
                     self.pipeline.stats.received.increment();
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
-                    let (commands, remote) = (self.commands.clone(), self.client.remote);
+                    let commands = self.commands.clone();
+                    let remote = self.client.remote;
                     if let Some(pool) = commands.pool(input) {
                         let command = input.to_vec();
                         let respond = move || commands.respond(&command, remote);

@@ -73,7 +73,8 @@ fn says(
     commands: Arc<dyn FourLetterHandler>,
 ) -> UnixStream {
     let (socket, far) = socket_with(word);
-    let (outbox, pipeline) = (Arc::default(), rig.pipeline.clone());
+    let outbox = Arc::default();
+    let pipeline = rig.pipeline.clone();
     tokio::spawn(serve(
         socket,
         remote,
@@ -115,7 +116,8 @@ async fn established_at(
 /// Sends two pieces of input, and after each waits until the session is touched.
 async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8]; 2]) {
     let session = client.session().unwrap();
-    let (sessions, now) = (rig.pipeline.sessions(), rig.pipeline.now_ms());
+    let sessions = rig.pipeline.sessions();
+    let now = rig.pipeline.now_ms();
     for some in says {
         sessions.touch_with(&session, 4000, now - 100_000);
         let before = session.expires_at_ms();
@@ -134,7 +136,8 @@ async fn pipelining_client_yields_to_other_connections() {
         watch: false,
     };
     let long = request(1, OpCode::EXISTS, &long);
-    let (length, requests) = (long.len(), 1000);
+    let length = long.len();
+    let requests = 1000;
     let asking = std::thread::spawn(move || {
         other.write_all(&long.repeat(requests)).unwrap();
         other
@@ -163,7 +166,8 @@ async fn fast_reader_of_large_responses_yields_to_other_connections() {
     rig.send(&peer, &request(1, OpCode::SET_DATA, &long));
     rig.disk();
     let (socket, _far) = socket_with(b"");
-    let (client, pipeline) = (peer.client.clone(), rig.pipeline.clone());
+    let client = peer.client.clone();
+    let pipeline = rig.pipeline.clone();
     let mut connection = Connection::new(socket, client, pipeline, Arc::new(ThreadWords));
     connection.receive_buffer = get(2, "/").repeat(20);
     let polled = poll_fn(|cx| Poll::Ready(connection.poll(cx))).await;
@@ -173,7 +177,8 @@ async fn fast_reader_of_large_responses_yields_to_other_connections() {
 
 #[tokio::test]
 async fn sockets_are_read_between_the_long_requests_of_many_connections() {
-    let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
+    let rig = Rig::new();
+    let outbox = Arc::<Outbox>::default();
     let maker = rig.connected();
     for node in 0..1000 {
         let anyone = vec![(31, "world", "anyone")];
@@ -227,7 +232,8 @@ async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
     let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
     rig.pipeline.receive(&client, &watch, None);
     let admission = &rig.pipeline.context.limits.admission;
-    let (large_write, slow_work) = (admission.join(0), client.outbox().scheduler.join());
+    let large_write = admission.join(0);
+    let slow_work = client.outbox().scheduler.join();
     let long = ("/", Buffer::from(vec![7; 17_000]), -1);
     other
         .write_all(&request(2, OpCode::SET_DATA, &long))
@@ -255,8 +261,10 @@ async fn settle() {
 async fn request_passes_admission_then_scheduler_then_throttle_and_blocks_no_earlier_queue() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let (limits, scheduler) = (&rig.pipeline.context.limits, &client.outbox().scheduler);
-    let (large_write, slow_work) = (limits.admission.join(0), scheduler.join());
+    let limits = &rig.pipeline.context.limits;
+    let scheduler = &client.outbox().scheduler;
+    let large_write = limits.admission.join(0);
+    let slow_work = scheduler.join();
     let throttle_permit = limits.throttle.as_ref().unwrap().try_enter().unwrap();
     let mut multi = request(1, OpCode::MULTI, &());
     for _ in 0..100 {
@@ -290,7 +298,8 @@ async fn request_passes_admission_then_scheduler_then_throttle_and_blocks_no_ear
 async fn cheap_requests_overtake_the_scheduler_queue() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
-    let (slow_work, before) = (client.outbox().scheduler.join(), received(&client));
+    let slow_work = client.outbox().scheduler.join();
+    let before = received(&client);
     other
         .write_all(&[ping(), get(1, "/"), slow_request(2)].concat())
         .unwrap();
@@ -326,7 +335,8 @@ async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
     let path = &*format!("/{}", "x".repeat(900_000)).leak();
     rig.pipeline
         .receive(&client, &request(1, OpCode::ADD_WATCH, &(path, 0)), None);
-    let (slow_work, before) = (scheduler.join(), received(&client));
+    let slow_work = scheduler.join();
+    let before = received(&client);
     other.write_all(&slow_request(2)).unwrap();
     until(|| client.is_kept_waiting()).await;
     let writer = rig.connected();
@@ -439,7 +449,8 @@ async fn partial_request_touches_the_session() {
     let rig = Rig::new();
     let (mut other, client, serving) = established(&rig).await;
     let long = vec![0; 10_000];
-    let (begin, rest) = ((1_000_000_u32).to_be_bytes(), &long[..]);
+    let begin = (1_000_000_u32).to_be_bytes();
+    let rest = &long[..];
     is_heard(&rig, &client, &mut other, [&begin, rest]).await;
     serving.abort();
 }

@@ -47,7 +47,8 @@ impl World {
     }
 
     pub(super) fn spawn_script(&mut self, server: usize, script: Script) -> SideWorkload {
-        let (dir, rng) = (self.nodes[server].dir.clone(), self.rng.fork());
+        let dir = self.nodes[server].dir.clone();
+        let rng = self.rng.fork();
         let context = ScriptContext { server, dir, rng };
         threads::spawn(Owner::SideWorkload, move || script(context))
     }

@@ -194,7 +194,8 @@ fn adopt(fd: c_int) -> c_int {
 
 fn limit_buffer(fd: c_int) {
     let bytes = buffer_bytes() as c_int;
-    let (value, length) = ((&raw const bytes).cast(), size_of::<c_int>() as socklen_t);
+    let value = (&raw const bytes).cast();
+    let length = size_of::<c_int>() as socklen_t;
     // SAFETY: the pointer and the length describe `bytes`.
     unsafe { real::setsockopt(fd, libc::SOL_SOCKET, libc::SO_SNDBUF, value, length) };
 }

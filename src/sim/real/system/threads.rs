@@ -248,7 +248,8 @@ fn own_baton() -> &'static Baton {
 }
 
 fn hand_over(mut scheduler: MutexGuard<'_, Scheduler>) {
-    let (own, next) = (own_baton(), scheduler.next());
+    let own = own_baton();
+    let next = scheduler.next();
     drop(scheduler);
     if !std::ptr::eq(own, next) {
         next.give();
@@ -288,7 +289,9 @@ impl Scheduler {
     /// The earliest time at which any thread is runnable, and a random thread that is runnable then.
     fn first(&mut self) -> (Time, &'static Baton) {
         let now = now();
-        let (mut first, mut baton, mut candidates) = (NEVER, self.threads[0].baton, 0);
+        let mut first = NEVER;
+        let mut baton = self.threads[0].baton;
+        let mut candidates = 0;
         for thread in self.threads.iter().filter(|thread| thread.until < NEVER) {
             let frozen_until = match thread.owner {
                 Owner::Server(server) => self.frozen_until[server],
@@ -343,7 +346,8 @@ impl Baton {
     }
 
     fn futex(&self, op: c_int, value: c_long) {
-        let (word, op) = (self.0.as_ptr() as c_long, op | libc::FUTEX_PRIVATE_FLAG);
+        let word = self.0.as_ptr() as c_long;
+        let op = op | libc::FUTEX_PRIVATE_FLAG;
         // SAFETY: the futex word is never freed, and there is no timeout.
         unsafe { real::syscall(libc::SYS_futex, word, op.into(), value, 0, 0, 0) };
     }

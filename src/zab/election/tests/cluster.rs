@@ -107,10 +107,8 @@ impl Cluster {
             let timer = timers
                 .filter_map(|(id, member)| Some((member.election.deadline()?.0, *id)))
                 .min();
-            let (arrives, rings) = (
-                arrival.map_or(u64::MAX, |key| key.0),
-                timer.map_or(u64::MAX, |key| key.0),
-            );
+            let arrives = arrival.map_or(u64::MAX, |key| key.0);
+            let rings = timer.map_or(u64::MAX, |key| key.0);
             if arrives.min(rings) > end {
                 self.now = end;
                 return;
@@ -202,7 +200,8 @@ impl Cluster {
         let ids: Vec<i64> = self.members.keys().copied().collect();
         for id in ids {
             let member = &self.members[&id];
-            let (status, is_patient) = (member.status, self.now < member.since + PATIENCE);
+            let status = member.status;
+            let is_patient = self.now < member.since + PATIENCE;
             let is_fine = match status {
                 Status::Looking => true,
                 Status::Leading => self.followers(id) + 1 > self.voters / 2,

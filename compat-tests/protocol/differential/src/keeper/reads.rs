@@ -42,15 +42,19 @@ impl Model<'_> {
         let path = path_of(request)?;
         let options = encoded(&request.fields[1..]);
         let is_set = |at| options.get(at) == Some(&1);
-        let (watch, filter, with_stats, with_data) =
-            (is_set(0), *options.get(1)?, is_set(2), is_set(3));
+        let watch = is_set(0);
+        let filter = *options.get(1)?;
+        let with_stats = is_set(2);
+        let with_data = is_set(3);
         let listed = match self.read(12, path, false)? {
             _ if filter > 2 => return Some(Err(BAD_ARGUMENTS)),
             Ok(listed) => listed,
             refused => return Some(refused),
         };
         let mut listed = Cursor { rest: &listed };
-        let (mut names, mut stats, mut data) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut stats = Vec::new();
+        let mut data = Vec::new();
         for name in listed.names()? {
             if filter != 0 || with_stats || with_data {
                 let node = match self.read(4, &child(path, &name), false)? {

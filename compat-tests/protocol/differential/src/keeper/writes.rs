@@ -52,7 +52,8 @@ impl Model<'_> {
         let mut tree = self.tree()?;
         // For each ordinary request: the index of the original operation, and the error code if the model rejects that
         // operation.
-        let (mut ordinary, mut origins) = (Vec::new(), Vec::new());
+        let mut ordinary = Vec::new();
+        let mut origins = Vec::new();
         for (at, part) in parts.iter().enumerate() {
             let instead = tree.instead_of(part, path_of(part)?, &self.numbers(part));
             let refusal = instead.as_ref().err().copied();
@@ -106,7 +107,8 @@ impl Model<'_> {
         let requests: Vec<_> = self.admin.paths().ok()?.into_iter().map(get_acl).collect();
         for (request, (_, body)) in requests.iter().zip(self.admin.call(&requests).ok()?) {
             let mut c = Cursor { rest: &body };
-            let (perms, stat) = (tree.granted(&mut c)?, read_stat(&mut c)?);
+            let perms = tree.granted(&mut c)?;
+            let stat = read_stat(&mut c)?;
             tree.nodes
                 .insert(path_of(request)?.to_owned(), Node { perms, stat });
         }
@@ -131,7 +133,9 @@ impl Tree {
     /// Decodes an ACL and returns the client's permissions. The scripts have only one user.
     fn granted(&self, acl: &mut Cursor) -> Option<i32> {
         (0..acl.int()?).try_fold(0, |granted, _| {
-            let (perms, scheme, _) = (acl.int()?, acl.buffer()??, acl.buffer()?);
+            let perms = acl.int()?;
+            let scheme = acl.buffer()??;
+            let _ = acl.buffer()?;
             let counts = scheme == b"world" || self.is_logged_in;
             Some(if counts { granted | perms } else { granted })
         })
