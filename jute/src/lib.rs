@@ -16,6 +16,8 @@
 //! A length from the sender never determines an allocation size: lengths are checked against the remaining input first,
 //! and vectors grow as their elements are decoded.
 
+#![forbid(unsafe_code)]
+
 mod buffer;
 mod de;
 mod error;

@@ -4,6 +4,8 @@
 //! [`Status`] is the running server, and [`report`] what a server says about itself. `four_letter`, `commands` and
 //! `metrics_port` format the same `gauges` and `listings`, and `pools` limits the work.
 
+#![forbid(unsafe_code)]
+
 mod access;
 mod admin_server;
 mod backup;

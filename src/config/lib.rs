@@ -6,6 +6,8 @@
 //! environment or resolves host names. Corresponds to Java's `QuorumPeerConfig`, `ServerConfig` and the system
 //! properties that Java classes read directly.
 
+#![forbid(unsafe_code)]
+
 mod build;
 mod diagnostics;
 pub mod dynamic;

@@ -10,6 +10,7 @@
 //! A request does not step the machine. The request stores a time in the [`SessionTable`], where the next ping finds
 //! that time. All times are in milliseconds since this member's start.
 
+#![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
 mod bounds;

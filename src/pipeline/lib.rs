@@ -14,6 +14,8 @@
 //!
 //! [`base::locks::Rank`] gives the lock order.
 
+#![forbid(unsafe_code)]
+
 pub mod admin;
 pub mod checkpoint;
 mod client_log;

@@ -6,6 +6,7 @@
 //!
 //! A vector is an `Option<Vec<_>>` if null and empty behave differently, and a `Vec<_>` otherwise.
 
+#![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
 pub mod additions;

@@ -4,6 +4,8 @@
 //! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver` calls them. A part
 //! reaches the driver only through a `DriverHandle`. `status` only observes.
 
+#![forbid(unsafe_code)]
+
 mod driver;
 mod election;
 mod forwarding;
@@ -80,7 +82,8 @@ impl QuorumPeer {
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
         let settings = Arc::new(Settings::new(config, id, security, auth));
         let (election, inbox) = ElectionPort::open(config, &settings).await?;
-        let (clock, ran_out_of_space) = (Clock::of(&pipeline), stores.ran_out_of_space);
+        let clock = Clock::of(&pipeline);
+        let ran_out_of_space = stores.ran_out_of_space;
         let (records, durable) = Records::open(config, id, &pipeline, stores)?;
         let peer_config = settings::peer_config(config, id);
         let mut peer = Peer::new(clock.now(), peer_config, durable);

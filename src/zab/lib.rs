@@ -9,6 +9,7 @@
 //!
 //! Deliberately absent: the oracle for two-server ensembles.
 
+#![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
 mod configs;
