@@ -4,6 +4,7 @@
 use std::hint::black_box;
 
 use base::ids::{ConnId, SessionId};
+use base::time::WallTime;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use datatree::auth::{AuthSettings, Id, Providers};
 use datatree::ops::outstanding::Pending;
@@ -42,7 +43,7 @@ impl Server {
                 close_session_lists_paths: true,
                 txn_bytes_max: 2 << 20,
                 reconfig_enabled: false,
-                container_never_used_ms: 0,
+                unused_container_age_max: None,
                 quota_warnings: Default::default(),
                 tree_limit: Default::default(),
                 multi_read: Default::default(),
@@ -73,7 +74,7 @@ impl Server {
             ephemeral_error: None,
             ids: &self.ids,
             zxid: self.zxid,
-            time: 1_700_000_000_000,
+            time: WallTime::from_millis(1_700_000_000_000),
             work_meter: Default::default(),
         };
         let written = ops::write(&mut cx, 1, op, body, &mut self.log);

@@ -1,5 +1,6 @@
 //! What a user may see of the tree, and how users are named, at every port.
 
+use base::time::{WallTime, millis};
 use datatree::access::Right;
 pub(crate) use datatree::access::users;
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
@@ -32,13 +33,13 @@ pub(crate) fn is_public(pipeline: &Pipeline, path: &str) -> bool {
 pub(crate) fn history_filter<'a>(
     pipeline: &'a Pipeline,
     ids: &'a [Id],
-) -> impl Fn(&str, i64) -> bool {
+) -> impl Fn(&str, WallTime) -> bool {
     let user = pipeline.user(ids);
     let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok()
         && pipeline.checkpoints.installs() == 0;
-    let started_ms = base::timestamp::wall_ms() - pipeline.now_ms();
-    move |path, unix_ms| {
-        (sees_all && unix_ms > started_ms) || may_find(&pipeline.tree(), user.providers, path, ids)
+    let started_at = WallTime::now() - millis(pipeline.now_ms());
+    move |path, time| {
+        (sees_all && time > started_at) || may_find(&pipeline.tree(), user.providers, path, ids)
     }
 }
 
@@ -134,7 +135,7 @@ mod tests {
                 kind: Kind::Persistent,
                 parent_cversion: 1,
                 zxid: 1,
-                time: 0,
+                time: WallTime::ZERO,
             };
             assert!(tree.create(node).is_ok());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use base::events::{Event, EventKind, Record};
 use base::ids::ServerId;
-use base::timestamp::local;
+use base::time::WallTime;
 use pipeline::Pipeline;
 use proto::additions::admin::AdminCommand;
 use serde::{Deserialize, Serialize};
@@ -15,18 +15,18 @@ use crate::ensemble::responses::{Members, NoResponse, Responses};
 /// Includes both ends.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Period {
-    pub since_unix_ms: i64,
-    pub until_unix_ms: i64,
+    pub since: WallTime,
+    pub until: WallTime,
 }
 
 impl Period {
     pub(crate) const ALWAYS: Period = Period {
-        since_unix_ms: i64::MIN,
-        until_unix_ms: i64::MAX,
+        since: WallTime::MIN,
+        until: WallTime::MAX,
     };
 
-    pub(crate) fn contains(self, unix_ms: i64) -> bool {
-        (self.since_unix_ms..=self.until_unix_ms).contains(&unix_ms)
+    pub(crate) fn contains(self, time: WallTime) -> bool {
+        (self.since..=self.until).contains(&time)
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn execute(pipeline: &Pipeline) -> Vec<u8> {
 pub fn gather(members: &dyn Members, period: Period) -> Result<Timeline, NoResponse> {
     let Responses { reports, warnings } = Responses::collect(members, AdminCommand::EVENTS, &())?;
     let mut events = merge(reports);
-    events.retain(|line| period.contains(line.record.unix_ms));
+    events.retain(|line| period.contains(line.record.time));
     Ok(Timeline { events, warnings })
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn merge(
             record,
         }));
     }
-    lines.sort_by_key(|line| line.record.unix_ms);
+    lines.sort_by_key(|line| line.record.time);
     mark_elections(&mut lines);
     lines
 }
@@ -108,7 +108,7 @@ pub fn longest_pause(lines: &[Line]) -> Option<String> {
     Some(format!(
         "Longest freeze: {}, until {}. Check that machine for SIGSTOP, swapping and CPU limits.",
         longest.text,
-        local(longest.record.unix_ms, "%FT%T")
+        longest.record.time.local("%FT%T")
     ))
 }
 
@@ -118,12 +118,13 @@ mod tests {
 
     use super::*;
 
-    fn joined(unix_ms: i64, epoch: i64) -> Record {
+    fn joined(ms: i64, epoch: i64) -> Record {
         let event = Event::JoinedLeader {
             leader: ServerId(3),
             epoch: Epoch(epoch),
         };
-        Record { unix_ms, event }
+        let time = WallTime::from_millis(ms);
+        Record { time, event }
     }
 
     #[test]
@@ -131,7 +132,7 @@ mod tests {
         let first = vec![joined(10, 1), joined(30, 1), joined(60, 2)];
         let second = vec![joined(20, 1), joined(50, 2)];
         let lines = merge([(Some(ServerId(1)), first), (Some(ServerId(2)), second)]);
-        assert!(lines.is_sorted_by_key(|line| line.record.unix_ms));
+        assert!(lines.is_sorted_by_key(|line| line.record.time));
         let elections = lines.iter().filter(|line| line.kind == EventKind::Election);
         let texts = Vec::from_iter(elections.map(|line| &line.text));
         assert_eq!(texts, ["server 2 joined server 3, the leader of epoch 2"]);

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::ConnId;
+use base::time::{WallTime, millis};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
 use pipeline::connection::client::Client;
@@ -18,7 +19,7 @@ use serde::Serialize;
 pub(crate) struct SessionStats {
     pub session_id: i64,
     pub last_operation: &'static str,
-    pub established: i64,
+    pub established: WallTime,
     pub session_timeout: i32,
     /// -1 before the first request, like `last_zxid`. Pings and similar requests do not count.
     pub last_cxid: i32,
@@ -38,7 +39,7 @@ pub(crate) fn session_stats(client: &Client) -> Option<SessionStats> {
     Some(SessionStats {
         session_id: session.id.0,
         last_operation: last_operation(OpCode(stats.last_op.load(Relaxed))),
-        established: client.since_ms,
+        established: client.since,
         session_timeout: session.timeout_ms(),
         last_cxid: stats.last_xid.load(Relaxed),
         last_zxid: stats.last_zxid.load(Relaxed),
@@ -101,15 +102,18 @@ fn last_operation(op: OpCode) -> &'static str {
     }
 }
 
-/// Items by the Unix time in milliseconds at which they expire.
-pub(crate) type Buckets<T> = BTreeMap<i64, Vec<T>>;
+/// Items by the time at which they expire.
+pub(crate) type Buckets<T> = BTreeMap<WallTime, Vec<T>>;
 
 /// `items` come with their expiry by the pipeline's clock.
 pub(crate) fn buckets<T>(pipeline: &Pipeline, items: impl Iterator<Item = (T, i64)>) -> Buckets<T> {
-    let started_ms = base::timestamp::wall_ms() - pipeline.now_ms();
+    let started_at = WallTime::now() - millis(pipeline.now_ms());
     let mut buckets = Buckets::<T>::new();
     for (item, at_ms) in items {
-        buckets.entry(started_ms + at_ms).or_default().push(item);
+        buckets
+            .entry(started_at + millis(at_ms))
+            .or_default()
+            .push(item);
     }
     buckets
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use base::ids::{ConnId, SessionId};
-use base::timestamp::wall_ms;
+use base::time::{Millis, WallTime};
 use datatree::auth::{Id, perm};
 use datatree::tree::watch::Modes;
 use datatree::tree::{Kind, Node, NodeId, Tree, path};
@@ -64,7 +64,8 @@ pub struct Participant {
     pub znode: String,
     /// This and the remaining fields need the permission to read the znode. `None` unless the znode is ephemeral.
     pub session: Option<String>,
-    pub age_ms: Option<i64>,
+    #[serde(rename = "age_ms")]
+    pub age: Option<Millis>,
     /// The beginning of the data, where recipes put a participant's name.
     pub data: Option<String>,
     /// `None` unless the session is connected to a member that has responded.
@@ -258,7 +259,7 @@ impl LockReport {
             mode: if entry.shares { "shared" } else { "exclusive" }.to_owned(),
             znode: beginning(entry.node.name().as_bytes()),
             session: ephemeral.map(|node| SessionId(node.owner).to_string()),
-            age_ms: readable.map(|node| wall_ms().saturating_sub(node.ctime).max(0)),
+            age: readable.map(|node| Millis(WallTime::now() - node.ctime)),
             data: readable.and_then(Node::data).map(beginning),
             client: None,
         }
@@ -318,7 +319,7 @@ impl LockReport {
                 mode: Vec::from_iter(modes.names()).join(","),
                 znode: path.to_owned(),
                 session: Some(session),
-                age_ms: None,
+                age: None,
                 data: None,
                 client: None,
             });

@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use base::alarms::AlarmKind;
 use base::ids::{ServerId, Zxid};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use proto::membership::address::listen_address;
 use proto::membership::{ListenAddress, Membership};
 use quorum::recovery::HistoryReport;
@@ -264,7 +264,7 @@ impl Report {
         }
         // Ages rather than times, because the members' clocks may differ.
         for (id, since) in self.absences.iter().take(ABSENCES_MAX) {
-            text += &format!("Absent: {id} {}\n", wall_ms() - since);
+            text += &format!("Absent: {id} {}\n", WallTime::now().as_millis() - since);
         }
         text.extend(self.history.as_ref().map(HistoryReport::to_string));
         text
@@ -293,7 +293,12 @@ impl Report {
         };
         let (id, instance) = value("Process").and_then(pair).unzip();
         let (disk_free_bytes, disk_total_bytes) = value("Disk").and_then(pair).unzip();
-        let absence = |(id, age_ms)| Some((ServerId(id), wall_ms().checked_sub_unsigned(age_ms)?));
+        let absence = |(id, age_ms)| {
+            Some((
+                ServerId(id),
+                WallTime::now().as_millis().checked_sub_unsigned(age_ms)?,
+            ))
+        };
         let absences = values("Absent").filter_map(pair).filter_map(absence);
         let numbers = |name| Vec::from_iter(values(name).filter_map(|text| text.parse().ok()));
         let brief = Report::from(summary);

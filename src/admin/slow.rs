@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use base::events::Record;
 use base::slow_log::{Cause, SlowRequest};
+use base::time::WallTime;
 use datatree::auth::Id;
 use pipeline::Pipeline;
 use proto::additions::admin::{AdminCommand, AdminError};
@@ -39,9 +40,9 @@ pub struct SlowRequests {
     pub warnings: Vec<String>,
 }
 
-pub fn gather(members: &dyn Members, since_unix_ms: i64) -> Result<SlowRequests, NoResponse> {
+pub fn gather(members: &dyn Members, since: WallTime) -> Result<SlowRequests, NoResponse> {
     let Responses { reports, warnings } =
-        Responses::<SlowReport>::collect(members, AdminCommand::SLOW, &since_unix_ms)?;
+        Responses::<SlowReport>::collect(members, AdminCommand::SLOW, &since)?;
     let pauses = reports
         .iter()
         .map(|(server, report)| (*server, report.pauses.clone()));
@@ -55,7 +56,7 @@ pub fn gather(members: &dyn Members, since_unix_ms: i64) -> Result<SlowRequests,
         let records = report.requests.into_iter();
         requests.extend(records.map(|record| Sourced { server, record }));
     }
-    requests.sort_by_key(|request| Reverse(request.record.waited_ms));
+    requests.sort_by_key(|request| Reverse(request.record.waited));
     Ok(SlowRequests {
         requests,
         pauses,
@@ -70,26 +71,26 @@ pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Ve
 }
 
 /// The waits that ended after that time. The caller has checked that the user may operate the server.
-fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
+fn report(pipeline: &Pipeline, since: WallTime, ids: &[Id]) -> SlowReport {
     let mut requests = pipeline.context.slow_log.requests();
     let mut counts = BTreeMap::new();
-    requests.retain(|request| request.unix_ms >= since_unix_ms);
+    requests.retain(|request| request.time >= since);
     for request in &requests {
         *counts.entry(request.cause).or_default() += request.count;
     }
-    requests.sort_by_key(|request| Reverse(request.waited_ms));
+    requests.sort_by_key(|request| Reverse(request.waited));
     let delayed = requests
         .iter()
         .find(|request| request.cause == Cause::Election);
-    let election = delayed.and_then(|request| election_before(pipeline, request.unix_ms));
+    let election = delayed.and_then(|request| election_before(pipeline, request.time));
     requests.truncate(REQUESTS_MAX);
     let is_visible = history_filter(pipeline, ids);
-    for SlowRequest { path, unix_ms, .. } in &mut requests {
-        path.take_if(|path| !is_visible(path, *unix_ms));
+    for SlowRequest { path, time, .. } in &mut requests {
+        path.take_if(|path| !is_visible(path, *time));
     }
     let mut pauses = pipeline.context.events.list();
     let threshold = Some(pipeline.settings().slow_threshold);
-    pauses.retain(|one| one.unix_ms >= since_unix_ms && one.event.pause() >= threshold);
+    pauses.retain(|one| one.time >= since && one.event.pause() >= threshold);
     SlowReport {
         requests,
         counts,
@@ -98,9 +99,9 @@ fn report(pipeline: &Pipeline, since_unix_ms: i64, ids: &[Id]) -> SlowReport {
     }
 }
 
-fn election_before(pipeline: &Pipeline, unix_ms: i64) -> Option<String> {
+fn election_before(pipeline: &Pipeline, time: WallTime) -> Option<String> {
     let mut records = pipeline.context.events.list().into_iter();
-    let record = records.rfind(|one| one.event.ends_role() && one.unix_ms <= unix_ms)?;
+    let record = records.rfind(|one| one.event.ends_role() && one.time <= time)?;
     Some(format!("The server {}", record.event))
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use base::alarms::AlarmKind;
 use base::ids::ServerId;
 use base::metrics::Metrics;
-use base::timestamp::{self, wall_ms};
+use base::time::WallTime;
 use config::{Config, MetricsProvider};
 use pipeline::Pipeline;
 use pipeline::role::Role as PipelineRole;
@@ -129,7 +129,7 @@ impl Status {
         let disks = self.directories().into_iter().filter_map(disk_space);
         let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
         let absences = self.member.iter().flat_map(|member| member.absences());
-        let since = |(id, age): (_, Duration)| (id, wall_ms() - age.as_millis() as i64);
+        let since = |(id, age): (_, Duration)| (id, (WallTime::now() - age).as_millis());
         let alarms = self.pipeline.alarms.list();
         let position = self.member.as_ref().map(|member| member.position());
         Report {
@@ -215,7 +215,7 @@ impl Status {
         let alarms = self.pipeline.alarms.list().into_iter().map(|alarm| Alarm {
             name: alarm.kind.name().to_owned(),
             severity: alarm.kind.severity().name().to_owned(),
-            since: timestamp::iso_date(alarm.since_unix_ms),
+            since: alarm.since.to_string(),
             text: alarm.describe(|path| is_public(&self.pipeline, path)),
         });
         alarms.collect()

@@ -13,6 +13,7 @@ pub use crate::events::Severity;
 use crate::events::{Event, Events, Text};
 use crate::ids::ServerId;
 use crate::locks::{Mutex, Rank};
+use crate::time::WallTime;
 
 /// A lasting alarm is logged again at this interval, so that a rotated log still shows the alarm.
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
@@ -82,7 +83,7 @@ pub struct Alarm {
     pub text: String,
     /// The znodes concerned. Kept apart from the text, because ACLs decide who may see a path.
     pub paths: Vec<String>,
-    pub since_unix_ms: i64,
+    pub since: WallTime,
     member: Option<ServerId>,
     lifetime: Option<Duration>,
 }
@@ -93,7 +94,7 @@ impl Alarm {
             kind,
             text: text.into().replace(char::is_control, " "),
             paths: Vec::new(),
-            since_unix_ms: crate::timestamp::wall_ms(),
+            since: WallTime::now(),
             member: None,
             lifetime: None,
         }
@@ -112,8 +113,8 @@ impl Alarm {
     }
 
     /// For a condition that began before the alarm is raised.
-    pub fn since(mut self, unix_ms: i64) -> Alarm {
-        self.since_unix_ms = unix_ms;
+    pub fn since(mut self, since: WallTime) -> Alarm {
+        self.since = since;
         self
     }
 
@@ -173,7 +174,7 @@ impl Alarms {
         let now = Instant::now();
         let mut all = self.raised.lock();
         if let Some(raised) = all.get_mut(&key) {
-            alarm.since_unix_ms = raised.alarm.since_unix_ms;
+            alarm.since = raised.alarm.since;
             (raised.alarm, raised.raised_at) = (alarm, now);
         } else if all.keys().filter(|(kind, _)| *kind == alarm.kind).count() < PER_KIND_MAX {
             alarm.log();
@@ -260,13 +261,13 @@ mod tests {
     #[test]
     fn raising_again_replaces_the_text_and_keeps_the_start_time() {
         let alarms = Alarms::new(Arc::default());
-        alarms.raise(Alarm::new(DiskLow, "9 MiB").since(1));
-        alarms.raise(Alarm::new(DiskLow, "8\nMiB").since(2));
+        alarms.raise(Alarm::new(DiskLow, "9 MiB").since(WallTime::from_millis(1)));
+        alarms.raise(Alarm::new(DiskLow, "8\nMiB").since(WallTime::from_millis(2)));
         assert_eq!(texts(&alarms), ["8 MiB"]);
-        assert_eq!(alarms.list()[0].since_unix_ms, 1);
+        assert_eq!(alarms.list()[0].since.as_millis(), 1);
         alarms.set(DiskLow, None);
-        alarms.raise(Alarm::new(DiskLow, "7 MiB").since(3));
-        assert_eq!(alarms.list()[0].since_unix_ms, 3);
+        alarms.raise(Alarm::new(DiskLow, "7 MiB").since(WallTime::from_millis(3)));
+        assert_eq!(alarms.list()[0].since.as_millis(), 3);
     }
 
     #[test]

@@ -16,11 +16,12 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use crate::locks::Mutex;
+use crate::time::{AsMillis, Millis, WallTime};
 
 /// Both limits apply to each cause, so the records cover at least 100 seconds of overload.
 const RECORDS_MAX: usize = 300;
 const RECORDS_PER_SECOND: usize = 3;
-const LOG_INTERVAL_MS: i64 = 10_000;
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const DISK_STALLS_MAX: usize = 256;
 /// A request may wait for several log writes, so a write counts as a stall from this fraction of the threshold.
 pub const STALL_FRACTION: u32 = 8;
@@ -54,8 +55,10 @@ impl fmt::Display for Cause {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SlowRequest {
     /// The end of the wait.
-    pub unix_ms: i64,
-    pub waited_ms: u64,
+    #[serde(rename = "unix_ms")]
+    pub time: WallTime,
+    #[serde(rename = "waited_ms")]
+    pub waited: Millis,
     pub cause: Cause,
     pub session: String,
     pub address: SocketAddr,
@@ -97,13 +100,14 @@ impl SlowLog {
     pub fn add(&self, request: &SlowRequest) -> bool {
         let mut by_cause = self.by_cause.lock();
         let kept = by_cause.entry(request.cause).or_default();
-        let shares_interval = |index: usize, ms: i64| {
-            kept.get(index).map(|earlier| earlier.unix_ms / ms) == Some(request.unix_ms / ms)
+        let shares_interval = |index: usize, length: Duration| {
+            let interval = |one: &SlowRequest| one.time.as_millis() / length.millis_i64();
+            kept.get(index).map(interval) == Some(interval(request))
         };
-        let is_log_line_due = !shares_interval(0, LOG_INTERVAL_MS);
-        if shares_interval(RECORDS_PER_SECOND - 1, 1000) {
+        let is_log_line_due = !shares_interval(0, LOG_INTERVAL);
+        if shares_interval(RECORDS_PER_SECOND - 1, Duration::from_secs(1)) {
             let count = kept[0].count + request.count;
-            if request.waited_ms > kept[0].waited_ms {
+            if request.waited > kept[0].waited {
                 kept[0] = request.clone();
             }
             kept[0].count = count;
@@ -119,10 +123,10 @@ impl SlowLog {
 mod tests {
     use super::*;
 
-    fn request(cause: Cause, unix_ms: i64, waited_ms: u64) -> SlowRequest {
+    fn request(cause: Cause, unix_ms: i64, waited_ms: i64) -> SlowRequest {
         SlowRequest {
-            unix_ms,
-            waited_ms,
+            time: WallTime::from_millis(unix_ms),
+            waited: waited_ms.into(),
             cause,
             session: String::new(),
             address: ([127, 0, 0, 1], 1).into(),
@@ -140,7 +144,11 @@ mod tests {
         for waited_ms in [300, 400, 500, 900, 350, 700] {
             log.add(&request(Cause::Disk, 5000, waited_ms));
         }
-        let kept = Vec::from_iter(log.requests().iter().map(|one| (one.waited_ms, one.count)));
+        let kept = Vec::from_iter(
+            log.requests()
+                .iter()
+                .map(|one| (one.waited.0.as_millis(), one.count)),
+        );
         assert_eq!(kept, [(900, 4), (400, 1), (300, 1)]);
     }
 

@@ -48,11 +48,25 @@ impl<C> Time<C> {
     pub const fn as_millis(self) -> i64 {
         self.0
     }
+
+    pub fn abs_diff(self, other: Self) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
+    }
 }
 
 impl WallTime {
     pub fn now() -> WallTime {
         SystemTime::now().into()
+    }
+
+    pub fn as_secs(self) -> i64 {
+        self.0 / 1000
+    }
+
+    /// Negative if `earlier` is later: the clock was set back, or is another machine's.
+    #[inline]
+    pub fn millis_since(self, earlier: WallTime) -> i64 {
+        self.0.saturating_sub(earlier.0)
     }
 }
 
@@ -196,6 +210,13 @@ impl From<i64> for Millis {
     }
 }
 
+/// Truncates, so that a record equals its copy from a file.
+impl From<Duration> for Millis {
+    fn from(length: Duration) -> Millis {
+        length.millis_i64().into()
+    }
+}
+
 impl From<Millis> for i64 {
     fn from(length: Millis) -> i64 {
         length.0.millis_i64()
@@ -215,6 +236,9 @@ mod tests {
         assert_eq!(time + Duration::MAX, SessionTime::MAX);
         assert_eq!(SessionTime::MIN - second, SessionTime::MIN);
         assert_eq!(SessionTime::MAX - SessionTime::MIN, millis(i64::MAX));
+        assert_eq!(time.abs_diff(time + second), second);
+        assert_eq!(WallTime::ZERO.millis_since(WallTime::ZERO + second), -1000);
+        assert_eq!(Millis::from(Duration::from_micros(1999)), Millis(millis(1)));
         assert_eq!(millis(-1), Duration::ZERO);
         assert_eq!(Duration::MAX.millis_i32(), i32::MAX);
     }

@@ -1,8 +1,9 @@
-//! Reads the wall clock, and formats timestamps for logs and for display.
+//! Formats a [`WallTime`] for logs and for display.
 
+use std::fmt;
 use std::sync::LazyLock;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::time::WallTime;
 use jiff::Timestamp;
 use jiff::civil::{DateTime, date};
 use jiff::tz::TimeZone;
@@ -10,26 +11,31 @@ use jiff::tz::TimeZone;
 /// Java's `Date.toString`: `Sat Nov 21 04:30:26 UTC 2026`.
 pub const JAVA_DATE: &str = "%a %b %d %T %Z %Y";
 
-/// Milliseconds since the Unix epoch.
-pub fn wall_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_millis() as i64)
-}
-
 /// `2026-11-21T10:00:00.123+0100`
-pub fn iso_date(unix_ms: i64) -> String {
-    local(unix_ms, "%FT%T%.3f%z")
+impl fmt::Display for WallTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.local("%FT%T%.3f%z"))
+    }
 }
 
-/// Formats the local time, with the directives of `strftime`.
-pub fn local(unix_ms: i64, format: &str) -> String {
-    in_zone(unix_ms, local_zone(), format)
-}
+impl WallTime {
+    /// Formats the local time, with the directives of `strftime`.
+    pub fn local(self, format: &str) -> String {
+        self.in_zone(local_zone(), format)
+    }
 
-/// As [`local`], in UTC.
-pub fn utc(unix_ms: i64, format: &str) -> String {
-    in_zone(unix_ms, TimeZone::UTC, format)
+    /// As [`Self::local`], in UTC.
+    pub fn utc(self, format: &str) -> String {
+        self.in_zone(TimeZone::UTC, format)
+    }
+
+    /// A time beyond the year 9999 is shown as a number.
+    fn in_zone(self, zone: TimeZone, format: &str) -> String {
+        match Timestamp::from_millisecond(self.as_millis()) {
+            Ok(time) => time.to_zoned_datetime(zone).strftime(format).to_string(),
+            Err(_) => self.as_millis().to_string(),
+        }
+    }
 }
 
 /// The machine's time zone, or UTC in an image without zone files. Read once, so that no later log line waits for a disk.
@@ -37,14 +43,6 @@ pub fn local_zone() -> TimeZone {
     static ZONE: LazyLock<TimeZone> =
         LazyLock::new(|| TimeZone::try_system().unwrap_or(TimeZone::UTC));
     ZONE.clone()
-}
-
-/// A time beyond the year 9999 is shown as a number.
-fn in_zone(unix_ms: i64, zone: TimeZone, format: &str) -> String {
-    match Timestamp::from_millisecond(unix_ms) {
-        Ok(time) => time.to_zoned_datetime(zone).strftime(format).to_string(),
-        Err(_) => unix_ms.to_string(),
-    }
 }
 
 /// Parses `YYYYMMDDHHMMSSZ`, the format of certificates, into Unix seconds.
@@ -73,13 +71,14 @@ mod tests {
             (i64::MAX, "9223372036854775807"),
             (i64::MIN, "-9223372036854775808"),
         ] {
-            assert_eq!(utc(unix_ms, JAVA_DATE), text);
+            assert_eq!(WallTime::from_millis(unix_ms).utc(JAVA_DATE), text);
         }
     }
 
     #[test]
     fn whole_seconds_keep_their_fraction() {
-        assert_eq!(&iso_date(1_795_235_426_000)[16..23], ":26.000");
+        let time = WallTime::from_millis(1_795_235_426_000);
+        assert_eq!(&time.to_string()[16..23], ":26.000");
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
 
+use std::time::Duration;
+
 use jute::Text;
 use proto::additions::admin::{self, AdminCommand, AdminError};
 use proto::additions::hand_over::{HandOverRequest, HandOverResponse};
@@ -44,7 +46,7 @@ pub struct CreateKind {
     pub ephemeral: bool,
     pub sequential: bool,
     pub container: bool,
-    pub ttl_ms: Option<i64>,
+    pub ttl: Option<Duration>,
 }
 
 impl Client {

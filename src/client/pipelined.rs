@@ -1,6 +1,7 @@
 //! Calls that return before their response arrives, for tools that touch many znodes. The caller bounds the number of
 //! outstanding requests, and has validated the paths.
 
+use base::time::AsMillis;
 use jute::Buffer;
 use proto::additions::reads::SHOW_KIND;
 use proto::client::*;
@@ -34,9 +35,12 @@ impl Write {
         };
         let ephemeral = i32::from(kind.ephemeral);
         let sequential = i32::from(kind.sequential);
-        match kind.ttl_ms {
+        match kind.ttl {
             // A `CreateTtlRequest` has one more field.
-            Some(ttl) => Write::new(OpCode::CREATE_TTL, (request(5 + sequential), ttl)),
+            Some(ttl) => Write::new(
+                OpCode::CREATE_TTL,
+                (request(5 + sequential), ttl.millis_i64()),
+            ),
             None if kind.container => Write::new(OpCode::CREATE_CONTAINER, request(4)),
             None => Write::new(OpCode::CREATE, request(ephemeral + 2 * sequential)),
         }

@@ -11,7 +11,7 @@ use base::client_log::{
 };
 use base::ids::SessionId;
 use base::locks::Mutex;
-use base::timestamp::wall_ms;
+use base::time::{WallTime, millis};
 use datatree::auth::{scheme, without_hash};
 
 use crate::connection::client::{Client, State};
@@ -113,8 +113,8 @@ impl Client {
         let session = locked.session.as_ref()?.id;
         let event = Event::Connection(ConnectionRecord {
             state,
-            since_unix_ms: self.since_ms,
-            heard_unix_ms: wall_ms() - (now_ms - self.heard_at_ms()),
+            since: self.since,
+            heard_at: WallTime::now() - millis(now_ms - self.heard_at_ms()),
             was_waiting: !locked.queue.is_empty(),
         });
         Some(client_entry(session, event, self, &locked))
@@ -127,10 +127,10 @@ pub(crate) fn client_entry(
     client: &Client,
     state: &State,
 ) -> Entry {
-    let unix_ms = match event {
+    let time = match event {
         // Address and time identify the connection.
-        Event::Connected => client.since_ms,
-        _ => wall_ms(),
+        Event::Connected => client.since,
+        _ => WallTime::now(),
     };
     let users = state.ids.iter().filter(|id| &*id.scheme != scheme::IP);
     let users = users.map(|id| format!("{}:{}", id.scheme, without_hash(&id.scheme, &id.id)));
@@ -138,6 +138,6 @@ pub(crate) fn client_entry(
         address: Some(client.remote),
         users: bounded(users, NAMES_BYTES_MAX),
         is_tool: state.drain_class == DrainClass::Tool,
-        ..Entry::new(unix_ms, session.0, event)
+        ..Entry::new(time, session.0, event)
     }
 }

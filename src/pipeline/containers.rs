@@ -1,7 +1,7 @@
 //! Removes empty containers and expired TTL znodes. Corresponds to Java's `ContainerManager`.
 
 use base::ids::SessionId;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::ops::{Write, encoded};
 use datatree::tree::{NodeId, Tree};
 
@@ -16,7 +16,7 @@ pub(crate) fn outdated(context: &Context) -> Vec<String> {
     if !context.owns_sessions() {
         return Vec::new();
     }
-    let now = wall_ms();
+    let now = WallTime::now();
     let candidates: Vec<NodeId> = {
         let tree = context.tree.read();
         tree.containers().chain(tree.ttls()).collect()
@@ -32,7 +32,7 @@ pub(crate) fn outdated(context: &Context) -> Vec<String> {
 }
 
 /// Prep checks again before the removal, because the znode may have changed by then.
-fn is_outdated(context: &Context, tree: &Tree, id: NodeId, now: i64) -> bool {
+fn is_outdated(context: &Context, tree: &Tree, id: NodeId, now: WallTime) -> bool {
     let rules = &context.rules;
     tree.live_node(id).is_some_and(|node| {
         node.child_count() == 0

@@ -8,7 +8,7 @@ use base::events::{Event, Events};
 use base::ids::SessionId;
 use base::locks::{Mutex, Rank, RwLock};
 use base::slow_log::SlowLog;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
@@ -58,7 +58,7 @@ impl Context {
     pub(crate) fn new(tree: Tree, mut rules: Rules, settings: Settings) -> Context {
         tree.charge_to(&settings.memory.tree);
         rules.tree_limit = TreeLimit::new(settings.memory.tree.clone());
-        let sessions = Sessions::new(settings.tick_ms, settings.session_id_byte, wall_ms());
+        let sessions = Sessions::new(settings.tick_ms, settings.session_id_byte, WallTime::now());
         for (id, timeout_ms) in tree.sessions() {
             sessions.track(id, timeout_ms, 0);
         }

@@ -4,6 +4,7 @@ use crate::completion::Completion;
 use base::ids::{ConnId, Zxid};
 use base::locks::Mutex;
 use base::metrics::DetailedSummary;
+use base::time::WallTime;
 use bytes::Bytes;
 use proto::Txn;
 use proto::quorum::SHARED_TXN_BYTES_MIN;
@@ -132,11 +133,14 @@ impl Group {
 
     /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew
     /// between servers and are skipped.
-    pub(crate) fn record_ages(&self, now: i64, summaries: &[&DetailedSummary]) {
+    pub(crate) fn record_ages(&self, now: WallTime, summaries: &[&DetailedSummary]) {
         let made = |txn: &Queued| TxnHeader::time_of(&self.bytes[txn.start..txn.end]);
         // Transactions of a burst share a timestamp.
         for together in self.txns.chunk_by(|one, next| made(one) == made(next)) {
-            let age = together.first().and_then(made).map(|made| now - made);
+            let age = together
+                .first()
+                .and_then(made)
+                .map(|made| now.millis_since(made));
             if let Some(age) = age.filter(|age| *age >= 0) {
                 let count = together.len() as u64;
                 summaries.iter().for_each(|s| s.record_many(age, count));

@@ -143,7 +143,7 @@ impl Pipeline {
         let ms = self.now_ms() - cost.since_ms;
         self.context.events.record(Event::Outage {
             outage: Outage::Election,
-            length_ms: ms,
+            length: ms.into(),
         });
         metrics.election_hold_time.record(ms);
         metrics.election_held_connections.add(cost.held);

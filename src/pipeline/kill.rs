@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::client_log::{ConnectionState, Entry, Event};
 use base::ids::SessionId;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::session::Session;
 
 use crate::Pipeline;
@@ -82,7 +82,7 @@ impl Pipeline {
     fn record_kill(&self, id: SessionId, killer: Killer<'_>) {
         tracing::warn!("killing session {id}, on request of {}", killer.name);
         let event = Event::Killed(killer.name.to_owned());
-        let entry = Entry::new(wall_ms(), id.0, event);
+        let entry = Entry::new(WallTime::now(), id.0, event);
         self.context.events.client_log.push(entry);
         if self.context.settings.audit {
             audit::of_kill(id, killer.request);

@@ -63,7 +63,7 @@ use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::RwLockReadGuard;
 use base::memory::MemoryBudget;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::access::User;
 use datatree::auth::Id;
 use datatree::ops::keeper::Reach;
@@ -431,7 +431,13 @@ impl Pipeline {
             }
             let text = membership.to_string();
             let data = Some(text.as_bytes());
-            tree.set_data(node, data, CONFIG_VERSION, membership.version, wall_ms());
+            tree.set_data(
+                node,
+                data,
+                CONFIG_VERSION,
+                membership.version,
+                WallTime::now(),
+            );
         }
     }
 }

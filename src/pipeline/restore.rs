@@ -6,7 +6,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use base::ids::{Epoch, SessionId, Zxid};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
@@ -101,7 +101,7 @@ pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
             ephemeral_error: None,
             ids: &[],
             zxid: zxid.0,
-            time: wall_ms(),
+            time: WallTime::now(),
             is_remote: true,
             members: None,
             work_meter: Default::default(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::client_log::{ConnectionState, SessionState};
 use base::ids::{LinkId, SessionId};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::ops::Write;
 use datatree::session::{Owner, Session};
 use leases::{SessionTable, SessionTimes};
@@ -157,7 +157,7 @@ impl SessionTracker<'_> {
     /// Records that a local session has expired, and forgets the session.
     pub(crate) fn forget_local(self, session: &Session) {
         let record = session.record(SessionState::Expired);
-        session.log_end(&self.0.context.events.client_log, record, wall_ms());
+        session.log_end(&self.0.context.events.client_log, record, WallTime::now());
         self.forget(session, ConnectionState::Silent);
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::{self, MemoryBudget};
+use base::time::millis;
 use config::Config;
 use datatree::auth::{AuthSettings, Providers};
 use datatree::ops::Rules;
@@ -100,7 +101,8 @@ pub fn rules(config: &Config) -> Result<Rules, String> {
             config.field_bytes_max()
         },
         reconfig_enabled: config.reconfig_enabled,
-        container_never_used_ms: config.container.never_used_ms_max as i64,
+        unused_container_age_max: Some(millis(config.container.never_used_ms_max as i64))
+            .filter(|age| !age.is_zero()),
         quota_warnings: Default::default(),
         tree_limit: Default::default(),
         multi_read: MultiReadLimits {

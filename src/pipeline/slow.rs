@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::slow_log::{Cause, SlowRequest};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::access::users;
 use datatree::ops;
 use datatree::tree::path;
@@ -196,8 +196,8 @@ impl WaitRecorder<'_> {
             cause = Cause::Election;
         }
         let request = SlowRequest {
-            unix_ms: wall_ms(),
-            waited_ms: (self.now - since).as_millis() as u64,
+            time: WallTime::now(),
+            waited: (self.now - since).into(),
             cause,
             session: session.id.to_string(),
             address: self.client.remote,
@@ -209,7 +209,7 @@ impl WaitRecorder<'_> {
         };
         if self.context.slow_log.add(&request) {
             let path = request.path.as_deref().unwrap_or("-");
-            let ms = request.waited_ms;
+            let ms = request.waited.0.as_millis();
             tracing::warn!(
                 remote = %request.address,
                 session = %request.session,

@@ -1,7 +1,7 @@
 //! The stages as request handling sees them: references that are cheap to copy.
 
 use base::ids::SessionId;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::ops::Write;
 
 use crate::commit::CommitProcessor;
@@ -33,7 +33,7 @@ impl Stages<'_> {
             return false;
         };
         let request = Request::internal(session, op, body);
-        prep.submit(&tree, &self.context.rules, wall_ms(), request);
+        prep.submit(&tree, &self.context.rules, WallTime::now(), request);
         preparing.submitted(1, GroupSource::Many);
         drop(tree);
         self.sync.schedule_flush(Wake::Disk);

@@ -66,7 +66,7 @@ pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, Pending)
         close_session_lists_paths: true,
         txn_bytes_max: 2 << 20,
         reconfig_enabled: false,
-        container_never_used_ms: 0,
+        unused_container_age_max: None,
         quota_warnings: Default::default(),
         tree_limit: Default::default(),
         multi_read: Default::default(),

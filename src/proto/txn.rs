@@ -2,6 +2,7 @@
 //!
 //! Records only. Corresponds to Java's `org.apache.zookeeper.txn`.
 
+use base::time::WallTime;
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +29,14 @@ impl TxnHeader {
     pub const LEN: usize = 32;
 
     /// Reads only the time from a transaction's bytes.
-    pub fn time_of(txn: &[u8]) -> Option<i64> {
+    pub fn time_of(txn: &[u8]) -> Option<WallTime> {
         let bytes = txn.get(Self::TIME_AT..)?.first_chunk()?;
-        Some(i64::from_be_bytes(*bytes))
+        Some(WallTime::from_millis(i64::from_be_bytes(*bytes)))
+    }
+
+    #[inline]
+    pub fn time(&self) -> WallTime {
+        WallTime::from_millis(self.time)
     }
 }
 

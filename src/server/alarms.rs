@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::alarms::{AlarmKind, Alarms};
-use base::timestamp;
+use base::time::WallTime;
 use config::Config;
 use pipeline::Pipeline;
 use quorum::{DataDirHealth, QuorumPeer};
@@ -111,7 +111,7 @@ impl AlarmMonitor {
     }
 
     fn expiring_certificate(&self) -> Option<String> {
-        let now_s = base::timestamp::wall_ms() / 1000;
+        let now_s = WallTime::now().as_secs();
         let all = self.certificates.validities();
         let due =
             all.filter(|(_, validity)| is_expiring(*validity.start(), *validity.end(), now_s));
@@ -120,7 +120,7 @@ impl AlarmMonitor {
             "a certificate in the key store for {what} {}, at {}: renew the certificate, and send SIGHUP to the \
              server",
             expiry(validity.end() - now_s),
-            timestamp::iso_date(validity.end() * 1000)
+            WallTime::from_millis(validity.end() * 1000)
         ))
     }
 }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use base::ids::{Epoch, SessionId, Zxid};
 use base::rng::Rng;
+use base::time::WallTime;
 use bytes::Bytes;
 use datatree::auth::Id;
 use datatree::ops::members::Members;
@@ -73,7 +74,7 @@ impl Leader {
         &mut self,
         tree: &Tree,
         rules: &Rules,
-        time: i64,
+        time: WallTime,
         (op, body): (ops::Write, &[u8]),
     ) -> Option<Txn> {
         let zxid = self.last.next();
@@ -150,7 +151,7 @@ impl World {
     pub(crate) fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
         let server = &mut self.servers[node];
         let incarnation = server.incarnation;
-        let time = server.clock_ms(self.now) as i64;
+        let time = WallTime::from_millis(server.clock_ms(self.now) as i64);
         let Some(process) = &mut server.process else {
             return;
         };

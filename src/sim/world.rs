@@ -168,7 +168,7 @@ impl World {
             close_session_lists_paths: true,
             txn_bytes_max: 2 << 20,
             reconfig_enabled: scenario.reconfigures,
-            container_never_used_ms: 0,
+            unused_container_age_max: None,
             quota_warnings: Default::default(),
             tree_limit: Default::default(),
             multi_read: Default::default(),

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::locks::Mutex;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use base::{atomic_file, hooks};
 use datatree::tree::Tree;
 
@@ -113,21 +113,21 @@ pub struct Repairs {
 pub struct LastRepair {
     /// The number of repairs in this data directory.
     pub count: u64,
-    pub unix_ms: i64,
+    pub time: WallTime,
     pub why: String,
 }
 
 impl LastRepair {
     /// A time in the future counts by its distance too, so that a wrong clock cannot forbid repairs for long.
     pub fn age(&self) -> Duration {
-        Duration::from_millis(wall_ms().abs_diff(self.unix_ms))
+        WallTime::now().abs_diff(self.time)
     }
 
     fn parse(text: &str) -> Option<LastRepair> {
         let mut lines = text.splitn(3, '\n');
         Some(LastRepair {
             count: lines.next()?.parse().ok()?,
-            unix_ms: lines.next()?.parse().ok()?,
+            time: WallTime::from_millis(lines.next()?.parse().ok()?),
             why: lines.next()?.trim().to_owned(),
         })
     }
@@ -155,19 +155,15 @@ impl Repairs {
     /// Counts and logs a repair. Durable on return.
     pub fn record(&self, why: &str) -> Result<LastRepair, StorageError> {
         let count = self.last().map_or(0, |last| last.count).saturating_add(1);
-        let unix_ms = wall_ms();
+        let time = WallTime::now();
         let why = why.to_owned();
-        let text = format!("{count}\n{unix_ms}\n{why}\n");
+        let text = format!("{count}\n{}\n{why}\n", time.as_millis());
         atomic_file::replace(&self.path, text.as_bytes())
             .map_err(|e| StorageError::io("writing", &self.path, e))?;
         tracing::error!(
             "self-repair number {count}: {why}. This member replaces its data with a snapshot from the leader"
         );
-        let last = LastRepair {
-            count,
-            unix_ms,
-            why,
-        };
+        let last = LastRepair { count, time, why };
         *self.last.lock() = Some(last.clone());
         Ok(last)
     }

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use base::ids::Zxid;
-use base::timestamp::iso_date;
+use base::time::WallTime;
 use proto::txn::TxnHeader;
 
 use crate::error::unless_damaged;
@@ -26,8 +26,7 @@ const SNAPSHOTS_MAX: usize = 10;
 pub struct Salvaged {
     pub why: String,
     last: Zxid,
-    /// The time of the last change, or 0.
-    last_ms: i64,
+    changed_at: Option<WallTime>,
     /// The last zxid that the marks prove to have existed.
     marked: Zxid,
     is_fuzzy: bool,
@@ -40,8 +39,8 @@ impl fmt::Display for Salvaged {
             "{}.\nThe data reaches up to zxid {}",
             self.why, self.last
         )?;
-        if self.last_ms > 0 {
-            write!(f, ", last changed at {}", iso_date(self.last_ms))?;
+        if let Some(time) = self.changed_at {
+            write!(f, ", last changed at {time}")?;
         }
         write!(f, ". Any later writes are missing")?;
         if self.marked > self.last {
@@ -95,16 +94,18 @@ impl View {
             let Some(tree) = unless_damaged(view.tree().map(Some))? else {
                 continue;
             };
-            let logged_ms = view
+            let logged_at = view
                 .log
                 .read_from(last.0)
                 .next()?
                 .and_then(|(_, txn)| TxnHeader::time_of(txn));
-            let changed_ms = || tree.all().map(|(_, node)| node.stat_fields().mtime).max();
+            let modified_at = || tree.all().map(|(_, node)| node.mtime).max();
             view.salvaged = Some(Salvaged {
                 why,
                 last,
-                last_ms: logged_ms.or_else(changed_ms).unwrap_or(0),
+                changed_at: logged_at
+                    .or_else(modified_at)
+                    .filter(|time| *time > WallTime::ZERO),
                 marked,
                 is_fuzzy: epochs.is_fuzzy_at(last.0) || tree.exact_from() > last,
             });

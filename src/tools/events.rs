@@ -1,7 +1,6 @@
 //! `ferrokeeper events`: prints the events of all members in the order of time.
 
 use admin::events::longest_pause;
-use base::timestamp::local;
 use clap::Args;
 
 use crate::arguments::Environment;
@@ -31,7 +30,7 @@ pub(crate) fn run(arguments: &EventsArgs, environment: &Environment) -> Result<(
     let mut table = Table::new(&["TIME", "KIND", "EVENT"]);
     for line in &timeline.events {
         table.row(vec![
-            local(line.record.unix_ms, "%FT%T%.3f"),
+            line.record.time.local("%FT%T%.3f"),
             line.kind.to_string(),
             line.text.clone(),
         ]);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use base::client_log::{self, Event, SessionState};
 use base::ids::Zxid;
-use base::timestamp;
+use base::time::WallTime;
 use clap::Args;
 use config::Config;
 use jute::{Text, from_slice};
@@ -48,10 +48,10 @@ struct Filter {
     session: Option<i64>,
     /// Only changes since this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
     #[arg(long, value_parser = time::parse)]
-    since: Option<i64>,
+    since: Option<WallTime>,
     /// Only changes until this time
     #[arg(long, value_parser = time::parse)]
-    until: Option<i64>,
+    until: Option<WallTime>,
     /// Only this transaction, or a range: first..last
     #[arg(long, value_parser = arguments::zxids)]
     zxid: Option<(i64, i64)>,
@@ -130,7 +130,7 @@ enum SessionOrigin<'a> {
 }
 
 fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool) -> String {
-    let time = timestamp::iso_date(header.time);
+    let time = header.time().to_string();
     // The leader's own requests have no xid. But a few client libraries close their sessions with xid 0 too.
     let has_closed = matches!(who, SessionOrigin::Known(client) if client.has_closed);
     let is_expiry = header.op == OpCode::CLOSE_SESSION && header.cxid == 0 && !has_closed;
@@ -202,8 +202,8 @@ impl Filter {
     fn has(&self, header: &TxnHeader) -> bool {
         let (first, last) = self.zxids();
         self.session.is_none_or(|id| header.client_id == id)
-            && self.since.is_none_or(|ms| header.time >= ms)
-            && self.until.is_none_or(|ms| header.time <= ms)
+            && self.since.is_none_or(|since| header.time() >= since)
+            && self.until.is_none_or(|until| header.time() <= until)
             && (first..=last).contains(&header.zxid)
     }
 
@@ -225,8 +225,8 @@ fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<Zxid> {
     })
 }
 
-/// The last transaction with a timestamp up to `ms`, or else a snapshot from before then. Timestamps are not monotonic.
-pub(crate) fn zxid_at(config: &Config, ms: i64) -> Result<Zxid> {
+/// The last transaction with a timestamp up to `time`, or else a snapshot from before then. Timestamps are not monotonic.
+pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
     let mut found = None;
     let mut previous = None;
     let mut is_before_log = true;
@@ -235,7 +235,7 @@ pub(crate) fn zxid_at(config: &Config, ms: i64) -> Result<Zxid> {
             Logged::Txn(txn) => {
                 let header: TxnHeader = from_slice(txn)?;
                 previous = Some(Zxid(header.zxid));
-                if header.time <= ms {
+                if header.time() <= time {
                     found = previous;
                     is_before_log = false;
                 }
@@ -246,7 +246,7 @@ pub(crate) fn zxid_at(config: &Config, ms: i64) -> Result<Zxid> {
         }
         Ok(())
     })?;
-    let is_earlier = |file: Metadata| file.mtime() <= ms / 1000;
+    let is_earlier = |file: Metadata| file.mtime() <= time.as_secs();
     let mut snapshots = java::snapshots(&config.data_dir)?.into_iter();
     if is_before_log
         && snapshots.any(|(zxid, path)| zxid == base && path.metadata().is_ok_and(is_earlier))
@@ -254,7 +254,6 @@ pub(crate) fn zxid_at(config: &Config, ms: i64) -> Result<Zxid> {
         return Ok(base);
     }
     let Some(zxid) = found else {
-        let time = timestamp::iso_date(ms);
         bail!(
             "{time} is not in the retained logs, which `ferrokeeper history zoo.cfg` shows. Use another member, or a backup"
         );
@@ -467,7 +466,11 @@ mod tests {
         for part in txns[..6].chunks(2) {
             crate::testing::append(&config, part);
         }
-        let at = |ms| zxid_at(&config, ms).ok().map(|zxid| zxid.0 - txns[0].0);
+        let at = |ms| {
+            zxid_at(&config, WallTime::from_millis(ms))
+                .ok()
+                .map(|zxid| zxid.0 - txns[0].0)
+        };
         assert_eq!([9, 10, 39, 999].map(at), [None, Some(0), Some(2), Some(5)]);
 
         let middle = dir.path().join(format!("version-2/log.{:x}", txns[2].0));

@@ -3,8 +3,10 @@
 //! All sessions end, the zxids continue in an epoch that no client has seen, and a member does not vote if another
 //! member remembers that the member has had data. Java starts from whatever it can read, without any of this.
 
+use std::time::Duration;
+
 use base::ids::{Epoch, ServerId, Zxid};
-use base::timestamp::wall_ms;
+use base::time::{AsMillis, WallTime};
 use config::Config;
 use datatree::session::RESTORED_TIMEOUT_MS;
 use datatree::tree::Tree;
@@ -77,7 +79,7 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
         }
     } else {
         let rules = rules(config).map_err(Error::Config)?;
-        let epoch = unseen_epoch(seen.max(tree.exact_from()), wall_ms());
+        let epoch = unseen_epoch(seen.max(tree.exact_from()), WallTime::now());
         begin_epoch(tree, &rules, epoch);
     }
     let _progress = Progress::new("writing the snapshot", 0);
@@ -96,7 +98,7 @@ fn record(config: &Config) -> MemberRecord {
 pub(crate) fn accept_unseen_epoch(config: &Config, epochs: &mut Epochs, seen: Zxid) -> Result<()> {
     let own = config.server_id.filter(|_| config.is_distributed());
     if own.is_some_and(|own| config.membership.is_voter(ServerId(own))) {
-        raise_accepted(epochs, unseen_epoch(seen, wall_ms()))?;
+        raise_accepted(epochs, unseen_epoch(seen, WallTime::now()))?;
     }
     Ok(())
 }
@@ -107,13 +109,13 @@ fn raise_accepted(epochs: &mut Epochs, epoch: Epoch) -> Result<()> {
 
 /// Picks an epoch that no client has seen. Elections and earlier restores of the same backup may have used epochs
 /// beyond the backup's end, so the epoch also grows with wall-clock time, faster than servers elect leaders.
-pub(crate) fn unseen_epoch(seen: Zxid, now_ms: i64) -> Epoch {
+pub(crate) fn unseen_epoch(seen: Zxid, now: WallTime) -> Epoch {
     /// No ensemble sustains a higher election rate.
-    const MS_PER_EPOCH: i64 = 1000;
-    const YEAR_2020_MS: i64 = 1_577_836_800_000;
+    const EPOCH_LENGTH: Duration = Duration::from_secs(1);
+    const YEAR_2020: WallTime = WallTime::from_millis(1_577_836_800_000);
     /// Java's epochs have 31 bits. Half of the range is left for elections, whatever the clock says.
     const BY_TIME_MAX: i64 = 1 << 30;
-    let by_time = ((now_ms - YEAR_2020_MS) / MS_PER_EPOCH).min(BY_TIME_MAX);
+    let by_time = (now.millis_since(YEAR_2020) / EPOCH_LENGTH.millis_i64()).min(BY_TIME_MAX);
     Epoch(by_time.max(seen.epoch().0 + 1))
 }
 
@@ -123,15 +125,15 @@ mod tests {
 
     #[test]
     fn restore_picks_unseen_epoch() {
-        const HOUR_MS: i64 = 3_600_000;
+        const HOUR: Duration = Duration::from_secs(3600);
         let end = Zxid::new(Epoch(3), 7);
-        let now = 1_798_000_000_000;
+        let now = WallTime::from_millis(1_798_000_000_000);
         let first = unseen_epoch(end, now);
         // An election every two seconds.
-        assert!(unseen_epoch(end, now + HOUR_MS).0 > first.0 + 1800);
-        for now in [0, now, i64::MAX] {
+        assert!(unseen_epoch(end, now + HOUR).0 > first.0 + 1800);
+        for now in [WallTime::ZERO, now, WallTime::MAX] {
             let later = unseen_epoch(Zxid::new(first, 7), now);
-            assert!(later > first && later.0 < i64::from(i32::MAX), "{now}");
+            assert!(later > first && later.0 < i64::from(i32::MAX), "{now:?}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `ferrokeeper lock`: prints who holds, awaits and watches a lock, or the locks below a path.
 
 use admin::lock::{Lock, Participant, State};
+use base::time::Millis;
 use clap::Args;
 use client::connect_string::ConnectString;
 use jiff::SignedDuration;
@@ -105,6 +106,6 @@ fn as_text(lock: &Lock) -> String {
 }
 
 fn age(participant: &Participant) -> String {
-    let text = |ms| format!("{:#}", SignedDuration::from_secs(ms / 1000));
-    cell(participant.age_ms.map(text))
+    let text = |age: Millis| format!("{:#}", SignedDuration::from_secs(age.0.as_secs() as i64));
+    cell(participant.age.map(text))
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::ids::ServerId;
 use base::logging::level::RAISED_MAX;
+use base::time::AsMillis;
 use clap::{Args, Subcommand};
 use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
 use serde_json::{Value, json};
@@ -78,7 +79,7 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
     let members = select(&survey, target.member.map(ServerId))?;
     let request = LogLevelRequest {
         level: level.to_owned(),
-        for_ms: duration.as_millis() as i64,
+        for_ms: duration.millis_i64(),
     };
     let results = in_parallel(members, |member| (member, ask(&remote, member, &request)));
     let mut text = String::new();

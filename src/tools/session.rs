@@ -1,7 +1,6 @@
 //! `ferrokeeper session`: asks all members about sessions, and prints what `admin::sessions` concludes.
 
 use admin::sessions::{Request, SESSIONS_MAX, SessionReport};
-use base::timestamp::{iso_date, local};
 use clap::{Args, Subcommand};
 
 use crate::arguments::Environment;
@@ -73,7 +72,7 @@ fn list(reports: &[SessionReport]) -> String {
     for report in reports {
         table.row(vec![
             report.session.clone(),
-            cell(report.ended_unix_ms.map(|ms| local(ms, "%FT%T"))),
+            cell(report.ended_at.map(|time| time.local("%FT%T"))),
             owner(report),
             report.record.ephemerals.to_string(),
             report.cause.to_owned(),
@@ -89,9 +88,12 @@ fn list(reports: &[SessionReport]) -> String {
 fn details(report: &SessionReport) -> String {
     let record = &report.record;
     let mut text = format!("Session {} of {}", report.session, owner(report));
-    if record.timeout_ms > 0 {
+    if !record.timeout.0.is_zero() {
         let ephemerals = count(record.ephemerals as u64, "ephemeral znode");
-        text += &format!(", timeout {} ms, {ephemerals}", record.timeout_ms);
+        text += &format!(
+            ", timeout {} ms, {ephemerals}",
+            record.timeout.0.as_millis()
+        );
     }
     for path in &record.paths {
         text += &format!("\n  {}", escaped(path));
@@ -103,7 +105,7 @@ fn details(report: &SessionReport) -> String {
     }
     text += "\n\n";
     for line in &report.history {
-        text += &format!("{}  {}\n", iso_date(line.unix_ms), escaped(&line.text));
+        text += &format!("{}  {}\n", line.time, escaped(&line.text));
     }
     format!("{text}\n{}", report.verdict)
 }

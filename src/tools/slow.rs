@@ -1,6 +1,6 @@
 //! `ferrokeeper slow`: merges the slow logs of all members, and names the likely cause.
 
-use base::timestamp;
+use base::time::WallTime;
 use clap::Args;
 
 use crate::arguments::Environment;
@@ -25,7 +25,7 @@ const HEADINGS: [&str; 10] = [
 pub struct SlowArgs {
     /// How far to look back: 5m, 15:04 or 2026-11-21T15:04:05
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = time::parse)]
-    since: i64,
+    since: WallTime,
     #[command(flatten)]
     remote: RemoteArgs,
 }
@@ -40,14 +40,14 @@ pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()>
         row.record.path = path.and_then(|path| remote.servers.relative(path));
     }
     let mut rows = Vec::from_iter(slow.requests.iter().take(ROWS_MAX));
-    rows.sort_by_key(|row| row.record.unix_ms);
+    rows.sort_by_key(|row| row.record.time);
     let mut table = Table::new(&HEADINGS);
     for row in rows {
         let request = &row.record;
         table.row(vec![
-            timestamp::local(request.unix_ms, "%FT%T"),
+            request.time.local("%FT%T"),
             cell(row.server),
-            format!("{} ms", request.waited_ms),
+            format!("{} ms", request.waited.0.as_millis()),
             request.cause.to_string(),
             request.address.to_string(),
             request.users.join(","),

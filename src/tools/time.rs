@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use admin::events::Period;
-use base::timestamp::{self, wall_ms};
+use base::time::WallTime;
+use base::timestamp;
 use clap::Args;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
@@ -15,34 +16,33 @@ const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local
 pub(crate) struct PeriodArgs {
     /// Only since this time: 2026-11-21T15:04:05, 15:04, or 15m, 2h, 3d ago
     #[arg(long, value_name = "TIME", value_parser = parse)]
-    since: Option<i64>,
+    since: Option<WallTime>,
     /// Only until this time
     #[arg(long, value_name = "TIME", value_parser = parse)]
-    until: Option<i64>,
+    until: Option<WallTime>,
 }
 
 impl PeriodArgs {
     pub(crate) fn period(&self) -> Period {
         Period {
-            since_unix_ms: self.since.unwrap_or(i64::MIN),
-            until_unix_ms: self.until.unwrap_or(i64::MAX),
+            since: self.since.unwrap_or(WallTime::MIN),
+            until: self.until.unwrap_or(WallTime::MAX),
         }
     }
 }
 
-/// Returns milliseconds since the Unix epoch.
-pub(crate) fn parse(text: &str) -> Result<i64, String> {
-    parse_at(text, wall_ms()).ok_or_else(|| FORMS.to_owned())
+pub(crate) fn parse(text: &str) -> Result<WallTime, String> {
+    parse_at(text, WallTime::now()).ok_or_else(|| FORMS.to_owned())
 }
 
-fn parse_at(text: &str, now_ms: i64) -> Option<i64> {
+fn parse_at(text: &str, now: WallTime) -> Option<WallTime> {
     let text = text.trim().trim_end_matches(" ago");
     if let Ok(ms) = text.parse::<i64>() {
-        return (ms > 9999).then_some(ms);
+        return (ms > 9999).then_some(WallTime::from_millis(ms));
     }
     match duration(text) {
-        Ok(ago) => now_ms.checked_sub(ago.as_millis().try_into().ok()?),
-        Err(_) => date(text).or_else(|| time_of_day(text, now_ms)),
+        Ok(ago) => Some(now - ago),
+        Err(_) => date(text).or_else(|| time_of_day(text, now)),
     }
 }
 
@@ -67,17 +67,17 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// The last time that the local clock showed `text`: today or yesterday.
-fn time_of_day(text: &str, now_ms: i64) -> Option<i64> {
-    let on_day_of = |ms| date(&format!("{}T{text}", timestamp::local(ms, "%F")));
-    let candidates = [now_ms, now_ms - 86_400_000]
+fn time_of_day(text: &str, now: WallTime) -> Option<WallTime> {
+    let on_day_of = |day: WallTime| date(&format!("{}T{text}", day.local("%F")));
+    let candidates = [now, now - Duration::from_secs(86_400)]
         .into_iter()
         .filter_map(on_day_of);
     candidates
         .filter(|_| text.contains(':'))
-        .find(|ms| *ms <= now_ms)
+        .find(|time| *time <= now)
 }
 
-fn date(text: &str) -> Option<i64> {
+fn date(text: &str) -> Option<WallTime> {
     let text = with_leading_zeros(text);
     let pieces = Pieces::parse(&text).ok()?;
     let zone = match pieces.to_numeric_offset() {
@@ -89,7 +89,7 @@ fn date(text: &str) -> Option<i64> {
     };
     let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     let unix_ms = zone.to_timestamp(time).ok()?.as_millisecond();
-    (time.year() >= 1970).then_some(unix_ms)
+    (time.year() >= 1970).then_some(WallTime::from_millis(unix_ms))
 }
 
 /// People write `9:30` and `2026-1-5`, where ISO 8601 has two digits.
@@ -107,6 +107,8 @@ fn with_leading_zeros(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use base::time::millis;
+
     use super::*;
 
     #[test]
@@ -121,11 +123,11 @@ mod tests {
 
     #[test]
     fn time_of_day_is_the_last_one_that_has_passed() {
-        let now_ms = date("2026-11-21T15:00").expect("a date");
-        assert_eq!(parse_at("14:19", now_ms), date("2026-11-21T14:19"));
-        assert_eq!(parse_at("23:50:10", now_ms), date("2026-11-20T23:50:10"));
-        assert_eq!(parse_at("9:30", now_ms), Some(now_ms - 330 * 60_000));
-        assert_eq!(parse_at("24:00", now_ms), None);
+        let now = date("2026-11-21T15:00").expect("a date");
+        assert_eq!(parse_at("14:19", now), date("2026-11-21T14:19"));
+        assert_eq!(parse_at("23:50:10", now), date("2026-11-20T23:50:10"));
+        assert_eq!(parse_at("9:30", now), Some(now - millis(330 * 60_000)));
+        assert_eq!(parse_at("24:00", now), None);
     }
 
     #[test]
@@ -155,7 +157,8 @@ mod tests {
             ("2026", None),
             ("", None),
         ] {
-            assert_eq!(parse_at(text, 100_000), ms, "{text}");
+            let parsed = parse_at(text, WallTime::from_millis(100_000));
+            assert_eq!(parsed.map(WallTime::as_millis), ms, "{text}");
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use base::ids::{ConnId, ServerId, SessionId, Zxid};
 use base::memory::Account;
+use base::time::WallTime;
 use datatree::auth::{AuthOutcome, AuthSettings, Id, Providers};
 use datatree::ops::members::Members;
 use datatree::ops::outstanding::Pending;
@@ -79,7 +80,7 @@ impl Server {
                 close_session_lists_paths: true,
                 txn_bytes_max: 1 << 20,
                 reconfig_enabled: true,
-                container_never_used_ms: 0,
+                unused_container_age_max: None,
                 quota_warnings: Default::default(),
                 multi_read: Default::default(),
                 extensions: keeper::Extensions::new(true, 1 << 20),
@@ -112,7 +113,7 @@ impl Server {
             ephemeral_error: None,
             ids: &self.ids,
             zxid: self.zxid + 1,
-            time: 1,
+            time: WallTime::from_millis(1),
             is_remote: false,
             members: Some(&mut self.members),
             work_meter: Default::default(),

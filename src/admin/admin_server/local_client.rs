@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base::ids::SessionId;
 use base::locks::Mutex;
+use base::time::AsMillis;
 use datatree::auth::Id;
 use datatree::ops::put;
 use pipeline::Pipeline;
@@ -20,8 +21,8 @@ use proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader}
 use proto::{Buffer, ErrorCode, OpCode, Trailing};
 use serde::Serialize;
 
-/// Session timeout, for a call that gets stuck.
-const SESSION_MS: i32 = 10_000;
+/// For a call that gets stuck.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const XID: i32 = 1;
 
@@ -128,7 +129,7 @@ impl LocalConnection {
         let greeting = framed(&ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
-            time_out: SESSION_MS,
+            time_out: SESSION_TIMEOUT.millis_i32(),
             session_id: SessionId::NONE.0,
             passwd: Buffer::from(proto::additions::drain::TOOL_PASSWORD),
             read_only: Trailing(Some(false)),

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
+use base::time::WallTime;
 use pipeline::connection::client::Client;
 use proto::additions::admin::{AdminCommand, AdminError};
 pub(crate) use recent_requests::RecentRequests;
@@ -34,7 +35,8 @@ struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     users: Option<Vec<String>>,
     secure: bool,
-    since_unix_ms: i64,
+    #[serde(rename = "since_unix_ms")]
+    since: WallTime,
     timeout_ms: i32,
     requests_per_hour: i64,
     queued: usize,
@@ -52,14 +54,14 @@ struct Ranking {
 
 impl Row {
     /// `order` names a column of the page.
-    fn rank(&self, order: &str) -> (Reverse<i64>, i64) {
+    fn rank(&self, order: &str) -> (Reverse<i64>, WallTime) {
         let value = match order {
             "watches" => self.watches as i64,
             "ephemerals" => self.ephemerals as i64,
             "age" => 0,
             _ => self.requests_per_hour,
         };
-        (Reverse(value), self.since_unix_ms)
+        (Reverse(value), self.since)
     }
 }
 
@@ -115,7 +117,7 @@ fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
             address: client.remote,
             users: Some(users(&client.ids())),
             secure: client.is_secure(),
-            since_unix_ms: client.since_ms,
+            since: client.since,
             timeout_ms: session.timeout_ms(),
             requests_per_hour: status.recent_requests.per_hour(client),
             queued: client.queued(),

@@ -53,7 +53,7 @@ pub(super) fn connections(status: &Status, _: &Arguments) -> Value {
         // For a connection without a session, Java shows the initial field values.
         let session = listings::session_stats(client).unwrap_or(SessionStats {
             last_operation: "NA",
-            established: client.since_ms,
+            established: client.since,
             last_cxid: -1,
             last_zxid: -1,
             ..SessionStats::default()
@@ -93,8 +93,8 @@ pub(super) fn dirs(status: &Status, _: &Arguments) -> Value {
 pub(super) fn dump(status: &Status, _: &Arguments) -> Value {
     let mut by_time = Buckets::<i64>::new();
     let sessions = listings::expiring_sessions(&status.pipeline);
-    for (unix_ms, sessions) in sessions.into_iter().flatten().flatten() {
-        by_time.entry(unix_ms).or_default().extend(sessions);
+    for (time, sessions) in sessions.into_iter().flatten().flatten() {
+        by_time.entry(time).or_default().extend(sessions);
     }
     let ephemerals = listings::ephemerals(&status.pipeline, status.pools.listing_bytes_max());
     let mut out = json!({ "expiry_time_to_session_ids": by_time });
@@ -140,7 +140,7 @@ pub(super) fn is_read_only(status: &Status, _: &Arguments) -> Value {
 
 pub(super) fn last_snapshot(status: &Status, _: &Arguments) -> Value {
     let last = status.pipeline.checkpoints.last();
-    let (zxid, unix_s) = last.map_or((-1, -1), |last| (last.zxid.0, last.unix_ms / 1000));
+    let (zxid, unix_s) = last.map_or((-1, -1), |last| (last.zxid.0, last.time.as_secs()));
     json!({ "zxid": format!("{zxid:x}"), "timestamp": unix_s })
 }
 

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use base::ids::{ServerId, SessionId};
 use base::java_text::{Address, Double};
 use base::metrics::Value;
-use base::{process, timestamp, version};
+use base::timestamp::JAVA_DATE;
+use base::{process, version};
 use pipeline::connection::client::Client;
 use proto::membership::{self, Membership, PeerAddress};
 use serde_json::json;
@@ -289,8 +290,8 @@ pub(super) fn sets<T, S: Display>(
 ) -> fmt::Result {
     let count: usize = buckets.values().map(Vec::len).sum();
     writeln!(out, "{title} Sets ({})/({count}):", buckets.len())?;
-    for (unix_ms, items) in buckets {
-        let date = timestamp::utc(unix_ms, timestamp::JAVA_DATE);
+    for (time, items) in buckets {
+        let date = time.utc(JAVA_DATE);
         writeln!(out, "{} expire at {date}:", items.len())?;
         for item in items {
             writeln!(out, "\t{}", show(item))?;

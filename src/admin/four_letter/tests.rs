@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::{Epoch, SessionId};
+use base::time::WallTime;
 use base::version;
 use pipeline::testing::{Rig, Wire, create, request, settings};
 use proto::OpCode;
@@ -185,7 +186,7 @@ fn cons_and_crst() {
     let server = server();
     let client = server.rig.connected().client;
     let id = client.session().unwrap().id;
-    let since = client.since_ms;
+    let since = client.since.as_millis();
     let stats = &client.stats;
     assert_eq!(server.ask("crst"), "Connection stats reset.\n");
     stats.last_response_ms.store(1906447, Relaxed);
@@ -253,6 +254,7 @@ fn conf_and_dirs() {
 fn dump() {
     let mut text = String::new();
     let buckets = [(1795235424000, vec![]), (1795235426000, vec![1, -1])];
+    let buckets = buckets.map(|(ms, items)| (WallTime::from_millis(ms), items));
     render::sets("Session", buckets.into(), SessionId, &mut text).unwrap();
     assert_eq!(
         text,

@@ -1,6 +1,7 @@
 //! The requests of `ferrokeeper session kill`.
 
 use base::ids::SessionId;
+use base::time::AsMillis;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
 use pipeline::kill::{Killer, NotLeading};
@@ -22,7 +23,7 @@ pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec
         AdminCommand::REVOKE_SESSION => {
             let refusal = |NotLeading| AdminError::Refused("it no longer leads".to_owned());
             let timeout = pipeline.revoke_session(id, killer).map_err(refusal)?;
-            jute::to_vec(&timeout.map_or(-1, |timeout| timeout.as_millis() as i64))?
+            jute::to_vec(&timeout.map_or(-1, AsMillis::millis_i64))?
         }
         AdminCommand::DISCONNECT_SESSION => jute::to_vec(&pipeline.disconnect_session(id, killer))?,
         _ => {

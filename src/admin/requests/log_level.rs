@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base::logging::level;
+use base::time::AsMillis;
 use pipeline::admin::AdminRequest;
 use proto::additions::admin::{AdminError, LogLevelRequest, LogLevelResponse};
 use tracing::Level;
@@ -27,7 +28,7 @@ pub(super) fn execute(request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
     Ok(jute::to_vec(&LogLevelResponse {
         level: state.level.to_string(),
         configured: state.configured.to_string(),
-        left_ms: left.map_or(0, |left| left.as_millis().max(1) as i64),
+        left_ms: left.map_or(0, |left| left.millis_i64().max(1)),
     })?)
 }
 

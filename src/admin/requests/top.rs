@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::time::millis;
 use datatree::auth::Id;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
@@ -22,8 +23,7 @@ pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec
     let TopRequest { from, window_ms } = jute::from_slice(&request.body)?;
     let mut response = page(pipeline, from, PAGE_BYTES);
     if from == 0 {
-        let window = Duration::from_millis(window_ms.max(0) as u64);
-        response.paths = paths(pipeline, window, &request.ids);
+        response.paths = paths(pipeline, millis(window_ms), &request.ids);
     }
     Ok(jute::to_vec(&response)?)
 }

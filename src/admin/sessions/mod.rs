@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::client_log::{ConnectionState, Entry, Event, SessionState};
 use base::ids::SessionId;
-use base::timestamp::wall_ms;
+use base::time::{WallTime, millis};
 use datatree::auth::Id;
 use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
@@ -43,7 +43,8 @@ pub struct Request {
 struct Match {
     /// The session is connected, or has lost a connection.
     is_notable: bool,
-    unix_ms: i64,
+    #[serde(rename = "unix_ms")]
+    time: WallTime,
     session: i64,
 }
 
@@ -97,11 +98,11 @@ fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
     let ids = Vec::from_iter(id.map(|id| id.0));
     let mut matches = Vec::new();
-    for entry in scan(status, &ids).filter(|entry| period.contains(entry.unix_ms)) {
+    for entry in scan(status, &ids).filter(|entry| period.contains(entry.time)) {
         if ids.contains(&entry.session) || is_match(&entry, who) {
             matches.push(Match {
                 is_notable: matches!(entry.event, Event::Connection(_)),
-                unix_ms: entry.unix_ms,
+                time: entry.time,
                 session: entry.session,
             });
         }
@@ -148,7 +149,7 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
     let mut entries = Vec::from_iter(by_session.into_values().flatten());
     for entry in &mut entries {
         if let Event::Session(record) = &mut entry.event {
-            record.paths.retain(|path| is_visible(path, entry.unix_ms));
+            record.paths.retain(|path| is_visible(path, entry.time));
         }
     }
     entries
@@ -158,7 +159,11 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
 fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<> {
     let pipeline = &status.pipeline;
     let now_ms = status.pipeline.now_ms();
-    let mut present = vec![Entry::new(wall_ms() - now_ms, 0, Event::Started)];
+    let mut present = vec![Entry::new(
+        WallTime::now() - millis(now_ms),
+        0,
+        Event::Started,
+    )];
     for client in pipeline.connections.all() {
         present.extend(client.entry(ConnectionState::Open, now_ms));
     }
@@ -168,7 +173,11 @@ fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<
         let tree = pipeline.tree();
         let paths = tree.ephemerals_of(session.id).map(|id| tree.path_of(id));
         record.set_ephemerals(tree.ephemerals_size(session.id).0, paths);
-        present.push(Entry::new(wall_ms(), session.id.0, Event::Session(record)));
+        present.push(Entry::new(
+            WallTime::now(),
+            session.id.0,
+            Event::Session(record),
+        ));
     }
     let client_log = &pipeline.context.events.client_log;
     client_log.entries(&status.config.data_dir).chain(present)

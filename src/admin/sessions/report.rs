@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use base::client_log::{ConnectionRecord, Entry, Event, SessionRecord, SessionState};
 use base::ids::{ServerId, SessionId};
+use base::time::WallTime;
 use serde::Serialize;
 
 use super::verdict::{Facts, verdict};
@@ -29,8 +30,10 @@ pub struct SessionReport {
     pub users: Vec<String>,
     #[serde(flatten)]
     pub record: SessionRecord,
-    pub heard_unix_ms: Option<i64>,
-    pub ended_unix_ms: Option<i64>,
+    #[serde(rename = "heard_unix_ms")]
+    pub heard_at: Option<WallTime>,
+    #[serde(rename = "ended_unix_ms")]
+    pub ended_at: Option<WallTime>,
     pub history: Vec<HistoryLine>,
     /// The handbook lists the causes.
     pub cause: &'static str,
@@ -40,7 +43,8 @@ pub struct SessionReport {
 
 #[derive(Serialize)]
 pub struct HistoryLine {
-    pub unix_ms: i64,
+    #[serde(rename = "unix_ms")]
+    pub time: WallTime,
     pub text: String,
 }
 
@@ -51,21 +55,21 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
         Event::Session(record) => Some((record, one)),
         _ => None,
     });
-    let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.entry.unix_ms)));
+    let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.entry.time)));
     let record = best.map(|(record, _)| record.clone()).unwrap_or_default();
     let end = best
         .unzip()
         .1
         .filter(|_| record.state != SessionState::Alive);
-    let ended_unix_ms = end.map(|one| one.entry.unix_ms);
+    let ended_at = end.map(|one| one.entry.time);
 
     let connections = connections(of(session));
     let last = connections.last().copied();
-    let heard_unix_ms = last.and_then(|one| Some(one.connection()?.heard_unix_ms));
+    let heard_at = last.and_then(|one| Some(one.connection()?.heard_at));
     let (cause, verdict) = verdict(&Facts {
         state: record.state,
-        timeout_ms: record.timeout_ms.into(),
-        ended_unix_ms: ended_unix_ms.unwrap_or_default(),
+        timeout: record.timeout.0,
+        ended_at: ended_at.unwrap_or_default(),
         last,
         is_killed: of(session).any(|one| matches!(one.entry.event, Event::Killed(_))),
         has_returned: of(session).any(|one| one.entry.event == Event::Refused),
@@ -76,15 +80,15 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
     let is_record = |event: &Event| matches!(event, Event::Connection(_) | Event::Session(_));
     let mut shown = BTreeSet::from_iter(of(session).filter(|one| !is_record(&one.entry.event)));
     shown.extend(connections.into_iter().chain(end));
-    let first_ms = shown.first().map(|one| one.entry.unix_ms);
-    let silent_ms = heard_unix_ms.map(|ms| ms - i64::from(record.timeout_ms));
+    let first_at = shown.first().map(|one| one.entry.time);
+    let silent_since = heard_at.map(|heard_at| heard_at - record.timeout.0);
     let meanwhile = BTreeSet::from_iter(of(0).filter(|one| {
-        Some(one.entry.unix_ms) >= silent_ms.max(first_ms)
-            && ended_unix_ms.is_none_or(|ms| one.began_unix_ms() <= ms)
+        Some(one.entry.time) >= silent_since.max(first_at)
+            && ended_at.is_none_or(|end| one.began_at() <= end)
     }));
     shown.extend(meanwhile.into_iter().rev().take(SERVER_EVENTS_MAX));
     // Entries of the earlier format have no time.
-    shown.retain(|one| one.entry.unix_ms != 0);
+    shown.retain(|one| one.entry.time != WallTime::ZERO);
 
     let admitted = of(session).filter(|one| one.entry.event != Event::Refused);
     let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.entry.users));
@@ -93,8 +97,8 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
         address: last.and_then(|one| one.entry.address),
         users: users.into_iter().cloned().collect(),
         record,
-        heard_unix_ms,
-        ended_unix_ms,
+        heard_at,
+        ended_at,
         history: shown.into_iter().filter_map(Evidence::line).collect(),
         cause,
         verdict,
@@ -105,12 +109,12 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
 fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evidence> {
     let mut connections = BTreeMap::new();
     for one in entries {
-        let since_unix_ms = match one.entry.event {
-            Event::Connected => one.entry.unix_ms,
-            Event::Connection(record) => record.since_unix_ms,
+        let since = match one.entry.event {
+            Event::Connected => one.entry.time,
+            Event::Connection(record) => record.since,
             _ => continue,
         };
-        let key = (since_unix_ms, one.entry.address);
+        let key = (since, one.entry.address);
         let best = connections.entry(key).or_insert(one);
         if one.connection() > best.connection() {
             *best = one;
@@ -127,10 +131,10 @@ impl Evidence {
         }
     }
 
-    pub(super) fn began_unix_ms(&self) -> i64 {
+    pub(super) fn began_at(&self) -> WallTime {
         match self.entry.event {
-            Event::Outage(_, length_ms) => self.entry.unix_ms - length_ms,
-            _ => self.entry.unix_ms,
+            Event::Outage(_, length) => self.entry.time - length.0,
+            _ => self.entry.time,
         }
     }
 
@@ -147,10 +151,10 @@ impl Evidence {
             Event::Session(_) => "the session was closed".to_owned(),
             Event::Killed(by) => format!("{by} killed the session"),
             Event::Refused => format!("{} came back to {server}, too late", entry.address?),
-            Event::Outage(outage, length_ms) => format!("{server} {}", outage.describe(*length_ms)),
+            Event::Outage(outage, length) => format!("{server} {}", outage.describe(*length)),
             Event::Started => format!("{server} started"),
         };
-        let unix_ms = entry.unix_ms;
-        Some(HistoryLine { unix_ms, text })
+        let time = entry.time;
+        Some(HistoryLine { time, text })
     }
 }

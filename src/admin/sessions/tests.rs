@@ -3,11 +3,12 @@
 use base::client_log::ConnectionState::*;
 use base::client_log::{ConnectionRecord, Outage, SessionRecord};
 use base::ids::ServerId;
+use base::time::{Millis, WallTime};
 
 use super::*;
 
 fn at(second: i64, server: i64, session: i64, event: Event) -> Evidence {
-    let mut entry = Entry::new(second * 1000, session, event);
+    let mut entry = Entry::new(WallTime::from_millis(second * 1000), session, event);
     entry.address = Some(([10, 0, 0, 7], 4711).into());
     Evidence {
         entry,
@@ -18,8 +19,8 @@ fn at(second: i64, server: i64, session: i64, event: Event) -> Evidence {
 fn lost(second: i64, server: i64, state: ConnectionState, heard_s: i64) -> Evidence {
     let record = ConnectionRecord {
         state,
-        since_unix_ms: server,
-        heard_unix_ms: heard_s * 1000,
+        since: WallTime::from_millis(server),
+        heard_at: WallTime::from_millis(heard_s * 1000),
         was_waiting: false,
     };
     at(second, server, 1, Event::Connection(record))
@@ -30,14 +31,14 @@ fn outage(from_s: i64, to_s: i64, server: i64, outage: Outage) -> Evidence {
         to_s,
         server,
         0,
-        Event::Outage(outage, (to_s - from_s) * 1000),
+        Event::Outage(outage, Millis::from((to_s - from_s) * 1000)),
     )
 }
 
 fn ended(state: SessionState) -> Evidence {
     let record = SessionRecord {
         state,
-        timeout_ms: 30_000,
+        timeout: Millis::from(30_000),
         ..SessionRecord::default()
     };
     at(130, 3, 1, Event::Session(record))

@@ -1,18 +1,21 @@
 //! Says whose fault the end of a session probably was. Where the facts fit several causes, the sentence names them all.
 
+use std::time::Duration;
+
 use base::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
+use base::time::WallTime;
 
 use super::report::Evidence;
 use crate::events::server_name;
 
 /// How long a server may take to notice an event: a closed socket after an outage, or a session's deadline.
-const SLACK_MS: i64 = 2000;
+const SLACK: Duration = Duration::from_secs(2);
 const NOT_IN_TIME: &str = "and the client did not reconnect in time";
 
 pub(super) struct Facts<'a> {
     pub state: SessionState,
-    pub timeout_ms: i64,
-    pub ended_unix_ms: i64,
+    pub timeout: Duration,
+    pub ended_at: WallTime,
     /// The most precise entry of the last known connection.
     pub last: Option<&'a Evidence>,
     pub is_killed: bool,
@@ -34,12 +37,12 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
         return verdict;
     }
     if facts.state == SessionState::Alive
-        && let Some(silent_ms) = overdue_ms(facts)
+        && let Some(silence) = overdue(facts)
     {
         let text = format!(
             "The session is alive. But its client has been silent for {} s of the timeout's {} s, and may be frozen.",
-            silent_ms / 1000,
-            facts.timeout_ms / 1000
+            silence.as_secs(),
+            facts.timeout.as_secs()
         );
         return ("alive", text);
     }
@@ -61,18 +64,18 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
 }
 
 /// For how long an open connection has been silent, if the client has missed a ping.
-fn overdue_ms(facts: &Facts<'_>) -> Option<i64> {
+fn overdue(facts: &Facts<'_>) -> Option<Duration> {
     let last = facts.last?;
     let connection = last.connection()?;
-    let silent_ms = last.entry.unix_ms - connection.heard_unix_ms;
-    let is_overdue = connection.state == ConnectionState::Open && silent_ms > facts.timeout_ms / 2;
-    is_overdue.then_some(silent_ms)
+    let silence = last.entry.time - connection.heard_at;
+    let is_overdue = connection.state == ConnectionState::Open && silence > facts.timeout / 2;
+    is_overdue.then_some(silence)
 }
 
 fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
     let last = facts.last?;
-    let outlived_ms = facts.ended_unix_ms - last.entry.unix_ms;
-    if facts.is_partial && outlived_ms > facts.timeout_ms * 3 / 2 + SLACK_MS {
+    let outlived = facts.ended_at - last.entry.time;
+    if facts.is_partial && outlived > facts.timeout * 3 / 2 + SLACK {
         // Some other connection has probably kept the session alive.
         return None;
     }
@@ -91,27 +94,27 @@ fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
         "Probably the ensemble's fault: {} stopped or crashed, and the client did not reconnect in time.",
         server_name(last.server)
     );
-    (start.entry.unix_ms > last.entry.unix_ms).then_some(("member_stopped", text))
+    (start.entry.time > last.entry.time).then_some(("member_stopped", text))
 }
 
 /// An outage is to blame if the connection was lost in the outage, and late enough for a client to give up.
 fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -> Option<Verdict> {
     use ConnectionState::{Closed, NoQuorum, Reset};
-    let lost_ms = last.entry.unix_ms.min(facts.ended_unix_ms);
+    let lost_at = last.entry.time.min(facts.ended_at);
     let was_given_up = matches!(connection.state, Closed | Reset | NoQuorum);
     let outages = facts.of_servers.iter().filter_map(|one| {
-        let Event::Outage(outage, length_ms) = one.entry.event else {
+        let Event::Outage(outage, _) = one.entry.event else {
             return None;
         };
-        let patience_ms = facts.timeout_ms / 3;
+        let patient_until = one.began_at() + facts.timeout / 3;
         let is_here = one.server == last.server;
-        let period = one.began_unix_ms() + patience_ms..=one.entry.unix_ms + SLACK_MS;
+        let period = patient_until..=one.entry.time + SLACK;
         let is_affected = if was_given_up {
             is_here || connection.was_waiting
         } else {
-            is_here && outage == Outage::Pause && lost_ms <= one.entry.unix_ms
+            is_here && outage == Outage::Pause && lost_at <= one.entry.time
         };
-        let is_cause = is_affected && length_ms >= patience_ms && period.contains(&lost_ms);
+        let is_cause = is_affected && patient_until <= one.entry.time && period.contains(&lost_at);
         is_cause.then_some((outage, one))
     });
     let (outage, evidence) = outages.min()?;
@@ -135,7 +138,7 @@ fn of_connection(
 ) -> Option<Verdict> {
     use ConnectionState::*;
     // Clients send a ping after a third of the timeout.
-    let was_overdue = last.entry.unix_ms - connection.heard_unix_ms > facts.timeout_ms / 2;
+    let was_overdue = last.entry.time - connection.heard_at > facts.timeout / 2;
     let (cause, whose, conclusion) = match connection.state {
         Open | Moved | SessionClosed => return None,
         Silent => (

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
+use crate::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
-
-use crate::timestamp::iso_date;
 
 /// Entries sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {
-    pub unix_ms: i64,
+    #[serde(rename = "unix_ms")]
+    pub time: WallTime,
     /// Zero for an event of the server itself.
     pub session: i64,
     pub event: Event,
@@ -27,9 +27,9 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn new(unix_ms: i64, session: i64, event: Event) -> Entry {
+    pub fn new(time: WallTime, session: i64, event: Event) -> Entry {
         Entry {
-            unix_ms,
+            time,
             session,
             event,
             address: None,
@@ -46,7 +46,7 @@ impl Entry {
         };
         let address = self.address?;
         let state = record.state.describe();
-        let heard = iso_date(record.heard_unix_ms);
+        let heard = record.heard_at;
         Some(format!(
             "the connection from {address} {state}; last heard {heard}"
         ))
@@ -64,16 +64,18 @@ pub enum Event {
     Refused,
     /// This administrator has begun to end the session.
     Killed(String),
-    /// With its length in milliseconds. The entry has the time of the end.
-    Outage(Outage, i64),
+    /// With its length. The entry has the time of the end.
+    Outage(Outage, Millis),
     Started,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConnectionRecord {
     pub state: ConnectionState,
-    pub since_unix_ms: i64,
-    pub heard_unix_ms: i64,
+    #[serde(rename = "since_unix_ms")]
+    pub since: WallTime,
+    #[serde(rename = "heard_unix_ms")]
+    pub heard_at: WallTime,
     /// The server owed the client a response.
     pub was_waiting: bool,
 }
@@ -124,7 +126,8 @@ impl ConnectionState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionRecord {
     pub state: SessionState,
-    pub timeout_ms: i32,
+    #[serde(rename = "timeout_ms")]
+    pub timeout: Millis,
     pub ephemerals: usize,
     /// Some of the ephemerals.
     pub paths: Vec<String>,
@@ -152,12 +155,12 @@ pub enum Outage {
 
 impl Outage {
     /// Completes "server 2 ...".
-    pub fn describe(self, length_ms: i64) -> String {
+    pub fn describe(self, length: Millis) -> String {
         let what = match self {
             Outage::Pause => "was paused",
             Outage::DiskStall => "had a stalled disk",
             Outage::Election => "had no leader",
         };
-        format!("{what} for {:.2} s", length_ms as f64 / 1000.0)
+        format!("{what} for {:.2} s", length.0.as_millis() as f64 / 1000.0)
     }
 }

@@ -6,6 +6,8 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::time::WallTime;
+
 use super::{Entry, Event, SessionState};
 
 /// Size limit per file. A full file replaces its predecessor.
@@ -70,7 +72,7 @@ fn parse(line: &[u8]) -> Option<Entry> {
     // The earlier format, which has no time: `0x1 10.0.0.7:4711 digest:bob, sasl:eve`.
     let mut fields = std::str::from_utf8(line).ok()?.splitn(3, ' ');
     let session = u64::from_str_radix(fields.next()?, 16).ok()? as i64;
-    let mut entry = Entry::new(0, session, Event::Connected);
+    let mut entry = Entry::new(WallTime::ZERO, session, Event::Connected);
     entry.address = Some(fields.next()?.parse().ok()?);
     let users = fields.flat_map(|users| users.split(", "));
     entry.users = users.map(str::to_owned).collect();
@@ -93,7 +95,7 @@ mod tests {
         let dir = data_dir();
         let lines = b"0xff00000000000001 10.0.0.7:2 digest:bob, sasl:eve\n0x2 10\n\xff\n{\"unix";
         append(&dir.path().join(ROUTINE), lines).unwrap();
-        let mut new = Entry::new(1, 3, Event::Connected);
+        let mut new = Entry::new(WallTime::from_millis(1), 3, Event::Connected);
         new.users.push("sasl:eve\n0x4 10.0.0.7:3 forged".to_owned());
         write(dir.path(), std::slice::from_ref(&new)).unwrap();
         let entries = Vec::from_iter(read(dir.path()));
@@ -105,7 +107,8 @@ mod tests {
     #[test]
     fn routine_entries_are_rotated_out_and_leave_the_incidents() {
         let dir = data_dir();
-        let mut entries = [Event::Connected, Event::Refused].map(|event| Entry::new(1, 1, event));
+        let mut entries = [Event::Connected, Event::Refused]
+            .map(|event| Entry::new(WallTime::from_millis(1), 1, event));
         entries[0].is_of_expiry = true;
         write(dir.path(), &entries).unwrap();
         let mut full = vec![b'x'; FILE_BYTES_MAX as usize];

@@ -106,17 +106,20 @@ fn size(name: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use crate::time::WallTime;
+
     use super::*;
 
     #[test]
     fn unwritten_entries_are_bounded_and_a_failed_write_frees_them() {
         let client_log = ClientLog::default();
         let nowhere = Path::new("/dev/null");
-        (0..100_000).for_each(|ms| client_log.push(Entry::new(ms, 1, Event::Refused)));
+        let refusal = |ms| Entry::new(WallTime::from_millis(ms), 1, Event::Refused);
+        (0..100_000).for_each(|ms| client_log.push(refusal(ms)));
         let fitting = WAITING_BYTES_MAX.div_ceil(size_of::<Entry>());
         assert_eq!(client_log.entries(nowhere).count(), fitting);
         assert!(client_log.write(nowhere).is_err());
-        client_log.push(Entry::new(1, 1, Event::Refused));
+        client_log.push(refusal(1));
         assert_eq!(client_log.entries(nowhere).count(), 1);
     }
 

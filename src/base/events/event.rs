@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_log::Outage;
 use crate::ids::{Epoch, ServerId};
+use crate::time::Millis;
 
 /// Longer texts are truncated.
 const TEXT_BYTES_MAX: usize = 512;
@@ -19,7 +20,8 @@ pub enum Event {
     /// Recorded at the end of the outage.
     Outage {
         outage: Outage,
-        length_ms: i64,
+        #[serde(rename = "length_ms")]
+        length: Millis,
     },
     /// A role has ended for lack of contact with the others, right after a pause of this process.
     DroppedOut,
@@ -143,8 +145,8 @@ impl Event {
         match self {
             Event::Outage {
                 outage: Outage::Pause,
-                length_ms,
-            } => Some(Duration::from_millis(length_ms.unsigned_abs())),
+                length,
+            } => Some(length.0),
             _ => None,
         }
     }
@@ -183,7 +185,7 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Event::Started => write!(f, "started"),
-            Event::Outage { outage, length_ms } => f.write_str(&outage.describe(*length_ms)),
+            Event::Outage { outage, length } => f.write_str(&outage.describe(*length)),
             Event::DroppedOut => write!(f, "dropped out of the ensemble because of its own pause"),
             Event::LostLeader { leader, why } => {
                 write!(f, "lost the leader, server {leader}: {}", why.0)

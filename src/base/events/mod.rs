@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_log::{self, ClientLog, Entry, Outage};
 use crate::locks::{Mutex, MutexGuard, Rank};
-use crate::timestamp::wall_ms;
+use crate::time::WallTime;
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
 const PER_KIND_MAX: usize = 64;
@@ -30,7 +30,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    pub unix_ms: i64,
+    #[serde(rename = "unix_ms")]
+    pub time: WallTime,
     #[serde(flatten)]
     pub event: Event,
 }
@@ -63,10 +64,10 @@ impl Default for Events {
 impl Events {
     pub fn record(&self, event: Event) {
         event.log();
-        let unix_ms = wall_ms();
-        if let Event::Outage { outage, length_ms } = event {
-            let outage = client_log::Event::Outage(outage, length_ms);
-            self.client_log.push(Entry::new(unix_ms, 0, outage));
+        let time = WallTime::now();
+        if let Event::Outage { outage, length } = event {
+            let outage = client_log::Event::Outage(outage, length);
+            self.client_log.push(Entry::new(time, 0, outage));
         }
         let mut records = self.records.lock();
         let is_same_kind = |record: &Record| record.event.kind() == event.kind();
@@ -75,13 +76,13 @@ impl Events {
         {
             records.remove(oldest);
         }
-        records.push_back(Record { unix_ms, event });
+        records.push_back(Record { time, event });
     }
 
     /// Call at the end of the outage.
     pub fn record_outage(&self, outage: Outage, length: Duration) {
-        let length_ms = length.as_millis() as i64;
-        self.record(Event::Outage { outage, length_ms });
+        let length = length.into();
+        self.record(Event::Outage { outage, length });
     }
 
     /// The oldest event first.

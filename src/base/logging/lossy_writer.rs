@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use crate::time::WallTime;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
@@ -85,7 +86,7 @@ fn lost_lines(lost: u64, shape: LogFormat) -> String {
         ..EventText::default()
     };
     let line = Line {
-        unix_ms: crate::timestamp::wall_ms(),
+        time: WallTime::now(),
         my_id: MY_ID.get().copied(),
         level: "WARN",
         thread: "log",

@@ -14,6 +14,7 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use crate::time::WallTime;
 pub use file::copy_to;
 use lossy_writer::LossyWriter;
 use rate_limit::CallSiteLimiter;
@@ -26,8 +27,6 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
-
-use crate::timestamp;
 
 /// Set once the configuration is read.
 static MY_ID: OnceLock<i64> = OnceLock::new();
@@ -151,7 +150,7 @@ where
         }
         let thread = std::thread::current();
         let line = Line {
-            unix_ms: timestamp::wall_ms(),
+            time: WallTime::now(),
             my_id: MY_ID.get().copied(),
             level: about.level().as_str(),
             thread: thread.name().unwrap_or("thread"),
@@ -167,7 +166,7 @@ where
 }
 
 struct Line<'a> {
-    unix_ms: i64,
+    time: WallTime,
     my_id: Option<i64>,
     level: &'a str,
     thread: &'a str,
@@ -178,7 +177,7 @@ struct Line<'a> {
 
 impl Line<'_> {
     fn text(&self, out: &mut impl fmt::Write) -> fmt::Result {
-        let time = timestamp::local(self.unix_ms, "%F %T,%3f");
+        let time = self.time.local("%F %T,%3f");
         let id = self.my_id.map_or(String::new(), |id| id.to_string());
         let level = self.level;
         let thread = self.thread;
@@ -197,7 +196,7 @@ impl Line<'_> {
     }
 
     fn json(&self, out: &mut impl fmt::Write) -> fmt::Result {
-        write!(out, "{{\"time\":\"{}\"", utc_time(self.unix_ms))?;
+        write!(out, "{{\"time\":\"{}\"", self.time.utc("%FT%T%.3fZ"))?;
         write!(out, ",\"level\":\"{}\"", self.level)?;
         if let Some(id) = self.my_id {
             write!(out, ",\"myid\":{id}")?;
@@ -265,10 +264,6 @@ impl Visit for EventText {
     }
 }
 
-fn utc_time(unix_ms: i64) -> String {
-    timestamp::utc(unix_ms, "%FT%T%.3fZ")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -277,7 +272,7 @@ mod tests {
 
     fn line(said: &EventText) -> Line<'_> {
         Line {
-            unix_ms: 1_795_235_426_042,
+            time: WallTime::from_millis(1_795_235_426_042),
             my_id: Some(3),
             level: "INFO",
             thread: "main",

@@ -1,6 +1,7 @@
 //! Formats stats, events and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
 
-use base::timestamp;
+use base::time::WallTime;
+use base::timestamp::JAVA_DATE;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use proto::Stat;
 use serde_json::{Value, json};
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use crate::Event;
 
 pub fn stat_lines(stat: &Stat) -> String {
-    let date = |unix_ms| timestamp::local(unix_ms, timestamp::JAVA_DATE);
+    let date = |unix_ms| WallTime::from_millis(unix_ms).local(JAVA_DATE);
     format!(
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\n\
          dataVersion = {}\naclVersion = {}\nephemeralOwner = 0x{:x}\ndataLength = {}\nnumChildren = {}",

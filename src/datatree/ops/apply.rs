@@ -25,7 +25,7 @@ pub fn apply<'a>(
         listener,
         session: SessionId(header.client_id),
         zxid: header.zxid,
-        time: header.time,
+        time: header.time(),
     };
     let applied = apply_one(&mut cx, header.op, &mut body)?;
     let digest: Option<TxnDigest> = jute::read(&mut body).ok();

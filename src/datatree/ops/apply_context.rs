@@ -2,6 +2,7 @@
 
 use base::ids::SessionId;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::WallTime;
 use jute::{Buffer, Text};
 use proto::{ErrorCode, OpCode, Stat};
 
@@ -79,7 +80,7 @@ pub(super) struct Apply<'t, O: ChangeListener> {
     pub listener: &'t mut O,
     pub session: SessionId,
     pub zxid: i64,
-    pub time: i64,
+    pub time: WallTime,
 }
 
 impl<O: ChangeListener> Apply<'_, O> {

@@ -1,5 +1,6 @@
 //! create, create2, createContainer and createTTL, as single requests and in a multi.
 
+use base::time::{AsMillis, millis};
 use jute::{Buffer, Text};
 use proto::client::CreateRequest;
 use proto::txn::CreateTxnV0;
@@ -100,7 +101,7 @@ pub(super) fn check(
 
     let kind = match op {
         OpCode::CREATE_CONTAINER => Kind::Container,
-        OpCode::CREATE_TTL => Kind::Ttl(ttl),
+        OpCode::CREATE_TTL => Kind::Ttl(millis(ttl)),
         _ if is_ephemeral(flags) => Kind::Ephemeral(ctx.session.0),
         _ => Kind::Persistent,
     };
@@ -150,7 +151,7 @@ fn check_mode(ctx: &WriteContext<'_>, op: OpCode, flags: i32, ttl: i64) -> Resul
 fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
     match kind {
         Kind::Container => put(out, &parent_cversion),
-        Kind::Ttl(ttl) => put(out, &(parent_cversion, ttl)),
+        Kind::Ttl(ttl) => put(out, &(parent_cversion, ttl.millis_i64())),
         Kind::Ephemeral(_) => put(out, &(true, parent_cversion)),
         Kind::Persistent => put(out, &(false, parent_cversion)),
     }
@@ -181,7 +182,7 @@ pub(super) fn read<'a>(
     };
     let kind = match op {
         OpCode::CREATE_CONTAINER => Kind::Container,
-        OpCode::CREATE_TTL => Kind::Ttl(jute::read::<i64>(body)? & TTL_MS_MAX),
+        OpCode::CREATE_TTL => Kind::Ttl(millis(jute::read::<i64>(body)? & TTL_MS_MAX)),
         _ if is_ephemeral => Kind::Ephemeral(session),
         _ => Kind::Persistent,
     };

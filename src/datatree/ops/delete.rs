@@ -1,5 +1,6 @@
 //! delete, and the removal of empty containers and expired TTL znodes.
 
+use base::time::WallTime;
 use jute::Text;
 use proto::client::{DeleteContainerRequest, DeleteRequest};
 use proto::txn::DeleteTxn;
@@ -47,8 +48,8 @@ pub(super) fn check_container(
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
-    let age_ms = ctx.time - node.stat.mtime;
-    if !ctx.rules.is_outdated(node.kind, node.stat.cversion, age_ms) {
+    let age = ctx.time - WallTime::from_millis(node.stat.mtime);
+    if !ctx.rules.is_outdated(node.kind, node.stat.cversion, age) {
         return Err(ErrorCode::BAD_VERSION);
     }
     record_change(ctx, path, parent_path, node)?;

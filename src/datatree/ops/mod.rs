@@ -39,11 +39,13 @@ mod write;
 mod write_context;
 
 use std::cell::{Cell, RefCell};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 pub use apply::{apply, leading_bytes, leading_path, path_of, rebuild_quota_index, recount_quotas};
 pub use apply_context::{Applied, Change, ChangeListener, Unwatched};
 use base::hashing::RandomState;
+use base::time::{AtomicTime, Wall, WallTime};
 pub use early::refusal as early_refusal;
 pub use forwarding::Forwarding;
 pub use global::needs_global_session;
@@ -75,8 +77,8 @@ pub struct Rules {
     /// `extrasize`.
     pub txn_bytes_max: usize,
     pub reconfig_enabled: bool,
-    /// Containers that never had a child are removed at this age; 0: never.
-    pub container_never_used_ms: i64,
+    /// Containers that never had a child are removed at this age.
+    pub unused_container_age_max: Option<Duration>,
     pub quota_warnings: LogRateLimit,
     pub multi_read: read::MultiReadLimits,
     pub extensions: keeper::Extensions,
@@ -86,15 +88,15 @@ pub struct Rules {
 /// Rate-limits a warning that would otherwise be logged for every request.
 #[derive(Default)]
 pub struct LogRateLimit {
-    last_ms: AtomicI64,
+    logged_at: AtomicTime<Wall>,
 }
 
 impl LogRateLimit {
     /// Tolerates the wall clock going backwards.
-    fn is_due(&self, now_ms: i64, pause_ms: u64) -> bool {
-        let is_due = now_ms.abs_diff(self.last_ms.load(Ordering::Relaxed)) >= pause_ms;
+    fn is_due(&self, now: WallTime, pause: Duration) -> bool {
+        let is_due = now.abs_diff(self.logged_at.load(Ordering::Relaxed)) >= pause;
         if is_due {
-            self.last_ms.store(now_ms, Ordering::Relaxed);
+            self.logged_at.store(now, Ordering::Relaxed);
         }
         is_due
     }
@@ -102,19 +104,19 @@ impl LogRateLimit {
 
 impl Rules {
     /// Whether a childless container or TTL znode is due for removal.
-    pub fn is_outdated(&self, kind: Kind, cversion: i32, age_ms: i64) -> bool {
-        let never_used_ms = self.container_never_used_ms;
+    pub fn is_outdated(&self, kind: Kind, cversion: i32, age: Duration) -> bool {
+        let age_max = self.unused_container_age_max;
         match kind {
-            Kind::Container => cversion > 0 || (never_used_ms != 0 && age_ms > never_used_ms),
-            Kind::Ttl(ms) => age_ms > ms,
+            Kind::Container => cversion > 0 || age_max.is_some_and(|max| age > max),
+            Kind::Ttl(ttl) => age > ttl,
             Kind::Persistent | Kind::Ephemeral(_) => false,
         }
     }
 
     /// Exceeding a soft limit only logs a rate-limited warning.
-    fn soft_quota_exceeded(&self, path: &str, exceeded: &Exceeded, now_ms: i64) {
-        const PAUSE_MS: u64 = 1000;
-        if self.quota_warnings.is_due(now_ms, PAUSE_MS) {
+    fn soft_quota_exceeded(&self, path: &str, exceeded: &Exceeded, now: WallTime) {
+        const PAUSE: Duration = Duration::from_secs(1);
+        if self.quota_warnings.is_due(now, PAUSE) {
             tracing::warn!("{}", exceeded.message(path));
         }
     }

@@ -6,6 +6,7 @@ use std::hash::BuildHasher;
 
 use base::hashing::RandomState;
 use base::ids::SessionId;
+use base::time::WallTime;
 use hashbrown::hash_table::Entry;
 use hashbrown::{HashMap, HashTable};
 use proto::{Stat, StatPersisted};
@@ -32,7 +33,7 @@ impl ChangeRecord {
         acl: AclList,
         data_len: usize,
         zxid: i64,
-        time: i64,
+        time: WallTime,
     ) -> ChangeRecord {
         ChangeRecord {
             exists: true,
@@ -41,8 +42,8 @@ impl ChangeRecord {
                 czxid: zxid,
                 mzxid: zxid,
                 pzxid: zxid,
-                ctime: time,
-                mtime: time,
+                ctime: time.as_millis(),
+                mtime: time.as_millis(),
                 ephemeral_owner: kind.owner(),
                 ..StatPersisted::default()
             },

@@ -82,7 +82,7 @@ fn propose(
     node.stat.version = VERSION;
     node.data_len = text.len();
     node.stat.mzxid = ctx.zxid;
-    node.stat.mtime = ctx.time;
+    node.stat.mtime = ctx.time.as_millis();
     ctx.record_change(path::CONFIG, node, Effect::Data(Some(text.as_bytes())));
     let requester = requester(ctx);
     if let Some(members) = &mut ctx.members {

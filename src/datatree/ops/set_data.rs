@@ -25,7 +25,7 @@ pub(super) fn check(
     node.data_len = request.data.or_empty().len();
     let new_bytes = node.memory_bytes(path);
     node.stat.mzxid = ctx.zxid;
-    node.stat.mtime = ctx.time;
+    node.stat.mtime = ctx.time.as_millis();
     put(out, &request.path);
     put(out, &request.data);
     put(out, &node.stat.version);

@@ -2,6 +2,7 @@
 //! for a full disk. Only prep refuses, so a follower applies whatever is committed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use base::memory::{Account, MemoryBudget};
 use proto::ErrorCode;
@@ -12,7 +13,7 @@ use crate::tree::Tree;
 
 /// Writes may not use the last 1/`RESERVED_PART` of the limit, which is for new sessions and for checkpoints.
 const RESERVED_PART: usize = 16;
-const LOG_PAUSE_MS: u64 = 60_000;
+const LOG_PAUSE: Duration = Duration::from_secs(60);
 
 pub struct TreeLimit {
     account: Account,
@@ -110,7 +111,7 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), Err
         return Ok(());
     }
     limit.account.count_refusal();
-    if limit.log.is_due(ctx.time, LOG_PAUSE_MS) {
+    if limit.log.is_due(ctx.time, LOG_PAUSE) {
         tracing::error!(
             session = %ctx.session,
             path = ?leading_path(record),

@@ -36,7 +36,7 @@ pub fn write(
         client_id: ctx.session.0,
         cxid,
         zxid: ctx.zxid,
-        time: ctx.time,
+        time: ctx.time.as_millis(),
         op: op.code(),
     };
     put(out, &header);

@@ -1,6 +1,7 @@
 //! The context, helpers and error type for validating a write.
 
 use base::ids::SessionId;
+use base::time::WallTime;
 use proto::{Acl, ErrorCode};
 
 use super::members::Members;
@@ -23,7 +24,7 @@ pub struct WriteContext<'a> {
     pub ids: &'a [Id],
     pub zxid: i64,
     /// Wall clock; the same for every part of a multi.
-    pub time: i64,
+    pub time: WallTime,
     /// The request was forwarded by a learner, which waits for a transaction even if the request is malformed.
     pub is_remote: bool,
     /// Set only on a leader; `None` when standalone.

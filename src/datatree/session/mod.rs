@@ -18,6 +18,7 @@ use base::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
 use base::hashing::RandomState;
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
+use base::time::{WallTime, millis};
 use hashbrown::HashMap;
 
 /// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
@@ -111,7 +112,7 @@ impl Session {
     pub fn record(&self, state: SessionState) -> SessionRecord {
         SessionRecord {
             state,
-            timeout_ms: self.timeout_ms(),
+            timeout: millis(self.timeout_ms()).into(),
             ..SessionRecord::default()
         }
     }
@@ -121,7 +122,7 @@ impl Session {
     }
 
     /// Call before the session's connection is closed.
-    pub fn log_end(&self, log: &ClientLog, record: SessionRecord, unix_ms: i64) {
+    pub fn log_end(&self, log: &ClientLog, record: SessionRecord, time: WallTime) {
         let last_connection = self.last_connection.lock().take();
         if record.state == SessionState::Expired
             && self.conn().is_none()
@@ -129,7 +130,7 @@ impl Session {
         {
             log.push_expired(*entry);
         }
-        log.push(Entry::new(unix_ms, self.id.0, Event::Session(record)));
+        log.push(Entry::new(time, self.id.0, Event::Session(record)));
     }
 
     pub fn set_owner(&self, owner: Owner) {
@@ -393,9 +394,9 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// `server` is the low byte of the server's id. `wall_ms` makes session ids differ after a restart.
-    pub fn new(tick_ms: i32, server: u8, wall_ms: i64) -> Sessions {
-        let first = (i64::from(server) << 56) | ((wall_ms << 16) & 0x00ff_ffff_ffff_0000);
+    /// `server` is the low byte of the server's id. `now` makes session ids differ after a restart.
+    pub fn new(tick_ms: i32, server: u8, now: WallTime) -> Sessions {
+        let first = (i64::from(server) << 56) | ((now.as_millis() << 16) & 0x00ff_ffff_ffff_0000);
         // As an ephemeral owner this value marks containers, so no session may have it.
         let next_id = if first == i64::MIN { first + 1 } else { first };
         let table = Table {
@@ -688,7 +689,7 @@ mod tests {
     #[test]
     fn expires_soon_after_its_timeout() {
         for began in [0, 1, 500, 999] {
-            let sessions = Sessions::new(1000, 1, 0);
+            let sessions = Sessions::new(1000, 1, WallTime::ZERO);
             sessions.track(SessionId(7), 3000, began);
             assert_eq!(expired(&sessions, began + 3000), [0i64; 0]);
             let due = sessions.next_deadline_ms(began + 2500);
@@ -699,9 +700,9 @@ mod tests {
 
     #[test]
     fn ids_stay_unique_after_clock_is_set_back() {
-        let before = Sessions::new(1000, 1, 5);
+        let before = Sessions::new(1000, 1, WallTime::from_millis(5));
         let ids = [before.new_id(), before.new_id()];
-        let after = Sessions::new(1000, 1, 5);
+        let after = Sessions::new(1000, 1, WallTime::from_millis(5));
         for id in ids {
             after.track(id, 3000, 0);
         }
@@ -710,7 +711,7 @@ mod tests {
 
     #[test]
     fn next_deadline_is_first_bucket_or_one_tick() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         assert_eq!(sessions.next_deadline_ms(100), 1100);
         sessions.track(SessionId(7), 3000, 100);
         assert_eq!(sessions.next_deadline_ms(100), 1100);
@@ -719,7 +720,7 @@ mod tests {
 
     #[test]
     fn touch_postpones_expiry() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 3000, 0);
         sessions.touch(&session, 2500);
         assert_eq!(expired(&sessions, 4000), [0i64; 0]);
@@ -728,7 +729,7 @@ mod tests {
 
     #[test]
     fn a_shorter_timeout_counts_at_once() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 60_000, 0);
         sessions.touch_with(&session, 2000, 0);
         assert_eq!(expired(&sessions, 3000), [7]);
@@ -736,7 +737,7 @@ mod tests {
 
     #[test]
     fn frequent_timeout_changes_do_not_leak_bucket_entries() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 60_000, 0);
         for now in 0..10_000 {
             sessions.touch_with(&session, 2000, now);
@@ -750,7 +751,7 @@ mod tests {
 
     #[test]
     fn extension_lasts_until_next_touch() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 2000, 0);
         let silent_since = session.silent_since_ms();
         let mut out = Vec::new();
@@ -766,7 +767,7 @@ mod tests {
 
     #[test]
     fn touch_before_extension_keeps_full_timeout() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 30_000, 0);
         let mut out = Vec::new();
         sessions.expired(31_000, &mut out);
@@ -778,7 +779,7 @@ mod tests {
 
     #[test]
     fn a_session_that_is_closing_is_not_expired_again() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 2000, 0);
         assert!(session.begin_closing());
         assert!(!session.begin_closing());
@@ -787,7 +788,7 @@ mod tests {
 
     #[test]
     fn the_last_connection_holds_the_session() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), 2000, 0);
         assert_eq!(session.attach(ConnId(0)), None);
         assert_eq!(session.attach(ConnId(5)), Some(ConnId(0)));
@@ -799,7 +800,7 @@ mod tests {
 
     #[test]
     fn kept_session_is_checked_again() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         sessions.track(SessionId(7), 2000, 0);
         let mut out = Vec::new();
         sessions.expired(3000, &mut out);
@@ -812,7 +813,7 @@ mod tests {
 
     #[test]
     fn a_local_session_becomes_global_or_ends_and_never_both() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         let upgraded = sessions.track_local(SessionId(7), 2000, 0);
         assert!(upgraded.is_local());
         assert_eq!(sessions.local_len(), 1);
@@ -828,7 +829,7 @@ mod tests {
 
     #[test]
     fn global_session_is_not_local() {
-        let sessions = Sessions::new(1000, 1, 0);
+        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
         assert!(!sessions.track(SessionId(7), 2000, 0).is_local());
         sessions.track_local(SessionId(8), 2000, 0);
         let committed = sessions.track(SessionId(8), 2000, 0);
@@ -839,10 +840,13 @@ mod tests {
 
     #[test]
     fn ids_carry_the_server_and_rise() {
-        let sessions = Sessions::new(1000, 0x72, 0x0102_0304_0506);
+        let sessions = Sessions::new(1000, 0x72, WallTime::from_millis(0x0102_0304_0506));
         let first = sessions.new_id();
         assert_eq!(first.0 as u64, 0x7202_0304_0506_0000);
         assert_eq!(sessions.new_id().0, first.0 + 1);
-        assert_ne!(Sessions::new(1000, 0x80, 0).new_id().0, i64::MIN);
+        assert_ne!(
+            Sessions::new(1000, 0x80, WallTime::ZERO).new_id().0,
+            i64::MIN
+        );
     }
 }

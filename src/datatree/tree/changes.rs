@@ -268,6 +268,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::collections::BTreeMap;
 
+    use base::time::WallTime;
     use proptest::prelude::*;
 
     use super::super::{Kind, NewNode};
@@ -335,7 +336,7 @@ mod tests {
             kind: Kind::Persistent,
             parent_cversion: -1,
             zxid,
-            time: 0,
+            time: WallTime::ZERO,
         });
         tree.set_last_zxid(Zxid(zxid));
     }
@@ -437,7 +438,7 @@ mod tests {
                     Step::Create(n) => create(&mut tree, &path(n), zxid),
                     Step::Set(n, v) => if let Some(id) = tree.find(&path(n)) {
                         let version = tree.node(id).version + 1;
-                        tree.set_data(id, Some(&vec![v; v as usize]), version, zxid, 0);
+                        tree.set_data(id, Some(&vec![v; v as usize]), version, zxid, WallTime::ZERO);
                     },
                     Step::Delete(n) => match tree.find(&path(n)) {
                         Some(id) if tree.node(id).child_count() == 0 => tree.delete(id, zxid),

@@ -79,6 +79,8 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::time::WallTime;
+
     use super::super::{Kind, NewNode};
     use super::*;
 
@@ -90,7 +92,7 @@ mod tests {
             kind: Kind::Persistent,
             parent_cversion: -1,
             zxid: 0,
-            time: 0,
+            time: WallTime::ZERO,
         };
         tree.create(node).unwrap()
     }

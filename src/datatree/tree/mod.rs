@@ -28,6 +28,7 @@ use base::hashing::RandomState;
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use base::memory::Reservation;
+use base::time::WallTime;
 use changes::Changes;
 use digest::{NodeDigest, TreeDigest};
 use hashbrown::{HashMap, HashSet};
@@ -58,7 +59,7 @@ pub struct NewNode<'a> {
     /// The parent's cversion after the create; -1 increments the current value.
     pub parent_cversion: i32,
     pub zxid: i64,
-    pub time: i64,
+    pub time: WallTime,
 }
 
 /// The ephemerals of a session.
@@ -581,7 +582,7 @@ impl Tree {
         data: Option<&[u8]>,
         version: i32,
         zxid: i64,
-        time: i64,
+        time: WallTime,
     ) {
         self.put_data(id, data);
         let node = self.slab.get_mut(id);

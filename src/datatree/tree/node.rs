@@ -9,7 +9,9 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
+use base::time::{AsMillis, WallTime, millis};
 use proto::StatPersisted;
 
 use super::digest::NodeDigest;
@@ -38,7 +40,7 @@ pub enum Kind {
     Persistent,
     Ephemeral(i64),
     Container,
-    Ttl(i64),
+    Ttl(Duration),
 }
 
 impl Kind {
@@ -47,7 +49,7 @@ impl Kind {
         match owner {
             0 => Kind::Persistent,
             CONTAINER_OWNER => Kind::Container,
-            o if extended && (o as u64) & TTL_MARK == TTL_MARK => Kind::Ttl(o & TTL_MS_MAX),
+            o if extended && (o as u64) & TTL_MARK == TTL_MARK => Kind::Ttl(millis(o & TTL_MS_MAX)),
             o => Kind::Ephemeral(o),
         }
     }
@@ -64,7 +66,7 @@ impl Kind {
             Kind::Persistent => 0,
             Kind::Ephemeral(session) => session,
             Kind::Container => CONTAINER_OWNER,
-            Kind::Ttl(ms) => TTL_MARK as i64 | ms,
+            Kind::Ttl(ttl) => TTL_MARK as i64 | ttl.millis_i64(),
         }
     }
 
@@ -77,8 +79,8 @@ impl Kind {
 pub struct Node {
     pub czxid: i64,
     pub mzxid: i64,
-    pub ctime: i64,
-    pub mtime: i64,
+    pub ctime: WallTime,
+    pub mtime: WallTime,
     pub owner: i64,
     pub version: i32,
     pub aversion: i32,
@@ -171,8 +173,8 @@ impl Node {
         let mut node = Node {
             czxid: 0,
             mzxid: 0,
-            ctime: 0,
-            mtime: 0,
+            ctime: WallTime::ZERO,
+            mtime: WallTime::ZERO,
             owner: 0,
             version: 0,
             aversion: 0,
@@ -262,8 +264,8 @@ impl Node {
             czxid: self.czxid,
             mzxid: self.mzxid,
             pzxid: self.pzxid(),
-            ctime: self.ctime,
-            mtime: self.mtime,
+            ctime: self.ctime.as_millis(),
+            mtime: self.mtime.as_millis(),
             version: self.version,
             cversion: self.cversion(),
             aversion: self.aversion,
@@ -279,7 +281,10 @@ impl Node {
     pub(super) fn preload(&self) -> i64 {
         let bytes = self.name_len ^ u32::from(self.flags.0.load(Ordering::Relaxed));
         let links = self.parent.0 ^ self.buf.len() as u32;
-        self.czxid ^ self.owner ^ self.mtime ^ i64::from(bytes ^ links ^ self.dir.is_some() as u32)
+        self.czxid
+            ^ self.owner
+            ^ self.mtime.as_millis()
+            ^ i64::from(bytes ^ links ^ self.dir.is_some() as u32)
     }
 
     /// Prefetches name and data, or only their first cache lines if they are long.

@@ -70,6 +70,8 @@ impl Tree {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::time::WallTime;
+
     use super::super::{Kind, NewNode};
     use super::*;
 
@@ -81,7 +83,7 @@ mod tests {
             kind: Kind::Persistent,
             parent_cversion: -1,
             zxid: 1,
-            time: 0,
+            time: WallTime::ZERO,
         };
         tree.create(node).unwrap();
     }

@@ -1,6 +1,7 @@
 //! The on-disk representation of nodes, and loading a tree from it.
 
 use base::ids::{SessionId, Zxid};
+use base::time::WallTime;
 use proto::StatPersisted;
 
 use super::acl::AclList;
@@ -141,8 +142,8 @@ impl Tree {
         let node = self.slab.get_mut(id);
         node.czxid = stat.czxid;
         node.mzxid = stat.mzxid;
-        node.ctime = stat.ctime;
-        node.mtime = stat.mtime;
+        node.ctime = WallTime::from_millis(stat.ctime);
+        node.mtime = WallTime::from_millis(stat.mtime);
         node.version = stat.version;
         node.aversion = stat.aversion;
         node.acl = stored.acl;

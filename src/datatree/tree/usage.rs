@@ -88,6 +88,7 @@ impl Tree {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use base::ids::{SessionId, Zxid};
+    use base::time::WallTime;
     use proptest::prelude::*;
 
     use super::super::cursor::Cursor;
@@ -103,7 +104,7 @@ mod tests {
             kind,
             parent_cversion: -1,
             zxid: 1,
-            time: 0,
+            time: WallTime::ZERO,
         };
         tree.create(new).ok()
     }
@@ -131,9 +132,9 @@ mod tests {
                 match (action, tree.find(&path)) {
                     (0, None) => _ = create(&mut tree, &path, len, Kind::Container),
                     (_, None) => _ = create(&mut tree, &path, len, Kind::Persistent),
-                    (0, Some(_)) => tree.set_data(NodeId::ROOT, Some(&vec![1; len]), 1, 1, 0),
+                    (0, Some(_)) => tree.set_data(NodeId::ROOT, Some(&vec![1; len]), 1, 1, WallTime::ZERO),
                     (1, Some(id)) if tree.node(id).child_count() == 0 => tree.delete(id, 1),
-                    (_, Some(id)) => tree.set_data(id, Some(&vec![1; len]), 1, 1, 0),
+                    (_, Some(id)) => tree.set_data(id, Some(&vec![1; len]), 1, 1, WallTime::ZERO),
                 }
                 let recount: usize = tree.all().map(|(_, node)| tree.bytes_of(node)).sum();
                 prop_assert_eq!(tree.node_bytes, recount);

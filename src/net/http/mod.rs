@@ -16,6 +16,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::time::WallTime;
 use bytes::{Buf, Bytes, BytesMut};
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 use rustls::pki_types::CertificateDer;
@@ -378,7 +379,7 @@ impl Connection {
         for (name, value) in &response.headers {
             put(name, value);
         }
-        put("Date", &http_date(base::timestamp::wall_ms()));
+        put("Date", &http_date(WallTime::now()));
         put("Content-Length", &len.to_string());
         put("X-Content-Type-Options", "nosniff");
         if self.is_secure {
@@ -436,8 +437,8 @@ impl Connection {
 }
 
 /// `Sun, 06 Nov 1994 08:49:37 GMT`
-fn http_date(unix_ms: i64) -> String {
-    base::timestamp::utc(unix_ms, "%a, %d %b %Y %T GMT")
+fn http_date(time: WallTime) -> String {
+    time.utc("%a, %d %b %Y %T GMT")
 }
 
 /// Returns `None` at EOF.

@@ -3,6 +3,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base::time::WallTime;
+
 use super::*;
 
 /// Returns a port that has practically no idle timeout, and its address.
@@ -150,7 +152,10 @@ async fn trailers_are_bounded() {
 
 #[tokio::test]
 async fn responses_have_a_date() {
-    assert_eq!(http_date(784_111_777_000), "Sun, 06 Nov 1994 08:49:37 GMT");
+    assert_eq!(
+        http_date(WallTime::from_millis(784_111_777_000)),
+        "Sun, 06 Nov 1994 08:49:37 GMT"
+    );
     for request in ["GET / HTTP/1.0\r\n\r\n", "nonsense\r\n\r\n"] {
         let response = talk(&[request]).await;
         let is_date = |line: &str| line.starts_with("Date: ") && line.ends_with(" GMT");

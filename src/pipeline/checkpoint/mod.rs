@@ -19,7 +19,7 @@ use base::hooks;
 use base::ids::Zxid;
 use base::locks::{Mutex, RwLock};
 use base::memory::MemoryBudget;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::ops::encoded;
 use datatree::tree::Tree;
 use datatree::tree::acl::{self, AclList};
@@ -102,7 +102,7 @@ pub struct Checkpointer<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct LastCheckpoint {
     pub zxid: Zxid,
-    pub unix_ms: i64,
+    pub time: WallTime,
 }
 
 /// The background thread's end of the stop channel.
@@ -339,7 +339,7 @@ impl Checkpointer<'_> {
                 self.checkpoints.stats.metrics.snapshottime.record(took);
                 *self.checkpoints.last.lock() = Some(LastCheckpoint {
                     zxid: image.zxid,
-                    unix_ms: wall_ms(),
+                    time: WallTime::now(),
                 });
             }
             Ok(false) => {}
@@ -647,7 +647,7 @@ mod tests {
             kind: datatree::tree::Kind::Persistent,
             parent_cversion: -1,
             zxid: 1,
-            time: 0,
+            time: WallTime::ZERO,
         });
         assert!(stored_bytes(&tree) > 1000);
         tree.delete(id.unwrap(), 2);

@@ -38,6 +38,7 @@ pub(crate) fn remove_orphans(tree: &mut Tree) {
 
 #[cfg(test)]
 mod tests {
+    use base::time::WallTime;
     use datatree::tree::{Kind, NewNode};
 
     use super::*;
@@ -54,7 +55,7 @@ mod tests {
                 kind: Kind::Ephemeral(7),
                 parent_cversion: -1,
                 zxid: 1,
-                time: 0,
+                time: WallTime::ZERO,
             };
             tree.create(node).expect("the parent exists");
         }

@@ -10,7 +10,7 @@ use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::logging::RepeatFilter;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
 
@@ -172,8 +172,8 @@ impl<'a> Snapshots<'a> {
         // A snapshot does not cover what a learner has logged but not applied.
         let unapplied = log.bytes_from(self.applied().next().0);
         let bytes = log.bytes_from(newest.next().0).saturating_sub(unapplied);
-        let is_old = |began_ms| wall_ms().saturating_sub(began_ms) >= AGE_MAX.as_millis() as i64;
-        let is_scheduled = log.began_ms_after(newest).is_some_and(is_old)
+        let is_old = |began_at: WallTime| WallTime::now() - began_at >= AGE_MAX;
+        let is_scheduled = log.began_after(newest).is_some_and(is_old)
             || self
                 .policy
                 .snapshot_txns
@@ -265,7 +265,7 @@ impl<'a> Snapshots<'a> {
             None => return Ok(()),
             Some(age) if age.is_zero() || is_enabled(InjectedBug::PurgedTooYoung) => i64::MAX,
             Some(age) => {
-                let by_time = || log.last_before(wall_ms().saturating_sub(age.as_millis() as i64));
+                let by_time = || log.last_before(WallTime::now() - age);
                 self.ages
                     .outdated(age, log.last_zxid(), Instant::now(), by_time)
             }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use storage::{LogHandle, Purge, StorageError};
 
 use crate::context::Context;
@@ -208,7 +208,7 @@ impl CommitProcessor {
     fn measure_ack(&self, group: &Group, quorum: &dyn Quorum) {
         if matches!(self.context.role(), Role::Leading | Role::Learner) && quorum.acknowledges() {
             let metrics = &self.context.stats.metrics;
-            group.record_ages(wall_ms(), &[&metrics.proposal_ack_creation_latency]);
+            group.record_ages(WallTime::now(), &[&metrics.proposal_ack_creation_latency]);
         }
     }
 
@@ -220,8 +220,10 @@ impl CommitProcessor {
         metrics.write_commit_proc_issued.record(txns as i64);
         let arrived = &metrics.propagation_latency;
         match self.context.role() {
-            Role::Leading => group.record_ages(wall_ms(), &[arrived, &metrics.quorum_ack_latency]),
-            Role::Learner => group.record_ages(wall_ms(), &[arrived]),
+            Role::Leading => {
+                group.record_ages(WallTime::now(), &[arrived, &metrics.quorum_ack_latency])
+            }
+            Role::Learner => group.record_ages(WallTime::now(), &[arrived]),
             Role::Standalone | Role::Looking | Role::ReadOnly => {}
         }
     }

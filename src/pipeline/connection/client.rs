@@ -19,7 +19,7 @@ use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::slow_log::Cause;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::auth::Id;
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -108,8 +108,8 @@ const LINGER: Duration = Duration::from_secs(1);
 pub struct Client {
     pub id: ConnId,
     pub remote: SocketAddr,
-    /// Wall-clock time of the connect.
-    pub since_ms: i64,
+    /// When the client connected.
+    pub since: WallTime,
     /// When the client last sent something, on the session clock.
     heard_at_ms: AtomicI64,
     pub stats: ClientStats,
@@ -177,7 +177,7 @@ impl Client {
         Client {
             id,
             remote,
-            since_ms: wall_ms(),
+            since: WallTime::now(),
             heard_at_ms: AtomicI64::new(0),
             stats,
             is_extended: AtomicBool::new(false),

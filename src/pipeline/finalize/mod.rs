@@ -256,7 +256,7 @@ impl FinalProcessor {
         // A close without consequences is recorded only by the client's own members.
         let is_own = requester.is_some() || id.0.to_be_bytes()[0] == self.context.sessions.server();
         if is_own || state == SessionState::Expired || record.ephemerals > 0 {
-            session.log_end(&self.context.events.client_log, record, header.time);
+            session.log_end(&self.context.events.client_log, record, header.time());
         }
         let conn = session.conn();
         let other = conn.filter(|conn| requester.is_none_or(|client| client.id != *conn));

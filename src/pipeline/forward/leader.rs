@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId, Zxid};
+use base::time::WallTime;
 use base::time_slice::TimeSlice;
-use base::timestamp::wall_ms;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
 use datatree::session::{Origin, Owner, Session};
@@ -79,7 +79,7 @@ impl LearnerRequests<'_> {
         time_left: &mut Duration,
     ) -> (Result<usize, PacketError>, Wake) {
         let tree = self.context.tree.read();
-        let time = wall_ms();
+        let time = WallTime::now();
         let mut preparing = self.prep.lock();
         let Some(prep) = preparing.prep() else {
             return (Ok(packets.len()), Wake::Nobody);
@@ -128,7 +128,7 @@ impl LearnerRequests<'_> {
         ids: &[Id],
         tree: &Tree,
         prep: &mut Prep,
-        time: i64,
+        time: WallTime,
     ) {
         let id = SessionId(request.session_id);
         let op = match (Write::of(request.op), ops::route(request.op)) {
@@ -249,7 +249,7 @@ impl LearnerRequests<'_> {
                 server_byte: None,
                 joined_at: Zxid(NO_ZXID),
             };
-            self.prepare_one(origin, &request, &[], &tree, prep, wall_ms());
+            self.prepare_one(origin, &request, &[], &tree, prep, WallTime::now());
         }
         preparing.submitted(1, GroupSource::Many)
     }

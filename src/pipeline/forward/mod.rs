@@ -18,7 +18,7 @@ use base::hashing::RandomState;
 use base::ids::{LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
@@ -161,14 +161,14 @@ impl Forwarder {
     /// Seeding the request numbers from the clock makes them differ across restarts.
     pub(crate) fn new(context: Arc<Context>) -> Forwarder {
         let server = context.settings.session_id_byte;
-        let wall_ms = wall_ms();
+        let seed = WallTime::now().as_millis();
         Forwarder {
             context,
             forward: OnceLock::new(),
             numbers: RequestNumbers {
                 server: u32::from(server) << RequestNumbers::COUNTER_BITS,
-                next: AtomicU32::new(wall_ms as u32),
-                done: AtomicI32::new((wall_ms - 1) as i32),
+                next: AtomicU32::new(seed as u32),
+                done: AtomicI32::new((seed - 1) as i32),
             },
             waiting: Rank::Forwarder.mutex(Waiters::default()),
             touched: Mutex::default(),

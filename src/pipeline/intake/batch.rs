@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::SessionId;
 use base::locks::RwLockReadGuard;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::auth::Id;
 use datatree::ops::{Forwarding, Write, Written};
 use datatree::tree::Tree;
@@ -27,7 +27,7 @@ pub(crate) struct Batch<'a> {
     /// When the tree's lock was acquired.
     pub now: Instant,
     /// Wall-clock time for the batch's transactions, read for the first one.
-    wall_ms: Option<i64>,
+    wall_time: Option<WallTime>,
     /// Responses that were sent without waiting.
     pub answered: u64,
     submitted: usize,
@@ -47,7 +47,7 @@ impl<'a> Batch<'a> {
             tree: stages.context.tree.read(),
             preparing: None,
             now: Instant::now(),
-            wall_ms: None,
+            wall_time: None,
             answered: 0,
             submitted: 0,
             forwarded: false,
@@ -67,7 +67,7 @@ impl<'a> Batch<'a> {
     #[inline]
     pub(crate) fn submit(&mut self, request: Request<'_>) -> Option<Written> {
         let Stages { context, prep, .. } = self.stages;
-        let time = *self.wall_ms.get_or_insert_with(wall_ms);
+        let time = *self.wall_time.get_or_insert_with(WallTime::now);
         let prep = self.preparing.get_or_insert_with(|| prep.lock()).prep()?;
         let written = prep.submit(&self.tree, &context.rules, time, request);
         self.submitted += usize::from(written != Written::Undecodable);

@@ -7,7 +7,7 @@
 
 use base::client_log::SessionState;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -79,7 +79,7 @@ pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut State, x
     if let Some(session) = &state.session {
         let record = session.record(SessionState::Closed);
         let client_log = &batch.stages.context.events.client_log;
-        session.log_end(client_log, record, wall_ms());
+        session.log_end(client_log, record, WallTime::now());
     }
     let is_first = state.queue.is_empty();
     let since = batch.now;

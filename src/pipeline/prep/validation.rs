@@ -1,6 +1,7 @@
 //! Validates a write against the tree and the outstanding changes, and encodes its transaction into the open group.
 
 use base::ids::{Epoch, SessionId, Zxid};
+use base::time::WallTime;
 use datatree::auth::Id;
 use datatree::ops::members::Members;
 use datatree::ops::outstanding::Pending;
@@ -100,7 +101,7 @@ impl Prep {
         &mut self,
         tree: &Tree,
         rules: &Rules,
-        time: i64,
+        time: WallTime,
         request: Request<'_>,
     ) -> Written {
         let zxid = self.last.next();

@@ -4,6 +4,7 @@ use std::sync::mpsc::channel;
 
 use base::child_process::in_mount_namespace;
 use base::ids::{Epoch, LinkId, Zxid};
+use base::time::WallTime;
 use datatree::tree::stored::StoredNode;
 use datatree::tree::{Kind, NewNode};
 use storage::testing::SmallDisk;
@@ -58,7 +59,7 @@ fn containers_are_not_removed_during_restore() {
         kind: Kind::Ephemeral(7),
         parent_cversion: -1,
         zxid: 1,
-        time: 0,
+        time: WallTime::ZERO,
     };
     other.create(orphan).unwrap();
     let zxid = Zxid(1000);

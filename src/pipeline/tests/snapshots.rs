@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base::child_process::in_mount_namespace;
 use base::ids::Zxid;
+use base::time::WallTime;
 use datatree::ops::Write;
 use storage::testing::SmallDisk;
 use storage::{StorageConfig, java};
@@ -59,7 +60,7 @@ fn snapshot_is_due_when_the_log_is_a_day_old() {
             client_id: 1,
             cxid: 1,
             zxid: 1,
-            time: base::timestamp::wall_ms() - hours * 3_600_000,
+            time: WallTime::now().as_millis() - hours * 3_600_000,
             op: OpCode::ERROR,
         };
         let mut group = Vec::new();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::ids::{ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use bytes::BytesMut;
 use datatree::ops;
 use net::election::ElectionInbox;
@@ -219,7 +219,7 @@ impl Events for Outbound {
         }
         if self.member.forwarding.upstream_id() == Some(link.id) {
             let metrics = &self.member.pipeline.stats.metrics;
-            let skew = self.heard.lock().packets(packets, wall_ms(), metrics);
+            let skew = self.heard.lock().packets(packets, WallTime::now(), metrics);
             if let Some(ms) = skew {
                 self.warn_of_clock_skew(ms);
             }

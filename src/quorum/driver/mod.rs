@@ -27,7 +27,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::MutexGuard;
 use base::memory::Reservation;
 use base::metrics::DetailedSummary;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 pub(crate) use combining_lock::CombiningLock;
 pub(crate) use feed::{DriverHandle, Task};
 use order::ZxidOrder;
@@ -186,7 +186,7 @@ impl QuorumPeer {
             Input::Persisted(Mark::Log(zxid)) => {
                 core.order.durable(*zxid);
                 if let Role::Leading { acks, .. } = &mut core.role {
-                    acks.durable(*zxid, wall_ms);
+                    acks.durable(*zxid, WallTime::now);
                 }
             }
             Input::Down(link) => {
@@ -200,7 +200,7 @@ impl QuorumPeer {
                 PacketKind::HANDOVER => self.note_planned_stop(*link, packet),
                 PacketKind::ACK => {
                     if let Role::Leading { acks, .. } = &mut core.role {
-                        acks.acked(*link, Zxid(packet.zxid), wall_ms);
+                        acks.acked(*link, Zxid(packet.zxid), WallTime::now);
                     }
                 }
                 PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {

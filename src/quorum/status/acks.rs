@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId, Zxid};
 use base::metrics::{DetailedSummary, Metrics};
+use base::time::WallTime;
 use proto::txn::TxnHeader;
 use zab::Txn;
 
@@ -19,7 +20,7 @@ pub(crate) struct Acks {
     /// The sampling interval in zxids. `None`: sampling is off.
     every: Option<i64>,
     /// The zxid and creation time of each sample, by the leader's clock.
-    proposed: VecDeque<(Zxid, i64)>,
+    proposed: VecDeque<(Zxid, WallTime)>,
     learners: HashMap<LinkId, Acknowledger>,
     own: Acknowledger,
 }
@@ -70,7 +71,7 @@ impl Acks {
 
     /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called only if a sample is
     /// recorded.
-    pub(crate) fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> i64) {
+    pub(crate) fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> WallTime) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
@@ -85,7 +86,7 @@ impl Acks {
     }
 
     /// Everything up to `zxid` is durable on this server.
-    pub(crate) fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> i64) {
+    pub(crate) fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> WallTime) {
         self.own.acknowledges(zxid, &self.proposed, now);
     }
 }
@@ -101,8 +102,8 @@ impl Acknowledger {
     fn acknowledges(
         &mut self,
         zxid: Zxid,
-        proposed: &VecDeque<(Zxid, i64)>,
-        now: impl FnOnce() -> i64,
+        proposed: &VecDeque<(Zxid, WallTime)>,
+        now: impl FnOnce() -> WallTime,
     ) {
         let Some(acked) = self.acked.filter(|acked| *acked < zxid) else {
             return;
@@ -116,7 +117,9 @@ impl Acknowledger {
         if reached.len() > 0 {
             let now = now();
             // Skip negative latencies, which mean that the clock was set back.
-            let latencies = reached.map(|(_, made)| now - made).filter(|ms| *ms >= 0);
+            let latencies = reached
+                .map(|(_, made)| now.millis_since(*made))
+                .filter(|ms| *ms >= 0);
             latencies.for_each(|ms| self.latency_ms.record(ms));
         }
     }
@@ -142,6 +145,10 @@ mod tests {
         counters.map(made).collect()
     }
 
+    fn at(ms: i64) -> impl FnOnce() -> WallTime {
+        move || WallTime::from_millis(ms)
+    }
+
     fn rig(frequency: i32) -> (Metrics, Acks) {
         let metrics = Metrics::default();
         let mut acks = Acks::new(frequency, ServerId(1), &metrics);
@@ -158,16 +165,16 @@ mod tests {
     #[test]
     fn every_nth_proposal_is_sampled_for_each_member() {
         let (metrics, mut acks) = rig(10);
-        acks.acked(LinkId(7), z(0), || 0);
+        acks.acked(LinkId(7), z(0), at(0));
         // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero in decimal.
         acks.proposed(&proposals(1..=12));
         acks.proposed(&proposals(13..=30));
         acks.durable(z(3), || panic!("nothing that is measured"));
-        acks.durable(z(4), || 5);
+        acks.durable(z(4), at(5));
         assert_eq!(measured(&metrics, "1"), (1, 2));
-        acks.durable(z(30), || 13);
+        acks.durable(z(30), at(13));
         assert_eq!(measured(&metrics, "1"), (3, 22));
-        acks.acked(LinkId(7), z(24), || 103);
+        acks.acked(LinkId(7), z(24), at(103));
         assert_eq!(measured(&metrics, "2"), (3, 300));
         acks.acked(LinkId(7), z(24), || panic!("not once more"));
     }
@@ -177,10 +184,10 @@ mod tests {
         let (metrics, mut acks) = rig(1);
         acks.proposed(&proposals(1..=5));
         acks.acked(LinkId(7), z(4), || panic!("it has not come so far"));
-        acks.acked(LinkId(7), z(0), || 0);
+        acks.acked(LinkId(7), z(0), at(0));
         acks.acked(LinkId(7), z(5), || panic!("that was before"));
         acks.proposed(&proposals(6..=6));
-        acks.acked(LinkId(7), z(6), || 4);
+        acks.acked(LinkId(7), z(6), at(4));
         assert_eq!(measured(&metrics, "2"), (1, 1));
         acks.left(LinkId(7));
         acks.proposed(&proposals(7..=7));
@@ -199,7 +206,7 @@ mod tests {
         assert!(off.proposed.is_empty());
         let (metrics, mut back) = rig(1);
         back.proposed(&proposals(1..=1));
-        back.durable(z(1), || 0);
+        back.durable(z(1), at(0));
         assert_eq!(measured(&metrics, "1"), (0, 0), "a clock that was set back");
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base::ids::ServerId;
 use base::metrics::{DetailedSummary, Metrics, Summary};
+use base::time::{WallTime, millis};
 use net::quorum::QueueMetrics;
 use proto::quorum::{PacketKind, QuorumPacket};
 use proto::txn::TxnHeader;
@@ -16,21 +17,22 @@ use proto::txn::TxnHeader;
 const UNCOMMITTED_MAX: usize = 4096;
 
 /// A larger clock skew between two members is logged.
-const SKEW_MS_MAX: i64 = 1000;
+const SKEW_MAX: Duration = Duration::from_secs(1);
 /// The length of one skew measurement.
-const SKEW_MEASURED_MS: i64 = 60_000;
+const SKEW_MEASURED: Duration = Duration::from_secs(60);
 
 /// Estimates how far this server's clock is ahead of the leader's: the minimum over one minute of arrival time minus
 /// transaction time. At least one packet should have arrived without delay.
 #[derive(Default)]
 struct Skew {
-    since: Option<i64>,
+    since: Option<WallTime>,
+    /// Negative if this clock is behind.
     ms_least: i64,
 }
 
 impl Skew {
-    fn came(&mut self, made: i64, now: i64) {
-        let ms = now - made;
+    fn came(&mut self, made: WallTime, now: WallTime) {
+        let ms = now.millis_since(made);
         match self.since {
             None => (self.since, self.ms_least) = (Some(now), ms),
             Some(_) => self.ms_least = self.ms_least.min(ms),
@@ -38,10 +40,10 @@ impl Skew {
     }
 
     /// Returns the skew once a minute, and only if too large.
-    fn told(&mut self, now: i64) -> Option<i64> {
+    fn told(&mut self, now: WallTime) -> Option<i64> {
         self.since
-            .take_if(|since| (now - *since).abs() >= SKEW_MEASURED_MS)?;
-        Some(self.ms_least).filter(|ms| ms.abs() > SKEW_MS_MAX)
+            .take_if(|since| now.abs_diff(*since) >= SKEW_MEASURED)?;
+        Some(self.ms_least).filter(|ms| millis(ms.saturating_abs()) > SKEW_MAX)
     }
 }
 
@@ -50,16 +52,16 @@ impl Skew {
 pub(crate) struct Heard {
     skew: Skew,
     /// The zxid and creation time of each proposal.
-    uncommitted: VecDeque<(i64, i64)>,
+    uncommitted: VecDeque<(i64, WallTime)>,
 }
 
 impl Heard {
-    /// Records packets that arrived together at wall-clock time `now`. Returns how many milliseconds this clock is
+    /// Records packets that arrived together at `now`. Returns how many milliseconds this clock is
     /// ahead of the leader's, if the skew should be logged now.
     pub(crate) fn packets(
         &mut self,
         packets: &[QuorumPacket],
-        now: i64,
+        now: WallTime,
         metrics: &Metrics,
     ) -> Option<i64> {
         let mut proposals = 0;
@@ -72,7 +74,7 @@ impl Heard {
                     proposals += 1;
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
                         self.skew.came(made, now);
-                        proposed.record(now - made);
+                        proposed.record(now.millis_since(made));
                         if self.uncommitted.len() == UNCOMMITTED_MAX {
                             self.uncommitted.pop_front();
                         }
@@ -82,14 +84,14 @@ impl Heard {
                 PacketKind::COMMIT | PacketKind::EARLYCOMMIT => {
                     commits += 1;
                     while let Some(made) = self.pop_committed(packet.zxid) {
-                        committed.record(now - made);
+                        committed.record(now.millis_since(made));
                     }
                 }
                 PacketKind::INFORM => {
                     commits += 1;
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
                         self.skew.came(made, now);
-                        committed.record(now - made);
+                        committed.record(now.millis_since(made));
                     }
                 }
                 _ => {}
@@ -105,7 +107,7 @@ impl Heard {
     }
 
     /// The time of the oldest proposal, if this commit covers that proposal.
-    fn pop_committed(&mut self, zxid: i64) -> Option<i64> {
+    fn pop_committed(&mut self, zxid: i64) -> Option<WallTime> {
         self.uncommitted.front().filter(|(of, _)| *of <= zxid)?;
         self.uncommitted.pop_front().map(|(_, made)| made)
     }
@@ -198,20 +200,36 @@ mod tests {
         };
         let proposal = |zxid| with_txn(PacketKind::PROPOSAL, zxid);
         let commit = |zxid| QuorumPacket::new(PacketKind::COMMIT, zxid);
-        heard.packets(&[proposal(5), proposal(6), proposal(7)], 10, &metrics);
+        heard.packets(
+            &[proposal(5), proposal(6), proposal(7)],
+            WallTime::from_millis(10),
+            &metrics,
+        );
         assert_eq!(sums(&metrics), ((3, 21), (0, 0)));
         // The proposal of 4 arrived before this server was in sync, so its time is unknown.
-        heard.packets(&[commit(4), commit(5), commit(6)], 13, &metrics);
+        heard.packets(
+            &[commit(4), commit(5), commit(6)],
+            WallTime::from_millis(13),
+            &metrics,
+        );
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
         // The leader's clock is ahead.
-        heard.packets(&[proposal(8), commit(8)], 1, &metrics);
+        heard.packets(
+            &[proposal(8), commit(8)],
+            WallTime::from_millis(1),
+            &metrics,
+        );
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
-        heard.packets(&[with_txn(PacketKind::INFORM, 9)], 4, &metrics);
+        heard.packets(
+            &[with_txn(PacketKind::INFORM, 9)],
+            WallTime::from_millis(4),
+            &metrics,
+        );
         assert_eq!(sums(&metrics), ((3, 21), (3, 21)));
         assert_eq!(metrics.learner_proposal_received_count.get(), 4);
         assert_eq!(metrics.learner_commit_received_count.get(), 5);
         for zxid in 10..10_000 {
-            heard.packets(&[proposal(zxid)], 4, &metrics);
+            heard.packets(&[proposal(zxid)], WallTime::from_millis(4), &metrics);
         }
         assert_eq!(heard.uncommitted.len(), UNCOMMITTED_MAX);
     }
@@ -223,9 +241,10 @@ mod tests {
         // Every proposal is created at time 3. `first` is the first arrival time, `told` the expected skew.
         for (first, told) in [(4, None), (5003, Some(5000)), (-4997, Some(-5000))] {
             let mut heard = Heard::default();
-            let late = first + SKEW_MEASURED_MS;
+            let first = WallTime::from_millis(first);
+            let late = first + SKEW_MEASURED;
             assert_eq!(heard.packets(&proposal, first, &metrics), None);
-            assert_eq!(heard.packets(&proposal, late - 1, &metrics), None);
+            assert_eq!(heard.packets(&proposal, late - millis(1), &metrics), None);
             assert_eq!(heard.packets(&proposal, late, &metrics), told);
             assert_eq!(heard.packets(&proposal, late, &metrics), None);
         }

@@ -53,12 +53,12 @@ impl Synchroniser {
         let repairs = &self.pipeline.stats.repairs;
         repairs.store(last.count, Ordering::Relaxed);
         if let Some(rest) = ALARM_DURATION.checked_sub(last.age()) {
-            let LastRepair { why, unix_ms, .. } = last;
+            let LastRepair { why, time, .. } = last;
             let text = format!(
                 "this member has replaced its data, because {why}. Check the disk and the memory. If they are sound, \
                  report a bug. The old data stays in ferrokeeper/quarantine until you delete it."
             );
-            let alarm = Alarm::new(AlarmKind::Repaired, text).since(unix_ms);
+            let alarm = Alarm::new(AlarmKind::Repaired, text).since(time);
             self.pipeline.alarms.raise(alarm.lasting(rest));
         }
     }

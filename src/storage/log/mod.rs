@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
 use base::logging::RepeatFilter;
+use base::time::WallTime;
 pub use reader::{LogReader, Runs};
 pub(crate) use table::Table;
 use writer::Writer;
@@ -315,18 +316,18 @@ impl LogHandle {
     }
 
     /// When the file with the transaction after `zxid` was begun, by the leader's clock.
-    pub fn began_ms_after(&self, zxid: Zxid) -> Option<i64> {
+    pub fn began_after(&self, zxid: Zxid) -> Option<WallTime> {
         let table = self.shared.table.lock();
-        Some(table.segments_from(zxid.next()).first()?.began_ms)
+        Some(table.segments_from(zxid.next()).first()?.began_at)
     }
 
-    /// A zxid up to which the log is older than `time_ms`. The clocks of different leaders may be skewed.
-    pub fn last_before(&self, time_ms: i64) -> i64 {
+    /// A zxid up to which the log is older than `time`. The clocks of different leaders may be skewed.
+    pub fn last_before(&self, time: WallTime) -> i64 {
         let table = self.shared.table.lock();
         let old = table
             .segments
             .iter()
-            .take_while(|segment| segment.began_ms < time_ms);
+            .take_while(|segment| segment.began_at < time);
         old.last().map_or(0, |segment| segment.first.0)
     }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::ids::Zxid;
+use base::time::WallTime;
 use proto::txn::TxnHeader;
 
 use crate::StorageConfig;
@@ -31,7 +32,7 @@ pub(super) struct Segment {
     pub first: Zxid,
     pub last: Zxid,
     /// The time of the first transaction.
-    pub began_ms: i64,
+    pub began_at: WallTime,
     /// The offset after the last entry.
     pub end: u64,
     /// The offsets of the first entry and of some others.
@@ -44,7 +45,7 @@ impl Segment {
             path: path.to_path_buf(),
             first,
             last: first,
-            began_ms: TxnHeader::time_of(txn).unwrap_or(0),
+            began_at: TxnHeader::time_of(txn).unwrap_or_default(),
             end: offset,
             index: BTreeMap::from([(first, offset)]),
         }
@@ -127,7 +128,7 @@ impl Table {
             return Ok(());
         };
         scanned.first = whole.first;
-        scanned.began_ms = whole.began_ms;
+        scanned.began_at = whole.began_at;
         scanned.index.extend(whole.index);
         self.base = link;
         let logs = java::logs(&config.data_log_dir)?;

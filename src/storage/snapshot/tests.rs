@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::{SessionId, Zxid};
+use base::time::WallTime;
 use datatree::ops;
 use datatree::tree::acl::AclList;
 use datatree::tree::{Kind, NewNode, Tree};
@@ -439,7 +440,7 @@ fn create(tree: &mut Tree, path: &str, zxid: i64, perms: i32) {
         kind: Kind::Persistent,
         parent_cversion: -1,
         zxid,
-        time: zxid,
+        time: WallTime::from_millis(zxid),
     };
     // Ignore failures: the node may already exist or have no parent.
     let _ = tree.create(node);

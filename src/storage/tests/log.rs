@@ -1,5 +1,7 @@
 //! Tests for appending to, reading and truncating the log.
 
+use base::time::WallTime;
+
 use super::*;
 use crate::mark::Acknowledged;
 
@@ -170,9 +172,12 @@ fn truncate_below_state_panics() {
 fn files_are_found_by_time() {
     let server = Server::with_logs(&[&[1, 2], &[3, 4], &[5]]);
     let log = server.open().log.handle();
-    assert_eq!([1, 2, 5, 99].map(|ms| log.last_before(ms)), [0, 1, 3, 5]);
     assert_eq!(
-        [1, 2, 5].map(|zxid| log.began_ms_after(Zxid(zxid))),
+        [1, 2, 5, 99].map(|ms| log.last_before(WallTime::from_millis(ms))),
+        [0, 1, 3, 5]
+    );
+    assert_eq!(
+        [1, 2, 5].map(|zxid| log.began_after(Zxid(zxid)).map(WallTime::as_millis)),
         [Some(1), Some(3), None]
     );
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -65,8 +65,8 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     }
     let retention = || {
         arguments.keep.map(|period| Retention {
-            period_ms: i64::try_from(period.as_millis()).unwrap_or(i64::MAX),
-            now_ms: wall_ms(),
+            period,
+            now: WallTime::now(),
         })
     };
     let manifest = Manifest::read(dir)?.unwrap_or_default();

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use admin::report::Report;
 use base::ids::Zxid;
-use base::timestamp::wall_ms;
+use base::time::{WallTime, millis};
 use client::four_letter;
 use config::Config;
 use pipeline::checkpoint::stored_bytes;
@@ -16,7 +16,7 @@ use storage::view::View;
 use storage::{StorageConfig, java};
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
-use super::{count_after, logged_ms};
+use super::{count_after, logged_at};
 use crate::data::{check_and_warn, first_tree};
 use crate::error::{Result, bail};
 use crate::progress::{Progress, note};
@@ -26,15 +26,15 @@ pub(super) struct LocalServer<'a> {
     view: View,
     served: Option<Report>,
     /// Just before and after the view was opened.
-    asked_ms: i64,
-    opened_ms: i64,
+    asked_at: WallTime,
+    opened_at: WallTime,
 }
 
 impl LocalServer<'_> {
     pub(crate) fn open(config: &Config) -> Result<LocalServer<'_>> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
-        let asked_ms = wall_ms();
+        let asked_at = WallTime::now();
         let served = served(config);
         let view = open_view(config, served.as_ref().and_then(|report| report.zxid))?;
         check_and_warn(config, &view)?;
@@ -48,8 +48,8 @@ impl LocalServer<'_> {
             config,
             view,
             served,
-            asked_ms,
-            opened_ms: wall_ms(),
+            asked_at,
+            opened_at: WallTime::now(),
         })
     }
 
@@ -100,22 +100,24 @@ impl Source for LocalServer<'_> {
         let config = self.config;
         let logged = self.view.log.last_zxid();
         let applied = self.served.as_ref().and_then(|report| report.zxid);
-        let (committed, until_ms) = match applied {
+        let (committed, until) = match applied {
             // No later run can add the end of a salvaged log.
-            _ if self.view.salvaged.is_some() => (logged, 0),
+            _ if self.view.salvaged.is_some() => (logged, None),
             // A standalone server is never behind.
-            _ if !config.is_distributed() => (logged, self.asked_ms),
-            Some(applied) if applied.counter() != 0 && applied.0 > logged => (logged, 0),
-            Some(applied) if self.has_leader() => (applied.0, self.asked_ms - lag_ms_max(config)),
-            Some(applied) => (applied.0, 0),
-            None => (0, 0),
+            _ if !config.is_distributed() => (logged, Some(self.asked_at)),
+            Some(applied) if applied.counter() != 0 && applied.0 > logged => (logged, None),
+            Some(applied) if self.has_leader() => {
+                (applied.0, Some(self.asked_at - lag_max(config)))
+            }
+            Some(applied) => (applied.0, None),
+            None => (0, None),
         };
         Ok(Extent {
             purged: self.view.log.purged_zxid(),
             logged,
             committed: committed.max(self.view.committed()).min(logged),
-            until_ms,
-            asked_ms: self.asked_ms,
+            until,
+            asked_at: self.asked_at,
             identity: self.view.identity(),
             is_member: config.is_distributed(),
             extended_types: config.extended_types_enabled,
@@ -170,7 +172,9 @@ impl Source for LocalServer<'_> {
             zxid,
             nodes: tree.node_count(),
             // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
-            taken_ms: self.opened_ms.max(logged_ms(&self.view.log, zxid)?),
+            taken_at: self
+                .opened_at
+                .max(logged_at(&self.view.log, zxid)?.unwrap_or_default()),
         })
     }
 
@@ -197,6 +201,6 @@ fn served(config: &Config) -> Option<Report> {
 }
 
 /// A member that lags by more than this is disconnected from its leader.
-fn lag_ms_max(config: &Config) -> i64 {
-    i64::from(config.tick_ms) * i64::from(config.ensemble.sync_limit_ticks)
+fn lag_max(config: &Config) -> Duration {
+    millis(config.tick_ms) * config.ensemble.sync_limit_ticks
 }

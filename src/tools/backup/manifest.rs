@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::WallTime;
 use sha2::{Digest, Sha256};
 
 use crate::error::bail;
@@ -35,7 +36,7 @@ pub(crate) struct SealedFile {
 pub(crate) struct Base {
     pub zxid: i64,
     /// When the snapshot was first taken. The snapshot contains nothing newer.
-    pub taken_ms: i64,
+    pub taken_at: WallTime,
     pub file: SealedFile,
 }
 
@@ -44,7 +45,7 @@ pub(crate) struct Base {
 pub(crate) struct Segment {
     pub after: i64,
     pub last: i64,
-    pub last_time_ms: i64,
+    pub last_time: WallTime,
     /// Checksum of the last transaction, used to verify that the server still has the same history.
     pub last_crc: u32,
     pub file: SealedFile,
@@ -55,14 +56,14 @@ pub(crate) struct Manifest {
     pub bases: Vec<Base>,
     pub segments: Vec<Segment>,
     /// The backup includes every change up to this time. 0 if the manifest has no `until` line.
-    pub until_ms: i64,
+    pub until: WallTime,
 }
 
 impl Manifest {
     /// Adds a snapshot. One with the same zxid is replaced, but the earlier timestamp is kept.
     pub(crate) fn put_base(&mut self, mut base: Base) {
         for older in self.bases.extract_if(.., |older| older.zxid == base.zxid) {
-            base.taken_ms = base.taken_ms.min(older.taken_ms);
+            base.taken_at = base.taken_at.min(older.taken_at);
         }
         self.bases.push(base);
     }
@@ -103,19 +104,19 @@ impl Manifest {
         let mut text = format!("{FIRST_LINE}\n");
         for base in &self.bases {
             let zxid = base.zxid;
-            let taken_ms = base.taken_ms;
-            text += &format!("snapshot {zxid:x} {taken_ms} {}\n", base.file.text());
+            let ms = base.taken_at.as_millis();
+            text += &format!("snapshot {zxid:x} {ms} {}\n", base.file.text());
         }
         for log in &self.segments {
             let after = log.after;
             let last = log.last;
-            let ms = log.last_time_ms;
+            let ms = log.last_time.as_millis();
             let crc = log.last_crc;
             let file = log.file.text();
             text += &format!("log {after:x} {last:x} {ms} {crc:08x} {file}\n");
         }
-        if self.until_ms > 0 {
-            text += &format!("until {}\n", self.until_ms);
+        if self.until > WallTime::ZERO {
+            text += &format!("until {}\n", self.until.as_millis());
         }
         format!("{text}{}\n", last_line(&text))
     }
@@ -133,24 +134,24 @@ impl Manifest {
     }
 
     /// The time up to which the backup is complete.
-    pub(crate) fn reached_ms(&self) -> i64 {
-        let bases = self.bases.iter().map(|base| base.taken_ms);
-        let segments = self.segments.iter().map(|segment| segment.last_time_ms);
-        match self.until_ms {
-            0 => bases.chain(segments).max().unwrap_or(0),
-            ms => ms,
+    pub(crate) fn reached_at(&self) -> WallTime {
+        let bases = self.bases.iter().map(|base| base.taken_at);
+        let segments = self.segments.iter().map(|segment| segment.last_time);
+        match self.until {
+            WallTime::ZERO => bases.chain(segments).max().unwrap_or_default(),
+            until => until,
         }
     }
 
     /// The zxid and time of the last transaction reachable through contiguous segments from the snapshot at `zxid`. The
     /// time is 0 if there is no such segment.
-    pub(crate) fn reached(&self, zxid: i64) -> (i64, i64) {
+    pub(crate) fn reached(&self, zxid: i64) -> (i64, WallTime) {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| segment.after);
-        let mut reached = (zxid, 0);
+        let mut reached = (zxid, WallTime::ZERO);
         for segment in segments {
             if segment.after <= reached.0 && segment.last >= reached.0 {
-                reached = (segment.last, segment.last_time_ms);
+                reached = (segment.last, segment.last_time);
             }
         }
         reached
@@ -246,20 +247,21 @@ fn parse(text: &str) -> Result<Manifest, String> {
 }
 
 fn add_line(manifest: &mut Manifest, line: &str) -> Option<()> {
+    let parse_time = |ms: &str| ms.parse().ok().map(WallTime::from_millis);
     match Vec::from_iter(line.split(' '))[..] {
         ["snapshot", zxid, taken, bytes, sha256, name] => manifest.bases.push(Base {
             zxid: i64::from_str_radix(zxid, 16).ok()?,
-            taken_ms: taken.parse().ok()?,
+            taken_at: parse_time(taken)?,
             file: file(bytes, sha256, name)?,
         }),
         ["log", after, last, time, crc, bytes, sha256, name] => manifest.segments.push(Segment {
             after: i64::from_str_radix(after, 16).ok()?,
             last: i64::from_str_radix(last, 16).ok()?,
-            last_time_ms: time.parse().ok()?,
+            last_time: parse_time(time)?,
             last_crc: u32::from_str_radix(crc, 16).ok()?,
             file: file(bytes, sha256, name)?,
         }),
-        ["until", ms] => manifest.until_ms = ms.parse().ok()?,
+        ["until", ms] => manifest.until = parse_time(ms)?,
         _ => return None,
     }
     Some(())
@@ -293,7 +295,7 @@ mod tests {
         Segment {
             after,
             last,
-            last_time_ms: 1,
+            last_time: WallTime::from_millis(1),
             last_crc: 0xf,
             file: sealed(&format!("version-2/log.{last:x}")),
         }
@@ -303,11 +305,11 @@ mod tests {
         Manifest {
             bases: vec![Base {
                 zxid: 5,
-                taken_ms: 9,
+                taken_at: WallTime::from_millis(9),
                 file: sealed("version-2/snapshot.5"),
             }],
             segments: vec![segment(5, 8), segment(8, 20)],
-            until_ms: 12,
+            until: WallTime::from_millis(12),
         }
     }
 
@@ -339,9 +341,9 @@ mod tests {
     #[test]
     fn retaken_base_keeps_earlier_timestamp() {
         let mut manifest = manifest();
-        let again = |zxid, taken_ms| Base {
+        let again = |zxid, ms| Base {
             zxid,
-            taken_ms,
+            taken_at: WallTime::from_millis(ms),
             file: sealed("version-2/again"),
         };
         manifest.put_base(again(5, 30));

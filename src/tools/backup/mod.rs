@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 use base::ids::Zxid;
+use base::time::WallTime;
 use config::Config;
 use datatree::tree::Tree;
 use local::LocalServer;
@@ -174,7 +175,7 @@ impl Run<'_> {
         if files(staging.dir()).join(&name).exists() {
             self.manifest.put_base(Base {
                 zxid: snapshot.zxid.0,
-                taken_ms: snapshot.taken_ms,
+                taken_at: snapshot.taken_at,
                 file: seal(staging, &name)?,
             });
         }
@@ -188,11 +189,11 @@ impl Run<'_> {
         let is_complete = self.stage_segment(&staging, after, extent.committed)?;
         staging.move_to(self.dir)?;
         let manifest = &mut self.manifest;
-        let last_ms = manifest.segments.last().map_or(0, |last| last.last_time_ms);
-        let until_ms = if is_complete { extent.until_ms } else { 0 };
+        let last_time = manifest.segments.last().map(|last| last.last_time);
+        let until = extent.until.filter(|_| is_complete);
         // The clock may have been ahead during the last run.
-        let before_ms = manifest.until_ms.min(extent.asked_ms);
-        manifest.until_ms = before_ms.max(until_ms).max(last_ms);
+        let before = manifest.until.min(extent.asked_at);
+        manifest.until = before.max(until.max(last_time).unwrap_or_default());
         let written = manifest.write(self.dir);
         written.map_err(in_file(self.dir))?;
         Ok(is_complete)
@@ -206,7 +207,7 @@ impl Run<'_> {
         let mut writer = None;
         let mut allowed = 0;
         let mut last = after;
-        let mut last_time_ms = 0;
+        let mut last_time = WallTime::ZERO;
         let mut last_crc = 0;
         let source = self.source;
         let is_complete = source.read_log(after, end, &mut |zxid, txn| {
@@ -222,7 +223,7 @@ impl Run<'_> {
             allowed -= bytes;
             writer.append(txn)?;
             let header: TxnHeader = jute::from_slice(txn)?;
-            (last, last_time_ms, last_crc) = (zxid, header.time, crc32fast::hash(txn));
+            (last, last_time, last_crc) = (zxid, header.time(), crc32fast::hash(txn));
             self.txns += 1;
             progress.add(1);
             Ok(())
@@ -232,7 +233,7 @@ impl Run<'_> {
             self.manifest.segments.push(Segment {
                 after,
                 last,
-                last_time_ms,
+                last_time,
                 last_crc,
                 file: seal(staging, &format!("log.{first:x}"))?,
             });
@@ -372,11 +373,13 @@ fn leads_to_another_tree(
     Ok(is_complete && tree.digest_sum() != Some(sum))
 }
 
-/// The transaction's timestamp, or 0 if the transaction is no longer in the log.
-pub(crate) fn logged_ms(log: &LogHandle, zxid: Zxid) -> Result<i64> {
+/// The transaction's time, unless the transaction is no longer in the log.
+pub(crate) fn logged_at(log: &LogHandle, zxid: Zxid) -> Result<Option<WallTime>> {
     match log.read_from(zxid.0).next()? {
-        Some((found, txn)) if found == zxid.0 => Ok(jute::from_slice::<TxnHeader>(txn)?.time),
-        _ => Ok(0),
+        Some((found, txn)) if found == zxid.0 => {
+            Ok(Some(jute::from_slice::<TxnHeader>(txn)?.time()))
+        }
+        _ => Ok(None),
     }
 }
 
@@ -398,7 +401,7 @@ pub(super) fn files(dir: &Path) -> PathBuf {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use base::child_process::in_mount_namespace;
-    use base::timestamp::wall_ms;
+    use base::time::millis;
     use datatree::tree::stored::StoredNode;
     use proto::additions::identity::{MemberRecord, StandaloneRun};
     use server::storage_config;
@@ -653,12 +656,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let to = tempfile::tempdir().unwrap();
         let mut txns = golden_txns();
-        let later = wall_ms() + 3_600_000;
+        let later = WallTime::now() + millis(3_600_000);
         // The transaction is an hour ahead of this machine's clock.
-        txns[4].1[20..28].copy_from_slice(&later.to_be_bytes());
+        txns[4].1[20..28].copy_from_slice(&later.as_millis().to_be_bytes());
         take(&server(dir.path(), &txns[..5]), to.path(), false).unwrap();
         let manifest = Manifest::read(to.path()).unwrap().unwrap();
-        assert_eq!(manifest.bases[0].taken_ms, later);
+        assert_eq!(manifest.bases[0].taken_at, later);
     }
 
     #[test]
@@ -669,10 +672,10 @@ mod tests {
         take(&config, to.path(), false).unwrap();
         let read = || Manifest::read(to.path()).unwrap().unwrap();
         let mut ahead = read();
-        ahead.until_ms = wall_ms() + 3_600_000;
+        ahead.until = WallTime::now() + millis(3_600_000);
         ahead.write(to.path()).unwrap();
         take(&config, to.path(), false).unwrap();
-        assert!(read().reached_ms() <= wall_ms());
+        assert!(read().reached_at() <= WallTime::now());
     }
 
     #[test]

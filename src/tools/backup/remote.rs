@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use admin::requests::backup::{LogChunk, Part, Position, Request, SnapshotChunk};
 use base::ids::Zxid;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use client::{AdminError, Client};
 use datatree::access::NEEDS_SUPER_USER;
 use proto::ErrorCode;
@@ -139,7 +139,7 @@ impl RemoteServer {
 impl Source for RemoteServer {
     fn extent(&self) -> Result<Extent> {
         // After a sync the member has applied all that was committed before, however far it lagged.
-        let asked_ms = wall_ms();
+        let asked_at = WallTime::now();
         if let Err(error) = self.client.sync("/") {
             return Err(self.explain(AdminError::Code(error.code())));
         }
@@ -148,8 +148,8 @@ impl Source for RemoteServer {
             purged: position.purged,
             logged: position.applied,
             committed: position.applied,
-            until_ms: asked_ms,
-            asked_ms,
+            until: Some(asked_at),
+            asked_at,
             identity: (position.identity != 0).then_some(EnsembleId(position.identity as u64)),
             is_member: position.is_member,
             extended_types: position.extended_types,
@@ -192,9 +192,9 @@ impl Source for RemoteServer {
     fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
         // This machine's clock may be behind. The time must not precede the snapshot's last transaction.
-        let mut taken_ms = wall_ms();
+        let mut taken_at = WallTime::now();
         self.read_log(zxid.0 - 1, zxid.0, &mut |_, txn| {
-            taken_ms = taken_ms.max(TxnHeader::time_of(txn).unwrap_or(0));
+            taken_at = taken_at.max(TxnHeader::time_of(txn).unwrap_or_default());
             Ok(())
         })?;
         if !has(zxid) {
@@ -204,7 +204,7 @@ impl Source for RemoteServer {
         Ok(Snapshot {
             zxid,
             nodes,
-            taken_ms,
+            taken_at,
         })
     }
 }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::timestamp::iso_date;
 use clap::Args;
 use config::Config;
 use datatree::tree::Tree;
@@ -38,7 +37,7 @@ pub struct RestoreArgs {
     /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d
     /// ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
-    time: Option<i64>,
+    time: Option<WallTime>,
     /// Only check every file of the backup, and show what it holds
     #[arg(long)]
     verify: bool,
@@ -63,13 +62,13 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
 pub enum Target {
     End,
     Zxid(i64),
-    /// All changes up to this time, in milliseconds since the Unix epoch.
-    Time(i64),
+    /// All changes up to this time.
+    Time(WallTime),
 }
 
 impl Target {
-    pub(crate) fn of(zxid: Option<i64>, time_ms: Option<i64>) -> Target {
-        let target = zxid.map(Target::Zxid).or(time_ms.map(Target::Time));
+    pub(crate) fn of(zxid: Option<i64>, time: Option<WallTime>) -> Target {
+        let target = zxid.map(Target::Zxid).or(time.map(Target::Time));
         target.unwrap_or(Target::End)
     }
 }
@@ -86,7 +85,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let fits = |base: &&Base| match target {
         Target::End => true,
         Target::Zxid(zxid) => base.zxid <= zxid,
-        Target::Time(ms) => base.taken_ms <= ms,
+        Target::Time(time) => base.taken_at <= time,
     };
     let last = manifest.last_zxid();
     let bases = manifest.bases.iter().filter(fits);
@@ -96,7 +95,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
         Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
         Target::Zxid(zxid) => zxid,
         Target::Time(_) if is_enabled(InjectedBug::RestoreBeyondBackup) => last,
-        Target::Time(ms) if !spans(manifest).iter().any(|span| span.contains(&ms)) => {
+        Target::Time(time) if !spans(manifest).iter().any(|span| span.contains(&time)) => {
             return Err(outside(manifest, target));
         }
         // Timestamps are not monotonic, so every transaction has to be checked.
@@ -118,8 +117,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
 
 /// The error message for a target outside the backup, with the range that is available.
 fn outside(manifest: &Manifest, target: Target) -> String {
-    if let Target::Time(ms) = target {
-        let time = iso_date(ms);
+    if let Target::Time(time) = target {
         let times = times(manifest);
         return format!("{time} is not in the backup: it has {times}");
     }
@@ -132,24 +130,24 @@ fn outside(manifest: &Manifest, target: Target) -> String {
 /// The time ranges for which the backup has every transaction, in order. A gap means that the server purged its log
 /// before the next backup. The time of the last backup before a gap is unknown, so that range ends at its last
 /// transaction.
-fn spans(manifest: &Manifest) -> Vec<RangeInclusive<i64>> {
+fn spans(manifest: &Manifest) -> Vec<RangeInclusive<WallTime>> {
     let mut bases: Vec<&Base> = manifest.bases.iter().collect();
     bases.sort_by_key(|base| base.zxid);
-    let mut spans: Vec<RangeInclusive<i64>> = Vec::new();
+    let mut spans: Vec<RangeInclusive<WallTime>> = Vec::new();
     let mut reached = None;
     for base in bases {
-        let (zxid, last_ms) = manifest.reached(base.zxid);
-        let last_ms = last_ms.max(base.taken_ms);
+        let (zxid, last_time) = manifest.reached(base.zxid);
+        let last_time = last_time.max(base.taken_at);
         match spans.last_mut() {
             Some(span) if reached >= Some(base.zxid) => {
-                *span = *span.start()..=last_ms.max(*span.end());
+                *span = *span.start()..=last_time.max(*span.end());
             }
-            _ => spans.push(base.taken_ms..=last_ms),
+            _ => spans.push(base.taken_at..=last_time),
         }
         reached = reached.max(Some(zxid));
     }
     if let Some(last) = spans.last_mut() {
-        *last = *last.start()..=manifest.reached_ms();
+        *last = *last.start()..=manifest.reached_at();
     }
     spans
 }
@@ -158,11 +156,7 @@ fn spans(manifest: &Manifest) -> Vec<RangeInclusive<i64>> {
 fn times(manifest: &Manifest) -> String {
     let spans = spans(manifest);
     let told = spans.iter().filter(|span| !span.is_empty());
-    let told = told.map(|span| {
-        let start = iso_date(*span.start());
-        let end = iso_date(*span.end());
-        format!("from {start} to {end}")
-    });
+    let told = told.map(|span| format!("from {} to {}", span.start(), span.end()));
     let told: Vec<String> = told.collect();
     if !told.is_empty() {
         format!("any time {}", told.join(", and "))
@@ -170,7 +164,7 @@ fn times(manifest: &Manifest) -> String {
         format!(
             "one moment, {}, which is restored without --time; the next backup into its directory adds what \
          follows",
-            iso_date(spans.last().map_or(0, |span| *span.start()))
+            spans.last().map_or(WallTime::ZERO, |span| *span.start())
         )
     }
 }
@@ -231,7 +225,7 @@ impl Plan<'_> {
         let log = || LogFiles::of(paths[1..].to_vec(), zxid.0, limits.field_bytes_max);
         let up_to = match target {
             Target::End | Target::Zxid(_) => self.up_to,
-            Target::Time(ms) => last_by(log(), zxid, ms)?,
+            Target::Time(time) => last_by(log(), zxid, time)?,
         };
         let snapshot = java::read_snapshot(&paths[0], zxid, limits, bare)?;
         let (tree, summary) = replay(snapshot, log(), up_to)?;
@@ -256,14 +250,14 @@ fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>, Str
     paths.inspect(|_| progress.add(1)).collect()
 }
 
-/// The last transaction with a timestamp up to `ms`. All earlier transactions are included, even with later timestamps,
+/// The last transaction with a timestamp up to `time`. All earlier transactions are included, even with later timestamps,
 /// which come from a clock that was ahead and then corrected.
-fn last_by(mut log: LogFiles, base: Zxid, ms: i64) -> Result<Zxid> {
+fn last_by(mut log: LogFiles, base: Zxid, time: WallTime) -> Result<Zxid> {
     let _progress = Progress::new("finding the time in the log", 0);
     let mut last = base;
     while let Some((zxid, txn)) = log.next()? {
         let header: TxnHeader = jute::from_slice(&txn)?;
-        if header.time <= ms {
+        if header.time() <= time {
             last = last.max(Zxid(zxid));
         }
     }
@@ -292,7 +286,7 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
             "any zxid from {} to {} (snapshot taken {})",
             Zxid(base.zxid),
             Zxid(manifest.reached(base.zxid).0),
-            iso_date(base.taken_ms),
+            base.taken_at,
         ));
     }
     lines.push(times(&manifest));
@@ -313,29 +307,31 @@ mod tests {
             bytes: 1,
             sha256: String::new(),
         };
-        let base = |zxid, taken_ms| Base {
+        let base = |zxid, ms| Base {
             zxid,
-            taken_ms,
+            taken_at: WallTime::from_millis(ms),
             file: file.clone(),
         };
-        let segment = |after, last, last_time_ms| Segment {
+        let segment = |after, last, ms| Segment {
             after,
             last,
-            last_time_ms,
+            last_time: WallTime::from_millis(ms),
             last_crc: 0,
             file: file.clone(),
         };
         Manifest {
             bases: vec![base(5, 100), base(20, 300)],
             segments: vec![segment(5, 8, 90), segment(8, 20, 250)],
-            until_ms: 400,
+            until: WallTime::from_millis(400),
         }
     }
 
     #[test]
     fn only_times_that_the_backup_has_are_restored() {
         let manifest = manifest();
-        let from = |ms| plan(&manifest, Target::Time(ms)).map(|plan| plan.base.zxid);
+        let from = |ms| {
+            plan(&manifest, Target::Time(WallTime::from_millis(ms))).map(|plan| plan.base.zxid)
+        };
         for (ms, base) in [(100, 5), (299, 5), (300, 20), (400, 20)] {
             assert_eq!(from(ms), Ok(base), "{ms}");
         }
@@ -349,10 +345,12 @@ mod tests {
             assert!(at(zxid).unwrap_err().ends_with("zxids from 0x5 to 0x14"));
         }
         let first = Manifest {
-            until_ms: 99,
+            until: WallTime::from_millis(99),
             ..manifest
         };
-        let refused = plan(&first, Target::Time(99)).map(drop).unwrap_err();
+        let refused = plan(&first, Target::Time(WallTime::from_millis(99)))
+            .map(drop)
+            .unwrap_err();
         assert!(refused.contains("without --time"), "{refused}");
     }
 
@@ -361,8 +359,10 @@ mod tests {
     fn times_in_log_gap_are_refused() {
         let mut manifest = manifest();
         manifest.segments = vec![manifest.segments[0].clone()];
-        manifest.segments[0].last_time_ms = 150;
-        let from = |ms| plan(&manifest, Target::Time(ms)).map(|plan| plan.base.zxid);
+        manifest.segments[0].last_time = WallTime::from_millis(150);
+        let from = |ms| {
+            plan(&manifest, Target::Time(WallTime::from_millis(ms))).map(|plan| plan.base.zxid)
+        };
         for (ms, base) in [(100, 5), (150, 5), (300, 20), (400, 20)] {
             assert_eq!(from(ms), Ok(base), "{ms}");
         }
@@ -375,12 +375,12 @@ mod tests {
     #[test]
     fn manifest_without_until_uses_file_times() {
         let mut manifest = Manifest {
-            until_ms: 0,
+            until: WallTime::from_millis(0),
             ..manifest()
         };
-        assert_eq!(manifest.reached_ms(), 300);
+        assert_eq!(manifest.reached_at().as_millis(), 300);
         manifest.bases.pop();
-        assert_eq!(manifest.reached_ms(), 250);
+        assert_eq!(manifest.reached_at().as_millis(), 250);
     }
 
     #[test]
@@ -391,8 +391,14 @@ mod tests {
                 .into_iter()
                 .map(|name| dir.path().join(name))
         };
-        let last_by =
-            |ms| last_by(LogFiles::of(files().collect(), 3, 1 << 20), Zxid(3), ms).unwrap();
+        let last_by = |ms| {
+            last_by(
+                LogFiles::of(files().collect(), 3, 1 << 20),
+                Zxid(3),
+                WallTime::from_millis(ms),
+            )
+            .unwrap()
+        };
         assert_eq!(last_by(99), Zxid(3), "there is no log");
         let mut log = LogWriter::create(dir.path(), 2).unwrap();
         for (zxid, time) in (2..).zip([10, 20, 30, 9000, 40, 50]) {

@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use base::atomic_file;
+use base::time::WallTime;
 
 use super::lock_directory;
 use super::manifest::{Base, Manifest};
@@ -14,15 +16,15 @@ use crate::error::{Result, bail, in_file};
 use crate::progress::Progress;
 
 /// More snapshots per period would cost their own space, and save that of the log before the period.
-const SNAPSHOTS_PER_PERIOD: i64 = 2;
+const SNAPSHOTS_PER_PERIOD: u32 = 2;
 /// The manifest from before a deletion, until the deletion is complete. Only files that a manifest once listed are
 /// ever deleted, because the directory may hold files of others.
 const PREVIOUS: &str = "MANIFEST.previous";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retention {
-    pub period_ms: i64,
-    pub now_ms: i64,
+    pub period: Duration,
+    pub now: WallTime,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,20 +37,15 @@ impl Retention {
     pub(crate) fn is_snapshot_due(self, manifest: &Manifest) -> bool {
         let newest = manifest.bases.iter().max_by_key(|base| base.zxid);
         let outdated = newest.filter(|base| base.zxid < manifest.last_zxid());
-        outdated.is_some_and(|base| {
-            self.now_ms - base.taken_ms >= self.period_ms / SNAPSHOTS_PER_PERIOD
-        })
+        outdated.is_some_and(|base| self.now >= base.taken_at + self.period / SNAPSHOTS_PER_PERIOD)
     }
 
     /// The snapshot that a restore to the beginning of the period starts from. Restores to later times start from this
     /// one or a later one.
     fn oldest_needed(self, manifest: &Manifest) -> Option<&Base> {
         // While backups make no progress, as on a member without a quorum, nothing more expires.
-        let begin_ms = self.now_ms.min(manifest.reached_ms()) - self.period_ms;
-        let before = manifest
-            .bases
-            .iter()
-            .filter(|base| base.taken_ms <= begin_ms);
+        let begin = self.now.min(manifest.reached_at()) - self.period;
+        let before = manifest.bases.iter().filter(|base| base.taken_at <= begin);
         before.max_by_key(|base| base.zxid)
     }
 
@@ -113,6 +110,8 @@ fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Res
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::time::millis;
+
     use super::super::manifest::{SealedFile, Segment};
     use super::*;
 
@@ -126,20 +125,20 @@ mod tests {
         };
         let base = |zxid| Base {
             zxid,
-            taken_ms: zxid * 10,
+            taken_at: WallTime::from_millis(zxid * 10),
             file: file("snapshot", zxid),
         };
         let segment = |after: i64| Segment {
             after,
             last: after + 5,
-            last_time_ms: (after + 5) * 10,
+            last_time: WallTime::from_millis((after + 5) * 10),
             last_crc: 0,
             file: file("log", after + 1),
         };
         let manifest = Manifest {
             bases: [10, 22, 30].map(base).into(),
             segments: (10..40).step_by(5).map(segment).collect(),
-            until_ms: 400,
+            until: WallTime::from_millis(400),
         };
         manifest.write(dir).unwrap();
         manifest
@@ -147,8 +146,8 @@ mod tests {
 
     fn keep(period_ms: i64) -> Retention {
         Retention {
-            period_ms,
-            now_ms: 400,
+            period: millis(period_ms),
+            now: WallTime::from_millis(400),
         }
     }
 
@@ -168,7 +167,10 @@ mod tests {
         for period_ms in 0..=300 {
             let oldest = keep(period_ms).oldest_needed(&manifest).unwrap();
             let kept = from_snapshot(&manifest, oldest.zxid);
-            assert!(oldest.taken_ms <= 400 - period_ms, "{period_ms}");
+            assert!(
+                oldest.taken_at.as_millis() <= 400 - period_ms,
+                "{period_ms}"
+            );
             assert_eq!(kept.reached(oldest.zxid).0, 40, "{period_ms}");
         }
         assert_eq!(keep(301).oldest_needed(&manifest), None);
@@ -192,7 +194,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         backup(dir.path());
         let later = Retention {
-            now_ms: 1_000_000,
+            now: WallTime::from_millis(1_000_000),
             ..keep(181)
         };
         assert_eq!(later.prune(dir.path()).unwrap(), Deleted::default());

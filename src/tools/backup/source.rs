@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use base::ids::Zxid;
+use base::time::WallTime;
 use proto::additions::identity::EnsembleId;
 
 use crate::error::Result;
@@ -40,10 +41,10 @@ pub(super) struct Extent {
     pub logged: i64,
     /// The last transaction that is known to be committed.
     pub committed: i64,
-    /// Every change up to this time is committed by `committed`. Zero if unknown.
-    pub until_ms: i64,
+    /// Every change up to this time is committed by `committed`. `None` if unknown.
+    pub until: Option<WallTime>,
     /// When the server was asked, by this machine's clock.
-    pub asked_ms: i64,
+    pub asked_at: WallTime,
     pub identity: Option<EnsembleId>,
     pub is_member: bool,
     pub extended_types: bool,
@@ -53,5 +54,5 @@ pub(super) struct Snapshot {
     pub zxid: Zxid,
     pub nodes: usize,
     /// The snapshot contains nothing newer.
-    pub taken_ms: i64,
+    pub taken_at: WallTime,
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use base::timestamp::{self, wall_ms};
+use base::time::WallTime;
 
 use super::member::Member;
 use super::proxy::Proxy;
@@ -13,7 +13,7 @@ use crate::progress;
 use crate::text::count;
 
 pub(super) fn narrate(event: impl Display) {
-    progress::note(format!("{}  {event}", timestamp::local(wall_ms(), "%T")));
+    progress::note(format!("{}  {event}", WallTime::now().local("%T")));
 }
 
 /// The moment before a fault, from which the fault's effects are measured.

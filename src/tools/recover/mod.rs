@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 use admin::report::Report;
 use base::ids::{Epoch, ServerId, Zxid};
-use base::timestamp::{iso_date, wall_ms};
+use base::time::WallTime;
 use clap::Args;
 use config::Config;
 use proto::additions::identity::{EnsembleId, Identity};
@@ -29,7 +29,7 @@ use verdict::{Response, Survey};
 use zab::quorum::Quorum;
 
 use crate::arguments::Environment;
-use crate::backup::{count_after, logged_ms};
+use crate::backup::{count_after, logged_at};
 use crate::chown::{ChownGuard, chown_guards};
 use crate::data::{self, QuarantineArgs, no_data};
 use crate::error::{Error, Result, bail};
@@ -111,8 +111,8 @@ struct Proposal {
     /// The recovered ensemble to join. `None`: this server's data starts one.
     joins: Option<(ServerId, Identity)>,
     kept: Option<Membership>,
-    /// When the last transaction was made, or 0.
-    last_ms: i64,
+    /// When the last transaction was made.
+    last_time: Option<WallTime>,
     uncommitted: u64,
     is_fuzzy: bool,
 }
@@ -149,7 +149,7 @@ impl Plan<'_> {
             epochs.set_record(zab::recovery::joined(identity))?;
         } else {
             // Clients may have seen zxids that are lost, and refuse a server that is behind those.
-            let epoch = unseen_epoch(Zxid::new(survey.highest_epoch(), 0), wall_ms());
+            let epoch = unseen_epoch(Zxid::new(survey.highest_epoch(), 0), WallTime::now());
             // Each `RandomState` has different keys.
             let fresh = EnsembleId(RandomState::new().hash_one(()));
             let record = zab::recovery::recovered(&survey.own.record, fresh, survey.old_identity());
@@ -238,7 +238,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
     Ok(Proposal {
         joins: successor.map(|(id, identity, _)| (id, identity)),
         kept,
-        last_ms: logged_ms(log, last)?,
+        last_time: logged_at(log, last)?,
         uncommitted: count_after(log, view.committed())?,
         is_fuzzy: epochs.is_fuzzy(),
         survey,
@@ -299,8 +299,8 @@ impl fmt::Display for Proposal {
             )?;
         } else {
             write!(f, "The ensemble will continue from zxid {last}")?;
-            if self.last_ms > 0 {
-                write!(f, ", written at {}", iso_date(self.last_ms))?;
+            if let Some(time) = self.last_time {
+                write!(f, ", written at {time}")?;
             }
             writeln!(
                 f,

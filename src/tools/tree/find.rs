@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use base::timestamp::iso_date;
+use base::time::WallTime;
 use clap::Args;
 use client::shell::print::stat_json;
 use serde_json::json;
@@ -39,10 +39,10 @@ struct Filter {
     min_children: Option<u32>,
     /// The data was last written before this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    older: Option<i64>,
+    older: Option<WallTime>,
     /// The data was last written at or after this time
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    newer: Option<i64>,
+    newer: Option<WallTime>,
     /// The znode is ephemeral
     #[arg(long)]
     ephemeral: bool,
@@ -98,7 +98,7 @@ fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> Strin
     };
     let size = text::bytes(stat.data_length as u64);
     let children = stat.num_children.to_string();
-    let time = iso_date(stat.mtime);
+    let time = WallTime::from_millis(stat.mtime).to_string();
     row([&size, &children, &time, &owner, &path])
 }
 
@@ -112,11 +112,12 @@ impl Filter {
         let (_, name) = client::path::split(path);
         let size = stat.data_length as u64;
         let children = stat.num_children as u32;
+        let mtime = WallTime::from_millis(stat.mtime);
         glob_matches(self.name.as_deref().unwrap_or("*"), name)
             && self.min_size.is_none_or(|min| size >= min)
             && self.min_children.is_none_or(|min| children >= min)
-            && self.older.is_none_or(|ms| stat.mtime < ms)
-            && self.newer.is_none_or(|ms| stat.mtime >= ms)
+            && self.older.is_none_or(|time| mtime < time)
+            && self.newer.is_none_or(|time| mtime >= time)
             && (!self.ephemeral || stat.ephemeral_owner != 0)
             && self.owner.is_none_or(|id| stat.ephemeral_owner == id)
     }
@@ -181,7 +182,7 @@ mod tests {
         let filter = |older| Filter {
             name: Some("lock-*".to_owned()),
             min_size: Some(10),
-            older: Some(older),
+            older: Some(WallTime::from_millis(older)),
             ..Filter::default()
         };
         assert!(filter(501).matches(&znode));

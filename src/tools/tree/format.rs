@@ -14,6 +14,7 @@
 use std::io::{BufRead, Read};
 
 use base::ids::Zxid;
+use base::time::Millis;
 use client::acl;
 use client::path::is_within;
 use client::shell::print;
@@ -45,7 +46,7 @@ pub(super) fn znode(znode: &Znode) -> Value {
     line["acl"] = json!(Vec::from_iter(znode.acl.iter().map(acl::text)));
     match znode.kind {
         Kind::Container => line["container"] = json!(true),
-        Kind::Ttl(ms) => line["ttlMs"] = json!(ms),
+        Kind::Ttl(ttl) => line["ttlMs"] = json!(Millis(ttl)),
         Kind::Persistent | Kind::Ephemeral(_) => {}
     }
     line["stat"] = print::stat_json(&znode.stat);
@@ -107,7 +108,8 @@ struct Fields {
     data_base64: Option<String>,
     acl: Option<Vec<String>>,
     container: bool,
-    ttl_ms: Option<i64>,
+    #[serde(rename = "ttlMs")]
+    ttl: Option<Millis>,
     stat: StatFields,
     unreadable: bool,
     end: bool,
@@ -221,8 +223,8 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
             acl.ok_or("an ACL entry does not have the form scheme:id:cdrwa")?
         }
     };
-    let kind = match fields.ttl_ms {
-        Some(ms) => Kind::Ttl(ms),
+    let kind = match fields.ttl {
+        Some(Millis(ttl)) => Kind::Ttl(ttl),
         None if fields.container => Kind::Container,
         None => Kind::Persistent,
     };
@@ -247,6 +249,8 @@ fn parse_acl_entry(text: &str) -> Option<Acl<'static>> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::time::millis;
+
     use super::*;
 
     fn read_all(dump: &[u8]) -> Result<Vec<Line>, String> {
@@ -273,7 +277,7 @@ mod tests {
         for (data, kind) in [
             (None, Kind::Persistent),
             (Some(&b""[..]), Kind::Container),
-            (Some("ä\n\"".as_bytes()), Kind::Ttl(7)),
+            (Some("ä\n\"".as_bytes()), Kind::Ttl(millis(7))),
             (Some(b"\xff\0"), Kind::Persistent),
             (Some("\u{9b}2J".as_bytes()), Kind::Persistent),
         ] {

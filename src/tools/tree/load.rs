@@ -394,8 +394,8 @@ fn create_kind(kind: Kind) -> CreateKind {
         ephemeral: false,
         sequential: false,
         container: kind == Kind::Container,
-        ttl_ms: match kind {
-            Kind::Ttl(ms) => Some(ms),
+        ttl: match kind {
+            Kind::Ttl(ttl) => Some(ttl),
             _ => None,
         },
     }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use base::ids::Zxid;
+use base::time::WallTime;
 use clap::Args;
 use client::Client;
 use config::Config;
@@ -29,7 +30,7 @@ pub struct SourceArgs {
     from: Option<PathBuf>,
     /// Read the backup or the files as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, the end
     #[arg(long, value_parser = time::parse, requires = "from", conflicts_with = "zxid")]
-    time: Option<i64>,
+    time: Option<WallTime>,
     /// Read the backup or the files as of this transaction, and including it: 0x100000007
     #[arg(long, value_parser = crate::arguments::zxid, requires = "from")]
     zxid: Option<i64>,
@@ -67,7 +68,7 @@ fn read_files(config: &Config, target: Target) -> Result<Tree> {
     let zxid = match target {
         Target::End => return data::last_tree(&data::open(config)?),
         Target::Zxid(zxid) => Zxid(zxid),
-        Target::Time(ms) => history::zxid_at(config, ms)?,
+        Target::Time(time) => history::zxid_at(config, time)?,
     };
     let _progress = Progress::new("reading the tree", 0);
     Ok(storage::tree_at(&server::storage_config(config), zxid)?)

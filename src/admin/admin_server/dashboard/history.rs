@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use base::metrics::Recent;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use pipeline::Pipeline;
 use serde_json::{Value, json};
 
@@ -66,7 +66,13 @@ impl History {
             before = now;
             let outstanding = pipeline.outstanding() as i64;
             let connections = pipeline.connections.count() as i64;
-            let mut sample = vec![wall_ms(), requests, txns, outstanding, connections];
+            let mut sample = vec![
+                WallTime::now().as_millis(),
+                requests,
+                txns,
+                outstanding,
+                connections,
+            ];
             for (stage, recent) in &mut stages {
                 sample.extend(recent.percentiles(stage, [0.5, 0.99, 1.0]));
             }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use proto::membership::HostText;
 use quorum::{MemberView, QuorumPeer};
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ pub(super) enum QueryMethod {
 struct Failure {
     why: String,
     /// When the first of the consecutive failed queries was made.
-    noticed_unix_ms: i64,
+    noticed_at: WallTime,
 }
 
 #[derive(Clone, Default)]
@@ -105,7 +105,7 @@ impl Poller {
             None => (Poll::default(), false),
         };
         let mut asked = JoinSet::new();
-        let began_unix_ms = wall_ms();
+        let began_at = WallTime::now();
         for view in own.members().into_iter().filter(|view| !view.is_self) {
             let way = before.response(view.id).map(|seen| seen.method);
             let own = own.clone();
@@ -130,8 +130,7 @@ impl Poller {
                     let earlier = before.failure(id).filter(|_| is_continuous);
                     Err(Failure {
                         why: diagnose(&error),
-                        noticed_unix_ms: earlier
-                            .map_or(began_unix_ms, |failure| failure.noticed_unix_ms),
+                        noticed_at: earlier.map_or(began_at, |failure| failure.noticed_at),
                     })
                 }
             };
@@ -293,7 +292,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
             let reports = up.clone().map(|(_, seen)| &seen.report);
             one["down_since"] = json!(absent_since(view.id, reports));
             if let Some(failure) = poll.failure(view.id) {
-                one["down_noticed"] = json!(failure.noticed_unix_ms);
+                one["down_noticed"] = json!(failure.noticed_at);
                 one["why"] = json!(failure.why);
             }
             one["state"] = json!("down");

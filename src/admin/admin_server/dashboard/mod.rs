@@ -14,10 +14,11 @@ mod view_request;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::alarms::Alarm;
 use base::ids::Zxid;
-use base::timestamp::wall_ms;
+use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use datatree::auth::{AclEntry, perm};
 use edit::letters;
@@ -67,7 +68,7 @@ const TXNS_MAX: i64 = 100;
 /// Longer paths are truncated. A path can be as long as a request.
 const PATH_BYTES_MAX: usize = 4 << 10;
 const HOT_PATHS_MAX: usize = 50;
-const SLOW_WINDOW_MS: i64 = 3_600_000;
+const SLOW_WINDOW: Duration = Duration::from_secs(3600);
 const NOT_AN_OPERATOR: &str = "this view needs all permissions on the root znode";
 
 pub(super) struct Dashboard {
@@ -206,7 +207,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         "state": role.map_or("not serving", Role::name),
         "serving": role.is_some(),
         "zxid": summary.zxid.to_string(),
-        "unix_ms": wall_ms(),
+        "unix_ms": WallTime::now(),
         "uptime_ms": pipeline.now_ms(),
         "connections": summary.connections,
         "nodes": summary.nodes,
@@ -225,7 +226,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
     }
     if let Some(checkpoint) = pipeline.checkpoints.last() {
         out["checkpoint_zxid"] = json!(checkpoint.zxid.to_string());
-        out["checkpoint_unix_s"] = json!(checkpoint.unix_ms / 1000);
+        out["checkpoint_unix_s"] = json!(checkpoint.time.as_secs());
     }
     out["edits"] = json!(status.config.admin.dashboard_edits);
     out["alarms"] = json!(alarms(asked));
@@ -243,7 +244,7 @@ fn alarms(asked: &ViewRequest) -> Vec<Value> {
         json!({
             "name": alarm.kind.name(),
             "severity": alarm.kind.severity().name(),
-            "since": alarm.since_unix_ms,
+            "since": alarm.since,
             "text": alarm.describe(may_see),
         })
     };
@@ -318,8 +319,8 @@ fn session(asked: &ViewRequest, poll: &members::Poll) -> Value {
 }
 
 fn slow(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    let since_unix_ms = wall_ms() - SLOW_WINDOW_MS;
-    of_all_members(asked, poll, |all| slow::gather(all, since_unix_ms))
+    let since = WallTime::now() - SLOW_WINDOW;
+    of_all_members(asked, poll, |all| slow::gather(all, since))
 }
 
 fn lock(asked: &ViewRequest, poll: &members::Poll) -> Value {

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 
+use base::time::millis;
 use proto::ErrorCode;
 use serde_json::{Value, json};
 
@@ -34,15 +35,15 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
             "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.",
         ));
     }
-    let ttl_ms = given.value("t").map(str::parse::<i64>).transpose();
-    let ttl_ms = ttl_ms.map_err(|_| Failed::new("-t argument must be a long value"))?;
-    if ttl_ms.is_some() && ephemeral {
+    let ttl = given.value("t").map(str::parse::<i64>).transpose();
+    let ttl = ttl.map_err(|_| Failed::new("-t argument must be a long value"))?;
+    if ttl.is_some() && ephemeral {
         return Err(Failed::new("TTLs cannot be used with Ephemeral znodes"));
     }
-    if ttl_ms.is_some() && container {
+    if ttl.is_some() && container {
         return Err(Failed::new("TTLs cannot be used with Container znodes"));
     }
-    if ttl_ms.is_some_and(|ttl| !(1..=TTL_MAX).contains(&ttl)) {
+    if ttl.is_some_and(|ttl| !(1..=TTL_MAX).contains(&ttl)) {
         return Err(Failed::new(format!(
             "ttl must be positive and cannot be larger than: {TTL_MAX}"
         )));
@@ -51,7 +52,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
         ephemeral,
         sequential,
         container,
-        ttl_ms,
+        ttl: ttl.map(millis),
     };
     // A file takes the place of the argument for the data.
     let acl = match given.argument(if given.has("f") { 1 } else { 2 }) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use base::time::WallTime;
 use proto::client::{CheckStatRequest, RemoveRecursiveRequest};
 use proto::{ErrorCode, Stat};
 
@@ -73,7 +74,7 @@ impl Server {
             ephemeral_error: None,
             ids: &[],
             zxid: self.zxid,
-            time: 1_700_000_000_000 + self.zxid,
+            time: WallTime::from_millis(1_700_000_000_000 + self.zxid),
             work_meter: Default::default(),
         };
         let written = write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn);

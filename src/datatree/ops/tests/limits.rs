@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::time::{WallTime, millis};
 use proto::client::{FilteredListRequest, GetChildrenRequest, GetDataRequest};
 use proto::txn::ErrorTxn;
 
@@ -25,7 +26,7 @@ fn submit_as(server: &mut Server, ids: &[auth::Id], op: OpCode, body: &[u8]) -> 
         ephemeral_error: None,
         ids,
         zxid: server.zxid,
-        time: 5,
+        time: WallTime::from_millis(5),
         work_meter: Default::default(),
     };
     assert_ne!(
@@ -521,7 +522,8 @@ fn quota_entry_count_is_limited() {
 #[test]
 fn a_soft_limit_does_not_warn_with_every_write() {
     let warnings = LogRateLimit::default();
-    let due = [5000, 5001, 5999, 6000, 6999, 3000, 3001].map(|ms| warnings.is_due(ms, 1000));
+    let due = [5000, 5001, 5999, 6000, 6999, 3000, 3001]
+        .map(|ms| warnings.is_due(WallTime::from_millis(ms), millis(1000)));
     assert_eq!(due, [true, false, false, true, false, true, false]);
 }
 

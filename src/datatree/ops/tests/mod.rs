@@ -10,6 +10,7 @@ mod memory;
 use std::collections::VecDeque;
 
 use base::ids::SessionId;
+use base::time::WallTime;
 use jute::{Buffer, Text};
 use proptest::prelude::*;
 use proto::client::{
@@ -44,7 +45,7 @@ impl Server {
                 close_session_lists_paths: true,
                 txn_bytes_max: 2 << 20,
                 reconfig_enabled: false,
-                container_never_used_ms: 0,
+                unused_container_age_max: None,
                 quota_warnings: Default::default(),
                 tree_limit: Default::default(),
                 multi_read: Default::default(),
@@ -69,7 +70,7 @@ impl Server {
             ephemeral_error: None,
             ids: &[],
             zxid: self.zxid,
-            time: 1_700_000_000_000 + self.zxid,
+            time: WallTime::from_millis(1_700_000_000_000 + self.zxid),
             work_meter: Default::default(),
         };
         let written = write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn);
@@ -391,7 +392,7 @@ mod reconfig {
                 ephemeral_error: self.session_error,
                 ids: &self.ids,
                 zxid: server.zxid,
-                time: 5,
+                time: WallTime::from_millis(5),
                 work_meter: Default::default(),
             };
             let body = jute::to_vec(request).unwrap();
@@ -545,7 +546,7 @@ mod reconfig {
             ephemeral_error: None,
             ids: &ids,
             zxid: server.zxid,
-            time: 5,
+            time: WallTime::from_millis(5),
             work_meter: Default::default(),
         };
         assert_eq!(

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use base::timestamp::wall_ms;
+use base::time::{WallTime, millis};
 use proto::{ErrorCode, OpCode};
 use tools::backup::restore::{Target, restore};
 use tools::{backup, recover};
@@ -27,7 +27,7 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     for count in 0..150 {
         let write = requests::set(PATH, &[count; LARGE_BYTES], -1);
         let zxid = session.ask(OpCode::SET_DATA, write)?;
-        moments.extend([Target::Zxid(zxid.0), Target::Time(wall_ms())].map(|at| (at, count)));
+        moments.extend([Target::Zxid(zxid.0), Target::Time(WallTime::now())].map(|at| (at, count)));
         threads::sleep(20 * MS);
         // First a long pause, in which the server could purge its log, and then many backups.
         if count >= 110 {
@@ -38,7 +38,7 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     let dir = context.dir.with_file_name("restored");
     directories::prepare(&dir, 1, "clientPort=2181\nextendedTypesEnabled=true\n");
     let new = servers::load(&dir)?;
-    let beyond = restore(&new, &backup, Target::Time(wall_ms() + 1000));
+    let beyond = restore(&new, &backup, Target::Time(WallTime::now() + millis(1000)));
     ensure(beyond.is_err(), "a time after the last backup is restored")?;
     // The backup of a member may end just before the last recorded point in time.
     let (moment, count) = *context.rng.pick(&moments[..moments.len() - 1]);
