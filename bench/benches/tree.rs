@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 
+use base::time::WallTime;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use nodes::{filled, new_node};
 
@@ -48,7 +49,13 @@ fn benches(c: &mut Criterion) {
                 .and_then(|path| tree.find(path))
                 .expect("it was made above");
             version += 1;
-            tree.set_data(id, Some(black_box(&[8; 100])), version, 2, 2);
+            tree.set_data(
+                id,
+                Some(black_box(&[8; 100])),
+                version,
+                2,
+                WallTime::from_millis(2),
+            );
         })
     });
 

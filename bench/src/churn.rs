@@ -9,14 +9,14 @@ use nix::errno::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::conn::Conn;
-use crate::engine::{Limits, SCRATCH_BYTES};
-use crate::epoll::{Epoll, now_ns};
+use crate::engine::{Limits, SCRATCH_BYTES, TICK};
+use crate::epoll::{Epoll, uptime};
 use crate::report::Meter;
 use crate::wire;
 
 struct Slot {
     conn: Conn,
-    begun: u64,
+    begun: Duration,
     frames: u32,
 }
 
@@ -26,15 +26,14 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     for token in 0..limits.connections {
         slots.push(Some(open(limits, &epoll, token)?));
     }
-    let measure_at = now_ns() + limits.warmup_ns;
-    let end_at = measure_at + limits.measured_ns.unwrap_or(5_000_000_000);
+    let period = limits.period();
     let mut sending = true;
     let mut left = slots.len();
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
-    let mut last_progress = now_ns();
+    let mut last_progress = uptime();
     while left > 0 {
-        epoll.wait(50, &mut ready)?;
+        epoll.wait(TICK, &mut ready)?;
         for &(token, readable, ended) in &ready {
             let Some(slot) = &mut slots[token] else {
                 continue;
@@ -69,7 +68,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                             if reply.err != 0 {
                                 meter.error(reply.err);
                             }
-                            last_progress = now_ns();
+                            last_progress = uptime();
                             meter.record(*begun, last_progress, 1);
                         }
                         _ => bail!("a frame after the end of a session"),
@@ -94,17 +93,11 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                 left -= usize::from(slots[token].is_none());
             }
         }
-        let now = now_ns();
+        let now = uptime();
         meter.progress.tick(now);
-        if sending && now >= measure_at && !meter.is_measuring() {
-            meter.start()?;
-        }
-        if sending && (now >= end_at || limits.ops.is_some_and(|ops| meter.done >= ops)) {
-            sending = false;
-            meter.stop()?;
-        }
+        sending = sending && limits.advance(&period, now, meter)?;
         ensure!(
-            now.saturating_sub(last_progress) < 30_000_000_000,
+            now.saturating_sub(last_progress) < Duration::from_secs(30),
             "no session was closed for 30 s"
         );
     }
@@ -112,16 +105,16 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
 }
 
 fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
-    let begun = now_ns();
+    let begun = uptime();
     let server = &limits.servers[token % limits.servers.len()];
     let mut conn = if server.uses_tls() {
         // The TLS handshake blocks, so only one is under way.
-        let stream = server.connect(limits.session_timeout_ms)?;
+        let stream = server.connect(limits.session_timeout)?;
         stream.tcp.set_nonblocking(true)?;
         Conn::of(stream)
     } else {
         let mut conn = Conn::new(begin_connect(server.address)?);
-        wire::connect(&mut conn.out, limits.session_timeout_ms);
+        wire::connect(&mut conn.out, limits.session_timeout);
         conn
     };
     SockRef::from(&conn.fd()).set_linger(Some(Duration::ZERO))?;

@@ -2,6 +2,7 @@
 //! be fast enough for millions of znodes.
 
 use std::io::BufReader;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -20,9 +21,9 @@ pub(crate) struct Client {
 
 impl Client {
     /// Opens a session at the first of the servers.
-    pub(crate) fn open(servers: &[Server], timeout_ms: i32) -> Result<Client> {
+    pub(crate) fn open(servers: &[Server], timeout: Duration) -> Result<Client> {
         let server = servers.first().context("no server is named")?;
-        let mut stream = server.connect(timeout_ms)?;
+        let mut stream = server.connect(timeout)?;
         server.establish(&mut stream)?;
         Ok(Client {
             stream: BufReader::with_capacity(1 << 18, stream),

@@ -4,6 +4,7 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -41,13 +42,13 @@ impl Conn {
     }
 
     /// Opens `n` sessions, spread evenly over the servers. Their connections are non-blocking afterwards.
-    pub fn open(servers: &[Server], n: usize, timeout_ms: i32) -> Result<Vec<Conn>> {
+    pub fn open(servers: &[Server], n: usize, timeout: Duration) -> Result<Vec<Conn>> {
         let mut conns = Vec::with_capacity(n);
         while conns.len() < n {
             let first = conns.len();
             for at in first..n.min(first + HANDSHAKES_IN_FLIGHT_MAX) {
                 let server = &servers[at % servers.len()];
-                conns.push(Conn::of(server.connect(timeout_ms)?));
+                conns.push(Conn::of(server.connect(timeout)?));
             }
             for (at, conn) in conns.iter_mut().enumerate().skip(first) {
                 servers[at % servers.len()].establish(&mut conn.stream)?;

@@ -3,18 +3,21 @@
 //! latency is measured from the scheduled send time. A `Workload` generates the requests and checks the replies.
 
 use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
 use crate::Server;
 use crate::conn::Conn;
-use crate::epoll::{Epoll, Interrupt, Timer, now_ns};
+use crate::epoll::{Epoll, Interrupt, Timer, uptime};
 use crate::report::Meter;
 use crate::wire::{self, Reply};
 
-const SECOND: u64 = 1_000_000_000;
+/// The longest wait for events, after which a workload looks at the clock.
+pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// After this long without a reply, the server is considered hung and the run fails.
-const STALL_NS: u64 = 60 * SECOND;
+const STALL: Duration = Duration::from_secs(60);
 /// Maximum requests in flight in an open loop, which has no `depth`. Above this, the server cannot keep up with the
 /// rate.
 const IN_FLIGHT_MAX: usize = 4_000_000;
@@ -29,12 +32,38 @@ pub(crate) struct Limits {
     pub rate: Option<f64>,
     /// Busy-poll for replies instead of sleeping.
     pub poll: bool,
-    pub warmup_ns: u64,
+    pub warmup: Duration,
     /// Duration of the measurement. `None` runs until the workload has no more requests.
-    pub measured_ns: Option<u64>,
+    pub measured: Option<Duration>,
     /// The measurement ends after this many operations.
     pub ops: Option<u64>,
-    pub session_timeout_ms: i32,
+    pub session_timeout: Duration,
+}
+
+impl Limits {
+    /// When the measurement begins and ends, if the warm-up begins now.
+    pub(crate) fn period(&self) -> Range<Duration> {
+        let start = uptime() + self.warmup;
+        start..self.measured.map_or(Duration::MAX, |length| start + length)
+    }
+
+    /// Starts and stops the meter when due. Returns false at the end of the measurement.
+    pub(crate) fn advance(
+        &self,
+        period: &Range<Duration>,
+        now: Duration,
+        meter: &mut Meter,
+    ) -> Result<bool> {
+        if now >= period.start && !meter.is_measuring() {
+            meter.start()?;
+        }
+        let is_enough = meter.is_measuring() && self.ops.is_some_and(|ops| meter.done >= ops);
+        let is_over = is_enough || now >= period.end;
+        if is_over {
+            meter.stop()?;
+        }
+        Ok(!is_over)
+    }
 }
 
 pub(crate) trait Workload {
@@ -53,7 +82,7 @@ pub(crate) trait Workload {
 }
 
 struct InFlight {
-    begun: u64,
+    begun: Duration,
     kind: u32,
     xid: i32,
 }
@@ -67,15 +96,11 @@ struct Run<'a, W> {
     in_flight: usize,
     sending: bool,
     epoll: Epoll,
-    last_reply: u64,
+    last_reply: Duration,
 }
 
 pub(crate) fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<()> {
-    let conns = Conn::open(
-        &limits.servers,
-        limits.connections,
-        limits.session_timeout_ms,
-    )?;
+    let conns = Conn::open(&limits.servers, limits.connections, limits.session_timeout)?;
     let mut run = Run {
         limits,
         work,
@@ -85,7 +110,7 @@ pub(crate) fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter)
         in_flight: 0,
         sending: true,
         epoll: Epoll::new()?,
-        last_reply: now_ns(),
+        last_reply: uptime(),
     };
     run.drive()?;
     Conn::close(run.conns)
@@ -105,17 +130,16 @@ impl<W: Workload> Run<'_, W> {
         self.epoll.add(interrupt.fd(), interrupt_token, false)?;
         let mut interrupt = Some(interrupt);
 
-        let begun = now_ns();
-        let measure_at = begun + self.limits.warmup_ns;
-        let end_at = self.limits.measured_ns.map(|ns| measure_at + ns);
+        let begun = uptime();
+        let period = self.limits.period();
         let mut scheduled = 0u64;
         let mut next_conn = 0;
-        if self.limits.warmup_ns == 0 {
+        if self.limits.warmup.is_zero() {
             self.meter.start()?;
         }
         if self.limits.rate.is_none() {
             for token in 0..self.conns.len() {
-                self.issue(token, self.limits.depth, now_ns());
+                self.issue(token, self.limits.depth, uptime());
                 self.conns[token].flush(&self.epoll, token)?;
             }
         }
@@ -124,11 +148,11 @@ impl<W: Workload> Run<'_, W> {
         let mut scratch = vec![0; SCRATCH_BYTES];
         while self.sending || self.in_flight > 0 {
             if let (true, Some(rate)) = (self.sending, self.limits.rate) {
-                let interval = SECOND as f64 / rate;
+                let interval_ns = 1e9 / rate;
                 let mut to_flush = Vec::new();
                 loop {
-                    let due = begun + (scheduled as f64 * interval) as u64;
-                    if due > now_ns() {
+                    let due = begun + Duration::from_nanos((scheduled as f64 * interval_ns) as u64);
+                    if due > uptime() {
                         timer.set(due)?;
                         break;
                     }
@@ -138,7 +162,7 @@ impl<W: Workload> Run<'_, W> {
                     next_conn = (next_conn + 1) % self.conns.len();
                     // A long backlog of requests must not delay the reading of replies.
                     if to_flush.len() >= self.conns.len() || !self.sending {
-                        timer.set(now_ns())?;
+                        timer.set(uptime())?;
                         break;
                     }
                 }
@@ -151,8 +175,12 @@ impl<W: Workload> Run<'_, W> {
                     self.conns[token].flush(&self.epoll, token)?;
                 }
             }
-            let wait_ms = if self.limits.poll { 0 } else { 50 };
-            self.epoll.wait(wait_ms, &mut ready)?;
+            let wait = if self.limits.poll {
+                Duration::ZERO
+            } else {
+                TICK
+            };
+            self.epoll.wait(wait, &mut ready)?;
             for &(token, readable, _) in &ready {
                 if token == interrupt_token {
                     interrupt = None;
@@ -166,22 +194,18 @@ impl<W: Workload> Run<'_, W> {
                 self.conns[token].flush(&self.epoll, token)?;
             }
 
-            let now = now_ns();
+            let now = uptime();
             self.meter.progress.tick(now);
-            if self.sending && !self.meter.is_measuring() && now >= measure_at {
-                self.meter.start()?;
-            }
-            let enough = self.meter.is_measuring()
-                && self.limits.ops.is_some_and(|ops| self.meter.done >= ops);
-            if self.sending && (enough || interrupt.is_none() || end_at.is_some_and(|at| now >= at))
+            if self.sending
+                && (!self.limits.advance(&period, now, self.meter)? || interrupt.is_none())
             {
                 self.sending = false;
                 self.meter.stop()?;
             }
-            if now.saturating_sub(self.last_reply) > STALL_NS && self.in_flight > 0 {
+            if now.saturating_sub(self.last_reply) > STALL && self.in_flight > 0 {
                 bail!(
                     "no reply for {} s with {} requests under way",
-                    STALL_NS / SECOND,
+                    STALL.as_secs(),
                     self.in_flight
                 );
             }
@@ -193,7 +217,7 @@ impl<W: Workload> Run<'_, W> {
         Ok(())
     }
 
-    fn issue(&mut self, token: usize, n: usize, begun: u64) {
+    fn issue(&mut self, token: usize, n: usize, begun: Duration) {
         let conn = &mut self.conns[token];
         for _ in 0..n {
             let xid = conn.next_xid();
@@ -211,10 +235,10 @@ impl<W: Workload> Run<'_, W> {
         let work = &mut *self.work;
         let meter = &mut *self.meter;
         let mut answered = 0;
-        let mut now = 0;
+        let mut now = Duration::ZERO;
         let open = self.conns[token].receive(scratch, |_, frame| {
-            if now == 0 {
-                now = now_ns();
+            if now.is_zero() {
+                now = uptime();
             }
             let reply = wire::reply(frame)?;
             if reply.xid == wire::XID_NOTIFICATION || reply.xid == wire::XID_PING {
@@ -243,7 +267,7 @@ impl<W: Workload> Run<'_, W> {
             self.last_reply = now;
             self.in_flight -= answered;
             if self.sending && self.limits.rate.is_none() {
-                self.issue(token, answered, now_ns());
+                self.issue(token, answered, uptime());
             }
         }
         Ok(())

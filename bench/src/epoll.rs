@@ -33,13 +33,13 @@ impl Epoll {
         Ok(self.epoll.modify(fd, &mut interest(token, write))?)
     }
 
-    /// Waits at most `timeout_ms` and fills `ready` with (token, readable, closed by peer).
+    /// Waits at most `timeout` and fills `ready` with (token, readable, closed by peer).
     pub fn wait(
         &mut self,
-        timeout_ms: u16,
+        timeout: Duration,
         ready: &mut Vec<(usize, bool, bool)>,
     ) -> io::Result<()> {
-        self.collect(timeout_ms.into(), ready)
+        self.collect(timeout.try_into().unwrap_or(EpollTimeout::MAX), ready)
     }
 
     /// Like `wait`, without the cost of a timer.
@@ -90,9 +90,9 @@ impl Timer {
         self.0.as_fd()
     }
 
-    /// Arms the timer for `at_ns` on the clock of `now_ns`, and clears any earlier expiration.
-    pub fn set(&self, at_ns: u64) -> io::Result<()> {
-        let at = Expiration::OneShot(Duration::from_nanos(at_ns).into());
+    /// Arms the timer for `at` on the clock of [`uptime`], and clears any earlier expiration.
+    pub fn set(&self, at: Duration) -> io::Result<()> {
+        let at = Expiration::OneShot(at.into());
         Ok(self.0.set(at, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
     }
 }
@@ -121,10 +121,10 @@ impl Drop for Interrupt {
     }
 }
 
-/// Nanoseconds of the monotonic clock.
-pub fn now_ns() -> u64 {
+/// The monotonic clock.
+pub fn uptime() -> Duration {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("Linux has this clock");
-    now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64
+    now.into()
 }
 
 /// Raises the soft limit on open file descriptors to `wanted`. Fails if the hard limit is lower.

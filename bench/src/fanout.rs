@@ -1,23 +1,25 @@
 //! The watch fan-out workload: many sessions have a persistent watch on one znode, which another session updates.
 //! Counts notifications per second. Latency is measured from sending the update to each session's notification.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail, ensure};
 
 use crate::client::Client;
 use crate::conn::Conn;
-use crate::engine::{Limits, SCRATCH_BYTES};
-use crate::epoll::{Epoll, now_ns};
+use crate::engine::{Limits, SCRATCH_BYTES, TICK};
+use crate::epoll::{Epoll, uptime};
 use crate::report::Meter;
 use crate::wire;
 
 pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -> Result<()> {
     let node = format!("{root}/watched");
-    let mut client = Client::open(&limits.servers, limits.session_timeout_ms)?;
+    let mut client = Client::open(&limits.servers, limits.session_timeout)?;
     client.create_all(&[root.to_string(), node.clone()], data)?;
     client.close()?;
 
     let watchers = limits.connections;
-    let mut conns = Conn::open(&limits.servers, watchers + 1, limits.session_timeout_ms)?;
+    let mut conns = Conn::open(&limits.servers, watchers + 1, limits.session_timeout)?;
     let writer = watchers;
     let mut epoll = Epoll::new()?;
     for (token, conn) in conns.iter_mut().enumerate() {
@@ -32,18 +34,16 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
     let mut armed = 0;
     let mut notified = vec![0u64; watchers];
     let mut notified_total = 0u64;
-    let mut sent_at: Vec<u64> = Vec::new();
+    let mut sent_at: Vec<Duration> = Vec::new();
     let mut set_replies = 0u64;
     let mut sending = true;
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
-    let mut measure_at = u64::MAX;
-    let mut end_at = u64::MAX;
-    let mut last_progress = now_ns();
+    let mut period = Duration::MAX..Duration::MAX;
+    let mut last_progress = uptime();
     loop {
-        if armed == watchers && measure_at == u64::MAX {
-            measure_at = now_ns() + limits.warmup_ns;
-            end_at = measure_at + limits.measured_ns.unwrap_or(5_000_000_000);
+        if armed == watchers && period.start == Duration::MAX {
+            period = limits.period();
         }
         // Keeps `depth` updates in flight. An update counts as finished after as many notifications as there are
         // watchers.
@@ -54,7 +54,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
                 <= notified_total + ((limits.depth - 1) * watchers) as u64
         {
             let xid = conn.next_xid();
-            sent_at.push(now_ns());
+            sent_at.push(uptime());
             wire::set(&mut conn.out, xid, &node, data);
         }
         conn.flush(&epoll, writer)?;
@@ -65,13 +65,13 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
             break;
         }
 
-        epoll.wait(50, &mut ready)?;
+        epoll.wait(TICK, &mut ready)?;
         for &(token, readable, _) in &ready {
             if readable {
-                let mut now = 0;
+                let mut now = Duration::ZERO;
                 let open = conns[token].receive(&mut scratch, |_, frame| {
-                    if now == 0 {
-                        now = now_ns();
+                    if now.is_zero() {
+                        now = uptime();
                         last_progress = now;
                     }
                     let reply = wire::reply(frame)?;
@@ -99,17 +99,11 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
             conns[token].flush(&epoll, token)?;
         }
 
-        let now = now_ns();
+        let now = uptime();
         meter.progress.tick(now);
-        if sending && now >= measure_at && !meter.is_measuring() {
-            meter.start()?;
-        }
-        if sending && (now >= end_at || limits.ops.is_some_and(|ops| meter.done >= ops)) {
-            sending = false;
-            meter.stop()?;
-        }
+        sending = sending && limits.advance(&period, now, meter)?;
         ensure!(
-            now.saturating_sub(last_progress) < 60_000_000_000,
+            now.saturating_sub(last_progress) < Duration::from_secs(60),
             "nothing for 60 s; {notified_total} notifications of {} came",
             sent_at.len() * watchers
         );

@@ -1,11 +1,13 @@
 //! The idle workload: each session only sends a ping every third of the session timeout. An operation is one ping. The
 //! results of interest are the server's memory and CPU time.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES};
-use crate::epoll::{Epoll, now_ns, raise_descriptor_limit};
+use crate::epoll::{Epoll, raise_descriptor_limit, uptime};
 use crate::report::Meter;
 use crate::wire;
 
@@ -13,8 +15,8 @@ use crate::wire;
 const OPENED_TOGETHER: usize = 100;
 
 struct Session {
-    ping_at: u64,
-    pinged_at: u64,
+    ping_at: Duration,
+    pinged_at: Duration,
     waits: bool,
 }
 
@@ -23,39 +25,37 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     let mut epoll = Epoll::new()?;
     let mut conns: Vec<Conn> = Vec::new();
     let mut sessions: Vec<Session> = Vec::new();
-    let interval_ns = limits.session_timeout_ms as u64 * 1_000_000 / 3;
-    let mut measure_at = u64::MAX;
-    let mut end_at = u64::MAX;
+    let interval = limits.session_timeout / 3;
+    let mut period = Duration::MAX..Duration::MAX;
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
     loop {
         let missing = limits.connections - conns.len();
         if missing > 0 {
             let more = missing.min(OPENED_TOGETHER);
-            for conn in Conn::open(&limits.servers, more, limits.session_timeout_ms)? {
+            for conn in Conn::open(&limits.servers, more, limits.session_timeout)? {
                 let token = conns.len();
                 epoll.add(conn.fd(), token, false)?;
                 // The first pings are spread over the interval, like those of independent clients.
-                let share = interval_ns as u128 * token as u128 / limits.connections as u128;
-                let ping_at = now_ns() + share as u64;
+                let share = interval * token as u32 / limits.connections as u32;
+                let ping_at = uptime() + share;
                 sessions.push(Session {
                     ping_at,
-                    pinged_at: 0,
+                    pinged_at: Duration::ZERO,
                     waits: false,
                 });
                 conns.push(conn);
             }
             if conns.len() == limits.connections {
-                measure_at = now_ns() + limits.warmup_ns;
-                end_at = measure_at + limits.measured_ns.unwrap_or(30_000_000_000);
+                period = limits.period();
             }
         }
-        let now = now_ns();
+        let now = uptime();
         meter.progress.tick(now);
-        if now >= measure_at && !meter.is_measuring() {
+        if now >= period.start && !meter.is_measuring() {
             meter.start()?;
         }
-        if now >= end_at {
+        if now >= period.end {
             meter.stop()?;
             break;
         }
@@ -70,10 +70,11 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             wire::ping(&mut conns[token].out);
             conns[token].flush(&epoll, token)?;
             session.pinged_at = now;
-            session.ping_at += interval_ns;
+            session.ping_at += interval;
             session.waits = true;
         }
-        epoll.wait(if missing > 0 { 0 } else { 2 }, &mut ready)?;
+        let wait = Duration::from_millis(if missing > 0 { 0 } else { 2 });
+        epoll.wait(wait, &mut ready)?;
         for &(token, readable, _) in &ready {
             if readable {
                 let session = &mut sessions[token];
@@ -83,7 +84,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                         meter.error(reply.err);
                     }
                     session.waits = false;
-                    meter.record(session.pinged_at, now_ns(), 1);
+                    meter.record(session.pinged_at, uptime(), 1);
                     Ok(())
                 })?;
                 ensure!(open, "the server closed an idle session");

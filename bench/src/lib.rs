@@ -19,6 +19,8 @@ mod tree_shape;
 pub mod wire;
 
 use std::fs;
+use std::num::ParseIntError;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
@@ -122,8 +124,8 @@ pub struct Load {
     /// Leave the nodes
     #[arg(long)]
     no_cleanup: bool,
-    #[arg(long, default_value_t = 30000)]
-    session_timeout: i32,
+    #[arg(long, default_value = "30000", value_parser = milliseconds)]
+    session_timeout: Duration,
     /// The server's process, or all of them with commas: reports CPU time, wake-ups and memory, in sum
     #[arg(long, value_delimiter = ',')]
     pid: Vec<u32>,
@@ -145,6 +147,10 @@ impl Load {
         self.root.insert_str(0, chroot);
         Ok(())
     }
+}
+
+fn milliseconds(text: &str) -> Result<Duration, ParseIntError> {
+    Ok(Duration::from_millis(text.parse::<i32>()?.max(0) as u64))
 }
 
 /// Runs the workload and prints the result. `is_json` stands for `--json -`.
@@ -197,17 +203,17 @@ fn clean(args: &Load, servers: &[Server], roots: &[&str]) -> Result<()> {
 }
 
 fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
-    let ns = |seconds: f64| (seconds * 1e9) as u64;
+    let duration = |seconds: f64| Duration::from_nanos((seconds * 1e9) as u64);
     let mut limits = Limits {
         servers: servers.to_vec(),
         connections: args.connections,
         depth: args.depth,
         rate: args.rate,
         poll: args.poll,
-        warmup_ns: ns(args.warmup),
-        measured_ns: Some(ns(args.seconds)),
+        warmup: duration(args.warmup),
+        measured: Some(duration(args.seconds)),
         ops: args.ops,
-        session_timeout_ms: args.session_timeout,
+        session_timeout: args.session_timeout,
     };
     let root = args.root.as_str();
     let data = random_data(args.size);
@@ -263,8 +269,8 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
             Numbered::prepare_delete(&mut client, root, limits.connections, ops, &data)?;
             client.close()?;
             // Every node can be deleted only once, so there is no warm-up.
-            limits.warmup_ns = 0;
-            limits.measured_ns = None;
+            limits.warmup = Duration::ZERO;
+            limits.measured = None;
             limits.ops = None;
             let work = Numbered::delete(root, limits.connections, u64::MAX);
             engine::run(&limits, &mut work.share_evenly(ops), meter)?;
@@ -306,8 +312,8 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
                 args.batch.unwrap_or(1),
                 args.size,
             )?;
-            limits.warmup_ns = 0;
-            limits.measured_ns = None;
+            limits.warmup = Duration::ZERO;
+            limits.measured = None;
             engine::run(&limits, &mut work, meter)?;
         }
         Kind::SetFilled => {

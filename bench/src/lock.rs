@@ -2,31 +2,33 @@
 //! children, and watch the predecessor. A client without a predecessor holds the lock and releases it. An operation is
 //! one acquisition, including all its requests; latency is measured from the create until the client holds the lock.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::Client;
 use crate::conn::Conn;
-use crate::engine::{Limits, SCRATCH_BYTES};
-use crate::epoll::{Epoll, now_ns};
+use crate::engine::{Limits, SCRATCH_BYTES, TICK};
+use crate::epoll::{Epoll, uptime};
 use crate::report::Meter;
 use crate::wire::{self, Reply, err, op};
 
 /// What a client is waiting for.
 enum State {
     Created {
-        begun: u64,
+        begun: Duration,
     },
     Listed {
-        begun: u64,
+        begun: Duration,
         mine: String,
     },
     /// The reply to the getData that sets a watch on the predecessor.
     Watched {
-        begun: u64,
+        begun: Duration,
         mine: String,
     },
     Gone {
-        begun: u64,
+        begun: Duration,
         mine: String,
     },
     Released,
@@ -42,15 +44,11 @@ struct Contender<'a> {
 pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> {
     let directory = format!("{root}/lock");
     let prefix = format!("{directory}/l-");
-    let mut client = Client::open(&limits.servers, limits.session_timeout_ms)?;
+    let mut client = Client::open(&limits.servers, limits.session_timeout)?;
     client.create_all(&[root.to_string(), directory.clone()], b"")?;
     client.close()?;
 
-    let mut conns = Conn::open(
-        &limits.servers,
-        limits.connections,
-        limits.session_timeout_ms,
-    )?;
+    let mut conns = Conn::open(&limits.servers, limits.connections, limits.session_timeout)?;
     let mut epoll = Epoll::new()?;
     let mut contenders = Vec::new();
     for (token, conn) in conns.iter_mut().enumerate() {
@@ -65,15 +63,14 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
         conn.flush(&epoll, token)?;
     }
 
-    let measure_at = now_ns() + limits.warmup_ns;
-    let end_at = measure_at + limits.measured_ns.unwrap_or(5_000_000_000);
+    let period = limits.period();
     let mut sending = true;
     let mut left = contenders.len();
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
-    let mut last_progress = now_ns();
+    let mut last_progress = uptime();
     while left > 0 {
-        epoll.wait(50, &mut ready)?;
+        epoll.wait(TICK, &mut ready)?;
         for &(token, readable, _) in &ready {
             if readable {
                 let contender = &mut contenders[token];
@@ -82,7 +79,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
                     if reply.xid == wire::XID_PING {
                         return Ok(());
                     }
-                    last_progress = now_ns();
+                    last_progress = uptime();
                     contender.advance(conn, &reply, sending, meter)?;
                     if matches!(contender.state, State::Done) {
                         left -= 1;
@@ -93,17 +90,11 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
             }
             conns[token].flush(&epoll, token)?;
         }
-        let now = now_ns();
+        let now = uptime();
         meter.progress.tick(now);
-        if sending && now >= measure_at && !meter.is_measuring() {
-            meter.start()?;
-        }
-        if sending && (now >= end_at || limits.ops.is_some_and(|ops| meter.done >= ops)) {
-            sending = false;
-            meter.stop()?;
-        }
+        sending = sending && limits.advance(&period, now, meter)?;
         ensure!(
-            now.saturating_sub(last_progress) < 30_000_000_000,
+            now.saturating_sub(last_progress) < Duration::from_secs(30),
             "nobody got the lock for 30 s"
         );
     }
@@ -120,10 +111,10 @@ impl Contender<'_> {
             b"",
             wire::EPHEMERAL_SEQUENTIAL,
         );
-        self.state = State::Created { begun: now_ns() };
+        self.state = State::Created { begun: uptime() };
     }
 
-    fn list(&mut self, conn: &mut Conn, begun: u64, mine: String) {
+    fn list(&mut self, conn: &mut Conn, begun: Duration, mine: String) {
         let xid = conn.next_xid();
         wire::read(&mut conn.out, xid, op::GET_CHILDREN, self.directory, false);
         self.state = State::Listed { begun, mine };
@@ -166,7 +157,7 @@ impl Contender<'_> {
                         self.state = State::Watched { begun, mine };
                     }
                     None => {
-                        meter.record(begun, now_ns(), 1);
+                        meter.record(begun, uptime(), 1);
                         wire::delete(&mut conn.out, xid, &mine);
                         self.state = State::Released;
                     }

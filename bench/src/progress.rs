@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::Duration;
 
-const SECOND_NS: u64 = 1_000_000_000;
+const SECOND: Duration = Duration::from_secs(1);
 /// A phase begins a little late, so its last second is that much shorter, and still gets its line.
-const SLACK_NS: u64 = SECOND_NS / 10;
+const SLACK: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Progress {
@@ -15,10 +15,10 @@ pub(crate) struct Progress {
     is_quiet: bool,
     phase: Phase,
     second: Second,
-    second_ends_ns: u64,
-    last_reply_ns: u64,
+    second_ends_at: Duration,
+    last_reply: Duration,
     /// Of the seconds that have ended.
-    longest_pause_ns: u64,
+    longest_pause: Duration,
     errors: u64,
     /// The operations in each second of the measurement.
     pub each_second: Vec<u64>,
@@ -39,7 +39,7 @@ struct Second {
     done: u64,
     errors: u64,
     /// The longest pause that ended in this second.
-    pause_ns: u64,
+    pause: Duration,
 }
 
 impl Progress {
@@ -52,15 +52,15 @@ impl Progress {
     }
 
     /// Ends the warm-up, of which only the errors count.
-    pub(crate) fn start(&mut self, now: u64) {
-        self.tick(now + SLACK_NS);
+    pub(crate) fn start(&mut self, now: Duration) {
+        self.tick(now + SLACK);
         self.phase = Phase::Measuring;
         self.second = Second::default();
-        self.second_ends_ns = now + SECOND_NS;
+        self.second_ends_at = now + SECOND;
     }
 
-    pub(crate) fn stop(&mut self, now: u64) {
-        self.tick(now + SLACK_NS);
+    pub(crate) fn stop(&mut self, now: Duration) {
+        self.tick(now + SLACK);
         if self.second.done > 0 {
             self.each_second.push(self.second.done);
         }
@@ -68,11 +68,11 @@ impl Progress {
     }
 
     #[inline]
-    pub(crate) fn record(&mut self, begun: u64, now: u64, weight: u64) {
-        let pause = now.saturating_sub(begun.max(self.last_reply_ns));
-        self.second.pause_ns = self.second.pause_ns.max(pause);
+    pub(crate) fn record(&mut self, begun: Duration, now: Duration, weight: u64) {
+        let pause = now.saturating_sub(begun.max(self.last_reply));
+        self.second.pause = self.second.pause.max(pause);
         self.second.done += weight;
-        self.last_reply_ns = now;
+        self.last_reply = now;
     }
 
     pub(crate) fn error(&mut self) {
@@ -82,24 +82,24 @@ impl Progress {
 
     /// Call after each wait for events, even if none came.
     #[inline]
-    pub(crate) fn tick(&mut self, now: u64) {
-        while now >= self.second_ends_ns {
+    pub(crate) fn tick(&mut self, now: Duration) {
+        while now >= self.second_ends_at {
             self.next_second(now);
         }
     }
 
     #[cold]
-    fn next_second(&mut self, now: u64) {
-        self.second_ends_ns += SECOND_NS;
+    fn next_second(&mut self, now: Duration) {
+        self.second_ends_at += SECOND;
         let label = match self.phase {
             Phase::Preparing => {
                 self.phase = Phase::WarmingUp;
-                self.second_ends_ns = now + SECOND_NS;
+                self.second_ends_at = now + SECOND;
                 return;
             }
             Phase::WarmingUp => "warm-up".to_owned(),
             Phase::Measuring => {
-                self.longest_pause_ns = self.longest_pause_ns.max(self.second.pause_ns);
+                self.longest_pause = self.longest_pause.max(self.second.pause);
                 self.each_second.push(self.second.done);
                 format!("{} s", self.each_second.len())
             }
@@ -108,7 +108,7 @@ impl Progress {
         let second = std::mem::take(&mut self.second);
         let events = match second.done {
             0 => "no reply".to_owned(),
-            _ => describe(second.errors, Duration::from_nanos(second.pause_ns)),
+            _ => describe(second.errors, second.pause),
         };
         self.print(format!(
             "{label:>7} {:>9} {}/s  {events}",
@@ -117,7 +117,7 @@ impl Progress {
     }
 
     pub(crate) fn longest_pause(&self) -> Duration {
-        Duration::from_nanos(self.longest_pause_ns.max(self.second.pause_ns))
+        self.longest_pause.max(self.second.pause)
     }
 
     pub(crate) fn summary(&self) -> String {
@@ -154,12 +154,12 @@ pub(crate) fn print(line: impl Display) {
 mod tests {
     use super::*;
 
-    const MS: u64 = 1_000_000;
+    const MS: Duration = Duration::from_millis(1);
 
     #[test]
     fn pause_needs_a_waiting_request_and_silence_on_all_connections() {
         let mut progress = Progress::new("ops", true);
-        progress.record(0, 900 * MS, 1);
+        progress.record(Duration::ZERO, 900 * MS, 1);
         progress.start(1000 * MS);
         // Nothing was sent for half a second.
         progress.record(1500 * MS, 1510 * MS, 1);
@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn pause_at_the_end_counts_in_full() {
         let mut progress = Progress::new("ops", true);
-        progress.start(0);
-        progress.record(0, MS, 10);
+        progress.start(Duration::ZERO);
+        progress.record(Duration::ZERO, MS, 10);
         progress.stop(1999 * MS);
         progress.tick(4000 * MS);
         progress.record(MS, 5001 * MS, 10);

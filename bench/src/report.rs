@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
 
-use crate::epoll::now_ns;
+use crate::epoll::uptime;
 use crate::process::{self, Sample, Switches, Ticks};
 use crate::progress::Progress;
 use crate::tracepoint::{Counter, Tracepoint};
@@ -27,8 +28,8 @@ const PERCENTILES: [(&str, f64); 6] = [
 pub(crate) struct Meter {
     pids: Vec<u32>,
     measuring: bool,
-    start_ns: u64,
-    stop_ns: u64,
+    started_at: Duration,
+    stopped_at: Duration,
     pub done: u64,
     latencies: Histogram<u64>,
     errors: BTreeMap<i32, u64>,
@@ -57,8 +58,8 @@ impl Meter {
         Ok(Meter {
             pids: pids.to_vec(),
             measuring: false,
-            start_ns: 0,
-            stop_ns: 0,
+            started_at: Duration::ZERO,
+            stopped_at: Duration::ZERO,
             done: 0,
             latencies: Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3)?,
             errors: BTreeMap::new(),
@@ -83,8 +84,8 @@ impl Meter {
         self.ticks_before = Ticks::sample()?;
         self.before = process::sum(&self.pids)?;
         self.own_before = Some(process::sample(std::process::id())?);
-        self.start_ns = now_ns();
-        self.progress.start(self.start_ns);
+        self.started_at = uptime();
+        self.progress.start(self.started_at);
         self.measuring = true;
         Ok(())
     }
@@ -94,8 +95,8 @@ impl Meter {
         if !std::mem::take(&mut self.measuring) {
             return Ok(());
         }
-        self.stop_ns = now_ns();
-        self.progress.stop(self.stop_ns);
+        self.stopped_at = uptime();
+        self.progress.stop(self.stopped_at);
         self.after = process::sum(&self.pids)?;
         self.own_after = Some(process::sample(std::process::id())?);
         self.steal_percent = Ticks::sample()?.steal_percent_since(&self.ticks_before);
@@ -119,14 +120,14 @@ impl Meter {
 
     /// Records `weight` operations that began at `begun` and ended at `now`.
     #[inline]
-    pub(crate) fn record(&mut self, begun: u64, now: u64, weight: u64) {
+    pub(crate) fn record(&mut self, begun: Duration, now: Duration, weight: u64) {
         self.progress.record(begun, now, weight);
         if !self.measuring {
             return;
         }
         self.done += weight;
-        self.latencies
-            .saturating_record(now.saturating_sub(begun).max(1));
+        let latency_ns = now.saturating_sub(begun).as_nanos() as u64;
+        self.latencies.saturating_record(latency_ns.max(1));
     }
 
     /// Records an unexpected error. Errors during the warm-up count too.
@@ -136,7 +137,10 @@ impl Meter {
     }
 
     pub(crate) fn report(self, work: &str, unit: &'static str) -> Report {
-        let seconds = self.stop_ns.saturating_sub(self.start_ns) as f64 / 1e9;
+        let seconds = self
+            .stopped_at
+            .saturating_sub(self.started_at)
+            .as_secs_f64();
         let per = |a: Option<Sample>, b: Option<Sample>| Some(b?.cpu_us - a?.cpu_us);
         Report {
             work: work.to_string(),

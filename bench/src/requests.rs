@@ -1,5 +1,7 @@
 //! Workloads that consist of independent requests: reads, writes, a mix of both, multi, delete and fill.
 
+use std::time::Duration;
+
 use anyhow::Result;
 
 use crate::Server;
@@ -289,13 +291,13 @@ pub(crate) struct Fill {
 impl Fill {
     pub(crate) fn prepare(
         servers: &[Server],
-        timeout_ms: i32,
+        timeout: Duration,
         leaves: u64,
         batch: u64,
         size: usize,
     ) -> Result<Fill> {
         let tree = FillTree::new(leaves);
-        let mut client = Client::open(servers, timeout_ms)?;
+        let mut client = Client::open(servers, timeout)?;
         for level in tree.inner_levels() {
             client.create_all(&level, b"")?;
         }

@@ -49,7 +49,7 @@ impl Server {
     }
 
     /// Opens a blocking connection, and asks for a session.
-    pub(crate) fn connect(&self, timeout_ms: i32) -> Result<Stream> {
+    pub(crate) fn connect(&self, timeout: Duration) -> Result<Stream> {
         let failed = || format!("cannot connect to {}", self.address);
         let tcp = TcpStream::connect_timeout(&self.address, SETUP_TIMEOUT).with_context(failed)?;
         tcp.set_nodelay(true)?;
@@ -63,7 +63,7 @@ impl Server {
             }
         };
         let mut hello = Vec::new();
-        wire::connect(&mut hello, timeout_ms);
+        wire::connect(&mut hello, timeout);
         stream.send(&hello)?;
         Ok(stream)
     }

@@ -4,6 +4,8 @@
 //! are read. Knows nothing of sockets or workloads. Deliberately avoids the server's own codec, whose bugs would
 //! otherwise go unnoticed here. Corresponds to Java's `org.apache.zookeeper.ZooDefs` and the generated `proto` records.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail};
 
 pub mod op {
@@ -234,11 +236,11 @@ pub fn close(out: &mut Vec<u8>, xid: i32) {
     frame(out, xid, op::CLOSE, |_| ());
 }
 
-pub fn connect(out: &mut Vec<u8>, timeout_ms: i32) {
+pub fn connect(out: &mut Vec<u8>, timeout: Duration) {
     put_i32(out, 45);
     put_i32(out, 0);
     out.extend_from_slice(&[0; 8]);
-    put_i32(out, timeout_ms);
+    put_i32(out, timeout.as_millis() as i32);
     out.extend_from_slice(&[0; 8]);
     put_bytes(out, &[0; 16]);
     out.push(0);

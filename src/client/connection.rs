@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use base::time::AsMillis;
 use bytes::{Bytes, BytesMut};
 use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
@@ -95,7 +96,7 @@ impl Connection {
         let request = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: identity.last_zxid,
-            time_out: i32::try_from(identity.timeout.as_millis()).unwrap_or(i32::MAX),
+            time_out: identity.timeout.millis_i32(),
             session_id: identity.id,
             passwd: Buffer::from(&identity.password[..]),
             read_only: Trailing(Some(identity.read_only)),

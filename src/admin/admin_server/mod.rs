@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use auth::Denied;
 use base::alarms::AlarmKind;
+use base::time::AsMillis;
 use dashboard::Dashboard;
 pub(crate) use dashboard::relay;
 use datatree::access::{Forbidden, Right};
@@ -334,9 +335,7 @@ impl AdminServer {
         match self.status.backup.restore(body, authorized).await {
             Ok(Err(denied)) => deny(command.name(), request, denied),
             Ok(Ok(zxid)) => {
-                metrics
-                    .restore_time
-                    .record(began.elapsed().as_millis() as i64);
+                metrics.restore_time.record(began.elapsed().millis_i64());
                 tracing::warn!("all data was replaced by a snapshot of zxid {zxid}");
                 let members = json!({ "last_zxid": zxid.0 });
                 json(200, &commands::finished(members, command.name()))

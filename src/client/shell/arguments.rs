@@ -3,12 +3,15 @@
 
 use std::io::BufRead;
 use std::path::PathBuf;
+use std::time::Duration;
+
+use base::time::millis;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
     /// The options that all tools share, each as one word. The caller interprets them.
     pub connection: Vec<String>,
-    pub timeout_ms: u64,
+    pub timeout: Duration,
     pub read_only: bool,
     pub wait_for_connection: bool,
     pub client_configuration: Option<PathBuf>,
@@ -44,7 +47,7 @@ impl Arguments {
     /// Parses everything after the word `cli`. `Err` is a message to exit with.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String> {
         let mut parsed = Arguments {
-            timeout_ms: 30_000,
+            timeout: Duration::from_secs(30),
             ..Arguments::default()
         };
         let mut arguments = arguments.into_iter();
@@ -62,11 +65,8 @@ impl Arguments {
                 }
                 "-timeout" | "--timeout" => {
                     let text = value("-timeout")?;
-                    let number = text
-                        .parse()
-                        .ok()
-                        .filter(|ms| (1..=i32::MAX as u64).contains(ms));
-                    parsed.timeout_ms = number.ok_or_else(|| {
+                    let number = text.parse::<i32>().ok().filter(|ms| *ms > 0);
+                    parsed.timeout = number.map(millis).ok_or_else(|| {
                         format!("-timeout: {text:?} is not a positive number of milliseconds")
                     })?;
                 }
@@ -152,7 +152,7 @@ mod tests {
         ])
         .unwrap();
         assert_eq!(parsed.connection, ["--server=a:1/x", "--output=json"]);
-        assert_eq!(parsed.timeout_ms, 5000);
+        assert_eq!(parsed.timeout, millis(5000));
         assert_eq!(parsed.definitions, ["k=v"]);
         assert!(!parsed.read_only);
         assert_eq!(parsed.command, ["create", "-s", "/n", "-Dx", "-r"]);

@@ -211,7 +211,7 @@ impl Shell {
         let servers = ConnectString::parse(host).map_err(Failed::new)?;
         self.client = None;
         host.clone_into(&mut self.host);
-        let timeout = Duration::from_millis(self.arguments.timeout_ms);
+        let timeout = self.arguments.timeout;
         let options = Options {
             servers,
             session_timeout: timeout,

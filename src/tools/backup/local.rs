@@ -78,7 +78,7 @@ fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
     };
     // The start of an epoch is no entry of the log.
     let awaited = applied.filter(|zxid| config.is_distributed() && zxid.counter() != 0);
-    let deadline = Instant::now() + Duration::from_millis(lag_ms_max(config) as u64);
+    let deadline = Instant::now() + lag_max(config);
     loop {
         let view = View::open_or_salvage(&storage)?;
         let logged = Zxid(view.log.last_zxid());

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::WallTime;
 use clap::Args;
 use config::Config;
 use datatree::tree::Tree;

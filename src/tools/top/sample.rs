@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
+use base::time::AsMillis;
 use client::{AdminError, Client};
 use proto::additions::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
 
@@ -65,7 +66,7 @@ fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sa
     let mut connections = Vec::new();
     let mut paths = Vec::new();
     let mut from = 0;
-    let window_ms = window.as_millis() as i64;
+    let window_ms = window.millis_i64();
     loop {
         let page: TopResponse = client.ask(AdminCommand::TOP, &TopRequest { from, window_ms })?;
         connections.extend(page.connections);
