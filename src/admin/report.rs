@@ -16,6 +16,7 @@ use std::time::Instant;
 use base::alarms::AlarmKind;
 use base::ids::{ServerId, Zxid};
 use base::time::WallTime;
+use proto::four_letter::NOT_SERVING;
 use proto::membership::address::listen_address;
 use proto::membership::{ListenAddress, Membership};
 use quorum::recovery::HistoryReport;
@@ -23,7 +24,6 @@ pub use quorum::view::Role;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 /// Limit on the absent members in the response to a status query, whose length is bounded.

@@ -14,6 +14,7 @@ pub mod locks;
 pub mod logging;
 pub mod memory;
 pub mod metrics;
+mod named_enum;
 pub mod process;
 pub mod prometheus;
 pub mod slow_log;

@@ -12,6 +12,7 @@ use net::peer_stream::PeerStream;
 use net::within;
 use proto::OpCode;
 use proto::client::{ConnectRequest, ConnectResponse, RequestHeader};
+use proto::four_letter::Command;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until};
@@ -189,7 +190,7 @@ pub(super) async fn read_write_address(
     let ask = |address| async move {
         let mut stream = open(address, host, tls).await?;
         let mut answer = [0; 2];
-        stream.write_all(b"isro").await?;
+        stream.write_all(Command::Isro.encode()).await?;
         stream.read_exact(&mut answer).await?;
         match &answer {
             b"rw" => Ok(address),

@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use proto::four_letter::{Command, NOT_SERVING};
 use rustls::{AlertDescription, CertificateError};
 
 use crate::tls::ClientTls;
@@ -16,8 +17,6 @@ const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 
 /// The start of the TLS alert that a TLS-only port sends in response to plaintext.
 pub const TLS_ALERT: [u8; 2] = [0x15, 0x03];
-/// Java's response while a server has no leader or is still loading its data.
-pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 const NO_QUORUM: &str = "the server is running but has no quorum: start more members. If they are already running, the \
                          server's log lists the unreachable ones";
@@ -31,18 +30,18 @@ const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate
                               zookeeper.ssl.trustStore must contain its CA";
 
 /// Sends a four-letter command and returns the response.
-pub fn ask(address: (&str, u16), word: &str) -> io::Result<String> {
-    let answer = ask_for_bytes(address, word)?;
-    String::from_utf8(answer).map_err(|_| io::ErrorKind::InvalidData.into())
+pub fn ask(address: (&str, u16), tls: Option<&ClientTls>, command: Command) -> io::Result<String> {
+    send(address, tls, command.encode())
 }
 
-/// Like [`ask`], over TLS if there are settings for that.
-pub fn ask_with(address: (&str, u16), tls: Option<&ClientTls>, word: &str) -> io::Result<String> {
+/// Like [`ask`], for a word that a user has typed and that only another server may know.
+pub fn send(address: (&str, u16), tls: Option<&ClientTls>, word: &[u8]) -> io::Result<String> {
     let Some(tls) = tls else {
-        return ask(address, word);
+        let answer = ask_for_bytes(address, word)?;
+        return String::from_utf8(answer).map_err(|_| io::ErrorKind::InvalidData.into());
     };
     let mut stream = tls.blocking(dial(address)?, address.0)?;
-    stream.write_all(word.as_bytes())?;
+    stream.write_all(word)?;
     let mut answer = String::new();
     // Some servers close without a TLS close_notify. The response is still complete.
     match stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut answer) {
@@ -51,9 +50,9 @@ pub fn ask_with(address: (&str, u16), tls: Option<&ClientTls>, word: &str) -> io
     }
 }
 
-fn ask_for_bytes(address: (&str, u16), word: &str) -> io::Result<Vec<u8>> {
+fn ask_for_bytes(address: (&str, u16), word: &[u8]) -> io::Result<Vec<u8>> {
     let stream = dial(address)?;
-    (&stream).write_all(word.as_bytes())?;
+    (&stream).write_all(word)?;
     stream.shutdown(std::net::Shutdown::Write)?;
     let mut answer = Vec::new();
     stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
@@ -99,7 +98,7 @@ pub fn remedy(error: &io::Error) -> Option<&'static str> {
 /// Explains why a server accepted the connection but granted no session, and what to do about it. Returns `None` if the
 /// cause is unknown. `by_tls` is whether the failed attempt used TLS.
 pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<String> {
-    let answer = ask_for_bytes(address, "srvr").ok()?;
+    let answer = ask_for_bytes(address, Command::Srvr.encode()).ok()?;
     if answer.starts_with(&TLS_ALERT) {
         return (!by_tls).then(|| WANTS_TLS.to_owned());
     }
@@ -107,7 +106,7 @@ pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<String> {
         return (!answer.is_empty()).then(|| KNOWS_NO_TLS.to_owned());
     }
     let is_out = answer.starts_with(NOT_SERVING.as_bytes());
-    is_out.then(|| outage(&ask(address, "alrm").unwrap_or_default()).to_owned())
+    is_out.then(|| outage(&ask(address, None, Command::Alrm).unwrap_or_default()).to_owned())
 }
 
 /// Why a server is not serving, from its response to `alrm`. Java does not know that command.

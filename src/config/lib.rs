@@ -23,12 +23,14 @@ mod system_properties;
 mod tls;
 pub mod values;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
 use base::ids::ServerId;
 pub use diagnostics::{ConfigError, Invalid, Level, Notice};
 pub use load::{SourceFile, Sources};
+use proto::four_letter::Command;
 pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 pub use sasl::{Kerberos, QuorumSasl, Sasl};
 pub use settings::check_key;
@@ -104,7 +106,8 @@ pub struct Config {
     /// Whether closeSession transactions list the session's ephemerals.
     pub close_session_txn_enabled: bool,
 
-    pub four_letter_whitelist: FourLetterWhitelist,
+    /// With the commands that are always allowed.
+    pub four_letter_whitelist: BTreeSet<Command>,
     pub skip_acl: bool,
     pub auth: Auth,
     pub enforce_auth: EnforceAuth,
@@ -169,19 +172,6 @@ impl fmt::Debug for ConfigSource {
         f.debug_struct("ConfigSource")
             .field("path", &self.path)
             .finish_non_exhaustive()
-    }
-}
-
-/// `4lw.commands.whitelist`. `srvr` is always allowed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FourLetterWhitelist {
-    pub all: bool,
-    pub words: Vec<String>,
-}
-
-impl FourLetterWhitelist {
-    pub fn allows(&self, word: &str) -> bool {
-        self.all || self.words.iter().any(|allowed| allowed == word)
     }
 }
 

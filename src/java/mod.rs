@@ -133,10 +133,10 @@ fn four_letter_command(line: &CommandLine) -> Result<String, String> {
     let mut properties = crate::client_properties(&line.definitions(), None)?;
     properties.insert("client.secure".to_owned(), secure.to_owned());
     let tls = ClientTls::new(&properties)?;
-    client::four_letter::ask_with(
+    client::four_letter::send(
         (host.trim_matches(['[', ']']), port),
         tls.as_deref(),
-        command,
+        command.as_bytes(),
     )
     .map_err(|e| format!("{host}:{port}: {e}"))
 }

@@ -22,16 +22,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::four_letter::Command;
+
 use crate::fair_semaphore::FairSemaphore;
 
 /// Whether the first bytes of a connection are a four-letter command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Detection {
-    NoWord,
+    NoCommand,
     /// Undecided until this many bytes have arrived.
     More(usize),
-    /// A complete command.
-    Word,
+    /// The command is complete, with its argument.
+    Command(Command),
 }
 
 /// Handler for four-letter commands.
@@ -40,10 +42,10 @@ pub trait FourLetterHandler: Send + Sync {
 
     /// The pool under whose permit this command runs on a blocking thread. `None` if the command takes constant time,
     /// and may run on an I/O thread.
-    fn pool(&self, first: &[u8]) -> Option<Arc<FairSemaphore>>;
+    fn pool(&self, command: Command) -> Option<Arc<FairSemaphore>>;
 
-    /// Returns the text to send before closing. `first` must be a complete command.
-    fn respond(&self, first: &[u8], remote: std::net::SocketAddr) -> String;
+    /// Returns the text to send before closing.
+    fn respond(&self, command: Command, argument: &[u8], remote: std::net::SocketAddr) -> String;
 }
 
 /// Fails with `TimedOut` unless `work` completes in time.

@@ -14,6 +14,7 @@ pub mod client;
 mod codes;
 mod data;
 pub mod election;
+pub mod four_letter;
 pub mod membership;
 pub mod quorum;
 pub mod txn;

@@ -20,6 +20,7 @@ use client::tls::{ClientTls, Properties};
 use client::{Client, Listener, Options, State, four_letter};
 use config::Config;
 use proto::ErrorCode;
+use proto::four_letter::Command;
 use proto::membership::Membership;
 
 use crate::arguments::Environment;
@@ -344,25 +345,24 @@ impl Remote {
     }
 
     /// Sends a four-letter command, and returns the response.
-    pub(crate) fn ask(&self, address: &Address, word: &str) -> io::Result<String> {
-        self.ask_within(address, word, COMMAND_TIMEOUT)
+    pub(crate) fn ask(&self, address: &Address, command: Command) -> io::Result<String> {
+        self.ask_within(address, command, COMMAND_TIMEOUT)
     }
 
     /// The limit covers everything, also the DNS lookup. The error's text says what to do, where that is known.
     pub(crate) fn ask_within(
         &self,
         address: &Address,
-        word: &str,
+        command: Command,
         limit: Duration,
     ) -> io::Result<String> {
         let tls = self.tls_for(std::slice::from_ref(address));
         let address = address.clone();
-        let word = word.to_owned();
         let (sender, receiver) = mpsc::channel();
         // Detached, because a lookup cannot be cancelled. The socket's own timeouts end the thread.
         thread::Builder::new().spawn(move || {
             let address = (address.host.as_str(), address.port);
-            let response = match four_letter::ask_with(address, tls.as_deref(), &word) {
+            let response = match four_letter::ask(address, tls.as_deref(), command) {
                 // A TLS alert happens to be valid UTF-8.
                 Ok(text) if text.as_bytes().starts_with(&four_letter::TLS_ALERT) => {
                     Err(io::ErrorKind::InvalidData.into())

@@ -8,6 +8,7 @@ use admin::report::{Alarm, LONG_NODES, Report};
 use clap::Args;
 use client::four_letter;
 use client::tls::ClientTls;
+use proto::four_letter::Command;
 use serde_json::json;
 
 use crate::arguments::Environment;
@@ -80,12 +81,12 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
             "Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."
         )?;
     }
-    let ask = |word| four_letter::ask_with((host, port), tls, word);
-    let srvr = ask("srvr");
+    let ask = |command| four_letter::ask((host, port), tls, command);
+    let srvr = ask(Command::Srvr);
     let report = srvr.as_deref().ok().and_then(Report::from_lines);
     // Java logs a warning about a command that it does not know.
     let alrm = match &report {
-        Some(report) if !report.is_java => ask("alrm").unwrap_or_default(),
+        Some(report) if !report.is_java => ask(Command::Alrm).unwrap_or_default(),
         _ => String::new(),
     };
     let alarms = Vec::from_iter(alrm.lines().filter_map(Alarm::parse));

@@ -28,6 +28,7 @@ use net::http::head::Head;
 use net::http::{Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use net::resolve::resolve;
 use net::slots::ConnectionSlots;
+use proto::four_letter::NOT_SERVING;
 use response::{HTML, JSON, TEXT, json, not_allowed};
 use security::tls::context::Context;
 use serde_json::json;
@@ -35,7 +36,7 @@ use serde_json::json;
 use crate::commands::{self, Action, Command, Reply};
 use crate::error::OpenError;
 use crate::json;
-use crate::report::{NOT_SERVING, Role};
+use crate::report::Role;
 use crate::status::Status;
 
 const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an IP address, or list the name in \

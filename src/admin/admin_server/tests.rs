@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use net::FourLetterHandler;
 use net::fair_semaphore::{FairSemaphore, Permit};
+use proto::four_letter::Command::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -61,7 +62,7 @@ async fn probes_bypass_both_pools() {
     let _permits = [&status.pools.cheap, &status.pools.expensive].map(|pool| exhaust(pool));
     get(address, "/live").await;
     get(address, "/ready").await;
-    assert!(status.pool(b"ruok").is_none() && status.pool(b"srvr").is_none());
+    assert!(status.pool(Ruok).is_none() && status.pool(Srvr).is_none());
 }
 
 #[test]
@@ -69,17 +70,14 @@ fn four_letter_commands_share_the_pools() {
     let dir = tempfile::tempdir().unwrap();
     let status = standalone(dir.path());
     for (pool, words) in [
-        (&status.pools.cheap, ["mntr", "stat", "cons"].as_slice()),
+        (&status.pools.cheap, [Mntr, Stat, Cons].as_slice()),
         (
             &status.pools.expensive,
-            &["conf", "dirs", "dump", "wchc", "wchp", "wchs"],
+            &[Conf, Dirs, Dump, Wchc, Wchp, Wchs],
         ),
     ] {
         for word in words {
-            assert!(
-                Arc::ptr_eq(pool, &status.pool(word.as_bytes()).unwrap()),
-                "{word}"
-            );
+            assert!(Arc::ptr_eq(pool, &status.pool(*word).unwrap()), "{word}");
         }
     }
 }

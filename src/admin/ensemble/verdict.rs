@@ -16,26 +16,16 @@ const SLOW_WRITE_US: u64 = 1_000_000;
 /// A write waits for two fsyncs at most, so a much quicker disk cannot be what makes the write slow.
 const SLOW_FSYNC_US: u64 = SLOW_WRITE_US / 4;
 
-/// From the best to the worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Health {
-    /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm.
-    Healthy,
-    /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not enough.
-    Slow,
-    Degraded,
-    /// No quorum serves, or nobody responds.
-    Unavailable,
-}
-
-impl Health {
-    pub fn name(self) -> &'static str {
-        match self {
-            Health::Healthy => "healthy",
-            Health::Slow => "slow",
-            Health::Degraded => "degraded",
-            Health::Unavailable => "unavailable",
-        }
+base::named_enum! {
+    /// From the best to the worst.
+    pub enum Health {
+        /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm.
+        Healthy = "healthy",
+        /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not enough.
+        Slow = "slow",
+        Degraded = "degraded",
+        /// No quorum serves, or nobody responds.
+        Unavailable = "unavailable",
     }
 }
 

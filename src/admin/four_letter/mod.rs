@@ -1,7 +1,6 @@
-//! Four-letter commands: their names, the whitelist, and the pool in which each runs.
+//! Four-letter commands: the whitelist, and the pool in which each command runs.
 //!
-//! The connection reads the command and writes the response. Corresponds to Java's `FourLetterCommands` and
-//! `server.command`.
+//! The connection reads the command and writes the response. Corresponds to Java's `server.command`.
 
 mod render;
 #[cfg(test)]
@@ -10,81 +9,58 @@ mod tests;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use config::FourLetterWhitelist;
 use net::fair_semaphore::FairSemaphore;
 use net::{Detection, FourLetterHandler};
+use proto::four_letter::Command;
 
 use crate::status::Status;
 
-/// These take constant time, and need no pool.
-const IMMEDIATE: &[&str] = &[
-    "envi", "gtmk", "hash", "isro", "rqld", "ruok", "srst", "srvr", "stmk", "ydld",
-];
-/// `mntr` counts the connections' file descriptors.
-const CHEAP: &[&str] = &["alrm", "cons", "crst", "mntr", "rprt", "stat"];
-const EXPENSIVE: &[&str] = &["conf", "dirs", "dump", "wchc", "wchp", "wchs"];
-/// What telnet sends when it is interrupted.
-const TELNET_CLOSE: [u8; 4] = [0xff, 0xf4, 0xff, 0xfd];
-
-/// The command with which a connection begins. There is no ambiguity with a length prefix: read as a length, every
-/// command is negative or larger than any frame.
-fn parse(first: &[u8]) -> Option<&'static str> {
-    let mut words = IMMEDIATE.iter().chain(CHEAP).chain(EXPENSIVE).copied();
-    let word = words.find(|word| first.starts_with(word.as_bytes()));
-    word.or(first.starts_with(&TELNET_CLOSE).then_some("telnet close"))
-}
-
-fn allows(whitelist: &FourLetterWhitelist, word: &str) -> bool {
-    match word {
-        // Ferrokeeper's own, which the tools need.
-        "alrm" | "rprt" => true,
-        // ClickHouse Keeper's. These change the leader, so `*` does not include them.
-        "rqld" | "ydld" => whitelist.words.iter().any(|allowed| allowed == word),
-        _ => whitelist.allows(word),
+impl Status {
+    fn allows(&self, command: Command) -> bool {
+        self.config.four_letter_whitelist.contains(&command)
     }
 }
 
 impl FourLetterHandler for Status {
     fn detect(&self, first: &[u8]) -> Detection {
-        let word = parse(first);
+        let command = Command::decode(first);
         // A command outside the whitelist is rejected without waiting for its argument.
-        let wanted = match word {
-            Some("stmk") if self.config.four_letter_whitelist.allows("stmk") => {
-                4 + size_of::<i64>()
+        let wanted = match command {
+            Some(Command::Stmk) if self.allows(Command::Stmk) => Command::LEN + size_of::<i64>(),
+            _ => Command::LEN,
+        };
+        if first.len() < wanted {
+            return Detection::More(wanted);
+        }
+        command.map_or(Detection::NoCommand, Detection::Command)
+    }
+
+    fn pool(&self, command: Command) -> Option<Arc<FairSemaphore>> {
+        use Command::*;
+        let pool = match command {
+            Envi | Gtmk | Hash | Isro | Rqld | Ruok | Srst | Srvr | Stmk | TelnetClose | Ydld => {
+                return None;
             }
-            _ => 4,
+            // `mntr` counts the connections' file descriptors.
+            Alrm | Cons | Crst | Mntr | Rprt | Stat => &self.pools.cheap,
+            Conf | Dirs | Dump | Wchc | Wchp | Wchs => &self.pools.expensive,
         };
-        match word {
-            _ if first.len() < wanted => Detection::More(wanted),
-            Some(_) => Detection::Word,
-            None => Detection::NoWord,
-        }
+        self.allows(command).then(|| pool.clone())
     }
 
-    fn pool(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
-        match parse(first).filter(|word| allows(&self.config.four_letter_whitelist, word))? {
-            word if CHEAP.contains(&word) => Some(self.pools.cheap.clone()),
-            word if EXPENSIVE.contains(&word) => Some(self.pools.expensive.clone()),
-            _ => None,
-        }
-    }
-
-    fn respond(&self, first: &[u8], remote: SocketAddr) -> String {
-        let Some(word) = parse(first) else {
-            return String::new();
-        };
-        tracing::debug!("Processing {word} command from {remote}");
-        if !allows(&self.config.four_letter_whitelist, word) {
-            return format!("{word} is not executed because it is not in the whitelist.\n");
+    fn respond(&self, command: Command, argument: &[u8], remote: SocketAddr) -> String {
+        tracing::debug!("Processing {command} command from {remote}");
+        if !self.allows(command) {
+            return format!("{command} is not executed because it is not in the whitelist.\n");
         }
         let mut text = String::new();
-        render::reply(self, self.role(), word, &first[4..], &mut text)
+        render::reply(self, self.role(), command, argument, &mut text)
             .expect("a String takes everything");
         // Only a check: the connection charges the text to the budget.
-        if matches!(word, "dump" | "wchc" | "wchp")
+        if matches!(command, Command::Dump | Command::Wchc | Command::Wchp)
             && let Err(why) = self.pools.check_space(&text)
         {
-            return format!("{word}: {why}.\n");
+            return format!("{command}: {why}.\n");
         }
         text
     }

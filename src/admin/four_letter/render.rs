@@ -9,22 +9,24 @@ use base::metrics::Value;
 use base::timestamp::JAVA_DATE;
 use base::{process, version};
 use pipeline::connection::client::Client;
+use proto::four_letter::{Command, NOT_SERVING};
 use proto::membership::{self, Membership, PeerAddress};
 use serde_json::json;
 
 use crate::gauges;
 use crate::listings::{self, Buckets};
-use crate::report::{LONG_NODES, NOT_SERVING, Role};
+use crate::report::{LONG_NODES, Role};
 use crate::status::Status;
 
 /// Executes a whitelisted command.
 pub(super) fn reply(
     status: &Status,
     role: Option<Role>,
-    word: &str,
+    command: Command,
     argument: &[u8],
     out: &mut String,
 ) -> fmt::Result {
+    use Command::*;
     let pipeline = &status.pipeline;
     let bytes_max = status.pools.listing_bytes_max();
     let hand_over = |to| {
@@ -32,75 +34,75 @@ pub(super) fn reply(
             member.request_hand_over(to, SessionId::NONE.0);
         }
     };
-    match (word, role.filter(|_| pipeline.context.serves_clients())) {
-        ("telnet close", _) => Ok(()),
-        ("ruok", _) => out.write_str("imok"),
-        ("alrm", _) => alarms(status, out),
-        ("rprt", _) => writeln!(out, "{}", json!(status.report())),
-        ("envi", _) => environment(out),
-        ("gtmk", _) => write!(out, "{}", status.trace_mask.load(Relaxed)),
-        ("stmk", _) => argument.first_chunk().map_or(Ok(()), |mask| {
+    let serves = role.is_some() && pipeline.context.serves_clients();
+    match command {
+        TelnetClose => Ok(()),
+        Ruok => out.write_str("imok"),
+        Alrm => alarms(status, out),
+        Rprt => writeln!(out, "{}", json!(status.report())),
+        Envi => environment(out),
+        Gtmk => write!(out, "{}", status.trace_mask.load(Relaxed)),
+        Stmk => argument.first_chunk().map_or(Ok(()), |mask| {
             let mask = i64::from_be_bytes(*mask);
             status.trace_mask.store(mask, Relaxed);
             write!(out, "{mask}")
         }),
-        ("isro", None) => out.write_str("null"),
-        ("isro", Some(Role::ReadOnly)) => out.write_str("ro"),
-        ("isro", Some(_)) => out.write_str("rw"),
+        Isro if !serves => out.write_str("null"),
+        Isro if role == Some(Role::ReadOnly) => out.write_str("ro"),
+        Isro => out.write_str("rw"),
         // These also work on a leader that serves no clients. The responses are ClickHouse Keeper's.
-        ("rqld", _) if matches!(role, Some(Role::Leader | Role::Follower)) => {
+        Rqld if matches!(role, Some(Role::Leader | Role::Follower)) => {
             hand_over(Some(ServerId(status.server_id())));
             out.write_str("Sent leadership request to leader.")
         }
-        ("rqld", _) => out.write_str("Failed to send leadership request to leader."),
-        ("ydld", _) => {
+        Rqld => out.write_str("Failed to send leadership request to leader."),
+        Ydld => {
             if role == Some(Role::Leader) {
                 hand_over(None);
             }
             out.write_str("Sent yield leadership request to leader.")
         }
         // The only "not serving" response without a trailing newline.
-        ("hash", None) => out.write_str(NOT_SERVING),
-        (_, None) => writeln!(out, "{NOT_SERVING}"),
-        ("stat" | "srvr", _) => server(status, role, word == "stat", out),
-        ("mntr", _) => monitor(status, role, out),
-        ("cons", _) => connections(status, session, out),
-        ("conf", _) => config(status, role, out),
-        ("dirs", _) => {
+        Hash if !serves => out.write_str(NOT_SERVING),
+        _ if !serves => writeln!(out, "{NOT_SERVING}"),
+        Stat | Srvr => server(status, role, command == Stat, out),
+        Mntr => monitor(status, role, out),
+        Cons => connections(status, session, out),
+        Conf => config(status, role, out),
+        Dirs => {
             let [data, log] = status.directory_sizes();
             writeln!(out, "datadir_size: {data}\nlogdir_size: {log}")
         }
-        ("dump", _) => dump(status, out),
-        ("wchs", _) => {
+        Dump => dump(status, out),
+        Wchs => {
             let watches = listings::watch_summary(pipeline);
             let connections = watches.num_connections;
             let paths = watches.num_paths;
             writeln!(out, "{connections} connections watching {paths} paths")?;
             writeln!(out, "Total watches:{}", watches.num_total_watches)
         }
-        ("wchc", _) => {
+        Wchc => {
             let groups = listings::watches_by_session(pipeline, bytes_max);
             let groups = groups.map(|(session, paths)| (SessionId(session), paths));
             watches(groups, bytes_max, out)
         }
-        ("wchp", _) => {
+        Wchp => {
             let groups = listings::watches_by_path(pipeline, bytes_max);
             let groups = groups.map(|(path, ids)| (path, ids.into_iter().map(SessionId)));
             watches(groups, bytes_max, out)
         }
-        ("hash", _) => {
+        Hash => {
             let mut digests = status.digests().into_iter();
             digests.try_for_each(|(zxid, digest)| writeln!(out, "{zxid:x}: {digest}"))
         }
-        ("crst", _) => {
+        Crst => {
             status.reset_connections();
             out.write_str("Connection stats reset.\n")
         }
-        ("srst", _) => {
+        Srst => {
             status.reset_server();
             out.write_str("Server stats reset.\n")
         }
-        _ => Ok(()),
     }
 }
 

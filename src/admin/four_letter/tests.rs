@@ -18,6 +18,7 @@ struct Server {
     dir: tempfile::TempDir,
 }
 
+const TELNET_CLOSE: [u8; 4] = [0xff, 0xf4, 0xff, 0xfd];
 const ALLOW_ALL: &str = "4lw.commands.whitelist=*";
 
 fn server() -> Server {
@@ -32,13 +33,16 @@ impl Server {
     }
 
     fn ask(&self, bytes: impl AsRef<[u8]>) -> String {
+        let (word, argument) = bytes.as_ref().split_at(Command::LEN);
+        let command = Command::decode(word).unwrap();
         self.status
-            .respond(bytes.as_ref(), ([127, 0, 0, 1], 1).into())
+            .respond(command, argument, ([127, 0, 0, 1], 1).into())
     }
 
     fn ask_as(&self, role: Option<Role>, word: &str) -> String {
         let mut text = String::new();
-        render::reply(&self.status, role, word, &[], &mut text).unwrap();
+        let command = Command::parse(word).unwrap();
+        render::reply(&self.status, role, command, &[], &mut text).unwrap();
         text
     }
 
@@ -54,22 +58,23 @@ impl Server {
 }
 
 fn words() -> Vec<&'static str> {
-    [IMMEDIATE, CHEAP, EXPENSIVE].concat()
+    let names = Command::ALL.iter().map(|command| command.name());
+    names.filter(|name| name.len() == Command::LEN).collect()
 }
 
 #[test]
 fn commands_parse_from_their_bytes() {
     let server = server();
     for word in words() {
-        assert_eq!(parse(word.as_bytes()), Some(word));
+        assert_eq!(Command::decode(word.as_bytes()).unwrap().name(), word);
         assert!(
             word == "hash" || !server.ask(word.repeat(3)).is_empty(),
             "{word}"
         );
     }
-    assert_eq!(parse(&[0xff, 0xf4, 0xff, 0xfd]), Some("telnet close"));
+    assert_eq!(Command::decode(&TELNET_CLOSE), Some(Command::TelnetClose));
     for bytes in [*b"RUOK", *b"kill", *b"reqs", [0, 0, 0, 45]] {
-        assert_eq!(parse(&bytes), None);
+        assert_eq!(Command::decode(&bytes), None);
     }
 }
 
@@ -88,7 +93,7 @@ fn whitelists() {
         let server = Server::new(Rig::new(), &format!("4lw.commands.whitelist={setting}"));
         for word in words() {
             assert_eq!(
-                allows(&server.status.config.four_letter_whitelist, word),
+                server.status.allows(Command::parse(word).unwrap()),
                 allowed.contains(&word) || matches!(word, "srvr" | "alrm" | "rprt"),
                 "{setting:?} {word}"
             );
@@ -102,7 +107,10 @@ fn commands_outside_the_whitelist_are_refused() {
     let refusal = "is not executed because it is not in the whitelist.\n";
     assert_eq!(strict.ask("stat"), format!("stat {refusal}"));
     assert_eq!(strict.ask(TELNET_CLOSE), format!("telnet close {refusal}"));
-    assert!(matches!(strict.status.detect(b"stmk"), Detection::Word));
+    assert!(matches!(
+        strict.status.detect(b"stmk"),
+        Detection::Command(Command::Stmk)
+    ));
     assert_eq!(server().ask(TELNET_CLOSE), "");
 }
 

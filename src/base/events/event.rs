@@ -70,20 +70,11 @@ pub enum Event {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// Clients are affected, or data is at risk.
-    Critical,
-    Warning,
-}
-
-impl Severity {
-    pub fn name(self) -> &'static str {
-        match self {
-            Severity::Critical => "critical",
-            Severity::Warning => "warning",
-        }
+crate::named_enum! {
+    pub enum Severity {
+        /// Clients are affected, or data is at risk.
+        Critical = "critical",
+        Warning = "warning",
     }
 }
 

@@ -3,39 +3,38 @@
 //! Corresponds to the settings handling in Java's `FourLetterCommands`, `DatadirCleanupManager`, `JettyAdminServer` and
 //! `MetricsProviderBootstrap`.
 
+use std::collections::BTreeSet;
+
+use proto::four_letter::Command;
+
 use crate::diagnostics::Level;
 use crate::settings::{COUNT, INT, KILOBYTES, LONG, Reader};
-use crate::{Admin, Files, FourLetterWhitelist, ListenAddress, Metrics, MetricsProvider, values};
+use crate::{Admin, Files, ListenAddress, Metrics, MetricsProvider, values};
 
-const FOUR_LETTER_WORDS: &[&str] = &[
-    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
-    "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
-];
-
-/// These change the leader, so `*` does not include them.
-const HAND_OVER_WORDS: &[&str] = &["rqld", "ydld"];
-
-pub(super) fn four_letter_whitelist(
-    read_only_mode: bool,
-    r: &mut Reader<'_>,
-) -> FourLetterWhitelist {
-    let mut whitelist = FourLetterWhitelist {
-        all: false,
-        words: vec!["srvr".to_owned()],
-    };
-    if read_only_mode {
-        whitelist.words.push("isro".to_owned());
-    }
+pub(super) fn four_letter_whitelist(read_only_mode: bool, r: &mut Reader<'_>) -> BTreeSet<Command> {
+    use Command::*;
     const KEY: &str = "4lw.commands.whitelist";
+    // The tools need these.
+    let mut whitelist = BTreeSet::from([Srvr, Alrm, Rprt]);
+    if read_only_mode {
+        whitelist.insert(Isro);
+    }
     for word in values::list(r.text(KEY).unwrap_or_default()) {
-        if word == "*" {
-            whitelist.all = true;
-        } else if HAND_OVER_WORDS.contains(&word) {
-            whitelist.words.push(word.to_owned());
-        } else if !FOUR_LETTER_WORDS.contains(&word) {
-            r.warn(KEY, format!("{KEY}: there is no command {word}"));
-        } else if !whitelist.allows(word) {
-            whitelist.words.push(word.to_owned());
+        match Command::parse(word) {
+            None if word == "*" => {
+                // Without those that change the leader.
+                whitelist.extend(
+                    Command::ALL
+                        .iter()
+                        .filter(|one| !matches!(one, Rqld | Ydld)),
+                );
+            }
+            None | Some(Alrm | Rprt | TelnetClose) => {
+                r.warn(KEY, format!("{KEY}: there is no command {word}"))
+            }
+            Some(command) => {
+                whitelist.insert(command);
+            }
         }
     }
     whitelist

@@ -1,5 +1,7 @@
 //! Values of single settings.
 
+use proto::four_letter::Command::{Alrm, Isro, Mntr, Rprt, Ruok, Srvr, Stat, Wchp};
+
 use super::*;
 
 #[test]
@@ -36,7 +38,7 @@ fn the_compatibility_suites_configuration_has_no_warning() {
         loaded.0.client_address.unwrap().to_string(),
         "127.0.0.1:2181"
     );
-    assert!(loaded.0.four_letter_whitelist.allows("wchp"));
+    assert!(loaded.0.four_letter_whitelist.contains(&Wchp));
 }
 
 #[test]
@@ -75,7 +77,7 @@ fn defaults() {
         (0, 0, 1000)
     );
     assert_eq!(config.fsync_warning_threshold_ms, 1000);
-    assert_eq!(config.four_letter_whitelist.words, ["srvr"]);
+    assert_eq!(config.four_letter_whitelist, [Srvr, Alrm, Rprt].into());
     assert!(!config.skip_acl && !config.enforce_quota && !config.extended_types_enabled);
     assert_eq!(config.auth.digest_algorithm, "SHA1");
     assert!(config.auth.digest_enabled && config.auth.super_digest.is_none());
@@ -147,8 +149,8 @@ fn values_reach_their_fields() {
     assert_eq!(c.fsync_warning_threshold_ms, 20);
     assert!(!c.tree_digest_enabled && !c.close_session_txn_enabled && !c.data_dir_autocreate);
     assert_eq!(
-        c.four_letter_whitelist.words,
-        ["srvr", "isro", "ruok", "stat", "mntr"]
+        c.four_letter_whitelist,
+        [Srvr, Alrm, Rprt, Isro, Ruok, Stat, Mntr].into()
     );
     assert_eq!(
         c.auth.super_digest.as_ref().map(Secret::reveal),
@@ -282,6 +284,6 @@ fn yes_no_switches_need_the_exact_word() {
 fn unknown_four_letter_command_causes_a_warning() {
     let loaded = read("4lw.commands.whitelist=ruok,foo");
     assert!(warnings(&loaded)[0].contains("there is no command foo"));
-    assert!(loaded.0.four_letter_whitelist.allows("ruok"));
-    assert!(!loaded.0.four_letter_whitelist.allows("stat"));
+    assert!(loaded.0.four_letter_whitelist.contains(&Ruok));
+    assert!(!loaded.0.four_letter_whitelist.contains(&Stat));
 }

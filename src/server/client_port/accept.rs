@@ -138,6 +138,7 @@ mod tests {
     use net::listener::{BACKLOG, bind};
     use net::{Detection, FourLetterHandler};
     use pipeline::testing::Rig;
+    use proto::four_letter::Command;
     use tokio::runtime::Handle;
 
     use super::*;
@@ -147,14 +148,14 @@ mod tests {
 
     impl FourLetterHandler for NoWords {
         fn detect(&self, _: &[u8]) -> Detection {
-            Detection::NoWord
+            Detection::NoCommand
         }
 
-        fn pool(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+        fn pool(&self, _: Command) -> Option<Arc<FairSemaphore>> {
             None
         }
 
-        fn respond(&self, _: &[u8], _: SocketAddr) -> String {
+        fn respond(&self, _: Command, _: &[u8], _: SocketAddr) -> String {
             String::new()
         }
     }

@@ -11,6 +11,7 @@ use base::time::{WallTime, millis};
 use client::four_letter;
 use config::Config;
 use pipeline::checkpoint::stored_bytes;
+use proto::four_letter::Command;
 use server::storage_config;
 use storage::view::View;
 use storage::{StorageConfig, java};
@@ -196,7 +197,7 @@ fn served(config: &Config) -> Option<Report> {
     } else {
         address.address.host.as_deref()?
     };
-    let answer = four_letter::ask((host, address.address.port), "srvr").ok()?;
+    let answer = four_letter::ask((host, address.address.port), None, Command::Srvr).ok()?;
     Report::from_lines(&answer)
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use admin::report::{Report, Role};
 use base::ids::SessionId;
 use nix::sys::signal::Signal;
+use proto::four_letter::Command;
 
 use super::directory::Directory;
 use super::member::{LOG_FILE, Member, POLL_INTERVAL};
@@ -134,7 +135,7 @@ impl Ensemble {
         while !dumps.contains("SessionTracker dump:") {
             self.leader().await?;
             for member in &self.members {
-                dumps.extend(member.ask("dump").await);
+                dumps.extend(member.ask(Command::Dump).await);
             }
         }
         let words = dumps.split([' ', '\t', '\n', ':']);

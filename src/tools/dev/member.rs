@@ -12,6 +12,7 @@ use client::four_letter;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+use proto::four_letter::Command;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::directory::{Directory, open_log};
@@ -129,14 +130,14 @@ impl Member {
     }
 
     /// The response to a four-letter command, if the member gives one.
-    pub(super) async fn ask(&self, word: &'static str) -> Option<String> {
+    pub(super) async fn ask(&self, command: Command) -> Option<String> {
         let port = self.is_running().then_some(self.ports[0])?;
-        let ask = move || four_letter::ask((MEMBER_IP, port), word);
+        let ask = move || four_letter::ask((MEMBER_IP, port), None, command);
         spawn_blocking(ask).await.ok()?.ok()
     }
 
     pub(super) async fn report(&self) -> Option<Report> {
-        serde_json::from_str(&self.ask("rprt").await?).ok()
+        serde_json::from_str(&self.ask(Command::Rprt).await?).ok()
     }
 
     /// For error messages, because the file may be about to be deleted.

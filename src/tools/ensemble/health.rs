@@ -154,7 +154,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     let membership = survey.membership.as_ref();
     let (serving, voters) = membership.map(|_| survey.count(true)).unzip();
     json!({
-        "health": verdict.health.name(),
+        "health": verdict.health,
         "summary": verdict.summary,
         "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
         "voters": voters,

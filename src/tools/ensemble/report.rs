@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use admin::ensemble::survey::{Given, Probe};
 pub(crate) use admin::report::{Report, Role, State};
 use base::ids::ServerId;
+use proto::four_letter::Command;
 use proto::membership::Membership;
 
 use crate::remote::{Address, Remote};
@@ -28,7 +29,7 @@ impl Probe for Remote {
 
     /// From `conf` if that is allowed, and otherwise in a session.
     fn identify_java(&self, address: &Address) -> Option<(ServerId, Membership)> {
-        let conf = self.ask_within(address, "conf", TIMEOUT).ok()?;
+        let conf = self.ask_within(address, Command::Conf, TIMEOUT).ok()?;
         of_conf(&conf).or_else(|| {
             let client = self.session_at(std::slice::from_ref(address)).ok()?;
             let text = String::from_utf8(client.get_config(false).ok()?.0?).ok()?;
@@ -43,13 +44,13 @@ impl Probe for Remote {
 
 /// Asks any server, member or not. The error says why there is no report.
 pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, String> {
-    let ask = |word| remote.ask_within(address, word, TIMEOUT);
+    let ask = |command| remote.ask_within(address, command, TIMEOUT);
     // `srvr` goes first, because Java logs a warning about a command that it does not know.
-    let srvr = ask("srvr").map_err(|e| e.to_string())?;
+    let srvr = ask(Command::Srvr).map_err(|e| e.to_string())?;
     let has_version = |report: &Report| report.summary.iter().all(|s| s.version.is_some());
     let brief = Report::from_lines(&srvr).filter(has_version);
     let brief = brief.ok_or("the response is not that of a ZooKeeper server")?;
-    let report = match (!brief.is_java).then(|| ask("rprt")) {
+    let report = match (!brief.is_java).then(|| ask(Command::Rprt)) {
         Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(e.to_string()),
         Some(Ok(text)) if !text.is_empty() => {
             serde_json::from_str(&text).map_err(|e| format!("the report is invalid: {e}"))?

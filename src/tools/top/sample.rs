@@ -6,6 +6,7 @@ use base::ids::ServerId;
 use base::time::AsMillis;
 use client::{AdminError, Client};
 use proto::additions::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
+use proto::four_letter::{Command, NOT_SERVING};
 
 use crate::remote::{Address, Remote};
 
@@ -92,11 +93,13 @@ pub(super) fn of_java(
     server: Option<ServerId>,
     address: &Address,
 ) -> Result<Sample, String> {
-    let response = remote.ask(address, "cons").map_err(|e| e.to_string())?;
+    let response = remote
+        .ask(address, Command::Cons)
+        .map_err(|e| e.to_string())?;
     if response.contains("not in the whitelist") {
         return Err("add cons to 4lw.commands.whitelist to see the clients of Java".to_owned());
     }
-    if response.starts_with(client::four_letter::NOT_SERVING) {
+    if response.starts_with(NOT_SERVING) {
         return Err("does not serve clients".to_owned());
     }
     Ok(Sample {

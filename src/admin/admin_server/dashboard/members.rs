@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use base::time::WallTime;
+use proto::four_letter::Command;
 use proto::membership::HostText;
 use quorum::{MemberView, QuorumPeer};
 use serde_json::{Value, json};
@@ -253,7 +254,7 @@ async fn ask(
 
 async fn word(host: &str, port: u16) -> Option<Report> {
     let mut stream = TcpStream::connect((host, port)).await.ok()?;
-    stream.write_all(b"srvr").await.ok()?;
+    stream.write_all(Command::Srvr.encode()).await.ok()?;
     let mut text = Vec::new();
     let mut stream = stream.take(RESPONSE_BYTES_MAX);
     stream.read_to_end(&mut text).await.ok()?;
@@ -280,7 +281,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     let up = members.iter().filter_map(|view| Some((view, seen(view)?)));
     let first = up.clone().filter_map(|(_, seen)| seen.ahead).max();
     let verdict = poll.survey.verdict();
-    out["verdict"] = json!({ "health": verdict.health.name(), "summary": verdict.summary });
+    out["verdict"] = json!({ "health": verdict.health, "summary": verdict.summary });
     let shown = members.iter().map(|view| {
         let mut one = json!({
             "id": view.id.0,
@@ -307,7 +308,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
         one["version"] = json!(named_version(report));
         let kinds = report.alarm_kinds();
         one["alarms"] = kinds
-            .map(|kind| json!({ "name": kind.name(), "severity": kind.severity().name() }))
+            .map(|kind| json!({ "name": kind.name(), "severity": kind.severity() }))
             .collect();
         if let Some((free, total)) = report.disk_space() {
             one["disk_free"] = json!(free);

@@ -243,7 +243,7 @@ fn alarms(asked: &ViewRequest) -> Vec<Value> {
     let shown = |alarm: &Alarm| {
         json!({
             "name": alarm.kind.name(),
-            "severity": alarm.kind.severity().name(),
+            "severity": alarm.kind.severity(),
             "since": alarm.since,
             "text": alarm.describe(may_see),
         })

@@ -21,6 +21,7 @@ use pipeline::connection::outbox::Outbox;
 use pipeline::flow::Blocked;
 use pipeline::flow::input_budget::READ_AHEAD_BYTES;
 use pipeline::flow::pacer::Pacer;
+use proto::four_letter::Command;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep_until};
 
@@ -346,25 +347,26 @@ impl Connection {
     fn handle(&mut self, input: &[u8]) {
         if self.client.phase() == Phase::New {
             match self.commands.detect(input) {
-                Detection::NoWord => {}
+                Detection::NoCommand => {}
                 Detection::More(wanted) => {
                     self.receive_buffer.extend_from_slice(input);
                     self.wanted = wanted;
                     return;
                 }
-                Detection::Word => {
+                Detection::Command(command) => {
                     self.pipeline.stats.received.increment();
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
                     let commands = self.commands.clone();
                     let remote = self.client.remote;
-                    if let Some(pool) = commands.pool(input) {
-                        let command = input.to_vec();
-                        let respond = move || commands.respond(&command, remote);
+                    let argument = input[Command::LEN..].to_vec();
+                    let pool = commands.pool(command);
+                    let respond = move || commands.respond(command, &argument, remote);
+                    if let Some(pool) = pool {
                         let run = async move { pool.run(remote.ip(), respond).await.ok() };
                         self.pending_command = Some(tokio::spawn(run));
                         return;
                     }
-                    return self.respond_to_command(commands.respond(input, remote));
+                    return self.respond_to_command(respond());
                 }
             }
         }

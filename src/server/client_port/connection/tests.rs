@@ -21,17 +21,14 @@ struct ThreadWords;
 
 impl FourLetterHandler for ThreadWords {
     fn detect(&self, first: &[u8]) -> Detection {
-        match first {
-            b"here" | b"much" => Detection::Word,
-            _ => Detection::NoWord,
-        }
+        Command::decode(first).map_or(Detection::NoCommand, Detection::Command)
     }
 
-    fn pool(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
-        (first == b"much").then(|| Arc::new(FairSemaphore::new(1, 0)))
+    fn pool(&self, command: Command) -> Option<Arc<FairSemaphore>> {
+        (command == Command::Dump).then(|| Arc::new(FairSemaphore::new(1, 0)))
     }
 
-    fn respond(&self, _: &[u8], _: SocketAddr) -> String {
+    fn respond(&self, _: Command, _: &[u8], _: SocketAddr) -> String {
         this_thread()
     }
 }
@@ -355,7 +352,7 @@ async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
 
 #[tokio::test]
 async fn slow_four_letter_command_runs_off_the_io_thread() {
-    for (word, is_answered_here) in [(b"here", true), (b"much", false)] {
+    for (word, is_answered_here) in [(b"ruok", true), (b"dump", false)] {
         let (mut other, serve) = served(&Rig::new(), Arc::default());
         other.write_all(word).unwrap();
         let reader = tokio::task::spawn_blocking(move || {
@@ -375,14 +372,14 @@ struct LongWords;
 
 impl FourLetterHandler for LongWords {
     fn detect(&self, _: &[u8]) -> Detection {
-        Detection::Word
+        Detection::Command(Command::Dump)
     }
 
-    fn pool(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+    fn pool(&self, _: Command) -> Option<Arc<FairSemaphore>> {
         None
     }
 
-    fn respond(&self, _: &[u8], _: SocketAddr) -> String {
+    fn respond(&self, _: Command, _: &[u8], _: SocketAddr) -> String {
         "x".repeat(10 << 20)
     }
 }
@@ -399,7 +396,7 @@ async fn unsent_four_letter_responses_are_bounded_without_sessions() {
     let mut others = Vec::new();
     for pending_command in 1..=10 {
         let remote = SocketAddr::from(([10, 0, 0, 1], pending_command));
-        others.push(says(&rig, remote, b"long", Arc::new(LongWords)));
+        others.push(says(&rig, remote, b"dump", Arc::new(LongWords)));
         let sent = || rig.pipeline.stats.sent.get();
         until(|| sent() == u64::from(pending_command)).await;
         settle().await;
@@ -412,14 +409,14 @@ struct NotedWords(Arc<FairSemaphore>, base::locks::Mutex<Vec<SocketAddr>>);
 
 impl FourLetterHandler for NotedWords {
     fn detect(&self, _: &[u8]) -> Detection {
-        Detection::Word
+        Detection::Command(Command::Dump)
     }
 
-    fn pool(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+    fn pool(&self, _: Command) -> Option<Arc<FairSemaphore>> {
         Some(self.0.clone())
     }
 
-    fn respond(&self, _: &[u8], remote: SocketAddr) -> String {
+    fn respond(&self, _: Command, _: &[u8], remote: SocketAddr) -> String {
         self.1.lock().push(remote);
         String::new()
     }
@@ -436,7 +433,7 @@ async fn queued_four_letter_commands_alternate_between_addresses() {
     let taken = commands.0.take(many.ip());
     let mut others = Vec::new();
     for remote in [many, many, many, one] {
-        others.push(says(&rig, remote, b"much", commands.clone()));
+        others.push(says(&rig, remote, b"dump", commands.clone()));
         settle().await;
     }
     drop(taken);

@@ -1,0 +1,58 @@
+//! Four-letter commands, which a connection to the client port sends in place of a handshake.
+//!
+//! Corresponds to Java's `FourLetterCommands`.
+
+/// The response while a server has no leader or is still loading its data.
+pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+
+base::named_enum! {
+    pub enum Command {
+        Conf = "conf",
+        Cons = "cons",
+        Crst = "crst",
+        Dirs = "dirs",
+        Dump = "dump",
+        Envi = "envi",
+        Gtmk = "gtmk",
+        Hash = "hash",
+        Isro = "isro",
+        Mntr = "mntr",
+        Ruok = "ruok",
+        Srst = "srst",
+        Srvr = "srvr",
+        Stat = "stat",
+        /// The trace mask follows, in eight bytes.
+        Stmk = "stmk",
+        Wchc = "wchc",
+        Wchp = "wchp",
+        Wchs = "wchs",
+        /// What telnet sends when it is interrupted.
+        TelnetClose = "telnet close",
+        /// ClickHouse Keeper's: requests the leadership.
+        Rqld = "rqld",
+        /// ClickHouse Keeper's: yields the leadership.
+        Ydld = "ydld",
+        /// Ferrokeeper's: the alarms.
+        Alrm = "alrm",
+        /// Ferrokeeper's: the report.
+        Rprt = "rprt",
+    }
+}
+
+impl Command {
+    pub const LEN: usize = 4;
+
+    /// The command with which a connection begins. There is no ambiguity with a length prefix: read as a length, every
+    /// command is negative or larger than any frame.
+    pub fn decode(input: &[u8]) -> Option<Command> {
+        let mut all = Command::ALL.iter().copied();
+        all.find(|command| input.starts_with(command.encode()))
+    }
+
+    pub fn encode(self) -> &'static [u8] {
+        match self {
+            Command::TelnetClose => b"\xff\xf4\xff\xfd",
+            _ => self.name().as_bytes(),
+        }
+    }
+}
