@@ -20,12 +20,12 @@ pub(crate) async fn watch(status: Arc<Status>) {
     let Some(member) = &status.member else {
         return;
     };
-    let id = status.server_id();
+    let id = ServerId(status.server_id());
     loop {
-        let response = tokio::time::timeout(INTERVAL, member.ask(ServerId(id))).await;
+        let response = tokio::time::timeout(INTERVAL, member.ask(id)).await;
         let response = response.ok().and_then(Result::ok).unwrap_or_default();
-        let namesake = Report::from_lines(&response).filter(|report| report.id == Some(id));
-        let instance = namesake.and_then(|report| report.instance);
+        let namesake = Report::from_lines(&response).filter(|report| report.member.id == Some(id));
+        let instance = namesake.and_then(|report| report.process.instance);
         let is_self = instance == Some(status.instance);
         let alarms = &status.pipeline.alarms;
         let text = format!(
@@ -34,9 +34,9 @@ pub(crate) async fn watch(status: Arc<Status>) {
         );
         let is_duplicate = !is_self && instance.is_some();
         if is_duplicate {
-            alarms.raise(Alarm::new(AlarmKind::DuplicateId, text).about(ServerId(id)));
+            alarms.raise(Alarm::new(AlarmKind::DuplicateId, text).about(id));
         } else {
-            alarms.clear_about(AlarmKind::DuplicateId, ServerId(id));
+            alarms.clear_about(AlarmKind::DuplicateId, id);
         }
         // Some networks never connect a server to its own address. Serving, the server is evidently no copy.
         if is_self || !is_duplicate && member.outage().is_none() {

@@ -46,7 +46,7 @@ pub fn serve(status: &Arc<Status>) {
         let response = move || {
             let status = status.upgrade()?;
             let mut report = status.brief_report(status.role());
-            report.history = Some(status.member.as_ref()?.history_report());
+            report.member.history = Some(status.member.as_ref()?.history_report());
             Some(report.to_lines())
         };
         member.respond_with(Arc::new(move || response().unwrap_or_default()));

@@ -88,7 +88,7 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
 /// Metrics that Java does not have.
 fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut Exposition) {
     out.family("server_state", Kind::Gauge);
-    for one in Role::ALL {
+    for &one in Role::ALL {
         let value = f64::from(u8::from(role == Some(one)));
         out.sample("server_state", &[("state", one.name())], value);
     }

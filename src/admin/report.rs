@@ -11,16 +11,18 @@
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::alarms::AlarmKind;
-use base::ids::{ServerId, Zxid};
 use base::time::WallTime;
+use base::ids::{Epoch, ServerId, Zxid};
+use base::time::{Millis, WallTime, millis};
+use proto::additions::identity::EnsembleId;
 use proto::four_letter::NOT_SERVING;
 use proto::membership::address::listen_address;
 use proto::membership::{ListenAddress, Membership};
 use quorum::recovery::HistoryReport;
-pub use quorum::view::Role;
+pub use quorum::view::{Mode, Role};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -29,7 +31,7 @@ pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 /// Limit on the absent members in the response to a status query, whose length is bounded.
 const ABSENCES_MAX: usize = 16;
 
-/// `None` and empty stand for what the server does not tell.
+/// `None` and empty stand for what the server does not tell. In JSON, the fields of all parts are on one level.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -37,24 +39,119 @@ pub struct Report {
     pub version: String,
     #[serde(skip_serializing)]
     pub is_java: bool,
-    /// Changes at a restart.
-    pub instance: Option<u64>,
     pub state: State,
-    /// Why the server does not serve.
-    pub outage: Option<String>,
+    #[serde(flatten)]
+    pub by_role: RoleReport,
+    /// The epoch in which the member serves.
+    pub epoch: Option<Epoch>,
     #[serde(serialize_with = "text", deserialize_with = "zxid")]
     pub zxid: Option<Zxid>,
     pub nodes: Option<u64>,
     pub clients: Option<u64>,
     /// A counter.
     pub requests: Option<u64>,
+    #[serde(flatten)]
+    pub process: ProcessReport,
+    #[serde(flatten)]
+    pub member: MemberReport,
+    #[serde(skip)]
+    pub summary: Option<Summary>,
+    #[serde(skip)]
+    pub received_at: Option<Instant>,
+}
+
+/// A role, with what exists only in that role. A member has its role before it serves. Java tells no leader's id.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "RoleFields", into = "RoleFields")]
+pub enum RoleReport {
+    /// Also in read-only mode, and if the server does not tell.
+    #[default]
+    Looking,
+    Standalone,
+    Leader(Option<ServerId>),
+    Learner {
+        is_observer: bool,
+        leader: Option<ServerId>,
+        /// How many znodes of a snapshot have arrived.
+        snapshot_nodes: Option<u64>,
+    },
+}
+
+/// The keys of a [`RoleReport`], which JSON has in every role.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct RoleFields {
+    pub role: Option<Role>,
+    pub leader: Option<ServerId>,
+    pub snapshot_nodes: Option<u64>,
+}
+
+impl From<RoleFields> for RoleReport {
+    fn from(fields: RoleFields) -> RoleReport {
+        match fields.role {
+            None | Some(Role::ReadOnly) => RoleReport::Looking,
+            Some(Role::Standalone) => RoleReport::Standalone,
+            Some(Role::Leader) => RoleReport::Leader(fields.leader),
+            Some(role @ (Role::Follower | Role::Observer)) => RoleReport::Learner {
+                is_observer: role == Role::Observer,
+                leader: fields.leader,
+                snapshot_nodes: fields.snapshot_nodes,
+            },
+        }
+    }
+}
+
+impl From<RoleReport> for RoleFields {
+    fn from(report: RoleReport) -> RoleFields {
+        let (role, leader, snapshot_nodes) = match report {
+            RoleReport::Looking => return RoleFields::default(),
+            RoleReport::Standalone => (Role::Standalone, None, None),
+            RoleReport::Leader(id) => (Role::Leader, id, None),
+            RoleReport::Learner {
+                is_observer,
+                leader,
+                snapshot_nodes,
+            } => {
+                let role = if is_observer {
+                    Role::Observer
+                } else {
+                    Role::Follower
+                };
+                (role, leader, snapshot_nodes)
+            }
+        };
+        RoleFields {
+            role: Some(role),
+            leader,
+            snapshot_nodes,
+        }
+    }
+}
+
+impl From<Option<Role>> for RoleReport {
+    fn from(role: Option<Role>) -> RoleReport {
+        RoleReport::from(RoleFields {
+            role,
+            ..RoleFields::default()
+        })
+    }
+}
+
+/// What only Ferrokeeper tells: the condition of the process and its resources.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessReport {
+    /// Changes at a restart.
+    pub instance: Option<u64>,
+    /// Why the server does not serve.
+    pub outage: Option<String>,
     /// Of the memory account for the tree. At the limit, writes are refused.
     pub memory_used_bytes: Option<u64>,
     pub memory_limit_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,
     pub disk_total_bytes: Option<u64>,
     /// How long the current write to the log has taken so far.
-    pub log_wait_ms: u64,
+    #[serde(rename = "log_wait_ms")]
+    pub log_wait: Millis,
     /// The mean latency of this server's writes in the last few seconds that had any, the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub write_us: Vec<u64>,
@@ -62,40 +159,34 @@ pub struct Report {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fsync_us: Vec<u64>,
     pub alarms: Vec<Alarm>,
-    pub id: Option<i64>,
-    /// A member has its role before it serves. Never [`Role::ReadOnly`].
-    pub role: Option<Role>,
-    pub leader: Option<i64>,
-    /// The epoch in which the member serves.
-    pub epoch: Option<i64>,
-    /// The confirmed identity of the member's data.
-    pub ensemble: Option<String>,
-    /// How many znodes of a snapshot have arrived.
-    pub snapshot_nodes: Option<u64>,
-    pub reconfig_enabled: Option<bool>,
-    #[serde(serialize_with = "text", deserialize_with = "membership")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub membership: Option<Membership>,
-    pub client_addresses: Vec<Announced>,
     /// Whether the plaintext port is closed. `None` without a TLS port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_tls_only: Option<bool>,
-
-    // The rest is not in `rprt`.
-    #[serde(skip)]
-    pub summary: Option<Summary>,
     #[serde(skip)]
     pub is_drained: bool,
     /// The dashboard's URL.
     #[serde(skip)]
     pub dashboard: Option<String>,
+}
+
+/// What only a Ferrokeeper member tells, in any role: its view of the ensemble.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberReport {
+    pub id: Option<ServerId>,
+    /// The confirmed identity of the member's data.
+    #[serde(serialize_with = "text", deserialize_with = "parsed")]
+    pub ensemble: Option<EnsembleId>,
+    pub reconfig_enabled: Option<bool>,
+    #[serde(serialize_with = "text", deserialize_with = "parsed")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub membership: Option<Membership>,
+    pub client_addresses: Vec<Announced>,
     /// The members that this member has lost contact with, and when, by the reader's clock.
     #[serde(skip)]
-    pub absences: Vec<(ServerId, i64)>,
+    pub absences: Vec<(ServerId, WallTime)>,
     #[serde(skip)]
     pub history: Option<HistoryReport>,
-    #[serde(skip)]
-    pub received_at: Option<Instant>,
 }
 
 /// The part of a report that takes constant time, as Java words and counts it in `srvr`, `mntr` and the metrics.
@@ -103,8 +194,7 @@ pub struct Report {
 pub struct Summary {
     /// With the revision and the date of the build.
     pub version: Option<String>,
-    /// The name of a [`Role`]. In response to a status query also `looking` or `joining`.
-    pub mode: String,
+    pub mode: Mode,
     pub zxid: Zxid,
     /// Java counts the root twice: a fresh server has 5.
     pub nodes: u64,
@@ -115,53 +205,22 @@ pub struct Summary {
     pub long_nodes: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "String")]
-pub enum State {
-    Serving,
-    /// Takes part in the quorum, and keeps clients out.
-    Drained,
-    Syncing,
-    Looking,
-    ReadOnly,
-    /// Still has its role, but has not heard from a quorum for seconds.
-    NoContact,
-    Stopping,
-    /// All that Java says while looking or syncing. Also any state that a later release adds.
-    #[default]
-    NotServing,
-}
-
-impl State {
-    pub fn name(self) -> &'static str {
-        match self {
-            State::Serving => "serving",
-            State::Drained => "drained",
-            State::Syncing => "syncing",
-            State::Looking => "looking",
-            State::ReadOnly => "read-only",
-            State::NoContact => "no contact",
-            State::Stopping => "stopping",
-            State::NotServing => "not serving",
-        }
-    }
-}
-
-impl From<String> for State {
-    fn from(name: String) -> State {
-        use State::*;
-        let all = [
-            Serving, Drained, Syncing, Looking, ReadOnly, NoContact, Stopping,
-        ];
-        all.into_iter()
-            .find(|state| state.name() == name)
-            .unwrap_or_default()
-    }
-}
-
-impl Serialize for State {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        out.serialize_str(self.name())
+base::named_enum! {
+    #[derive(Default)]
+    pub enum State {
+        Serving = "serving",
+        /// Takes part in the quorum, and keeps clients out.
+        Drained = "drained",
+        Syncing = "syncing",
+        Looking = "looking",
+        ReadOnly = "read-only",
+        /// Still has its role, but has not heard from a quorum for seconds.
+        NoContact = "no contact",
+        Stopping = "stopping",
+        /// All that Java says while looking or syncing. Also any state that a later release adds.
+        #[default]
+        #[serde(other)]
+        NotServing = "not serving",
     }
 }
 
@@ -176,7 +235,7 @@ pub struct Alarm {
 
 impl Alarm {
     pub(crate) fn named(name: &str) -> Alarm {
-        let kind = AlarmKind::ALL.iter().find(|kind| kind.name() == name);
+        let kind = AlarmKind::parse(name);
         Alarm {
             name: name.to_owned(),
             severity: kind.map_or("", |kind| kind.severity().name()).to_owned(),
@@ -207,7 +266,7 @@ impl Display for Alarm {
 /// Where a member has said that it listens for clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Announced {
-    pub id: i64,
+    pub id: ServerId,
     #[serde(serialize_with = "text", deserialize_with = "address")]
     pub plain: Option<ListenAddress>,
     #[serde(serialize_with = "text", deserialize_with = "address")]
@@ -220,53 +279,55 @@ impl Report {
         matches!(self.state, State::Serving | State::Drained)
     }
 
-    pub(crate) fn mode(&self) -> &str {
-        self.summary.as_ref().map_or("not serving", |s| &s.mode)
+    /// Never [`Role::ReadOnly`].
+    pub fn role(&self) -> Option<Role> {
+        RoleFields::from(self.by_role).role
     }
 
-    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
-        self.disk_free_bytes.zip(self.disk_total_bytes)
+    pub(crate) fn mode(&self) -> Option<Mode> {
+        Some(self.summary.as_ref()?.mode)
     }
 
-    pub(crate) fn alarm_kinds(&self) -> impl Iterator<Item = AlarmKind> {
-        let kinds = AlarmKind::ALL.iter().copied();
-        kinds.filter(|kind| self.alarms.iter().any(|alarm| alarm.name == kind.name()))
+    pub(crate) fn mode_name(&self) -> &'static str {
+        self.mode().map_or(State::NotServing.name(), Mode::name)
     }
 
     /// This server's response to a status query.
     pub(crate) fn to_lines(&self) -> String {
+        let Report {
+            process,
+            member,
+            state,
+            ..
+        } = self;
         let version = base::version::FULL;
         let zxid = self.zxid.unwrap_or_default();
         let mut text = format!("Zookeeper version: {version}\nZxid: {zxid}\n");
-        text += &format!("Mode: {}\n", self.mode());
-        text += &format!(
-            "State: {}\nLog wait: {}\n",
-            self.state.name(),
-            self.log_wait_ms
-        );
-        text.extend(self.epoch.map(|epoch| format!("Epoch: {epoch}\n")));
-        text.extend(self.write_us.iter().map(|us| format!("Write: {us}\n")));
-        text.extend(self.fsync_us.iter().map(|us| format!("Fsync: {us}\n")));
-        if let Some((id, instance)) = self.id.zip(self.instance) {
+        text += &format!("Mode: {}\nState: {state}\n", self.mode_name());
+        text += &format!("Log wait: {}\n", process.log_wait.0.as_millis());
+        text.extend(self.epoch.map(|epoch| format!("Epoch: {}\n", epoch.0)));
+        text.extend(process.write_us.iter().map(|us| format!("Write: {us}\n")));
+        text.extend(process.fsync_us.iter().map(|us| format!("Fsync: {us}\n")));
+        if let Some((id, instance)) = member.id.zip(process.instance) {
             text += &format!("Process: {id} {instance}\n");
         }
-        if let Some((free, total)) = self.disk_space() {
+        if let Some((free, total)) = process.disk_space() {
             text += &format!("Disk: {free} {total}\n");
         }
-        if let Some(url) = &self.dashboard {
+        if let Some(url) = &process.dashboard {
             text += &format!("Dashboard: {url}\n");
         }
-        if self.is_drained {
+        if process.is_drained {
             text += "Drained: true\n";
         }
-        for kind in self.alarm_kinds() {
-            text += &format!("Alarm: {}\n", kind.name());
+        for kind in process.alarm_kinds() {
+            text += &format!("Alarm: {kind}\n");
         }
         // Ages rather than times, because the members' clocks may differ.
-        for (id, since) in self.absences.iter().take(ABSENCES_MAX) {
-            text += &format!("Absent: {id} {}\n", WallTime::now().as_millis() - since);
+        for &(id, since) in member.absences.iter().take(ABSENCES_MAX) {
+            text += &format!("Absent: {id} {}\n", (WallTime::now() - since).as_millis());
         }
-        text.extend(self.history.as_ref().map(HistoryReport::to_string));
+        text.extend(member.history.as_ref().map(HistoryReport::to_string));
         text
     }
 
@@ -283,7 +344,7 @@ impl Report {
         let number = |name| value(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let summary = Summary {
             version: value("Zookeeper version").map(str::to_owned),
-            mode: value("Mode")?.to_owned(),
+            mode: Mode::parse(value("Mode")?)?,
             zxid: parse_zxid(value("Zxid")?)?,
             nodes: number("Node count"),
             connections: number("Connections"),
@@ -293,32 +354,46 @@ impl Report {
         };
         let (id, instance) = value("Process").and_then(pair).unzip();
         let (disk_free_bytes, disk_total_bytes) = value("Disk").and_then(pair).unzip();
-        let absence = |(id, age_ms)| {
-            Some((
-                ServerId(id),
-                WallTime::now().as_millis().checked_sub_unsigned(age_ms)?,
-            ))
-        };
+        let absence =
+            |(id, age): (_, i64)| (age >= 0).then(|| (ServerId(id), WallTime::now() - millis(age)));
         let absences = values("Absent").filter_map(pair).filter_map(absence);
         let numbers = |name| Vec::from_iter(values(name).filter_map(|text| text.parse().ok()));
         let brief = Report::from(summary);
         Some(Report {
-            state: value("State").map_or(brief.state, |name| name.to_owned().into()),
-            epoch: value("Epoch").map_or(brief.epoch, |text| text.parse().ok()),
-            log_wait_ms: number("Log wait"),
-            write_us: numbers("Write"),
-            fsync_us: numbers("Fsync"),
-            id,
-            instance,
-            disk_free_bytes,
-            disk_total_bytes,
-            dashboard: value("Dashboard").map(str::to_owned),
-            is_drained: value("Drained") == Some("true"),
-            alarms: values("Alarm").map(Alarm::named).collect(),
-            absences: absences.collect(),
-            history: HistoryReport::find(text),
+            state: value("State")
+                .map_or(brief.state, |name| State::parse(name).unwrap_or_default()),
+            epoch: value("Epoch").map_or(brief.epoch, |text| text.parse().ok().map(Epoch)),
+            process: ProcessReport {
+                instance,
+                disk_free_bytes,
+                disk_total_bytes,
+                log_wait: Millis(Duration::from_millis(number("Log wait"))),
+                write_us: numbers("Write"),
+                fsync_us: numbers("Fsync"),
+                alarms: values("Alarm").map(Alarm::named).collect(),
+                is_drained: value("Drained") == Some("true"),
+                dashboard: value("Dashboard").map(str::to_owned),
+                ..ProcessReport::default()
+            },
+            member: MemberReport {
+                id: id.map(ServerId),
+                absences: absences.collect(),
+                history: HistoryReport::find(text),
+                ..MemberReport::default()
+            },
             ..brief
         })
+    }
+}
+
+impl ProcessReport {
+    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+        self.disk_free_bytes.zip(self.disk_total_bytes)
+    }
+
+    pub(crate) fn alarm_kinds(&self) -> impl Iterator<Item = AlarmKind> {
+        let kinds = AlarmKind::ALL.iter().copied();
+        kinds.filter(|kind| self.alarms.iter().any(|alarm| alarm.name == kind.name()))
     }
 }
 
@@ -329,19 +404,19 @@ impl From<Summary> for Report {
             Some((_, own)) => (own.split(',').next(), false),
             None => (full.split(['-', ',']).next(), true),
         };
-        let is_named = |role: &Role| role.name() == summary.mode;
-        let (state, role) = match Role::ALL.into_iter().find(is_named) {
-            None => (State::NotServing, None),
-            Some(Role::ReadOnly) => (State::ReadOnly, None),
-            role => (State::Serving, role),
+        let role = summary.mode.role();
+        let state = match role {
+            None => State::NotServing,
+            Some(Role::ReadOnly) => State::ReadOnly,
+            Some(_) => State::Serving,
         };
         Report {
             version: version.unwrap_or_default().to_owned(),
             is_java,
             state,
-            role,
+            by_role: role.into(),
             // A Java leader's zxid has the new epoch from the start. A follower's need not.
-            epoch: (role == Some(Role::Leader)).then_some(summary.zxid.epoch().0),
+            epoch: (role == Some(Role::Leader)).then_some(summary.zxid.epoch()),
             zxid: Some(summary.zxid),
             nodes: Some(summary.nodes),
             // Not the connection that asks.
@@ -372,9 +447,11 @@ fn zxid<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Zxid>, D::Error> {
     zxid.ok_or_else(|| D::Error::custom("a zxid is hexadecimal, as 0x100000007"))
 }
 
-fn membership<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Membership>, D::Error> {
-    let membership = String::deserialize(input)?.parse();
-    membership.map(Some).map_err(D::Error::custom)
+fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(
+    input: D,
+) -> Result<Option<T>, D::Error> {
+    let value = Option::<String>::deserialize(input)?.map(|text| text.parse());
+    value.transpose().map_err(D::Error::custom)
 }
 
 fn address<'de, D: Deserializer<'de>>(input: D) -> Result<Option<ListenAddress>, D::Error> {
@@ -393,7 +470,7 @@ mod tests {
                     Mode: leader\n";
         let report = Report::from_lines(srvr).unwrap();
         assert!(report.is_java && report.is_in_quorum() && report.version == "3.9.5");
-        assert_eq!((report.clients, report.epoch), (Some(2), Some(2)));
+        assert_eq!((report.clients, report.epoch), (Some(2), Some(Epoch(2))));
         assert_eq!(
             Report::from_lines(NOT_SERVING).unwrap().state,
             State::NotServing
@@ -402,17 +479,29 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_those_of_earlier_releases() {
+    fn encodings_survive_a_round_trip() {
         let json = concat!(
             r#"{"version":"0.1.0","instance":7,"state":"no contact","outage":null,"zxid":"0x100000002","nodes":4,"#,
             r#""clients":1,"requests":9,"memory_used_bytes":1,"memory_limit_bytes":2,"disk_free_bytes":3,"#,
             r#""disk_total_bytes":4,"log_wait_ms":0,"alarms":[{"name":"a","severity":"b","since":"c","text":"d"}],"#,
-            r#""id":1,"role":"leader","leader":1,"epoch":1,"ensemble":"e","snapshot_nodes":null,"#,
+            r#""id":1,"role":"leader","leader":1,"epoch":1,"ensemble":"000000000000000e","snapshot_nodes":null,"#,
             r#""reconfig_enabled":true,"membership":"server.1=a:1:2:participant\nversion=0","#,
             r#""client_addresses":[{"id":1,"plain":"0.0.0.0:2181","secure":null}]}"#,
         );
-        let report: Report = serde_json::from_str(json).unwrap();
-        assert_eq!(serde_json::to_string(&report).unwrap(), json);
+        let mut json: serde_json::Value = json.parse().unwrap();
+        for (role, leader, snapshot_nodes) in [
+            (Some("leader"), Some(1), None),
+            (Some("follower"), Some(2), Some(410)),
+            (Some("observer"), Some(2), None),
+            (Some("standalone"), None, None),
+            (None, None, None),
+        ] {
+            json["role"] = role.into();
+            json["leader"] = leader.into();
+            json["snapshot_nodes"] = snapshot_nodes.into();
+            let report: Report = serde_json::from_str(&json.to_string()).unwrap();
+            assert_eq!(serde_json::json!(report), json);
+        }
         let lines = format!(
             "Zookeeper version: {}\nZxid: 0x1\nMode: looking\nState: looking\nLog wait: 3\nEpoch: 2\n\
              Write: 900\nWrite: 700\nFsync: 400\nProcess: 1 7\nDisk: 5 10\n\

@@ -9,6 +9,8 @@ use base::alarms::AlarmKind;
 use base::ids::ServerId;
 use base::metrics::Metrics;
 use base::time::WallTime;
+use base::time::{Millis, WallTime};
+use base::timestamp;
 use config::{Config, MetricsProvider};
 use pipeline::Pipeline;
 use pipeline::role::Role as PipelineRole;
@@ -20,7 +22,9 @@ use crate::access::is_public;
 use crate::backup::Backup;
 use crate::clients::RecentRequests;
 use crate::pools::Pools;
-use crate::report::{Alarm, Announced, Report, Role, State, Summary};
+use crate::report::{
+    Alarm, Announced, MemberReport, Mode, ProcessReport, Report, Role, RoleFields, State, Summary,
+};
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;
@@ -104,9 +108,9 @@ impl Status {
     /// `role` is what the caller has seen, so that one response does not mix two roles.
     pub(crate) fn summary(&self, role: Option<Role>) -> Summary {
         let mode = match role {
-            Some(role) => role.name(),
-            None if self.peer().is_some_and(|peer| peer.leader.is_some()) => "joining",
-            None => "looking",
+            Some(role) => Mode::Serving(role),
+            None if self.peer().is_some_and(|peer| peer.leader.is_some()) => Mode::Joining,
+            None => Mode::Looking,
         };
         let tree = self.pipeline.tree();
         let zxid = tree.last_zxid();
@@ -114,7 +118,7 @@ impl Status {
         drop(tree);
         Summary {
             version: Some(base::version::FULL.to_owned()),
-            mode: mode.to_owned(),
+            mode,
             zxid,
             nodes,
             connections: self.pipeline.connections.count() as u64,
@@ -129,26 +133,32 @@ impl Status {
         let disks = self.directories().into_iter().filter_map(disk_space);
         let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
         let absences = self.member.iter().flat_map(|member| member.absences());
-        let since = |(id, age): (_, Duration)| (id, (WallTime::now() - age).as_millis());
+        let since = |(id, age): (_, Duration)| (id, WallTime::now() - age);
         let alarms = self.pipeline.alarms.list();
         let position = self.member.as_ref().map(|member| member.position());
         Report {
             state: self.state(role, position.as_ref()),
-            epoch: position.and_then(|position| Some(position.epoch?.0)),
-            log_wait_ms: self.pipeline.sync.is_busy_for().as_millis() as u64,
-            write_us: self.pipeline.stats.recent_writes.means_us(),
-            fsync_us: self.pipeline.stats.recent_syncs.means_us(),
-            id: self.member.is_some().then(|| self.server_id()),
-            instance: Some(self.instance),
-            disk_free_bytes,
-            disk_total_bytes,
-            alarms: alarms
-                .iter()
-                .map(|alarm| Alarm::named(alarm.kind.name()))
-                .collect(),
-            is_drained: self.pipeline.context.drain.is_on(),
-            dashboard: self.dashboard.get().cloned(),
-            absences: absences.map(since).collect(),
+            epoch: position.and_then(|position| position.epoch),
+            process: ProcessReport {
+                instance: Some(self.instance),
+                disk_free_bytes,
+                disk_total_bytes,
+                log_wait: Millis(self.pipeline.sync.is_busy_for()),
+                write_us: self.pipeline.stats.recent_writes.means_us(),
+                fsync_us: self.pipeline.stats.recent_syncs.means_us(),
+                alarms: alarms
+                    .iter()
+                    .map(|alarm| Alarm::named(alarm.kind.name()))
+                    .collect(),
+                is_drained: self.pipeline.context.drain.is_on(),
+                dashboard: self.dashboard.get().cloned(),
+                ..ProcessReport::default()
+            },
+            member: MemberReport {
+                id: self.member_id(),
+                absences: absences.map(since).collect(),
+                ..MemberReport::default()
+            },
             ..self.summary(role).into()
         }
     }
@@ -157,41 +167,44 @@ impl Status {
     pub(crate) fn report(&self) -> Report {
         let pipeline = &self.pipeline;
         let position = self.member.as_ref().map(|member| member.position());
-        let brief = self.brief_report(self.role());
+        let mut report = self.brief_report(self.role());
+        // Without Java's second root.
+        report.nodes = report.nodes.map(|nodes| nodes - 1);
         let connections = pipeline.connections.all();
         let clients = connections.iter().filter_map(|client| client.session());
+        report.clients = Some(clients.count() as u64);
         let memory = &pipeline.sample_memory().tree;
         let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
-        let report = Report {
-            is_tls_only: has_secure.then_some(!has_plain),
+        report.process = ProcessReport {
             outage: self.outage(),
-            // Without Java's second root.
-            nodes: brief.nodes.map(|nodes| nodes - 1),
-            clients: Some(clients.count() as u64),
             memory_used_bytes: Some(memory.used() as u64),
             memory_limit_bytes: Some(memory.limit() as u64),
             alarms: self.alarms(),
-            ..brief
+            is_tls_only: has_secure.then_some(!has_plain),
+            ..report.process
         };
-        let Some((member, position)) = self.member.as_ref().zip(position) else {
-            return report;
-        };
-        let addresses = member.client_addresses().into_iter();
-        let addresses = addresses.map(|(id, at)| Announced {
-            id: id.0,
-            plain: at.plain,
-            secure: at.secure,
-        });
-        Report {
-            role: position.role,
-            leader: position.leader.map(|id| id.0),
-            ensemble: position.ensemble.map(|id| id.to_string()),
-            snapshot_nodes: position.snapshot_nodes.map(|nodes| nodes as u64),
-            reconfig_enabled: Some(position.is_reconfig_enabled),
-            membership: Some(position.membership),
-            client_addresses: addresses.collect(),
-            ..report
+        if let Some((member, position)) = self.member.as_ref().zip(position) {
+            let fields = RoleFields {
+                role: position.role,
+                leader: position.leader,
+                snapshot_nodes: position.snapshot_nodes.map(|nodes| nodes as u64),
+            };
+            report.by_role = fields.into();
+            let addresses = member.client_addresses().into_iter();
+            let addresses = addresses.map(|(id, at)| Announced {
+                id,
+                plain: at.plain,
+                secure: at.secure,
+            });
+            report.member = MemberReport {
+                ensemble: position.ensemble,
+                reconfig_enabled: Some(position.is_reconfig_enabled),
+                membership: Some(position.membership),
+                client_addresses: addresses.collect(),
+                ..report.member
+            };
         }
+        report
     }
 
     fn state(&self, role: Option<Role>, position: Option<&Position>) -> State {

@@ -22,22 +22,15 @@ const PER_KIND_MAX: usize = 16;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident: $name:literal, $severity:ident;)*) => {
-        /// In the order of display: critical alarms first, and causes before their effects.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum AlarmKind {
-            $($(#[$doc])* $kind,)*
+        crate::named_enum! {
+            /// In the order of display: critical alarms first, and causes before their effects. The names appear in logs
+            /// and in the metric's label.
+            pub enum AlarmKind {
+                $($(#[$doc])* $kind = $name,)*
+            }
         }
 
         impl AlarmKind {
-            pub const ALL: &[AlarmKind] = &[$(AlarmKind::$kind,)*];
-
-            /// The name in logs and in the metric's label.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(AlarmKind::$kind => $name,)*
-                }
-            }
-
             pub fn severity(self) -> Severity {
                 match self {
                     $(AlarmKind::$kind => Severity::$severity,)*

@@ -105,7 +105,7 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
     if json {
         let line = json!({
             "server": format!("{host}:{port}"),
-            "mode": summary.mode,
+            "mode": summary.mode.name(),
             "version": summary.version,
             "zxid": summary.zxid.to_string(),
             "connections": summary.connections.to_string(),
@@ -119,7 +119,11 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
         let long_nodes = long_nodes.map_or(String::new(), |count| {
             format!("\n{LONG_NODES}: {count}. The server's log and its dashboard name them.")
         });
-        writeln!(out, "Mode: {}{long_nodes}{alarm_lines}", summary.mode)?;
+        writeln!(
+            out,
+            "Mode: {}{long_nodes}{alarm_lines}",
+            summary.mode.name()
+        )?;
     }
     Ok(None)
 }

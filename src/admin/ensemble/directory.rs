@@ -41,17 +41,21 @@ impl Directory {
         let mut reports = reports.to_vec();
         reports.sort_by_key(|report| {
             let is_in_quorum = report.is_in_quorum();
-            let leads = is_in_quorum && report.role == Some(Role::Leader);
-            let version = report.membership.as_ref().map(|members| members.version);
+            let leads = is_in_quorum && report.role() == Some(Role::Leader);
+            let version = report
+                .member
+                .membership
+                .as_ref()
+                .map(|members| members.version);
             (is_in_quorum, report.epoch, leads, version)
         });
         let mut announcements = Vec::new();
         for report in reports {
-            if let Some(membership) = &report.membership {
+            if let Some(membership) = &report.member.membership {
                 self.set_membership(membership);
             }
-            let addresses = report.client_addresses.iter();
-            announcements.extend(addresses.map(|of| (report.id == Some(of.id), of)));
+            let addresses = report.member.client_addresses.iter();
+            announcements.extend(addresses.map(|of| (report.member.id == Some(of.id), of)));
         }
         // What a member says of itself comes last, and wins.
         announcements.sort_by_key(|(is_own, _)| *is_own);
@@ -59,7 +63,7 @@ impl Directory {
             let plain = of.plain.clone();
             let secure = of.secure.clone();
             self.announced
-                .insert(ServerId(of.id), ClientAddresses { plain, secure });
+                .insert(of.id, ClientAddresses { plain, secure });
         }
     }
 
@@ -146,7 +150,7 @@ impl Directory {
     }
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 

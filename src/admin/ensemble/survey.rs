@@ -93,7 +93,7 @@ impl Member {
     }
 
     pub fn role(&self) -> Option<Role> {
-        self.reported()?.role
+        self.reported()?.role()
     }
 
     pub fn state(&self) -> Option<State> {
@@ -117,7 +117,7 @@ impl Member {
     pub fn serving_address(&self) -> Result<&Address, String> {
         let report = self.report.as_ref().map_err(String::clone)?;
         let address = self.address.as_ref().filter(|_| report.is_in_quorum());
-        address.ok_or_else(|| format!("does not serve clients ({})", report.state.name()))
+        address.ok_or_else(|| format!("does not serve clients ({})", report.state))
     }
 
     /// Java knows no administrative request.
@@ -193,7 +193,8 @@ impl Survey {
             let wave = in_parallel(new, |address| {
                 let report = probe.report(&address);
                 let is_java_member = report.as_ref().is_ok_and(|report| {
-                    report.id.is_none() && report.role.is_some_and(|role| role != Role::Standalone)
+                    report.member.id.is_none()
+                        && report.role().is_some_and(|role| role != Role::Standalone)
                 });
                 let is_unknown = is_java_member
                     && given.contains(&address)
@@ -245,13 +246,14 @@ impl Survey {
             let why = match report {
                 _ if addresses.any(|known| known == address) => return None,
                 Err(why) => why.clone(),
-                Ok(report) if report.role == Some(Role::Standalone) => {
+                Ok(report) if report.role() == Some(Role::Standalone) => {
                     "the server is standalone".to_owned()
                 }
                 Ok(report) => {
                     let id = report
+                        .member
                         .id
-                        .filter(|id| !membership.servers.contains_key(&ServerId(*id)))?;
+                        .filter(|id| !membership.servers.contains_key(id))?;
                     format!("server {id} is not a member")
                 }
             };
@@ -278,7 +280,7 @@ impl Survey {
             if let Ok(report) = &member.report
                 && report.is_in_quorum()
             {
-                member.is_stale = report.role == Some(Role::Leader)
+                member.is_stale = report.role() == Some(Role::Leader)
                     || report.epoch.is_some_and(|own| Some(own) != epoch);
                 member.lag = zxid.zip(report.zxid).map(|(leader, own)| lag(leader, own));
             }
@@ -287,7 +289,7 @@ impl Survey {
     }
 
     pub fn compare_with(&mut self, earlier: &Survey) {
-        const DISK_LAG_MS_MAX: u64 = 1000;
+        const DISK_LAG_MAX: Duration = Duration::from_secs(1);
         let earlier_zxid = earlier.leader_report().and_then(|report| report.zxid);
         for member in &mut self.members {
             let Ok(now) = &member.report else { continue };
@@ -295,7 +297,7 @@ impl Survey {
                 .zip(now.zxid)
                 .map(|(leader, own)| lag(leader, own));
             // The tree keeps up without the disk, but the acknowledgements do not.
-            let is_disk_behind = now.log_wait_ms > DISK_LAG_MS_MAX;
+            let is_disk_behind = now.process.log_wait.0 > DISK_LAG_MAX;
             member.is_lagging = member.lag.is_some() && (behind > Some(0) || is_disk_behind);
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
@@ -309,7 +311,7 @@ impl Survey {
 /// member does not serve: then the given member may be the one with foreign data.
 fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
     let identity = |report: &Result<Report, String>| match report {
-        Ok(report) if report.is_in_quorum() => report.ensemble.clone(),
+        Ok(report) if report.is_in_quorum() => report.member.ensemble,
         _ => None,
     };
     let Some(own) = given.iter().find_map(|at| identity(responses.get(at)?)) else {
@@ -329,16 +331,17 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
         .and_then(|location| responses.get(&location.address))
     {
         None => Err(UNKNOWN_PORT.to_owned()),
-        Some(Ok(report)) if report.role == Some(Role::Standalone) => {
+        Some(Ok(report)) if report.role() == Some(Role::Standalone) => {
             Err("a standalone server responds".to_owned())
         }
-        Some(Ok(Report {
-            id: Some(other), ..
-        })) if *other != id.0 => Err(format!("server {other} responds")),
-        Some(response) => response.clone(),
+        Some(Ok(report)) => match report.member.id {
+            Some(other) if other != id => Err(format!("server {other} responds")),
+            _ => Ok(report.clone()),
+        },
+        Some(error) => error.clone(),
     };
     // The given address may be the only one that works from here, as with a forwarded port.
-    let is_this = |report: &Report| report.id == Some(id.0);
+    let is_this = |report: &Report| report.member.id == Some(id);
     let elsewhere = responses
         .iter()
         .find(|(_, report)| report.as_ref().is_ok_and(is_this));
@@ -377,13 +380,20 @@ fn rate(before: &Report, now: &Report) -> Option<f64> {
         .received_at?
         .duration_since(before.received_at?)
         .as_secs_f64();
-    (now.instance == before.instance && seconds > 0.0).then_some(requests as f64 / seconds)
+    (now.process.instance == before.process.instance && seconds > 0.0)
+        .then_some(requests as f64 / seconds)
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use proto::additions::identity::EnsembleId;
+
     use super::*;
+    use crate::report::MemberReport;
+
+    const OURS: EnsembleId = EnsembleId(1);
+    const THEIRS: EnsembleId = EnsembleId(2);
 
     fn at(host: &str) -> Address {
         Address {
@@ -392,11 +402,14 @@ mod tests {
         }
     }
 
-    fn serving(id: i64, ensemble: &str) -> Result<Report, String> {
+    fn serving(id: i64, ensemble: EnsembleId) -> Result<Report, String> {
         Ok(Report {
-            id: Some(id),
             state: State::Serving,
-            ensemble: Some(ensemble.to_owned()),
+            member: MemberReport {
+                id: Some(ServerId(id)),
+                ensemble: Some(ensemble),
+                ..MemberReport::default()
+            },
             ..Report::default()
         })
     }
@@ -411,11 +424,11 @@ mod tests {
         );
         let given = [at("forwarded"), at("joining")];
         let mut responses = Responses::from([
-            (at("forwarded"), serving(1, "ours")),
-            (at("joining"), serving(4, "ours")),
+            (at("forwarded"), serving(1, OURS)),
+            (at("joining"), serving(4, OURS)),
             (at("a"), Err("unknown host".to_owned())),
-            (at("b"), serving(1, "ours")),
-            (at("c"), serving(3, "theirs")),
+            (at("b"), serving(1, OURS)),
+            (at("c"), serving(3, THEIRS)),
         ]);
         reject_other_ensembles(&mut responses, &given);
         let survey = Survey::assemble(directory, &responses, &given);

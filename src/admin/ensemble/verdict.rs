@@ -1,5 +1,7 @@
 //! Judges a survey by the ensemble's own quorum rule. Pure.
 
+use std::time::Duration;
+
 use base::alarms::{AlarmKind, Severity};
 use base::ids::ServerId;
 use base::metrics::recent_latency::INTERVALS;
@@ -10,7 +12,7 @@ use super::survey::{Member, Survey};
 use crate::report::{Alarm, Role, State};
 
 /// A write to the log that takes this long is a stall, which the member's clients notice.
-const LOG_WAIT_MS_MAX: u64 = 2000;
+const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Several times what the most distant zones cost, and more than a busy machine keeps up for seconds.
 const SLOW_WRITE_US: u64 = 1_000_000;
 /// A write waits for two fsyncs at most, so a much quicker disk cannot be what makes the write slow.
@@ -71,7 +73,7 @@ impl Survey {
         }
         if causes.is_empty() {
             // Every write passes through the leader, so one quick write clears the leader.
-            let latest = |member: &Member| member.reported()?.write_us.first().copied();
+            let latest = |member: &Member| member.reported()?.process.write_us.first().copied();
             let is_any_quick = serving()
                 .filter_map(latest)
                 .any(|us| us < SLOW_WRITE_US / 2);
@@ -95,7 +97,7 @@ impl Survey {
                 let report = member.reported();
                 (
                     member.id,
-                    report.map(|report| (report.instance, report.role, report.epoch)),
+                    report.map(|report| (report.process.instance, report.role(), report.epoch)),
                 )
             }))
         };
@@ -193,11 +195,11 @@ impl Survey {
 
 impl Member {
     fn slow_write_us(&self) -> Option<u64> {
-        sustained(&self.reported()?.write_us, SLOW_WRITE_US)
+        sustained(&self.reported()?.process.write_us, SLOW_WRITE_US)
     }
 
     pub fn slow_fsync_us(&self) -> Option<u64> {
-        sustained(&self.reported()?.fsync_us, SLOW_FSYNC_US)
+        sustained(&self.reported()?.process.fsync_us, SLOW_FSYNC_US)
     }
 }
 
@@ -230,11 +232,11 @@ fn trouble(member: &Member) -> Option<String> {
     let is_critical = |alarm: &&Alarm| {
         alarm.severity == Severity::Critical.name() && alarm.name != AlarmKind::DataMayBeLost.name()
     };
-    match report.alarms.iter().find(is_critical) {
+    match report.process.alarms.iter().find(is_critical) {
         Some(alarm) => Some(format!("has the alarm {}", alarm.name)),
-        None if report.log_wait_ms > LOG_WAIT_MS_MAX => Some(format!(
+        None if report.process.log_wait.0 > LOG_WAIT_MAX => Some(format!(
             "has been waiting for its disk for {} s",
-            report.log_wait_ms / 1000
+            report.process.log_wait.0.as_secs()
         )),
         None if report.state == State::Drained => Some("is drained".to_owned()),
         None => member
@@ -246,11 +248,11 @@ fn trouble(member: &Member) -> Option<String> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use base::ids::Zxid;
+    use base::ids::{Epoch, Zxid};
 
     use super::Health::*;
     use super::*;
-    use crate::report::Report;
+    use crate::report::{ProcessReport, Report};
 
     /// One letter per member: Leader, Follower, Observer; lagging (b), drained, alarmed, syncing, quitting, without
     /// contact (n), following a former leader (x), deposed (y), unreachable (-). Members from `voters` on observe.
@@ -278,14 +280,18 @@ mod tests {
                     'n' => State::NoContact,
                     _ => State::Serving,
                 },
-                role: Some(match letter {
+                by_role: Some(match letter {
                     'L' | 'y' => Role::Leader,
                     'O' => Role::Observer,
                     _ => Role::Follower,
-                }),
-                epoch: Some(if "xy".contains(letter) { 1 } else { 2 }),
+                })
+                .into(),
+                epoch: Some(Epoch(if "xy".contains(letter) { 1 } else { 2 })),
                 zxid: Some(Zxid(if letter == 'b' { 4 } else { 5 })),
-                alarms: Vec::from_iter((letter == 'a').then_some(alarm)),
+                process: ProcessReport {
+                    alarms: Vec::from_iter((letter == 'a').then_some(alarm)),
+                    ..ProcessReport::default()
+                },
                 ..Report::default()
             };
             let report = if letter == '-' {
@@ -327,8 +333,8 @@ mod tests {
         let mut survey = survey("LFF");
         for (member, (write_ms, fsync_ms)) in survey.members.iter_mut().zip(members) {
             let report = member.report.as_mut().unwrap();
-            report.write_us = write_ms.iter().map(|ms| ms * 1000).collect();
-            report.fsync_us = vec![fsync_ms * 1000; INTERVALS];
+            report.process.write_us = write_ms.iter().map(|ms| ms * 1000).collect();
+            report.process.fsync_us = vec![fsync_ms * 1000; INTERVALS];
         }
         survey
     }
@@ -412,7 +418,12 @@ mod tests {
         assert!(settles("LFF", "LFF"));
         assert!(!settles("LFs", "LFF") && !settles("LFF", "LFq") && !settles("LFF", "FLF"));
         let mut restarted = survey("LFF");
-        restarted.members[1].report.as_mut().unwrap().instance = Some(1);
+        restarted.members[1]
+            .report
+            .as_mut()
+            .unwrap()
+            .process
+            .instance = Some(1);
         assert!(!restarted.has_settled_since(&survey("LFF")));
     }
 }

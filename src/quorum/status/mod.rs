@@ -21,7 +21,7 @@ use proto::membership::ServerLine;
 use zab::Status;
 
 use crate::QuorumPeer;
-use crate::view::{Position, Role};
+use crate::view::{Mode, Position, Role};
 
 /// This server's view of a member.
 pub struct MemberView {
@@ -31,8 +31,8 @@ pub struct MemberView {
     pub host: String,
     /// The member's client address, as far as this server can tell.
     pub client: Option<(String, u16)>,
-    /// The leader is always identified. Other members' states are known only if they are this server's learners.
-    pub state: Option<&'static str>,
+    /// The leader is always identified. Other members' modes are known only if they are this server's learners.
+    pub mode: Option<Mode>,
 }
 
 impl QuorumPeer {
@@ -105,11 +105,11 @@ impl QuorumPeer {
                 is_voter: position.membership.is_voter(server.id),
                 host: host.unwrap_or_default(),
                 client,
-                state: match learner {
-                    _ if Some(server.id) == position.leader => Some("leader"),
-                    Some(learner) if !learner.is_synced => Some("joining"),
-                    Some(learner) if learner.is_observer => Some("observer"),
-                    Some(_) => Some("follower"),
+                mode: match learner {
+                    _ if Some(server.id) == position.leader => Some(Mode::Serving(Role::Leader)),
+                    Some(learner) if !learner.is_synced => Some(Mode::Joining),
+                    Some(learner) if learner.is_observer => Some(Mode::Serving(Role::Observer)),
+                    Some(_) => Some(Mode::Serving(Role::Follower)),
                     None => None,
                 },
             }

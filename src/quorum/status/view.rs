@@ -7,36 +7,47 @@ use base::ids::{Epoch, ServerId};
 use base::metrics::{Sink, Value};
 use proto::additions::identity::EnsembleId;
 use proto::membership::Membership;
-use serde::{Deserialize, Serialize};
 use zab::LearnerStatus;
 
-/// A server's role as operators know it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Role {
-    Standalone,
-    Leader,
-    Follower,
-    Observer,
-    ReadOnly,
+base::named_enum! {
+    /// A server's role as operators know it.
+    pub enum Role {
+        Standalone = "standalone",
+        Leader = "leader",
+        Follower = "follower",
+        Observer = "observer",
+        ReadOnly = "read-only",
+    }
 }
 
-impl Role {
-    pub const ALL: [Role; 5] = [
-        Role::Standalone,
-        Role::Leader,
-        Role::Follower,
-        Role::Observer,
-        Role::ReadOnly,
-    ];
+/// What `srvr` calls the mode. Only a status query gets a response while the server does not serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Serving(Role),
+    /// Has a leader, and is not yet in step.
+    Joining,
+    Looking,
+}
 
+impl Mode {
     pub fn name(self) -> &'static str {
         match self {
-            Role::Standalone => "standalone",
-            Role::Leader => "leader",
-            Role::Follower => "follower",
-            Role::Observer => "observer",
-            Role::ReadOnly => "read-only",
+            Mode::Serving(role) => role.name(),
+            Mode::Joining => "joining",
+            Mode::Looking => "looking",
+        }
+    }
+
+    pub fn parse(name: &str) -> Option<Mode> {
+        let mut others = [Mode::Joining, Mode::Looking].into_iter();
+        let serving = Role::parse(name).map(Mode::Serving);
+        serving.or(others.find(|mode| mode.name() == name))
+    }
+
+    pub fn role(self) -> Option<Role> {
+        match self {
+            Mode::Serving(role) => Some(role),
+            Mode::Joining | Mode::Looking => None,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use admin::report::{Report, Role};
-use base::ids::SessionId;
+use base::ids::{Epoch, SessionId};
 use nix::sys::signal::Signal;
 use proto::four_letter::Command;
 
@@ -44,7 +44,7 @@ pub(super) struct Ensemble {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Term {
     pub leader: u16,
-    epoch: i64,
+    epoch: Epoch,
 }
 
 impl Ensemble {
@@ -194,7 +194,7 @@ impl Ensemble {
         for member in self.running() {
             let report = member.report().await.filter(Report::is_in_quorum)?;
             epochs.insert(report.epoch?);
-            if report.role == Some(Role::Leader) {
+            if report.role() == Some(Role::Leader) {
                 leader = Some(member.id);
             }
         }

@@ -54,7 +54,7 @@ impl<'a> Ensemble<'a> {
     pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>> {
         let survey = Survey::take(remote);
         let mut reports = survey.members.iter().flat_map(|member| &member.report);
-        if reports.any(|report| report.role == Some(Role::Standalone)) {
+        if reports.any(|report| report.role() == Some(Role::Standalone)) {
             bail!("the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`");
         }
         if survey.leader().is_none() {
@@ -206,7 +206,8 @@ impl<'a> Ensemble<'a> {
     pub(super) fn check_reconfig_enabled(&self, except: Option<ServerId>) -> Result<(), Failure> {
         let is_off = |member: &Member| {
             let report = member.report.as_ref();
-            member.id != except && report.is_ok_and(|report| report.reconfig_enabled == Some(false))
+            member.id != except
+                && report.is_ok_and(|report| report.member.reconfig_enabled == Some(false))
         };
         if self.survey.members.iter().any(is_off) {
             return Err(Failure::Final(enable_reconfig::instruct(self)));

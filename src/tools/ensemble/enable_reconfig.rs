@@ -13,8 +13,8 @@ pub(super) const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest"
 /// The command's error, with the steps. They do not go to stdout, which may be the new member's zoo.cfg.
 pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Error {
     // Java members may not tell the setting.
-    let mut order =
-        ensemble.ids(|report| report.is_none_or(|report| report.reconfig_enabled != Some(true)));
+    let mut order = ensemble
+        .ids(|report| report.is_none_or(|report| report.member.reconfig_enabled != Some(true)));
     order.sort_by_key(|id| Some(*id) == ensemble.leader());
     let steps =
         steps(ensemble, &order).unwrap_or_else(|error| format!("cannot show the steps: {error}"));

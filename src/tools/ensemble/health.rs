@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use admin::ensemble::verdict::{Health, Verdict, latency};
-use base::ids::ServerId;
+use admin::report::{ProcessReport, RoleReport};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::rebalance::Spread;
-use super::report::{Report, State};
+use super::report::{Report, Role, State};
 use super::survey::{Member, Survey};
 use crate::error::{Error, FAILED, Result};
 use crate::progress::Progress;
@@ -95,18 +95,19 @@ fn as_text(survey: &Survey, verdict: &Verdict) -> String {
     let unknown = Report::default();
     for member in &survey.members {
         let report = member.report.as_ref().unwrap_or(&unknown);
+        let process = &report.process;
         let cells = [
             member.id.map(|id| id.to_string()),
             member.address.as_ref().map(Address::to_string),
-            role(member, report).map(str::to_owned),
+            role(member, report).map(|role| role.to_string()),
             Some(state_with_progress(survey, member)),
             member.lag.map(|lag| lag.to_string()),
             report.clients.map(|clients| clients.to_string()),
             member.requests_per_s.map(|rate| format!("{rate:.0}")),
-            report.write_us.first().copied().map(latency),
-            report.fsync_us.first().copied().map(latency),
-            memory_percent(report).map(|percent| format!("{percent} %")),
-            report.disk_free_bytes.map(text::bytes),
+            process.write_us.first().copied().map(latency),
+            process.fsync_us.first().copied().map(latency),
+            memory_percent(process).map(|percent| format!("{percent} %")),
+            process.disk_free_bytes.map(text::bytes),
             version(report),
         ];
         table.row(Vec::from(
@@ -127,6 +128,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     let unknown = Report::default();
     let members = survey.members.iter().map(|member| {
         let report = member.report.as_ref().unwrap_or(&unknown);
+        let process = &report.process;
         json!({
             "id": member.id.map(|id| id.0),
             "address": member.address.as_ref().map(Address::to_string),
@@ -140,15 +142,15 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
             "lag": member.lag,
             "clients": report.clients,
             "requests_per_second": member.requests_per_s.map(|rate| rate.round() as u64),
-            "write_latency_us": report.write_us.first(),
-            "fsync_latency_us": report.fsync_us.first(),
-            "memory_percent": memory_percent(report),
-            "memory_used_bytes": report.memory_used_bytes,
-            "memory_limit_bytes": report.memory_limit_bytes,
-            "disk_free_bytes": report.disk_free_bytes,
-            "disk_total_bytes": report.disk_total_bytes,
+            "write_latency_us": process.write_us.first(),
+            "fsync_latency_us": process.fsync_us.first(),
+            "memory_percent": memory_percent(process),
+            "memory_used_bytes": process.memory_used_bytes,
+            "memory_limit_bytes": process.memory_limit_bytes,
+            "disk_free_bytes": process.disk_free_bytes,
+            "disk_total_bytes": process.disk_total_bytes,
             "version": version(report),
-            "alarms": report.alarms,
+            "alarms": process.alarms,
         })
     });
     let membership = survey.membership.as_ref();
@@ -165,9 +167,9 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     })
 }
 
-fn role(member: &Member, report: &Report) -> Option<&'static str> {
-    let configured = (!member.is_voter).then_some("observer");
-    report.role.map(|role| role.name()).or(configured)
+fn role(member: &Member, report: &Report) -> Option<Role> {
+    let configured = (!member.is_voter).then_some(Role::Observer);
+    report.role().or(configured)
 }
 
 fn state(member: &Member) -> &'static str {
@@ -191,14 +193,21 @@ fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
     let report = member
         .reported()
         .filter(|report| report.state == State::Syncing)?;
+    let RoleReport::Learner {
+        leader,
+        snapshot_nodes,
+        ..
+    } = report.by_role
+    else {
+        return None;
+    };
     // The leader itself is syncing until a quorum has its data.
-    let leader = survey.member(ServerId(report.leader?))?;
-    let nodes = leader.reported()?.nodes;
-    percent(report.snapshot_nodes?, nodes?).map(|percent| percent.min(99))
+    let nodes = survey.member(leader?)?.reported()?.nodes;
+    percent(snapshot_nodes?, nodes?).map(|percent| percent.min(99))
 }
 
-fn memory_percent(report: &Report) -> Option<u64> {
-    percent(report.memory_used_bytes?, report.memory_limit_bytes?)
+fn memory_percent(process: &ProcessReport) -> Option<u64> {
+    percent(process.memory_used_bytes?, process.memory_limit_bytes?)
 }
 
 fn percent(part: u64, whole: u64) -> Option<u64> {
@@ -232,7 +241,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
             text,
         }),
     };
-    let reconfig_of = |member: &Member| member.reported()?.reconfig_enabled;
+    let reconfig_of = |member: &Member| member.reported()?.member.reconfig_enabled;
     let is_reconfig_used = survey
         .members
         .iter()
@@ -242,13 +251,17 @@ fn notes(survey: &Survey) -> Vec<Note> {
     for member in &survey.members {
         match &member.report {
             Err(why) => add("warning", member.name(), why.clone()),
-            Ok(report) => {
-                for alarm in &report.alarms {
+            Ok(Report { process, .. }) => {
+                for alarm in &process.alarms {
                     let text = format!("{} (`ferrokeeper help alarms {}`)", alarm.text, alarm.name);
                     add(&alarm.severity, member.name(), text);
                 }
                 // An outage becomes an alarm only after some seconds.
-                if let Some(outage) = report.outage.as_ref().filter(|_| report.alarms.is_empty()) {
+                if let Some(outage) = process
+                    .outage
+                    .as_ref()
+                    .filter(|_| process.alarms.is_empty())
+                {
                     add("note", member.name(), outage.clone());
                 }
             }
@@ -268,7 +281,11 @@ fn notes(survey: &Survey) -> Vec<Note> {
             let text = "reconfigEnabled is off, unlike on other members, so `add` and `remove` are refused";
             add("note", member.name(), text.to_owned());
         }
-        if member.reported().and_then(|report| report.is_tls_only) == Some(false) {
+        if member
+            .reported()
+            .and_then(|report| report.process.is_tls_only)
+            == Some(false)
+        {
             let text = "a plaintext port is open beside TLS (`ferrokeeper help security close-the-plaintext-port`)";
             add("warning", member.name(), text.to_owned());
         }
@@ -291,16 +308,16 @@ fn notes(survey: &Survey) -> Vec<Note> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::ServerId;
+
     use super::*;
 
     #[test]
     fn member_without_reconfiguration_is_named_only_if_others_differ() {
         let named = |flags: [bool; 2]| {
             let member = |(is_enabled, id)| {
-                let report = Report {
-                    reconfig_enabled: Some(is_enabled),
-                    ..Report::default()
-                };
+                let mut report = Report::default();
+                report.member.reconfig_enabled = Some(is_enabled);
                 Member::new(Some(ServerId(id)), Ok(report))
             };
             let membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();

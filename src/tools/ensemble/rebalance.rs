@@ -101,7 +101,7 @@ impl Spread {
     pub(super) fn of(survey: &Survey) -> Spread {
         let count = |member: &Member| {
             let report = member.reported()?;
-            let accepts = report.state == State::Serving && report.outage.is_none();
+            let accepts = report.state == State::Serving && report.process.outage.is_none();
             let clients = report.clients.filter(|_| accepts)?;
             Some((member.id?, clients.try_into().ok()?))
         };

@@ -55,7 +55,7 @@ pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, String
         Some(Ok(text)) if !text.is_empty() => {
             serde_json::from_str(&text).map_err(|e| format!("the report is invalid: {e}"))?
         }
-        // Java, which without a quorum does not even tell its version, or a release that lacks the command.
+        // Java, which without a quorum does not even tell its version.
         _ => brief,
     };
     Ok(Report {

@@ -22,8 +22,9 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::ensemble::is_loopback;
 use crate::ensemble::survey::{Member, Survey};
-use crate::report::{Report, Role, State};
+use crate::report::{Mode, Report, Role, State};
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -34,15 +35,6 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 const QUESTION_AGAIN: Duration = Duration::from_secs(600);
 /// After a longer pause between polls, a member that is down again may have been up in between.
 const CONTINUITY: Duration = Duration::from_secs(120);
-const MODES: [&str; 7] = [
-    "leader",
-    "follower",
-    "observer",
-    "read-only",
-    "looking",
-    "joining",
-    "not serving",
-];
 
 /// A member that is up.
 #[derive(Clone)]
@@ -57,8 +49,8 @@ struct PolledMember {
 impl PolledMember {
     fn mode(&self, view: &MemberView) -> &str {
         match self.method {
-            QueryMethod::Neither(_) => view.state.unwrap_or("up"),
-            _ => self.report.mode(),
+            QueryMethod::Neither(_) => view.mode.map_or("up", Mode::name),
+            _ => self.report.mode_name(),
         }
     }
 }
@@ -180,7 +172,7 @@ impl Poll {
 /// A Java member whose client port is unknown or closed is up, and tells no more. The member is taken to serve while
 /// this server does.
 fn presumed_report(view: &MemberView, own: &Report) -> Report {
-    let serves = own.is_in_quorum() && view.state != Some("joining");
+    let serves = own.is_in_quorum() && view.mode != Some(Mode::Joining);
     Report {
         is_java: true,
         state: if serves {
@@ -188,9 +180,7 @@ fn presumed_report(view: &MemberView, own: &Report) -> Report {
         } else {
             State::NotServing
         },
-        role: Role::ALL
-            .into_iter()
-            .find(|role| Some(role.name()) == view.state),
+        by_role: view.mode.and_then(Mode::role).into(),
         epoch: own.epoch,
         ..Report::default()
     }
@@ -215,10 +205,14 @@ fn diagnose(error: &io::Error) -> String {
 
 /// When contact with a member ended, according to the best witness. The leader exchanges heartbeats with the member,
 /// whereas another member may notice nothing for hours.
-fn absent_since<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<i64> {
+fn absent_since<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<WallTime> {
     let testimonies = reports.filter_map(|report| {
-        let (_, since) = report.absences.iter().find(|(absent, _)| *absent == id)?;
-        Some((report.mode() == "leader", *since))
+        let (_, since) = report
+            .member
+            .absences
+            .iter()
+            .find(|(absent, _)| *absent == id)?;
+        Some((report.mode() == Some(Mode::Serving(Role::Leader)), *since))
     });
     testimonies.max().map(|(_, since)| since)
 }
@@ -263,7 +257,7 @@ async fn word(host: &str, port: u16) -> Option<Report> {
 
 /// The peer may only pretend to be a member.
 fn parse(text: &str) -> Option<Report> {
-    Report::from_lines(text).filter(|report| MODES.contains(&report.mode()))
+    Report::from_lines(text).filter(|report| report.role() != Some(Role::Standalone))
 }
 
 /// Adds the ensemble's status to the overview. `report` is this server's.
@@ -300,21 +294,21 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
             return one;
         };
         one["state"] = json!(seen.mode(view));
-        one["drained"] = json!(report.is_drained);
+        one["drained"] = json!(report.process.is_drained);
         one["zxid"] = json!(report.zxid.map(|zxid| zxid.to_string()));
         one["behind"] = json!(first.zip(*ahead).map(|(first, ahead)| first - ahead));
-        one["write_us"] = json!(report.write_us.first());
-        one["fsync_us"] = json!(report.fsync_us.first());
+        one["write_us"] = json!(report.process.write_us.first());
+        one["fsync_us"] = json!(report.process.fsync_us.first());
         one["version"] = json!(named_version(report));
-        let kinds = report.alarm_kinds();
+        let kinds = report.process.alarm_kinds();
         one["alarms"] = kinds
-            .map(|kind| json!({ "name": kind.name(), "severity": kind.severity() }))
+            .map(|kind| json!({ "name": kind, "severity": kind.severity() }))
             .collect();
-        if let Some((free, total)) = report.disk_space() {
+        if let Some((free, total)) = report.process.disk_space() {
             one["disk_free"] = json!(free);
             one["disk_total"] = json!(total);
         }
-        if let Some(url) = report.dashboard.as_ref().filter(|_| !view.is_self) {
+        if let Some(url) = report.process.dashboard.as_ref().filter(|_| !view.is_self) {
             one["dashboard"] = json!(link(&view.host, url));
         }
         one
@@ -339,8 +333,7 @@ fn link(host: &str, url: &str) -> Option<String> {
     if at.ip().is_unspecified() {
         return Some(format!("{scheme}://{}:{}/", HostText(host), at.port()));
     }
-    let is_here = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    (is_here || !at.ip().is_loopback()).then(|| format!("{scheme}://{at}/"))
+    (is_loopback(host) || !at.ip().is_loopback()).then(|| format!("{scheme}://{at}/"))
 }
 
 #[cfg(test)]
@@ -352,7 +345,7 @@ mod tests {
         let java = "Zookeeper version: 3.9.5-x, built on y\nLatency min/avg/max: 0/0.0/0\nZxid: 0x100000005\nMode: follower\nNode count: 5\n";
         let report = parse(java).expect("it is an answer");
         assert_eq!(
-            (report.mode(), report.zxid),
+            (report.mode_name(), report.zxid),
             ("follower", Some(base::ids::Zxid(0x1_0000_0005)))
         );
         assert_eq!(named_version(&report).as_deref(), Some("ZooKeeper 3.9.5"));
@@ -360,10 +353,10 @@ mod tests {
         let own = "Zookeeper version: 3.9.5-ferrokeeper-0.1.0, built on y\nZxid: 0x1\nMode: looking\nDisk: 5 10\nDashboard: https://[::]:8080/\n";
         let report = parse(own).expect("it is an answer");
         assert_eq!(
-            (report.is_java, report.disk_space()),
+            (report.is_java, report.process.disk_space()),
             (false, Some((5, 10)))
         );
-        let url = report.dashboard.expect("it has one");
+        let url = report.process.dashboard.expect("it has one");
         assert_eq!(link("a", &url).as_deref(), Some("https://a:8080/"));
         for text in [
             "",
@@ -386,11 +379,11 @@ mod tests {
         ];
         let since = |witnesses: usize| absent_since(ServerId(1), reports[..witnesses].iter());
         assert_eq!(since(0), None);
-        assert_eq!(since(2), Some(reports[1].absences[0].1));
-        assert_eq!(since(3), Some(reports[2].absences[0].1));
+        assert_eq!(since(2), Some(reports[1].member.absences[0].1));
+        assert_eq!(since(3), Some(reports[2].member.absences[0].1));
         assert_eq!(absent_since(ServerId(2), reports.iter()), None);
         for garbage in ["1", "x 1", "1 -1", "1 18446744073709551615"] {
-            assert_eq!(report("leader", garbage).absences, [], "{garbage}");
+            assert_eq!(report("leader", garbage).member.absences, [], "{garbage}");
         }
     }
 

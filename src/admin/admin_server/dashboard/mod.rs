@@ -230,7 +230,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
     }
     out["edits"] = json!(status.config.admin.dashboard_edits);
     out["alarms"] = json!(alarms(asked));
-    if let Some((free, total)) = report.disk_space() {
+    if let Some((free, total)) = report.process.disk_space() {
         out["disk_free"] = json!(free);
         out["disk_total"] = json!(total);
     }
@@ -242,7 +242,7 @@ fn alarms(asked: &ViewRequest) -> Vec<Value> {
     let may_see = |path: &str| asked.is_served && asked.may_find(path);
     let shown = |alarm: &Alarm| {
         json!({
-            "name": alarm.kind.name(),
+            "name": alarm.kind,
             "severity": alarm.kind.severity(),
             "since": alarm.since,
             "text": alarm.describe(may_see),
