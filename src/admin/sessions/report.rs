@@ -87,8 +87,6 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
             && ended_at.is_none_or(|end| one.began_at() <= end)
     }));
     shown.extend(meanwhile.into_iter().rev().take(SERVER_EVENTS_MAX));
-    // Entries of the earlier format have no time.
-    shown.retain(|one| one.entry.time != WallTime::ZERO);
 
     let admitted = of(session).filter(|one| one.entry.event != Event::Refused);
     let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.entry.users));

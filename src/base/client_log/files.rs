@@ -62,21 +62,7 @@ pub fn read(data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
     let files = newer.map(|path| [older(&path), path].map(File::open));
     let lines = |file| BufReader::new(file).split(b'\n').map_while(Result::ok);
     let all = files.into_iter().flatten().flatten().flat_map(lines);
-    all.filter_map(|line| parse(&line))
-}
-
-fn parse(line: &[u8]) -> Option<Entry> {
-    let Some(line) = line.strip_prefix(b"0x") else {
-        return serde_json::from_slice(line).ok();
-    };
-    // The earlier format, which has no time: `0x1 10.0.0.7:4711 digest:bob, sasl:eve`.
-    let mut fields = std::str::from_utf8(line).ok()?.splitn(3, ' ');
-    let session = u64::from_str_radix(fields.next()?, 16).ok()? as i64;
-    let mut entry = Entry::new(WallTime::ZERO, session, Event::Connected);
-    entry.address = Some(fields.next()?.parse().ok()?);
-    let users = fields.flat_map(|users| users.split(", "));
-    entry.users = users.map(str::to_owned).collect();
-    Some(entry)
+    all.filter_map(|line| serde_json::from_slice(&line).ok())
 }
 
 #[cfg(test)]
@@ -91,17 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn earlier_format_is_read_and_damaged_lines_are_skipped() {
+    fn damaged_lines_are_skipped() {
         let dir = data_dir();
-        let lines = b"0xff00000000000001 10.0.0.7:2 digest:bob, sasl:eve\n0x2 10\n\xff\n{\"unix";
+        let lines = b"0x2 10\n\xff\n{\"unix";
         append(&dir.path().join(ROUTINE), lines).unwrap();
         let mut new = Entry::new(WallTime::from_millis(1), 3, Event::Connected);
         new.users.push("sasl:eve\n0x4 10.0.0.7:3 forged".to_owned());
         write(dir.path(), std::slice::from_ref(&new)).unwrap();
-        let entries = Vec::from_iter(read(dir.path()));
-        assert_eq!(entries[0].session, -0xff_ffff_ffff_ffff);
-        assert_eq!(entries[0].users, ["digest:bob", "sasl:eve"]);
-        assert_eq!(entries[1..], [new]);
+        assert_eq!(Vec::from_iter(read(dir.path())), [new]);
     }
 
     #[test]

@@ -39,7 +39,7 @@ use crate::staging::Staging;
 use crate::text::count;
 
 const FILES: &str = "version-2";
-/// The identity of the ensemble at the last run. Not in the manifest, which older versions must be able to read.
+/// The identity of the ensemble at the last run.
 const IDENTITY: &str = "ENSEMBLE";
 /// Log bytes copied between two checks of free disk space.
 const LOOK_BYTES: u64 = 1 << 20;
