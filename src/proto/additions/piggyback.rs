@@ -4,26 +4,26 @@ use base::ids::{ServerId, Zxid};
 use serde::{Deserialize, Serialize};
 
 use crate::quorum::{LearnerInfo, NO_ZXID, PacketError, PacketKind, QuorumPacket, Touch};
-use crate::{Id, Text, Trailing};
+use crate::{Id, Text};
 
-/// Follows the [`LearnerInfo`] in FOLLOWERINFO and OBSERVERINFO. The default describes a Java learner.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Follows the [`LearnerInfo`] in FOLLOWERINFO and OBSERVERINFO.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LearnerFeatures {
     /// ClickHouse Keeper's extensions.
     pub has_extensions: bool,
-    pub has_ttl: Trailing<bool>,
-    /// The limit of the memory account for the tree. A learner that sends the limit also obeys a window.
-    pub tree_bytes_max: Trailing<i64>,
+    pub has_ttl: bool,
+    /// The limit of the memory account for the tree.
+    pub tree_bytes_max: i64,
 }
 
 impl LearnerFeatures {
-    pub fn of(greeting: &QuorumPacket) -> LearnerFeatures {
-        let rest = greeting.data_or_empty().get(LearnerInfo::LEN..);
-        jute::from_slice(rest.unwrap_or_default()).unwrap_or_default()
+    /// `None` for a Java learner.
+    pub fn of(greeting: &QuorumPacket) -> Option<LearnerFeatures> {
+        jute::from_slice(greeting.data_or_empty().get(LearnerInfo::LEN..)?).ok()
     }
 
     pub fn support(self) -> Support {
-        match (self.has_extensions, self.has_ttl.0 == Some(true)) {
+        match (self.has_extensions, self.has_ttl) {
             (false, _) => Support::Plain,
             (true, false) => Support::Extensions,
             (true, true) => Support::ExtensionsAndTtl,
@@ -31,19 +31,20 @@ impl LearnerFeatures {
     }
 }
 
-/// The data of UPTODATE and of a PING to a learner. The default describes a Java leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The data of UPTODATE and of a PING to a Ferrokeeper learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnsembleFeatures {
     /// The members that support ClickHouse Keeper's extensions: 1 for the leader, 2 for all members.
     pub reach: u8,
-    pub all_have_ttl: Trailing<bool>,
+    pub all_have_ttl: bool,
     /// The bytes of requests that the learner may have in flight.
-    pub window_bytes: Trailing<i64>,
+    pub window_bytes: i64,
 }
 
 impl EnsembleFeatures {
-    pub fn of(packet: &QuorumPacket) -> EnsembleFeatures {
-        jute::from_slice(packet.data_or_empty()).unwrap_or_default()
+    /// `None` for a Java leader.
+    pub fn of(packet: &QuorumPacket) -> Option<EnsembleFeatures> {
+        jute::from_slice(packet.data_or_empty()).ok()
     }
 }
 

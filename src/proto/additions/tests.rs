@@ -14,8 +14,8 @@ use super::piggyback::*;
 use super::reads::*;
 use super::tree_check::*;
 use super::*;
+use crate::Text;
 use crate::quorum::{ForwardedRequest, LearnerInfo, NO_ZXID, QuorumPacket, Touch};
-use crate::{Text, Trailing};
 
 const TOUCH: Touch = Touch {
     session_id: 1,
@@ -141,20 +141,20 @@ fn malformed_data_is_ignored() {
 fn features() {
     let learner = LearnerFeatures {
         has_extensions: true,
-        has_ttl: Trailing(Some(false)),
-        tree_bytes_max: Trailing(Some(3)),
+        has_ttl: false,
+        tree_bytes_max: 3,
     };
     let mut packet =
         QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, vec![0; LearnerInfo::LEN]);
-    assert_eq!(LearnerFeatures::of(&packet).support(), Support::Plain);
+    assert_eq!(LearnerFeatures::of(&packet), None);
     packet.append(&learner);
     assert_bytes(packet.data_or_empty(), "0/20 01 00 3/8");
-    assert_eq!(LearnerFeatures::of(&packet), learner);
+    assert_eq!(LearnerFeatures::of(&packet), Some(learner));
 
     let ensemble = EnsembleFeatures {
         reach: 2,
-        all_have_ttl: Trailing(Some(true)),
-        window_bytes: Trailing(Some(3)),
+        all_have_ttl: true,
+        window_bytes: 3,
     };
     assert_record(ensemble, "02 01 3/8");
 

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use base::ids::{LinkId, ServerId};
 use datatree::ops::keeper::Reach;
 use pipeline::Pipeline;
-use proto::Trailing;
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Support};
 use proto::quorum::{PacketKind, QuorumPacket};
 use zab::{Peer, Status};
@@ -51,7 +50,7 @@ pub(crate) struct Extensions {
     pipeline: Arc<Pipeline>,
     /// Announced to other members immediately. Clients see the change later, ordered with role changes.
     served: Served,
-    /// What the learners of the current role have announced.
+    /// What the Ferrokeeper learners of the current role have announced.
     links: BTreeMap<LinkId, LearnerFeatures>,
     /// The observers that the follower on each link serves.
     observers: BTreeMap<LinkId, Vec<Learner>>,
@@ -91,8 +90,10 @@ impl Extensions {
 
     /// Records the support and the tree limit announced in a learner's greeting.
     pub(crate) fn greeted(&mut self, link: LinkId, greeting: &QuorumPacket) {
-        let features = LearnerFeatures::of(greeting);
-        self.links.insert(link, features);
+        match LearnerFeatures::of(greeting) {
+            Some(features) => self.links.insert(link, features),
+            None => self.links.remove(&link),
+        };
     }
 
     pub(crate) fn left(&mut self, link: LinkId) {
@@ -117,7 +118,7 @@ impl Extensions {
         response: &QuorumPacket,
     ) {
         if let Some(listed) = &response.authinfo
-            && self.features(link).has_extensions
+            && self.support(link) != Support::Plain
         {
             let observers = listed.iter().filter_map(Support::from_entry).collect();
             self.observers.insert(link, observers);
@@ -169,28 +170,23 @@ impl Extensions {
                 let limit = self.pipeline.settings().memory.tree.limit();
                 packet.append(&LearnerFeatures {
                     has_extensions: self.has_extensions(),
-                    has_ttl: Trailing(Some(rules.extended_types)),
-                    tree_bytes_max: Trailing(Some(limit as i64)),
+                    has_ttl: rules.extended_types,
+                    tree_bytes_max: limit as i64,
                 });
             }
-            PacketKind::UPTODATE | PacketKind::PING => {
-                let learner = self.features(link);
-                let is_extended = self.has_extensions() && learner.has_extensions;
+            PacketKind::UPTODATE | PacketKind::PING if self.links.contains_key(&link) => {
+                let is_extended = self.has_extensions() && self.support(link) != Support::Plain;
                 let reach = if is_extended {
                     self.served.reach
                 } else {
                     Reach::Nowhere
                 };
                 let all_have_ttl = rules.extended_types && self.served.others_have_ttl;
-                let window = |_| learner_window(&self.pipeline, self.learners_with_window()) as i64;
-                let window_bytes = learner.tree_bytes_max.0.map(window);
-                if is_extended || window_bytes.is_some() {
-                    packet.append(&EnsembleFeatures {
-                        reach: reach as u8,
-                        all_have_ttl: Trailing(Some(is_extended && all_have_ttl)),
-                        window_bytes: Trailing(window_bytes),
-                    });
-                }
+                packet.append(&EnsembleFeatures {
+                    reach: reach as u8,
+                    all_have_ttl: is_extended && all_have_ttl,
+                    window_bytes: learner_window(&self.pipeline, self.links.len()) as i64,
+                });
             }
             _ => {}
         }
@@ -199,11 +195,11 @@ impl Extensions {
     /// Reads the extension bytes in the leader's latest UPTODATE or PING.
     pub(crate) fn learn(&mut self, peer: &Peer, outbox: &mut Outbox, packet: &QuorumPacket) {
         let features = EnsembleFeatures::of(packet);
-        let served = Served {
+        let served = features.map_or_else(Served::default, |features| Served {
             reach: Reach::of(features.reach),
-            others_have_ttl: features.all_have_ttl.0 == Some(true),
+            others_have_ttl: features.all_have_ttl,
             ..Served::default()
-        };
+        });
         match peer.status() {
             Status::Following(leader) => {
                 if served.reach == Reach::Nowhere {
@@ -215,9 +211,8 @@ impl Extensions {
             Status::Looking | Status::Leading => return,
         }
         // The requests of this follower's observers reach the leader on the same link.
-        let sharers = 1 + self.learners_with_window();
-        let Trailing(window) = features.window_bytes;
-        let window = window.map(|bytes| bytes as usize / sharers);
+        let sharers = 1 + self.links.len();
+        let window = features.map(|features| features.window_bytes as usize / sharers);
         self.pipeline.set_forwarding_window(window);
     }
 
@@ -225,13 +220,10 @@ impl Extensions {
         self.pipeline.rules().extensions.is_enabled()
     }
 
-    fn features(&self, link: LinkId) -> LearnerFeatures {
-        self.links.get(&link).copied().unwrap_or_default()
-    }
-
-    fn learners_with_window(&self) -> usize {
-        let learners = self.links.values();
-        learners.filter_map(|one| one.tree_bytes_max.0).count()
+    fn support(&self, link: LinkId) -> Support {
+        self.links
+            .get(&link)
+            .map_or(Support::Plain, |one| one.support())
     }
 
     /// The lowest tree limit of a connected voter. A voter that is down must not restrict an intact majority.
@@ -239,16 +231,15 @@ impl Extensions {
         let is_voter = |server| peer.committed_config().is_voter(server);
         let learners = peer.learners().into_iter();
         let voters = learners.filter(|learner| learner.server.is_some_and(is_voter));
-        let limits = voters.filter_map(|voter| self.features(voter.link).tree_bytes_max.0);
-        limits.map(|bytes| bytes as usize).min()
+        let features = voters.filter_map(|voter| self.links.get(&voter.link));
+        features.map(|one| one.tree_bytes_max as usize).min()
     }
 
     /// The learners that are connected to this server.
     fn learners(&self, peer: &Peer) -> impl Iterator<Item = Learner> {
-        peer.learners().into_iter().filter_map(|learner| {
-            let support = self.features(learner.link).support();
-            Some((learner.server?, support))
-        })
+        peer.learners()
+            .into_iter()
+            .filter_map(|learner| Some((learner.server?, self.support(learner.link))))
     }
 
     fn set_served(&mut self, outbox: &mut Outbox, served: Served) {

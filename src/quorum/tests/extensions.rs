@@ -4,6 +4,11 @@ use datatree::ops::keeper::Reach;
 
 use super::*;
 
+/// The features of a learner or of an ensemble: the byte about the extensions, no TTLs, and plenty of memory.
+fn features(extensions: u8) -> Vec<u8> {
+    [&[extensions, 0][..], &(1_i64 << 40).to_be_bytes()].concat()
+}
+
 /// The leader announces whether the ensemble supports the extensions. A Java leader announces nothing.
 #[tokio::test]
 async fn a_follower_has_the_extensions_that_its_leader_has() {
@@ -11,11 +16,11 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
     let reach = |follower: &Follower| follower.member.pipeline.rules().extensions.reach();
     assert_eq!(reach(&follower), Reach::Nowhere);
     for (said, expected) in [
-        (&[2][..], Reach::Everywhere),
-        (&[1], Reach::Here),
-        (&[], Reach::Nowhere),
+        (features(2), Reach::Everywhere),
+        (features(1), Reach::Here),
+        (Vec::new(), Reach::Nowhere),
     ] {
-        let ping = QuorumPacket::with_data(PacketKind::PING, 0, said.to_vec());
+        let ping = QuorumPacket::with_data(PacketKind::PING, 0, said);
         follower.say(&[ping]).await;
         assert_eq!(follower.hears().await.kind, PacketKind::PING);
         assert_eq!(reach(&follower), expected);
@@ -29,7 +34,7 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
 #[tokio::test]
 async fn the_extensions_outlast_a_role() {
     let mut follower = Follower::serving().await;
-    let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![Reach::Everywhere as u8]);
+    let ping = QuorumPacket::with_data(PacketKind::PING, 0, features(Reach::Everywhere as u8));
     follower.say(&[ping]).await;
     assert_eq!(follower.hears().await.kind, PacketKind::PING);
     let member = follower.member;
@@ -86,7 +91,7 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
         let plain = join(5, &[]).await;
         reaches(Reach::Here).await;
         drop(plain);
-        let replaced = join(5, &[1]).await;
+        let replaced = join(5, &features(1)).await;
         reaches(Reach::Everywhere).await;
         assert!(!extensions.may_have_java_members());
         // A learner that is not a member counts only while connected.
