@@ -186,7 +186,7 @@ impl AdminServer {
             Action::Snapshot if is_streaming(request) => Some(Right::ReadTree),
             Action::Snapshot | Action::Shed => Some(Right::Operate),
             Action::Restore => Some(Right::ReplaceTree),
-            Action::Reply(_) | Action::List(_) | Action::Children => None,
+            Action::Reply(_) | Action::Scan(_) | Action::List(_) | Action::Children => None,
         };
         if let Some(right) = right
             && let Err(denied) = self.authorize(request, right).await
@@ -200,10 +200,10 @@ impl AdminServer {
             return response.with("Allow", method);
         }
         match command.action {
-            Action::Reply(reply) => {
+            Action::Reply(reply) | Action::Scan(reply) => {
                 let run = self.reply(command, reply, request);
                 let pools = &self.status.pools;
-                let pool = if command.reads_directories() {
+                let pool = if matches!(command.action, Action::Scan(_)) {
                     &pools.expensive
                 } else {
                     &pools.cheap

@@ -20,6 +20,8 @@ pub(crate) type Reply = fn(&Status, &Arguments) -> Value;
 pub(crate) enum Action {
     /// Needs only the [`Status`].
     Reply(Reply),
+    /// Like `Reply`, but scans the data directories, and so may block on a hung disk.
+    Scan(Reply),
     /// Like `Reply`, but clients can make the response arbitrarily large.
     List(Reply),
     /// `Snapshot` and `Restore` transfer binary data and need the tree and the disk.
@@ -41,11 +43,6 @@ pub(crate) struct Command {
 impl Command {
     pub(crate) fn name(&self) -> &'static str {
         self.names[0]
-    }
-
-    /// Whether this [`Action::Reply`] scans the data directories, and so may block on a hung disk.
-    pub(crate) fn reads_directories(&self) -> bool {
-        matches!(self.name(), "dirs" | "server_stats")
     }
 
     pub(crate) fn is_post(&self) -> bool {
@@ -88,7 +85,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         replies::reset_connections,
     ),
     list(&["connections", "cons"], replies::connections),
-    command(&["dirs"], replies::dirs),
+    serving(&["dirs"], Action::Scan(replies::dirs)),
     list(&["dump"], replies::dump),
     always(&["environment", "env", "envi"], replies::environment),
     always(&["get_trace_mask", "gtmk"], replies::get_trace_mask),
@@ -106,7 +103,10 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(&["observers", "obsr"], replies::observers),
     serving(&["restore", "rest"], Action::Restore),
     command(&["ruok"], |_, _| json!({})),
-    command(&["server_stats", "srvr"], replies::server_stats),
+    serving(
+        &["server_stats", "srvr"],
+        Action::Scan(replies::server_stats),
+    ),
     always(&["set_trace_mask", "stmk"], replies::set_trace_mask),
     serving(&["shed_connections", "shed"], Action::Shed),
     serving(&["snapshot", "snap"], Action::Snapshot),

@@ -31,6 +31,14 @@ const PERMISSIONS: [(char, i32); 5] = [
     ('a', perm::ADMIN),
 ];
 
+base::named_enum! {
+    /// What a POST below `/dashboard/api/` replaces.
+    pub(super) enum Field {
+        Data = "data",
+        Acl = "acl",
+    }
+}
+
 /// A rejected edit: the HTTP status and the reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Refused(pub u16, pub String);
@@ -42,6 +50,7 @@ fn refused<T>(status: u16, why: impl Into<String>) -> Result<T, Refused> {
 /// Replaces the znode's data with the body, or its ACL, in the syntax of the shell's `setAcl`.
 pub(super) async fn edit(
     status: &Status,
+    field: Field,
     request: &Request,
     body: &mut Body<'_>,
 ) -> Result<(), Refused> {
@@ -54,7 +63,7 @@ pub(super) async fn edit(
         let why = "the argument version is missing: give the expected data version or ACL version";
         return refused(400, why);
     };
-    let result = if request.head.path.ends_with("/acl") {
+    let result = if field == Field::Acl {
         let text = whole(body, LIST_BYTES_MAX).await?;
         let text = String::from_utf8(text).or_else(|_| refused(400, "the ACL is not UTF-8"))?;
         let record = SetAclRequest {

@@ -21,7 +21,7 @@ use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use datatree::auth::{AclEntry, perm};
-use edit::letters;
+use edit::{Field, letters};
 use history::History;
 use jute::Text;
 use net::http::{Body, Request, Response};
@@ -71,6 +71,22 @@ const HOT_PATHS_MAX: usize = 50;
 const SLOW_WINDOW: Duration = Duration::from_secs(3600);
 const NOT_AN_OPERATOR: &str = "this view needs all permissions on the root znode";
 
+base::named_enum! {
+    /// What a GET below `/dashboard/api/` shows.
+    enum View {
+        Overview = "overview",
+        History = "history",
+        Events = "events",
+        Sessions = "sessions",
+        Session = "session",
+        Node = "node",
+        Transactions = "transactions",
+        Hot = "hot",
+        Slow = "slow",
+        Lock = "lock",
+    }
+}
+
 pub(super) struct Dashboard {
     status: Arc<Status>,
     members: members::Poller,
@@ -100,10 +116,10 @@ impl Dashboard {
         body: &mut Body<'_>,
     ) -> Option<Response> {
         let path = request.head.path.strip_prefix("/dashboard/api/");
-        match &*request.head.method {
-            "GET" | "HEAD" => self.show(request).await,
-            "POST" if matches!(path, Some("data" | "acl")) => Some(self.edit(request, body).await),
-            _ if matches!(path, Some("data" | "acl")) => Some(not_allowed("POST")),
+        match (&*request.head.method, path.and_then(Field::parse)) {
+            ("POST", Some(field)) => Some(self.edit(field, request, body).await),
+            (_, Some(_)) => Some(not_allowed("POST")),
+            ("GET" | "HEAD", None) => self.show(request).await,
             _ => None,
         }
     }
@@ -119,51 +135,52 @@ impl Dashboard {
             }
             path => path.strip_prefix("/dashboard/api/")?,
         };
-        let view: fn(&Dashboard, &ViewRequest, &members::Poll) -> Value = match rest {
-            "overview" => |_, asked, poll| overview(asked, poll),
-            "history" => |own, asked, _| {
-                own.history
-                    .show(asked.argument("after").parse().unwrap_or(0))
-            },
-            "events" => |_, asked, poll| events(asked, poll),
-            "sessions" => |_, asked, poll| sessions(asked, poll),
-            "session" => |_, asked, poll| session(asked, poll),
-            "node" => |_, asked, _| node(asked),
-            "transactions" => |_, asked, _| transactions(asked),
-            "hot" => |_, asked, _| hot(asked),
-            "slow" => |_, asked, poll| slow(asked, poll),
-            "lock" => |_, asked, poll| lock(asked, poll),
-            "children" => {
-                return Some(match self.children(request).await {
-                    Ok(list) => json(200, &list),
-                    Err(denied) => json(denied.status(), &error(denied.text())),
-                });
-            }
-            "data" | "acl" => return Some(not_allowed("POST")),
-            _ => return None,
-        };
+        if rest == "children" {
+            return Some(match self.children(request).await {
+                Ok(list) => json(200, &list),
+                Err(denied) => json(denied.status(), &error(denied.text())),
+            });
+        }
+        let view = View::parse(rest)?;
         let asked = match ViewRequest::new(&self.status, request) {
             Ok(asked) => asked,
             Err(denied) => return Some(json(denied.status(), &error(denied.text()))),
         };
-        let asks_all = matches!(rest, "events" | "sessions" | "session" | "slow" | "lock");
-        let poll = if asks_all || rest == "overview" {
+        let pools = &self.status.pools;
+        let (pool, needs_poll) = match view {
+            View::Events | View::Sessions | View::Session | View::Slow | View::Lock => {
+                (&pools.ensemble, true)
+            }
+            View::Overview => (&pools.cheap, true),
+            View::History | View::Node | View::Hot => (&pools.cheap, false),
+            View::Transactions => (&pools.expensive, false),
+        };
+        let poll = if needs_poll {
             self.members.look(&self.status, asked.remote).await
         } else {
             members::Poll::default()
         };
         let own = self.clone();
-        let show = move || json(200, &view(&own, &asked, &poll));
-        let pools = &self.status.pools;
-        let pool = if asks_all {
-            &pools.ensemble
-        } else if rest == "transactions" {
-            &pools.expensive
-        } else {
-            &pools.cheap
-        };
+        let show = move || json(200, &own.render(view, &asked, &poll));
         let shown = pool.run(request.remote.ip(), show).await;
         Some(shown.unwrap_or_else(|_| Response::of_status(500)))
+    }
+
+    fn render(&self, view: View, asked: &ViewRequest, poll: &members::Poll) -> Value {
+        match view {
+            View::Overview => overview(asked, poll),
+            View::History => self
+                .history
+                .show(asked.argument("after").parse().unwrap_or(0)),
+            View::Events => events(asked, poll),
+            View::Sessions => sessions(asked, poll),
+            View::Session => session(asked, poll),
+            View::Node => node(asked),
+            View::Transactions => transactions(asked),
+            View::Hot => hot(asked),
+            View::Slow => slow(asked, poll),
+            View::Lock => lock(asked, poll),
+        }
     }
 
     /// Also serves the AdminServer's `children` command.
@@ -174,8 +191,8 @@ impl Dashboard {
         Ok(listed.unwrap_or_else(|_| error("cannot list the children")))
     }
 
-    async fn edit(&self, request: &Request, body: &mut Body<'_>) -> Response {
-        match edit::edit(&self.status, request, body).await {
+    async fn edit(&self, field: Field, request: &Request, body: &mut Body<'_>) -> Response {
+        match edit::edit(&self.status, field, request, body).await {
             Ok(()) => json(200, &json!({ "error": null })),
             Err(edit::Refused(status, why)) => {
                 let remote = request.remote;
