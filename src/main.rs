@@ -182,7 +182,7 @@ fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, 
 }
 
 fn begin_logging(level: &str) {
-    let format = LogFormat::named(&variable("FERROKEEPER_LOG_FORMAT"));
+    let format = LogFormat::parse(&variable("FERROKEEPER_LOG_FORMAT"));
     logging::begin(level, format.unwrap_or(LogFormat::Text));
 }
 

@@ -4,7 +4,6 @@
 //! knows the queue, but only its own clients and watches.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 
 use base::ids::{ConnId, SessionId};
 use base::time::{Millis, WallTime};
@@ -72,17 +71,11 @@ pub struct Participant {
     pub client: Option<Sourced<Connection>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum State {
-    Holds,
-    Waits,
-    Watches,
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
+base::named_enum! {
+    pub enum State {
+        Holds = "holds",
+        Waits = "waits",
+        Watches = "watches",
     }
 }
 

@@ -8,7 +8,6 @@
 //! longest paths and identities the records take about 3 MiB.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -26,29 +25,23 @@ const DISK_STALLS_MAX: usize = 256;
 /// A request may wait for several log writes, so a write counts as a stall from this fraction of the threshold.
 pub const STALL_FRACTION: u32 = 8;
 
-/// What a request waited for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Cause {
-    /// Capacity on the write path, memory for a buffer, or the request throttle.
-    Admission,
-    /// A leader. Includes the time that it took to notice the loss of the previous leader.
-    Election,
-    /// A commit, or the renewal of the lease.
-    Quorum,
-    /// This server's log.
-    Disk,
-    /// The client, which did not read its responses.
-    Client,
-    /// The execution of this request or of others.
-    Cpu,
-    /// This process, which did not run.
-    Pause,
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
+crate::named_enum! {
+    /// What a request waited for.
+    pub enum Cause {
+        /// Capacity on the write path, memory for a buffer, or the request throttle.
+        Admission = "admission",
+        /// A leader. Includes the time that it took to notice the loss of the previous leader.
+        Election = "election",
+        /// A commit, or the renewal of the lease.
+        Quorum = "quorum",
+        /// This server's log.
+        Disk = "disk",
+        /// The client, which did not read its responses.
+        Client = "client",
+        /// The execution of this request or of others.
+        Cpu = "cpu",
+        /// This process, which did not run.
+        Pause = "pause",
     }
 }
 

@@ -60,31 +60,20 @@ pub struct Event {
     pub zxid: i64,
 }
 
-/// Displayed with Java's names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    Connecting,
-    Connected,
-    ConnectedReadOnly,
-    Closed,
-    AuthFailed,
+base::named_enum! {
+    /// Displayed with Java's names.
+    pub enum State {
+        Connecting = "CONNECTING",
+        Connected = "CONNECTED",
+        ConnectedReadOnly = "CONNECTEDREADONLY",
+        Closed = "CLOSED",
+        AuthFailed = "AUTH_FAILED",
+    }
 }
 
 impl State {
     pub fn is_alive(self) -> bool {
         !matches!(self, State::Closed | State::AuthFailed)
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            State::Connecting => "CONNECTING",
-            State::Connected => "CONNECTED",
-            State::ConnectedReadOnly => "CONNECTEDREADONLY",
-            State::Closed => "CLOSED",
-            State::AuthFailed => "AUTH_FAILED",
-        })
     }
 }
 

@@ -145,19 +145,11 @@ const NOT_DAMAGE: [&str; 6] = [
     "Cannot allocate memory",
 ];
 
-/// Java names the log's directory "data directory" and the snapshots' "snap directory".
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DirectoryKind {
-    Log,
-    State,
-}
-
-impl std::fmt::Display for DirectoryKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            DirectoryKind::Log => "data",
-            DirectoryKind::State => "snap",
-        })
+base::named_enum! {
+    /// Java names the log's directory "data directory" and the snapshots' "snap directory".
+    pub enum DirectoryKind {
+        Log = "data",
+        State = "snap",
     }
 }
 

@@ -20,32 +20,23 @@ use crate::{StorageConfig, StorageError, java};
 
 const REASON: &str = "reason";
 
-/// Why files are kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
-    /// A file was corrupt or missing.
-    Damaged,
-    /// The tree differed from that of the other members. Such a copy is only evidence, and replaces the previous one.
-    Diverged,
-    /// The files held transactions that the replacement lacks.
-    Replaced,
-    /// The operator has emptied the server.
-    Reset,
-    /// The state has transactions that `version-2` no longer has. The copy is only the state.
-    RolledBack,
+base::named_enum! {
+    /// Why files are kept.
+    pub enum Reason {
+        /// A file was corrupt or missing.
+        Damaged = "damaged",
+        /// The tree differed from that of the other members. Such a copy is only evidence, and replaces the previous one.
+        Diverged = "diverged",
+        /// The files held transactions that the replacement lacks.
+        Replaced = "replaced",
+        /// The operator has emptied the server.
+        Reset = "reset",
+        /// The state has transactions that `version-2` no longer has. The copy is only the state.
+        RolledBack = "rolled-back",
+    }
 }
 
 impl Reason {
-    fn name(self) -> &'static str {
-        match self {
-            Reason::Damaged => "damaged",
-            Reason::Diverged => "diverged",
-            Reason::Replaced => "replaced",
-            Reason::Reset => "reset",
-            Reason::RolledBack => "rolled-back",
-        }
-    }
-
     /// The newest copy for this reason, in a dataDir or a dataLogDir.
     pub(crate) fn dir(self, base: &Path) -> PathBuf {
         dir(base).join(self.name())

@@ -31,20 +31,11 @@ use tracing_subscriber::registry::LookupSpan;
 /// Set once the configuration is read.
 static MY_ID: OnceLock<i64> = OnceLock::new();
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    Text,
-    Json,
-}
-
-impl LogFormat {
+crate::named_enum! {
     /// From `--log-format` or `FERROKEEPER_LOG_FORMAT`.
-    pub fn named(name: &str) -> Option<LogFormat> {
-        match name {
-            "text" => Some(LogFormat::Text),
-            "json" => Some(LogFormat::Json),
-            _ => None,
-        }
+    pub enum LogFormat {
+        Text = "text",
+        Json = "json",
     }
 }
 

@@ -108,15 +108,11 @@ fn count_of(name: &str, is_distributed: bool, r: &mut Reader<'_>) -> u32 {
 
 fn role(server_id: Option<i64>, membership: &Membership, r: &mut Reader<'_>) -> Role {
     let name = r.text("peerType").unwrap_or("participant");
-    let configured = match name.to_ascii_lowercase().as_str() {
-        "participant" => Role::Participant,
-        "observer" => Role::Observer,
-        _ => {
-            let message = format!("Unrecognised peertype: {name}. Choose participant or observer");
-            r.error("peerType", message);
-            Role::Participant
-        }
-    };
+    let configured = Role::parse(&name.to_ascii_lowercase()).unwrap_or_else(|| {
+        let message = format!("Unrecognised peertype: {name}. Choose participant or observer");
+        r.error("peerType", message);
+        Role::Participant
+    });
     let own = server_id.and_then(|id| membership.servers.get(&ServerId(id)));
     let listed = own.map_or(Role::Participant, |own| own.role);
     if listed != configured {

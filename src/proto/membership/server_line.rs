@@ -16,18 +16,10 @@ use nom::{IResult, Parser};
 
 use super::address::{self, HostText, ListenAddress};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    Participant,
-    Observer,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Role::Participant => "participant",
-            Role::Observer => "observer",
-        })
+base::named_enum! {
+    pub enum Role {
+        Participant = "participant",
+        Observer = "observer",
     }
 }
 
