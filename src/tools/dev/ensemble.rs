@@ -40,6 +40,15 @@ pub(super) struct Ensemble {
     pub directory: Directory,
 }
 
+base::named_enum! {
+    /// What a user may name in place of a member's id.
+    pub(super) enum Group {
+        All = "all",
+        Leader = "leader",
+        Follower = "follower",
+    }
+}
+
 /// All running members serve under this leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Term {
@@ -116,10 +125,10 @@ impl Ensemble {
 
     pub(super) async fn choose(&mut self, target: &str) -> Result<Vec<u16>> {
         let all = Vec::from_iter(self.members.iter().map(|member| member.id));
-        match (target, target.parse()) {
-            ("all", _) => Ok(all),
-            ("leader", _) => Ok(vec![self.leader().await?]),
-            ("follower", _) => Ok(vec![self.follower().await?]),
+        match (Group::parse(target), target.parse()) {
+            (Some(Group::All), _) => Ok(all),
+            (Some(Group::Leader), _) => Ok(vec![self.leader().await?]),
+            (Some(Group::Follower), _) => Ok(vec![self.follower().await?]),
             (_, Ok(id)) if all.contains(&id) => Ok(vec![id]),
             _ => Err(Error::wrong(format!(
                 "name `leader`, `follower`, `all` or one of {all:?}"

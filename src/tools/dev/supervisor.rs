@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::ensemble::{Ensemble, Term};
+use super::ensemble::{Ensemble, Group, Term};
 use super::member::{Member, POLL_INTERVAL};
 use super::narration::Baseline;
 use super::proxy::{Loss, MEMBER_IP, Proxy};
@@ -128,7 +128,7 @@ impl Supervisor {
                 self.proxy.update(|state| state.delay = Duration::ZERO);
                 self.proxy.update(|state| state.losses.clear());
                 self.proxy.update(|state| state.cut_until.clear());
-                self.change_members(action, "all").await
+                self.change_members(action, Group::All.name()).await
             }
             Action::Stop => {
                 self.ensemble.lock().await.stop().await?;
@@ -142,14 +142,15 @@ impl Supervisor {
     async fn change_members(&self, action: Action, target: &str) -> Result<Outcome> {
         let ensemble = &mut *self.ensemble.lock().await;
         ensemble.reap().await?;
-        let ids = match (action, target) {
-            (Action::Thaw, "leader") => std::mem::take(&mut ensemble.frozen_leaders),
+        let group = Group::parse(target);
+        let ids = match (action, group) {
+            (Action::Thaw, Some(Group::Leader)) => std::mem::take(&mut ensemble.frozen_leaders),
             _ => ensemble.choose(target).await?,
         };
         if ids.is_empty() {
             bail!("`thaw leader` undoes `freeze leader`: name a member's id, or `all`");
         }
-        if (action, target) == (Action::Freeze, "leader") {
+        if action == Action::Freeze && group == Some(Group::Leader) {
             ensemble.frozen_leaders.extend(&ids);
         }
         let (signal, verb) = match action {
@@ -169,7 +170,7 @@ impl Supervisor {
                 member.start(&self.proxy)?;
             }
         }
-        if target == "all" {
+        if group == Some(Group::All) {
             names = vec!["all members".to_owned()];
         }
         let mut clauses = vec![format!("{} {verb}", names.join(", "))];
