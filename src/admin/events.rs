@@ -50,7 +50,7 @@ pub struct Line {
 
 pub(crate) fn execute(pipeline: &Pipeline) -> Vec<u8> {
     let records = pipeline.context.events.list();
-    serde_json::json!(records).to_string().into()
+    crate::json::encode(records)
 }
 
 pub fn gather(members: &dyn Members, period: Period) -> Result<Timeline, NoResponse> {

@@ -25,7 +25,7 @@ pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
 
 pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
     let pipeline = &status.pipeline;
-    let stats = &status.pipeline.stats;
+    let stats = &pipeline.stats;
     let latency_ms = stats.latency_ms.totals();
     sink("avg_latency", Float(latency_ms.average()));
     sink("max_latency", Int(latency_ms.max));

@@ -156,7 +156,7 @@ pub fn gather(members: &dyn Members, path: &str) -> Result<Lock, NoResponse> {
 pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
     let (path, sessions) = jute::from_slice(body)?;
     let report = report(pipeline, path, sessions, ids).map_err(AdminError::Refused)?;
-    Ok(serde_json::json!(report).to_string().into())
+    Ok(crate::json::encode(report))
 }
 
 /// Also describes the connections of `sessions`. The caller has checked that the user may operate the server.

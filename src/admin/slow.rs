@@ -67,7 +67,7 @@ pub fn gather(members: &dyn Members, since: WallTime) -> Result<SlowRequests, No
 
 pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
     let report = report(pipeline, jute::from_slice(body)?, ids);
-    Ok(serde_json::json!(report).to_string().into())
+    Ok(crate::json::encode(report))
 }
 
 /// The waits that ended after that time. The caller has checked that the user may operate the server.

@@ -226,10 +226,9 @@ impl Status {
     /// With the descriptions that a stranger may see.
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let alarms = self.pipeline.alarms.list().into_iter().map(|alarm| Alarm {
-            name: alarm.kind.name().to_owned(),
-            severity: alarm.kind.severity().name().to_owned(),
             since: alarm.since.to_string(),
             text: alarm.describe(|path| is_public(&self.pipeline, path)),
+            ..Alarm::named(alarm.kind.name())
         });
         alarms.collect()
     }

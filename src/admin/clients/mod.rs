@@ -103,7 +103,7 @@ fn page(responses: Responses<Ranking>, order: &str, offset: usize) -> Page {
 pub(crate) fn execute(status: &Status, body: &[u8]) -> Result<Vec<u8>, AdminError> {
     let (order, offset): (&str, i32) = jute::from_slice(body)?;
     let ranking = ranking(status, order, offset.unsigned_abs() as usize);
-    Ok(serde_json::json!(ranking).to_string().into())
+    Ok(crate::json::encode(ranking))
 }
 
 fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {

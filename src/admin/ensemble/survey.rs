@@ -9,6 +9,7 @@ use proto::membership::Membership;
 
 use super::directory::Directory;
 use super::{Address, in_parallel};
+use crate::events::server_name;
 use crate::report::{Report, Role, State};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
@@ -102,14 +103,14 @@ impl Member {
 
     /// Whether the member is in step with the leader. Also true of observers.
     pub fn is_in_quorum(&self) -> bool {
-        !self.is_stale && self.report.as_ref().is_ok_and(Report::is_in_quorum)
+        !self.is_stale && self.reported().is_some_and(Report::is_in_quorum)
     }
 
     /// For messages: `server 2`, or the address of a server without an id.
     pub fn name(&self) -> String {
         match (self.id, &self.address) {
             (None, Some(address)) => address.to_string(),
-            (id, _) => id.map_or("the server".to_owned(), |id| format!("server {id}")),
+            (id, _) => server_name(id),
         }
     }
 
@@ -129,7 +130,7 @@ impl Member {
     }
 
     pub fn is_java(&self) -> bool {
-        self.report.as_ref().is_ok_and(|report| report.is_java)
+        self.reported().is_some_and(|report| report.is_java)
     }
 }
 

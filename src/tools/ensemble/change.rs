@@ -72,7 +72,7 @@ impl<'a> Ensemble<'a> {
 
     /// `None` if the member does not respond.
     pub(super) fn report(&self, id: ServerId) -> Option<&Report> {
-        self.survey.member(id)?.report.as_ref().ok()
+        self.survey.member(id)?.reported()
     }
 
     /// The members whose report matches. A member that does not respond has no report.

@@ -206,7 +206,7 @@ impl Dashboard {
 
 fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
     let status = &asked.status;
-    let pipeline = &asked.status.pipeline;
+    let pipeline = &status.pipeline;
     let role = status.role();
     let summary = status.summary(role);
     let report = status.report();

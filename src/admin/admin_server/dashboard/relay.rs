@@ -86,7 +86,7 @@ async fn ask(status: Arc<Status>, member: Member, request: Request) -> Result<Ve
     let other = member.id.filter(|id| id.0 != status.server_id());
     let response = match status.member.as_ref().zip(other) {
         Some((peer, id)) => {
-            let request = serde_json::json!(request).to_string().into();
+            let request = crate::json::encode(request);
             read_response(&peer.relay(id, request).await.map_err(|e| e.to_string())?)
         }
         None => execute(status, request).await,
