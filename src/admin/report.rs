@@ -14,8 +14,8 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use base::alarms::AlarmKind;
-use base::time::WallTime;
 use base::ids::{Epoch, ServerId, Zxid};
+use base::time::WallTime;
 use base::time::{Millis, WallTime, millis};
 use proto::additions::identity::EnsembleId;
 use proto::four_letter::NOT_SERVING;

@@ -3,8 +3,6 @@
 use datatree::auth::perm;
 use proto::{Acl, Id};
 
-const PERMISSIONS: [(char, i32); 5] = [('c', 4), ('d', 8), ('r', 1), ('w', 2), ('a', 16)];
-
 pub fn entry(scheme: &str, id: &str, perms: i32) -> Acl<'static> {
     let scheme = scheme.to_owned().into();
     let id = id.to_owned().into();
@@ -16,13 +14,13 @@ pub fn open() -> Vec<Acl<'static>> {
     vec![entry("world", "anyone", perm::ALL)]
 }
 
-pub fn letters(perms: i32) -> String {
-    let set = PERMISSIONS.iter().filter(|(_, bit)| perms & bit != 0);
-    set.map(|(letter, _)| *letter).collect()
-}
-
 pub fn text(Acl { perms, id }: &Acl<'_>) -> String {
-    [id.scheme.or_empty(), id.id.or_empty(), &letters(*perms)].join(":")
+    [
+        id.scheme.or_empty(),
+        id.id.or_empty(),
+        &perm::letters(*perms),
+    ]
+    .join(":")
 }
 
 /// The id may contain colons. A malformed entry and unknown permissions are reported and skipped, as in zkCli.sh.
@@ -34,8 +32,8 @@ pub fn parse(text: &str, mut complain: impl FnMut(String)) -> Option<Acl<'static
     };
     let mut perms = 0;
     for letter in letters.chars() {
-        match PERMISSIONS.iter().find(|(known, _)| *known == letter) {
-            Some((_, bit)) => perms |= bit,
+        match perm::of_letter(letter) {
+            Some(bit) => perms |= bit,
             None => complain(format!("Unknown perm type: {letter}")),
         }
     }

@@ -409,7 +409,10 @@ fn acl_text(acl: &[Acl<'_>]) -> String {
             ("digest", Some((user, _))) => user,
             _ => id,
         };
-        format!("{scheme}:{id}:{}", client::acl::letters(entry.perms))
+        format!(
+            "{scheme}:{id}:{}",
+            datatree::auth::perm::letters(entry.perms)
+        )
     };
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
 }

@@ -29,6 +29,25 @@ pub mod perm {
     pub const DELETE: i32 = 8;
     pub const ADMIN: i32 = 16;
     pub const ALL: i32 = 31;
+
+    const LETTERS: [(char, i32); 5] = [
+        ('c', CREATE),
+        ('d', DELETE),
+        ('r', READ),
+        ('w', WRITE),
+        ('a', ADMIN),
+    ];
+
+    /// As the shell writes permissions: `cdrwa`.
+    pub fn letters(perms: i32) -> String {
+        let held = LETTERS.iter().filter(|(_, bit)| perms & bit != 0);
+        held.map(|(letter, _)| letter).collect()
+    }
+
+    pub fn of_letter(letter: char) -> Option<i32> {
+        let (_, bit) = LETTERS.into_iter().find(|(known, _)| *known == letter)?;
+        Some(bit)
+    }
 }
 
 /// Schemes with a special meaning.

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::ids::SessionId;
 use base::locks::Mutex;
-use datatree::auth::{Id, without_hash};
+use datatree::auth::{Id, perm, without_hash};
 use datatree::ops::{self, Applied, Write};
 use jute::Text;
 use proto::client::{
@@ -451,10 +451,7 @@ fn acl_text(acl: &[Acl<'_>]) -> String {
         let scheme = entry.id.scheme.or_empty();
         let id = entry.id.id.or_empty();
         let id = without_hash(scheme, id);
-        let letters = [(4, 'c'), (8, 'd'), (1, 'r'), (2, 'w'), (16, 'a')];
-        let set = letters.iter().filter(|(bit, _)| entry.perms & bit != 0);
-        let letters: String = set.map(|(_, letter)| *letter).collect();
-        format!("{scheme}:{id}:{letters}")
+        format!("{scheme}:{id}:{}", perm::letters(entry.perms))
     };
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
 }

@@ -23,14 +23,6 @@ const REQUEST_BYTES: usize = 20;
 
 const NOT_SERVED: &str = "editing requires the same authentication as the client port";
 
-const PERMISSIONS: [(char, i32); 5] = [
-    ('c', perm::CREATE),
-    ('d', perm::DELETE),
-    ('r', perm::READ),
-    ('w', perm::WRITE),
-    ('a', perm::ADMIN),
-];
-
 base::named_enum! {
     /// What a POST below `/dashboard/api/` replaces.
     pub(super) enum Field {
@@ -142,20 +134,14 @@ fn parse_list(text: &str) -> Result<Vec<Acl<'static>>, String> {
     Ok(list)
 }
 
-pub(super) fn letters(perms: i32) -> String {
-    let held = PERMISSIONS.iter().filter(|(_, bit)| perms & bit != 0);
-    held.map(|(letter, _)| letter).collect()
-}
-
 fn parse_entry(entry: &str) -> Result<Acl<'static>, String> {
     let wrong = || format!("{entry} does not have the form scheme:id:perm");
     let (scheme, rest) = entry.split_once(':').ok_or_else(wrong)?;
     let (id, letters) = rest.rsplit_once(':').ok_or_else(wrong)?;
     let mut perms = 0;
     for letter in letters.chars() {
-        let known = PERMISSIONS.iter().find(|(known, _)| *known == letter);
         let unknown = || format!("{letter} is not a permission: use letters from cdrwa");
-        perms |= known.ok_or_else(unknown)?.1;
+        perms |= perm::of_letter(letter).ok_or_else(unknown)?;
     }
     let id = proto::Id {
         scheme: scheme.to_owned().into(),

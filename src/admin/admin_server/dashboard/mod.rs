@@ -21,7 +21,7 @@ use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use datatree::auth::{AclEntry, perm};
-use edit::{Field, letters};
+use edit::Field;
 use history::History;
 use jute::Text;
 use net::http::{Body, Request, Response};
@@ -391,14 +391,14 @@ fn node(asked: &ViewRequest) -> Value {
             ("digest", Some((user, _))) => format!("{user}:…"),
             _ => entry.id.to_string(),
         };
-        format!("{}:{id}:{}", entry.scheme, letters(entry.perms))
+        format!("{}:{id}:{}", entry.scheme, perm::letters(entry.perms))
     });
     let more = (!left_out.is_empty()).then(|| format!("… {} more", left_out.len()));
     out["acl"] = json!(list.chain(more).collect::<Vec<_>>());
     if left_out.is_empty() && providers.check(tree.acl(node), perm::ADMIN, &asked.ids) {
         // The complete ACL, as returned by getACL to users with the ADMIN permission.
         let whole = tree.acl(node).iter();
-        let whole = whole.map(|e| format!("{}:{}:{}", e.scheme, e.id, letters(e.perms)));
+        let whole = whole.map(|e| format!("{}:{}:{}", e.scheme, e.id, perm::letters(e.perms)));
         out["acl_text"] = json!(whole.collect::<Vec<_>>().join(","));
     }
     out["writable"] = json!(providers.check(tree.acl(node), perm::WRITE, &asked.ids));

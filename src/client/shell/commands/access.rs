@@ -1,10 +1,10 @@
 //! Commands for ACLs and credentials.
 
+use datatree::auth::perm;
 use proto::Acl;
 use serde_json::{Value, json};
 
 use super::Call;
-use crate::acl;
 use crate::shell::{Failed, print};
 
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
@@ -13,7 +13,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
         // The line break and the quotes match zkCli.sh.
         let scheme = entry.id.scheme.or_empty();
         let id = entry.id.id.or_empty();
-        let perms = acl::letters(entry.perms);
+        let perms = perm::letters(entry.perms);
         call.out.line(format!("'{scheme},'{id}\n: {perms}"));
     }
     call.show_stat(&stat);
@@ -28,7 +28,7 @@ fn entry_json(entry: &Acl<'_>) -> Value {
     json!({
         "scheme": entry.id.scheme.or_empty(),
         "id": entry.id.id.or_empty(),
-        "perms": acl::letters(entry.perms),
+        "perms": perm::letters(entry.perms),
     })
 }
 
