@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use base::alarms::AlarmKind;
 use base::ids::{Epoch, ServerId, Zxid};
-use base::time::WallTime;
 use base::time::{Millis, WallTime, millis};
 use proto::additions::identity::EnsembleId;
 use proto::four_letter::NOT_SERVING;

@@ -22,10 +22,10 @@ mod tests;
 pub mod tls;
 mod watches;
 
+use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use std::{fmt, io};
 
 use base::locks::Mutex;
 pub use calls::{CallError, CreateKind};

@@ -6,8 +6,6 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::time::WallTime;
-
 use super::{Entry, Event, SessionState};
 
 /// Size limit per file. A full file replaces its predecessor.
@@ -69,6 +67,7 @@ pub fn read(data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::time::WallTime;
 
     fn data_dir() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();

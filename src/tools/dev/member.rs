@@ -12,7 +12,7 @@ use client::four_letter;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
-use proto::four_letter::Command;
+use proto::four_letter::Command as FourLetter;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::directory::{Directory, open_log};
@@ -130,14 +130,14 @@ impl Member {
     }
 
     /// The response to a four-letter command, if the member gives one.
-    pub(super) async fn ask(&self, command: Command) -> Option<String> {
+    pub(super) async fn ask(&self, command: FourLetter) -> Option<String> {
         let port = self.is_running().then_some(self.ports[0])?;
         let ask = move || four_letter::ask((MEMBER_IP, port), None, command);
         spawn_blocking(ask).await.ok()?.ok()
     }
 
     pub(super) async fn report(&self) -> Option<Report> {
-        serde_json::from_str(&self.ask(Command::Rprt).await?).ok()
+        serde_json::from_str(&self.ask(FourLetter::Rprt).await?).ok()
     }
 
     /// For error messages, because the file may be about to be deleted.
