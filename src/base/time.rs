@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | [`WallTime`] | the machine's date, which can jump | transactions, TTLs, logs and reports |
 //! | [`SessionTime`] | monotonic, since the pipeline started | the expiry of sessions, and leases |
-//! | [`PeerTime`] | monotonic, since the quorum peer started | the timers of ZAB |
+//! | [`PeerTime`] | monotonic, with the same zero | the timers of ZAB |
 //!
 //! Unlike an [`Instant`], these are plain numbers of milliseconds: a state machine takes them as arguments, a model
 //! constructs them, and an atomic stores them. All arithmetic saturates, because a time may come from a peer or a file.
@@ -152,7 +152,11 @@ pub struct Clock<C>(Instant, PhantomData<C>);
 
 impl<C> Clock<C> {
     pub fn start() -> Self {
-        Clock(Instant::now(), PhantomData)
+        Self::since(Instant::now())
+    }
+
+    pub fn since(start: Instant) -> Self {
+        Clock(start, PhantomData)
     }
 
     #[inline]

@@ -2,13 +2,20 @@
 //! not all reconnect at once.
 
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
+use base::time::AsMillis;
 use proto::additions::identity::EnsembleId;
 
 pub(crate) fn random_below(bound: u64) -> u64 {
     // Each `RandomState` has different keys.
     let drawn = RandomState::new().hash_one(());
     drawn.checked_rem(bound).unwrap_or(0)
+}
+
+/// In whole milliseconds.
+pub(crate) fn random_delay(max: Duration) -> Duration {
+    Duration::from_millis(random_below(max.millis_u64()))
 }
 
 pub(crate) fn fresh_identity() -> EnsembleId {

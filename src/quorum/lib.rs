@@ -23,8 +23,9 @@ use std::sync::{Arc, OnceLock};
 
 use base::ids::ServerId;
 use base::locks::{Condvar, Mutex, Rank};
+use base::time::{self, Clock};
 use config::Config;
-use driver::{Clock, CombiningLock, Core, Deferred, DriverHandle};
+use driver::{CombiningLock, Core, Deferred, DriverHandle};
 use election::ElectionPort;
 use forwarding::Forwarding;
 use links::Links;
@@ -61,7 +62,7 @@ pub struct QuorumPeer {
     /// The client ports. Set by [`QuorumPeer::begin`].
     listeners: OnceLock<Box<dyn Listeners>>,
     feed: DriverHandle,
-    clock: Clock,
+    clock: Clock<time::Peer>,
     /// Runs deferred work outside the core lock.
     deferred: CombiningLock<Deferred>,
     /// Wakes the timer thread. Used with the core.
@@ -82,7 +83,7 @@ impl QuorumPeer {
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
         let settings = Arc::new(Settings::new(config, id, security, auth));
         let (election, inbox) = ElectionPort::open(config, &settings).await?;
-        let clock = Clock::of(&pipeline);
+        let clock = Clock::since(pipeline.context.started_at());
         let ran_out_of_space = stores.ran_out_of_space;
         let (records, durable) = Records::open(config, id, &pipeline, stores)?;
         let peer_config = settings::peer_config(config, id);

@@ -12,10 +12,10 @@ use net::quorum::{Dialling, LinkLimits};
 use proto::membership::change::Limits;
 use zab::{Heartbeat, PeerConfig};
 
-use crate::jitter::{fresh_identity, random_below};
+use crate::jitter::{fresh_identity, random_delay};
 
 /// How long an election waits for better votes after it has a quorum.
-const FINALIZE_WAIT_MS: u64 = 200;
+const FINALIZE_WAIT: Duration = Duration::from_millis(200);
 
 /// A learner that is missing more transactions than this gets a snapshot, which is faster.
 const HISTORY_SENT_MAX: u64 = 100_000;
@@ -30,7 +30,7 @@ pub(crate) struct Settings {
     /// How a learner connects to its leader.
     pub dialling: Dialling,
     /// Maximum random delay before an observer connects to a leader.
-    pub observer_reconnect_ms_max: u64,
+    pub observer_reconnect_max: Duration,
     /// How long either side of a connection may take to authenticate.
     pub handshake_limit: Duration,
     /// `syncLimit`
@@ -62,16 +62,15 @@ impl Settings {
     ) -> Settings {
         let ensemble = &config.ensemble;
         let tick = millis(config.tick_ms);
-        let connect_ticks = ensemble.connect_to_leader_limit_ticks;
         Settings {
             id,
             listen_on_all_addresses: ensemble.listen_on_all_addresses,
             dialling: Dialling {
-                limit: tick * connect_ticks.unwrap_or(ensemble.init_limit_ticks),
+                limit: connect_limit(config),
                 pause: millis(ensemble.leader_connect_retry_ms),
                 check: ensemble.reachability_check_ms.map(millis),
             },
-            observer_reconnect_ms_max: ensemble.observer_reconnect_ms_max.into(),
+            observer_reconnect_max: millis(ensemble.observer_reconnect_ms_max),
             link_limits: LinkLimits {
                 packet_bytes_max: config.field_bytes_max(),
                 snapshot_silence: tick * ensemble.init_limit_ticks,
@@ -96,19 +95,20 @@ impl Settings {
 /// The settings of the ZAB state machine.
 pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     let ensemble = &config.ensemble;
-    let heartbeat = Heartbeat::with_timeout(ensemble.failure_timeout_ms.into());
+    let tick = millis(config.tick_ms);
+    let heartbeat = Heartbeat::with_timeout(millis(ensemble.failure_timeout_ms));
     PeerConfig {
         id,
-        tick_ms: u64::from(config.tick_ms),
-        init_limit: u64::from(ensemble.init_limit_ticks),
-        sync_limit: u64::from(ensemble.sync_limit_ticks),
-        connect_limit: u64::from(ensemble.connect_to_leader_limit_ticks.unwrap_or(0)),
+        tick,
+        init_limit: tick * ensemble.init_limit_ticks,
+        sync_limit: tick * ensemble.sync_limit_ticks,
+        connect_limit: connect_limit(config),
         heartbeat: ensemble.seamless_elections.then_some(heartbeat),
-        min_notification_ms: u64::from(ensemble.election.notification_ms_min),
-        max_notification_ms: u64::from(ensemble.election.notification_ms_max),
-        finalize_wait_ms: FINALIZE_WAIT_MS,
-        observer_election_delay_ms: random_below(u64::from(ensemble.observer_election_ms_max)),
-        observer_dial_delay_ms_max: u64::from(ensemble.observer_reconnect_ms_max),
+        min_notification: millis(ensemble.election.notification_ms_min),
+        max_notification: millis(ensemble.election.notification_ms_max),
+        finalize_wait: FINALIZE_WAIT,
+        observer_election_delay: random_delay(millis(ensemble.observer_election_ms_max)),
+        observer_dial_delay_max: millis(ensemble.observer_reconnect_ms_max),
         counter_end: u32::MAX,
         reconfig_enabled: config.reconfig_enabled,
         serves_observers: ensemble.observer_master_port.is_some(),
@@ -120,9 +120,14 @@ pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         always_snapshot: ensemble.always_snapshot,
         snapshot_syncs_max: u64::from(ensemble.snapshot_syncs_max),
         diff_syncs_max: u64::from(ensemble.diff_syncs_max),
-        epoch_wait_ms_max: ensemble.epoch_wait_ms_max.map(u64::from),
+        epoch_wait_max: ensemble.epoch_wait_ms_max.map(millis),
         fresh_identity: fresh_identity(),
     }
+}
+
+fn connect_limit(config: &Config) -> Duration {
+    let ticks = config.ensemble.connect_to_leader_limit_ticks;
+    millis(config.tick_ms) * ticks.unwrap_or(config.ensemble.init_limit_ticks)
 }
 
 /// The settings of the election port.
@@ -179,14 +184,14 @@ mod tests {
     fn leader_settings_reach_the_peer_config() {
         let limits = |config: &PeerConfig| {
             let syncs = (config.snapshot_syncs_max, config.diff_syncs_max);
-            (config.always_snapshot, syncs, config.epoch_wait_ms_max)
+            (config.always_snapshot, syncs, config.epoch_wait_max)
         };
         assert_eq!(limits(&peer_config_of("")), (false, (10, 100), None));
         let set = peer_config_of(
             "forceSnapshotSync=true\nleader.maxConcurrentSnapSyncs=3\nleader.maxConcurrentDiffSyncs=4\n\
              leader.maxTimeToWaitForEpoch=5000\n",
         );
-        assert_eq!(limits(&set), (true, (3, 4), Some(5000)));
+        assert_eq!(limits(&set), (true, (3, 4), Some(Duration::from_secs(5))));
         let never = peer_config_of("leader.maxTimeToWaitForEpoch=-1\n");
         assert_eq!(limits(&never).2, None);
     }

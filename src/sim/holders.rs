@@ -5,6 +5,7 @@
 //! as if the network failed at that moment. Sessions are not logged either: all servers apply a fence at once.
 
 use base::ids::SessionId;
+use base::time::{SessionTime, Sessions, millis};
 use zab::PlainLeases;
 
 use crate::checkers::holders::TIMEOUT_MS_MIN;
@@ -30,7 +31,7 @@ fn session(node: NodeIx) -> SessionId {
 
 impl World {
     pub(crate) fn leases_at_start(&self, node: NodeIx) -> PlainLeases {
-        let now_ms = self.servers[node].clock_ms(self.now) as i64;
+        let now_ms = self.servers[node].clock::<Sessions>(self.now).as_millis();
         let mut leases = PlainLeases::default();
         for other in 0..self.servers.len() {
             leases.sessions.apply(session(other), TIMEOUT_MS, now_ms);
@@ -41,7 +42,7 @@ impl World {
     /// The client pings, or resumes its session.
     pub(crate) fn touch(&mut self, node: NodeIx) {
         let server = &mut self.servers[node];
-        let now_ms = server.clock_ms(self.now) as i64;
+        let now_ms = server.clock::<Sessions>(self.now).as_millis();
         let is_connected =
             server.holder.incarnation == server.incarnation && self.now < server.holder.holds_until;
         let process = server.process.as_mut();
@@ -56,7 +57,7 @@ impl World {
                 holds_until: self.now + TIMEOUT / 2,
             };
             for server in &mut self.servers {
-                let now_ms = server.clock_ms(self.now) as i64;
+                let now_ms = server.clock::<Sessions>(self.now).as_millis();
                 if let Some(process) = &mut server.process {
                     process
                         .leases
@@ -81,7 +82,7 @@ impl World {
             && server.holder.incarnation == server.incarnation
             && self.now < server.holder.holds_until
         {
-            let lease_end = server.when(contact.0 + leases::lease_ms(TIMEOUT_MS) as u64);
+            let lease_end = server.when(contact + millis(leases::lease_ms(TIMEOUT_MS)));
             server.holder.holds_until = server.holder.holds_until.max(lease_end + TIMEOUT * 2 / 3);
         }
         if let Some(what) = self.early_expiry(node) {
@@ -99,7 +100,9 @@ impl World {
         }
         self.servers.iter().enumerate().find_map(|(other, server)| {
             let times = process.leases.sessions.get(session(other))?;
-            let expiry = leader.when(process.leases.machine.expiry_ms(times)? as u64);
+            let expiry = leader.when(SessionTime::from_millis(
+                process.leases.machine.expiry_ms(times)?,
+            ));
             let early = server
                 .holder
                 .holds_until

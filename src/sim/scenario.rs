@@ -1,5 +1,7 @@
 //! Derives a scenario from a seed: the number of servers, network and disk latency, and the kinds and rates of faults.
 
+use std::time::Duration;
+
 use base::rng::Rng;
 use zab::Heartbeat;
 
@@ -27,9 +29,9 @@ pub(crate) struct Scenario {
     pub observers: usize,
     /// The longest pause between a member's writes or syncs.
     pub pause_of_work: Time,
-    pub tick_ms: u64,
-    pub init_limit: u64,
-    pub sync_limit: u64,
+    pub tick: Time,
+    pub init_limit: Time,
+    pub sync_limit: Time,
     pub heartbeat: Option<Heartbeat>,
     /// The longest pause between two requests for a hand-over, if the operator makes any.
     pub pause_of_hand_overs: Option<Time>,
@@ -53,7 +55,7 @@ pub(crate) struct Scenario {
     pub early_commits: bool,
     /// The maximum number of concurrent learner syncs, by snapshot or by diff.
     pub syncs_max: u64,
-    pub epoch_wait_ms_max: Option<u64>,
+    pub epoch_wait_max: Option<Duration>,
     /// Whether the operator reconfigures the ensemble.
     pub reconfigures: bool,
     /// The number of spare servers, which run from the start but are not initial members.
@@ -150,25 +152,27 @@ impl Scenario {
         let always_snapshot = of_limits.chance(50);
         let syncs_max = if of_limits.chance(200) { 1 } else { 100 };
         let waits_less = of_limits.chance(150);
-        let epoch_wait_ms = of_limits.between(0, 1500);
+        let epoch_wait = Duration::from_millis(of_limits.between(0, 1500));
         let accidents = *of_limits.weighted(ACCIDENTS);
-        let failure_timeout_ms = *of_limits.pick(&[None, Some(200), Some(500), Some(500)]);
+        let failure_timeout = of_limits
+            .pick(&[None, Some(200), Some(500), Some(500)])
+            .map(Duration::from_millis);
         let pause_of_hand_overs = *of_limits.pick(&[None, None, Some(800 * MS), Some(3000 * MS)]);
         let scenario = Scenario {
-            heartbeat: failure_timeout_ms.map(Heartbeat::with_timeout),
+            heartbeat: failure_timeout.map(Heartbeat::with_timeout),
             pause_of_hand_overs,
             accidents,
             counter_end,
             always_snapshot,
             early_commits: seed.is_multiple_of(2),
             syncs_max,
-            epoch_wait_ms_max: waits_less.then_some(epoch_wait_ms),
+            epoch_wait_max: waits_less.then_some(epoch_wait),
             voters,
             observers,
             pause_of_work: rng.between(2, 60) * MS,
-            tick_ms: 200,
-            init_limit: 10,
-            sync_limit: 5,
+            tick: 200 * MS,
+            init_limit: 2000 * MS,
+            sync_limit: 1000 * MS,
             faults_from: 800 * MS,
             faults_until: rng.between(4000, 9000) * MS,
             pause: (rng.between(5, 100) * MS, rng.between(200, 1200) * MS),

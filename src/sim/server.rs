@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::ids::{LinkId, ServerId};
+use base::time;
 use datatree::tree::Tree;
 use zab::{Mark, Peer, PlainLeases, Status, Txn};
 
@@ -13,7 +15,7 @@ use crate::holders::Holder;
 use crate::image::Image;
 use crate::network::NodeIx;
 use crate::work::Serving;
-use crate::workload::Time;
+use crate::workload::{MS, Time};
 
 pub(crate) struct Server {
     pub id: ServerId,
@@ -29,7 +31,7 @@ pub(crate) struct Server {
     pub incarnation: u32,
     /// Clock drift in parts per million. Positive is fast.
     pub clock_ppm: i64,
-    pub clock_offset_ms: u64,
+    pub clock_offset: Time,
     /// The disk is slow until this time.
     pub slow_disk_until: Time,
     /// The server crashes after this many more outputs.
@@ -44,15 +46,16 @@ impl Server {
         all.map(|stable| (self.id, stable))
     }
 
-    /// Milliseconds on the server's own clock.
-    pub(crate) fn clock_ms(&self, now: Time) -> u64 {
+    /// The server's own time. All of its clocks read the same.
+    pub(crate) fn clock<C>(&self, now: Time) -> time::Time<C> {
         let gained = (i128::from(now) * i128::from(self.clock_ppm) / 1_000_000) as i64;
-        now.saturating_add_signed(gained) / 1000 + self.clock_offset_ms
+        let own = now.saturating_add_signed(gained) + self.clock_offset;
+        time::Time::ZERO + Duration::from_micros(own)
     }
 
-    /// The world's time at which the server's clock will show `clock_ms`.
-    pub(crate) fn when(&self, clock_ms: u64) -> Time {
-        let own = clock_ms.saturating_sub(self.clock_offset_ms) * 1000;
+    /// The world's time at which the server's clock will show `time`.
+    pub(crate) fn when<C>(&self, time: time::Time<C>) -> Time {
+        let own = (time.as_millis() as Time * MS).saturating_sub(self.clock_offset);
         let lost = (i128::from(own) * i128::from(self.clock_ppm) / 1_000_000) as i64;
         own.saturating_add_signed(-lost)
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use base::ids::{Epoch, SessionId, Zxid};
 use base::rng::Rng;
-use base::time::WallTime;
+use base::time::{PeerTime, WallTime};
 use bytes::Bytes;
 use datatree::auth::Id;
 use datatree::ops::members::Members;
@@ -14,7 +14,7 @@ use datatree::ops::{self, Rules, WriteContext};
 use datatree::tree::Tree;
 use proto::OpCode;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
-use zab::{Input, Timestamp, Txn};
+use zab::{Input, Txn};
 
 use crate::checkers::violated;
 use crate::network::NodeIx;
@@ -27,7 +27,7 @@ pub(crate) struct Serving {
     pub epoch: Epoch,
     pub leader: Option<Leader>,
     /// When the leader of a later epoch began to serve, on this member's clock.
-    pub superseded_at: Option<Timestamp>,
+    pub superseded_at: Option<PeerTime>,
     /// For each outstanding sync, the number of committed transactions when the sync was sent.
     syncs: VecDeque<usize>,
 }
@@ -151,7 +151,7 @@ impl World {
     pub(crate) fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
         let server = &mut self.servers[node];
         let incarnation = server.incarnation;
-        let time = WallTime::from_millis(server.clock_ms(self.now) as i64);
+        let time = server.clock(self.now);
         let Some(process) = &mut server.process else {
             return;
         };

@@ -123,9 +123,9 @@ pub(crate) struct World {
 
 /// The time limit from the last fault until new transactions commit. Elections, timeouts of half-open connections and a
 /// discovery with the wrong leader can each take ten ticks, one after the other.
-const RECOVERY_MS_MAX: u64 = 30_000;
+const RECOVERY_MAX: Time = 30_000 * MS;
 /// The time limit from recovery until all servers have caught up.
-const SETTLING_MS_MAX: u64 = 20_000;
+const SETTLING_MAX: Time = 20_000 * MS;
 /// The number of new transactions that proves recovery. Fewer may all be from the old leader.
 const NEW_TXNS: usize = 20;
 /// The maximum number of events in a run. More would indicate an endless message loop.
@@ -155,7 +155,7 @@ impl World {
                 incarnation: 0,
                 clock_ppm: rng.between(0, 2 * scenario.clock_skew_ppm) as i64
                     - scenario.clock_skew_ppm as i64,
-                clock_offset_ms: rng.below(100_000),
+                clock_offset: rng.below(100_000) * MS,
                 slow_disk_until: 0,
                 crash_in: None,
             })
@@ -301,7 +301,7 @@ impl World {
                 let waiting = (new < NEW_TXNS).then(|| format!("{new} new transactions"));
                 match waiting {
                     None => self.enter(Phase::Settling),
-                    waiting => self.in_time(waiting, RECOVERY_MS_MAX),
+                    waiting => self.in_time(waiting, RECOVERY_MAX),
                 }
             }
             Phase::Settling => match self.behind() {
@@ -313,14 +313,14 @@ impl World {
                     }
                     self.enter(Phase::Over);
                 }
-                waiting => self.in_time(waiting, SETTLING_MS_MAX),
+                waiting => self.in_time(waiting, SETTLING_MAX),
             },
             _ => {}
         }
     }
 
-    fn in_time(&mut self, waiting: Option<String>, limit_ms: u64) {
-        let verdict = liveness::in_time(waiting, self.phase_since / MS, self.now / MS, limit_ms);
+    fn in_time(&mut self, waiting: Option<String>, limit: Time) {
+        let verdict = liveness::in_time(waiting, self.phase_since, self.now, limit);
         self.oracle.note(verdict);
     }
 

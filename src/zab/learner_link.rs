@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::{AsMillis, PeerTime};
 use proto::additions::identity::Trailer;
 use proto::additions::lease::{Lease, Lessee};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
@@ -22,10 +23,10 @@ use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 use crate::disk::Disk;
 use crate::role::{Ctx, simple};
 use crate::sync_plan::SyncPlan;
-use crate::{Heartbeat, LearnerStatus, Output, PeerConfig, Timestamp};
+use crate::{Heartbeat, LearnerStatus, Output, PeerConfig};
 
 /// A learner is silent once this many heartbeat intervals pass without a response.
-const SILENT_INTERVALS: u64 = 4;
+const SILENT_INTERVALS: u32 = 4;
 
 /// The learners of a leader, or the observers of a follower.
 pub(super) type Links = BTreeMap<LinkId, LearnerLink>;
@@ -36,10 +37,10 @@ pub(super) struct LearnerLink {
     pub(super) server: ServerId,
     pub(super) is_observer: bool,
     /// When the learner was last heard from.
-    pub(super) heard: Timestamp,
+    pub(super) heard: PeerTime,
     /// When the learner's bytes were last seen waiting in the socket.
-    pub(super) unread_at: Timestamp,
-    pub(super) accepted_at: Timestamp,
+    pub(super) unread_at: PeerTime,
+    pub(super) accepted_at: PeerTime,
     /// The number of log ranges and snapshots being sent to the learner, which is silent until they arrive. The driver
     /// monitors their progress.
     pub(super) receiving: u32,
@@ -49,13 +50,13 @@ pub(super) struct LearnerLink {
     pub(super) phase: Phase,
     /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older connection with the same
     /// server id may be alive.
-    pub(super) conflict_since: Option<(Timestamp, QuorumPacket)>,
+    pub(super) conflict_since: Option<(PeerTime, QuorumPacket)>,
     /// From the learner's greeting. `None` for a Java server.
     pub(super) trailer: Option<Trailer>,
     /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
     record_sent: u64,
     /// When the last ping response arrived.
-    responded_at: Option<Timestamp>,
+    responded_at: Option<PeerTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,12 +82,12 @@ pub(super) enum Phase {
     Live {
         acked: Zxid,
         /// By this time the learner had received everything up to this zxid, which it has not acknowledged yet.
-        ack_due: Option<(Zxid, Timestamp)>,
+        ack_due: Option<(Zxid, PeerTime)>,
     },
 }
 
 impl LearnerLink {
-    pub(super) fn new(now: Timestamp) -> LearnerLink {
+    pub(super) fn new(now: PeerTime) -> LearnerLink {
         LearnerLink {
             server: ServerId(i64::MIN),
             is_observer: false,
@@ -138,7 +139,7 @@ impl LearnerLink {
     ) {
         if let Some(heartbeat) = heartbeat.filter(|_| self.lessee().is_some()) {
             let lease = Lease {
-                interval_ms: heartbeat.interval_ms as i64,
+                interval_ms: heartbeat.interval.millis_i64(),
                 responses: 0,
             };
             ctx.send(link, lease.to_packet());
@@ -172,8 +173,7 @@ impl LearnerLink {
         };
         let before = self.responded_at.replace(ctx.now);
         let is_waiting = self.lessee().is_some()
-            && before
-                .is_none_or(|at| ctx.now >= at.after(SILENT_INTERVALS * heartbeat.interval_ms));
+            && before.is_none_or(|at| ctx.now >= at + SILENT_INTERVALS * heartbeat.interval);
         ctx.tell_leases(leases::Input::Responded { link, is_waiting });
         is_waiting
     }
@@ -226,13 +226,13 @@ impl LearnerLink {
     }
 
     /// A log range or snapshot has been sent completely.
-    pub(super) fn sent(&mut self, now: Timestamp) {
+    pub(super) fn sent(&mut self, now: PeerTime) {
         self.receiving = self.receiving.saturating_sub(1);
         self.heard = now;
     }
 
     /// Part of a packet arrived. Until the learner is live its packets are short, so only complete ones count.
-    pub(super) fn note_activity(&mut self, now: Timestamp) {
+    pub(super) fn note_activity(&mut self, now: PeerTime) {
         if self.is_live() {
             self.heard = now;
         }
@@ -278,16 +278,15 @@ impl LearnerLink {
     }
 
     /// Whether the learner was heard from recently. A joining learner gets more time.
-    pub(super) fn is_alive(&self, now: Timestamp, config: &PeerConfig) -> bool {
-        let lately = self.heard.after(config.tick_ms * config.sync_limit);
-        let both = config.init_limit + config.sync_limit;
-        let at_first = self.accepted_at.after(config.tick_ms * both);
+    pub(super) fn is_alive(&self, now: PeerTime, config: &PeerConfig) -> bool {
+        let lately = self.heard + config.sync_limit;
+        let at_first = self.accepted_at + config.init_limit + config.sync_limit;
         now <= lately || (!self.is_live() && now <= at_first)
     }
 
     /// Whether the learner has timed out. Never while the learner waits for this server, or for a transfer to finish.
-    pub(super) fn is_silent(&self, now: Timestamp, config: &PeerConfig) -> bool {
-        let ticks = match self.phase {
+    pub(super) fn is_silent(&self, now: PeerTime, config: &PeerConfig) -> bool {
+        let limit = match self.phase {
             _ if self.receiving > 0 => return false,
             Phase::Greeted | Phase::Promised(_) | Phase::Receiving => return false,
             Phase::Connected | Phase::Promising | Phase::Syncing { .. } => config.init_limit,
@@ -295,7 +294,7 @@ impl LearnerLink {
             Phase::Synced { .. } => return false,
             Phase::Live { .. } => config.sync_limit,
         };
-        self.heard.after(config.tick_ms * ticks) <= now
+        self.heard + limit <= now
     }
 }
 
@@ -316,13 +315,13 @@ impl IdConflict {
 /// servers have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
 pub(super) fn decided_id_conflicts(
     links: &Links,
-    now: Timestamp,
+    now: PeerTime,
     config: &PeerConfig,
 ) -> Vec<IdConflict> {
     let settled = links.iter().filter_map(|(link, learner)| {
         let (since, greeting) = learner.conflict_since.clone()?;
         let older = of_server(links, learner.server);
-        let is_undecided = older.is_some() && now < since.after(config.tick_ms);
+        let is_undecided = older.is_some() && now < since + config.tick;
         (!is_undecided).then_some(IdConflict {
             link: *link,
             greeting,

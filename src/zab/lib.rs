@@ -36,8 +36,10 @@ pub mod sync_plan;
 pub mod vote;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::{AsMillis, millis};
 pub use heartbeat::Heartbeat;
 pub use log_shape::LogShape;
 pub use peer::{Peer, TreeVerdict};
@@ -50,42 +52,25 @@ use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
 pub use role::RoleEnd;
 
-/// Milliseconds on a monotonic clock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Timestamp(pub u64);
-
-impl Timestamp {
-    #[must_use]
-    pub fn after(self, ms: u64) -> Timestamp {
-        Timestamp(self.0.saturating_add(ms))
-    }
-
-    /// 0 if `earlier` is later.
-    pub fn ms_since(self, earlier: Timestamp) -> u64 {
-        self.0.saturating_sub(earlier.0)
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
     pub id: ServerId,
-    pub tick_ms: u64,
-    /// In ticks, like the next two.
-    pub init_limit: u64,
-    pub sync_limit: u64,
-    /// `connectToLearnerMasterLimit`. If 0, `init_limit` applies.
-    pub connect_limit: u64,
+    pub tick: Duration,
+    pub init_limit: Duration,
+    pub sync_limit: Duration,
+    /// `connectToLearnerMasterLimit`
+    pub connect_limit: Duration,
     /// `None`: failures are detected as in ZooKeeper, after `sync_limit`.
     pub heartbeat: Option<Heartbeat>,
-    pub min_notification_ms: u64,
-    pub max_notification_ms: u64,
+    pub min_notification: Duration,
+    pub max_notification: Duration,
     /// How long an election waits for better votes after it has a quorum.
-    pub finalize_wait_ms: u64,
+    pub finalize_wait: Duration,
     /// How long an observer that lost its leader waits before looking for another. The driver chooses the value,
     /// because this module has no randomness.
-    pub observer_election_delay_ms: u64,
+    pub observer_election_delay: Duration,
     /// The longest that an observer's driver may delay an [`Output::Dial`].
-    pub observer_dial_delay_ms_max: u64,
+    pub observer_dial_delay_max: Duration,
     /// The counter at which an epoch ends. No transaction gets this value (ZOOKEEPER-1277). `u32::MAX`, except in
     /// rollover tests.
     pub counter_end: u32,
@@ -109,10 +94,17 @@ pub struct PeerConfig {
     pub diff_syncs_max: u64,
     /// A leader that has waited longer than this for epochs gives up when one of its voters is LOOKING again. With
     /// `None` the leader waits until `init_limit`.
-    pub epoch_wait_ms_max: Option<u64>,
+    pub epoch_wait_max: Option<Duration>,
     /// A random number from the driver. Becomes the identity of an ensemble that has none when this server leads.
     /// Also names this process in its leases.
     pub fresh_identity: EnsembleId,
+}
+
+impl PeerConfig {
+    /// In whole milliseconds.
+    fn half_tick(&self) -> Duration {
+        millis(self.tick.millis_i64() / 2)
+    }
 }
 
 /// The on-disk state at startup.

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use proto::quorum::{LearnerInfo, NO_ZXID, PacketKind, QuorumPacket};
 
 use crate::learner_link::{
@@ -21,7 +22,7 @@ use crate::learner_link::{
 };
 use crate::proposals::Proposals;
 use crate::role::{Ctx, simple};
-use crate::{HistoryForm, LearnerStatus, Output, Timestamp, Txn, identity};
+use crate::{HistoryForm, LearnerStatus, Output, Txn, identity};
 
 #[derive(Debug)]
 pub(super) struct ObserverMaster {
@@ -37,9 +38,9 @@ pub(super) struct ObserverMaster {
     /// A committed reconfiguration that has not been forwarded yet, and its designated leader.
     activated: Option<(Zxid, ServerId)>,
     /// When to check the observers next. Checks run twice per tick.
-    next_pass: Timestamp,
+    next_pass: PeerTime,
     /// `None` until an observer is live, and if this server has no lease to pass on.
-    next_heartbeat: Option<Timestamp>,
+    next_heartbeat: Option<PeerTime>,
     anonymous: i64,
 }
 
@@ -56,15 +57,15 @@ impl ObserverMaster {
             recent_after: last,
             told: ctx.disk.committed(),
             activated: None,
-            next_pass: ctx.now.after(ctx.config.tick_ms / 2),
+            next_pass: ctx.now + ctx.config.half_tick(),
             next_heartbeat: None,
             anonymous: 0,
         }
     }
 
-    pub(super) fn deadline(&self) -> Timestamp {
+    pub(super) fn deadline(&self) -> PeerTime {
         let next_heartbeat = self.next_heartbeat.into_iter();
-        next_heartbeat.fold(self.next_pass, Timestamp::min)
+        next_heartbeat.fold(self.next_pass, PeerTime::min)
     }
 
     pub(super) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
@@ -195,7 +196,7 @@ impl ObserverMaster {
         after.max(end)
     }
 
-    pub(super) fn heard(&mut self, link: LinkId, now: Timestamp) {
+    pub(super) fn heard(&mut self, link: LinkId, now: PeerTime) {
         if let Some(observer) = self.links.get_mut(&link) {
             observer.note_activity(now);
         }
@@ -342,7 +343,7 @@ impl ObserverMaster {
     }
 
     /// The transfer is complete. The observer's timeout applies from now on.
-    pub(super) fn sent(&mut self, link: LinkId, now: Timestamp) {
+    pub(super) fn sent(&mut self, link: LinkId, now: PeerTime) {
         if let Some(observer) = self.links.get_mut(&link) {
             observer.sent(now);
         }
@@ -384,7 +385,7 @@ impl ObserverMaster {
         if ctx.now < self.next_pass {
             return;
         }
-        self.next_pass = ctx.now.after(ctx.config.tick_ms / 2);
+        self.next_pass = ctx.now + ctx.config.half_tick();
         for link in links_where(&self.links, |one| one.is_silent(ctx.now, ctx.config)) {
             self.disconnect(link, "read timed out", ctx);
         }
@@ -397,7 +398,7 @@ impl ObserverMaster {
         if self.next_heartbeat.is_some_and(|at| at <= ctx.now)
             && let Some(heartbeat) = ctx.config.heartbeat
         {
-            self.next_heartbeat = Some(ctx.now.after(heartbeat.interval_ms));
+            self.next_heartbeat = Some(ctx.now + heartbeat.interval);
             ctx.tell_leases(leases::Input::Heartbeat);
             self.ping(LearnerLink::is_live, ctx);
         }

@@ -1,10 +1,11 @@
 //! Drives a peer's [`leases`] machine for tests and the protocol simulator, as `quorum` does for the server.
 
 use base::ids::LinkId;
+use base::time::PeerTime;
 use leases::{Context, Input, Leases, PlainTable};
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 
-use crate::{Output, Peer, Timestamp};
+use crate::{Output, Peer};
 
 #[derive(Debug, Default)]
 pub struct PlainLeases {
@@ -13,14 +14,14 @@ pub struct PlainLeases {
 }
 
 impl PlainLeases {
-    pub fn contact(&self) -> Option<Timestamp> {
-        self.machine.contact_ms().map(|ms| Timestamp(ms as u64))
+    pub fn contact(&self) -> Option<PeerTime> {
+        self.machine.contact_ms().map(PeerTime::from_millis)
     }
 
     /// Returns the packets to send. `None` if the peer's output is not for the machine.
     pub fn execute(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         peer: &Peer,
         output: &Output,
     ) -> Option<Vec<(LinkId, QuorumPacket)>> {
@@ -38,7 +39,7 @@ impl PlainLeases {
         };
         let mut out = Vec::new();
         let mut ctx = Context {
-            now_ms: now.0 as i64,
+            now_ms: now.as_millis(),
             settings: &peer.lease_settings(i32::MAX, usize::MAX),
             voters: peer,
             sessions: &mut self.sessions,

@@ -3,6 +3,7 @@
 //! Only `peer` ends a role.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use proto::OpCode;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -13,11 +14,11 @@ use crate::disk::Disk;
 use crate::heartbeat::FailureDetector;
 use crate::learner_link::LearnerLink;
 use crate::sync_plan::{SyncPlan, fork_point, plan_sync};
-use crate::{HistoryForm, Output, PeerConfig, Timestamp, Txn};
+use crate::{HistoryForm, Output, PeerConfig, Txn};
 
 /// The peer's state that outlives roles, lent to the current role for one step.
 pub(super) struct Ctx<'a> {
-    pub(super) now: Timestamp,
+    pub(super) now: PeerTime,
     pub(super) config: &'a PeerConfig,
     pub(super) disk: &'a mut Disk,
     pub(super) configs: &'a mut Configs,
@@ -85,10 +86,6 @@ impl Ctx<'_> {
         let config = reconfig_of(txn)?;
         self.configs.see(config.clone(), self.disk, self.out);
         Some(config)
-    }
-
-    pub(super) fn sync_ms(&self) -> u64 {
-        self.config.tick_ms * self.config.sync_limit
     }
 }
 

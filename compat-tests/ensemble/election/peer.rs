@@ -3,13 +3,14 @@
 //! `election-peer ID FILE EPOCH ZXID`, with the members in FILE. Prints a line for each notification
 //! (`heard FROM STATE LEADER`) and one for the outcome (`decided STATUS`), and runs until it is killed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::ids::{Epoch, ServerId, Zxid};
+use base::time::{Clock, millis};
 use net::election::{ElectionNet, ElectionNetConfig};
 use proto::membership::Membership;
+use zab::Output;
 use zab::election::{Candidacy, Election, ElectionSettings, Outcome};
-use zab::{Output, Timestamp};
 
 fn main() {
     tracing_subscriber::fmt()
@@ -36,9 +37,9 @@ fn main() {
 async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
     let settings = ElectionSettings {
         id,
-        min_notification_ms: 200,
-        max_notification_ms: 2000,
-        finalize_wait_ms: 200,
+        min_notification: millis(200),
+        max_notification: millis(2000),
+        finalize_wait: millis(200),
         reconfig_enabled: true,
     };
     let mut election = Election::new(settings, candidacy, &committed, None);
@@ -58,10 +59,9 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
         auth: None,
     };
     let (net, mut inbox) = ElectionNet::start(net).await.expect("the election port");
-    let began = Instant::now();
-    let now = || Timestamp(began.elapsed().as_millis() as u64);
+    let clock = Clock::start();
     let mut out = Vec::new();
-    election.look(now(), candidacy, None, &mut out);
+    election.look(clock.now(), candidacy, None, &mut out);
     loop {
         for output in out.drain(..) {
             if let Output::Notify(to, notification) = output {
@@ -71,18 +71,16 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
         let deadline = election.deadline();
         let silence = async {
             match deadline {
-                Some(at) => {
-                    tokio::time::sleep(Duration::from_millis(at.0.saturating_sub(now().0))).await
-                }
+                Some(at) => tokio::time::sleep(at - clock.now()).await,
                 None => std::future::pending().await,
             }
         };
         let outcome = tokio::select! {
             (from, notification) = inbox.recv() => {
                 println!("heard {from} {:?} {}", notification.state, notification.leader);
-                election.on_notification(now(), from, &notification, &mut out)
+                election.on_notification(clock.now(), from, &notification, &mut out)
             }
-            () = silence => election.on_time(now(), &mut out),
+            () = silence => election.on_time(clock.now(), &mut out),
         };
         match outcome {
             Some(Outcome::Decided(status)) => println!("decided {status:?}"),
@@ -90,7 +88,7 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
                 println!("newer configuration {:x}", config.version);
                 election.set_configs(&config, None);
                 net.reconfigure(&config, None);
-                election.look(now(), candidacy, None, &mut out);
+                election.look(clock.now(), candidacy, None, &mut out);
             }
             None => {}
         }

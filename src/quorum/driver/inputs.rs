@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::ids::{ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use bytes::BytesMut;
 use datatree::ops;
 use net::election::ElectionInbox;
@@ -77,7 +77,7 @@ impl QuorumPeer {
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {
         let metric = &self.pipeline.stats.metrics.socket_closing_time;
-        metric.record(closing.as_millis() as i64);
+        metric.record(closing.millis_i64());
         self.links.remove(link.id);
         self.input(Input::Down(link.id));
     }

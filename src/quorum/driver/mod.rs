@@ -20,21 +20,21 @@ mod timer;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::ids::{LinkId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::MutexGuard;
 use base::memory::Reservation;
 use base::metrics::DetailedSummary;
-use base::time::WallTime;
+use base::time::{self, AsMillis, Clock, PeerTime, WallTime};
 pub(crate) use combining_lock::CombiningLock;
 pub(crate) use feed::{DriverHandle, Task};
 use order::ZxidOrder;
 pub(crate) use outbox::{Deferred, Outbox};
 use pipeline::Pipeline;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
-use zab::{Input, Mark, Output, Peer, Status, Timestamp, Write};
+use zab::{Input, Mark, Output, Peer, Status, Write};
 
 use crate::QuorumPeer;
 use crate::links::Links;
@@ -59,9 +59,9 @@ pub(crate) struct Core {
     /// When the last role in which this member served has ended. `None` while the member serves.
     left_at: Option<Instant>,
     /// The time of the current step.
-    now: Timestamp,
+    now: PeerTime,
     /// When the timer thread wakes next.
-    wake_at: Option<Timestamp>,
+    wake_at: Option<PeerTime>,
 }
 
 impl Core {
@@ -70,7 +70,7 @@ impl Core {
         settings: &Arc<Settings>,
         pipeline: &Arc<Pipeline>,
         links: &Arc<Links>,
-        clock: Clock,
+        clock: Clock<time::Peer>,
     ) -> Core {
         Core {
             role: Role::new(Status::Looking, settings, pipeline),
@@ -104,24 +104,6 @@ impl Core {
     }
 }
 
-/// The time of the state machines, which is that of the sessions.
-#[derive(Clone, Copy)]
-pub(crate) struct Clock(Instant);
-
-impl Clock {
-    pub(crate) fn of(pipeline: &Pipeline) -> Clock {
-        Clock(pipeline.context.started_at())
-    }
-
-    pub(crate) fn now(self) -> Timestamp {
-        Timestamp(self.0.elapsed().as_millis() as u64)
-    }
-
-    pub(crate) fn instant(self, at: Timestamp) -> Instant {
-        self.0 + Duration::from_millis(at.0)
-    }
-}
-
 impl QuorumPeer {
     pub(crate) fn input(&self, input: Input) {
         self.inputs([input]);
@@ -143,14 +125,14 @@ impl QuorumPeer {
         self.step_at(self.clock.now(), core, input);
     }
 
-    fn step_at(&self, now: Timestamp, core: &mut Core, input: Input) {
+    fn step_at(&self, now: PeerTime, core: &mut Core, input: Input) {
         self.step_with(now, core, input, |core, output| self.execute(core, output));
     }
 
     /// Every input goes through here.
     fn step_with(
         &self,
-        now: Timestamp,
+        now: PeerTime,
         core: &mut Core,
         input: Input,
         mut execute: impl FnMut(&mut Core, Output),
@@ -163,7 +145,7 @@ impl QuorumPeer {
         core.now = now;
         core.peer.step(now, input, &mut outputs);
         if let Some((metric, began)) = passed_on {
-            metric.record(began.elapsed().as_millis() as i64);
+            metric.record(began.elapsed().millis_i64());
         }
         if let Some(link) = greeted {
             self.learner_greeted(core, link);

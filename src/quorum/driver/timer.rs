@@ -35,12 +35,12 @@ impl QuorumPeer {
         let mut core = self.core.lock();
         while !self.leaving.load(Ordering::Relaxed) {
             core.wake_at = core.peer.deadline();
-            match core.wake_at.map(|at| (at, at.ms_since(self.clock.now()))) {
-                Some((_, 0)) => return true,
-                Some((at, ms)) => {
+            match core.wake_at.map(|at| (at, at - self.clock.now())) {
+                Some((_, Duration::ZERO)) => return true,
+                Some((at, left)) => {
                     let events = &self.pipeline.context.events;
                     events.sleep(self.clock.instant(at), || {
-                        self.timer.wait_for(&mut core, Duration::from_millis(ms));
+                        self.timer.wait_for(&mut core, left);
                     });
                 }
                 None => self.timer.wait(&mut core),

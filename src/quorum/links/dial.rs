@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use zab::Peer;
 
 use super::{Addresses, Links, addresses};
-use crate::jitter::random_below;
+use crate::jitter::{random_below, random_delay};
 
 /// Delay between rounds: a follower may not be serving yet.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
@@ -59,7 +59,7 @@ impl Links {
     /// Adds jitter, because many observers may have lost the same leader at once.
     pub(crate) fn dial_delay(&self, peer: &Peer) -> Duration {
         if peer.is_observer() {
-            Duration::from_millis(random_below(self.settings.observer_reconnect_ms_max))
+            random_delay(self.settings.observer_reconnect_max)
         } else {
             Duration::ZERO
         }
@@ -99,8 +99,8 @@ impl Links {
                 links.connect_once(&addresses).await.inspect_err(log).ok()
             }
         };
-        let jitter_ms_max = self.settings.observer_reconnect_ms_max;
-        let first = first_to_accept(masters.len(), jitter_ms_max, attempt);
+        let jitter_max = self.settings.observer_reconnect_max;
+        let first = first_to_accept(masters.len(), jitter_max, attempt);
         if let Ok((index, connected)) = timeout(self.settings.dialling.limit, first).await {
             self.masters.lock().chose(index);
             return Ok(connected);
@@ -152,7 +152,7 @@ impl Links {
 /// Makes attempts to `count` addresses in rounds. An attempt that outlasts its head start goes on beside the later ones.
 async fn first_to_accept<T, F>(
     count: usize,
-    jitter_ms_max: u64,
+    jitter_max: Duration,
     attempt: impl Fn(usize) -> F,
 ) -> (usize, T)
 where
@@ -177,8 +177,7 @@ where
                 running.remove(&ended);
             }
         }
-        let next_round =
-            Instant::now() + ROUND_PAUSE + Duration::from_millis(random_below(jitter_ms_max));
+        let next_round = Instant::now() + ROUND_PAUSE + random_delay(jitter_max);
         while let Ok(Some(Ok((ended, result)))) = timeout_at(next_round, attempts.join_next()).await
         {
             if let Some(connected) = result {
@@ -250,7 +249,7 @@ mod tests {
                 (earlier > 0).then_some(())
             }
         };
-        assert_eq!(first_to_accept(2, 0, attempt).await, (1, ()));
+        assert_eq!(first_to_accept(2, Duration::ZERO, attempt).await, (1, ()));
         assert_eq!(counts.map(|count| count.get()), [1, 2]);
     }
 
@@ -260,7 +259,10 @@ mod tests {
             tokio::time::sleep(2 * HEAD_START).await;
             Some(())
         };
-        assert_eq!(first_to_accept(1, u64::from(u32::MAX), slow).await, (0, ()));
+        assert_eq!(
+            first_to_accept(1, Duration::from_millis(u32::MAX.into()), slow).await,
+            (0, ())
+        );
     }
 
     #[test]

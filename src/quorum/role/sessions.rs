@@ -8,12 +8,13 @@ use std::time::Instant;
 
 use base::ids::LinkId;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::{self, Clock, PeerTime};
 use leases::{Input, Output};
 use pipeline::Pipeline;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
-use zab::{Peer, Timestamp};
+use zab::Peer;
 
-use crate::driver::{Clock, Deferred, Outbox};
+use crate::driver::{Deferred, Outbox};
 use crate::settings::Settings;
 
 /// Keeps a packet within the default `jute.maxbuffer`, whatever this member's own setting is.
@@ -29,7 +30,7 @@ pub(crate) struct Sessions {
     /// When this server last responded to a ping from a leader.
     pub pinged_at: Option<Instant>,
     /// The machine's contact after the last step.
-    contact: Option<Timestamp>,
+    contact: Option<PeerTime>,
     is_gate_outdated: bool,
 }
 
@@ -46,14 +47,14 @@ impl Sessions {
         }
     }
 
-    pub(crate) fn contact(&self) -> Option<Timestamp> {
+    pub(crate) fn contact(&self) -> Option<PeerTime> {
         self.contact
     }
 
     /// Returns the touches of an [`Input::Report`].
     pub(crate) fn step(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         input: Input,
         peer: &Peer,
         outbox: &mut Outbox,
@@ -64,7 +65,7 @@ impl Sessions {
             matches!(input, Input::Lead | Input::Learn(..)) && !context.gate.is_leased();
         let mut outputs = Vec::new();
         let mut ctx = leases::Context {
-            now_ms: now.0 as i64,
+            now_ms: now.as_millis(),
             settings: &self.settings,
             voters: peer,
             sessions: &mut self.pipeline.session_tracker(),
@@ -72,7 +73,7 @@ impl Sessions {
         };
         let mut leases = context.leases.lock();
         leases.step(input, &mut ctx);
-        let contact = leases.contact_ms().map(|ms| Timestamp(ms as u64));
+        let contact = leases.contact_ms().map(PeerTime::from_millis);
         drop(leases);
         self.is_gate_outdated |= contact != self.contact;
         self.contact = contact;
@@ -98,7 +99,7 @@ impl Sessions {
     }
 
     /// Call before the core lock is released.
-    pub(crate) fn update_gate(&mut self, clock: Clock) {
+    pub(crate) fn update_gate(&mut self, clock: Clock<time::Peer>) {
         if std::mem::take(&mut self.is_gate_outdated) {
             let contact = self.contact.map(|at| clock.instant(at));
             self.pipeline.context.gate.set_quorum_contact(contact);

@@ -29,7 +29,7 @@ struct Acknowledger {
     /// The member's last acknowledged zxid. `None` until the member has caught up with everything proposed before
     /// joining; nothing is measured until then.
     acked: Option<Zxid>,
-    latency_ms: Arc<DetailedSummary>,
+    latency: Arc<DetailedSummary>,
 }
 
 impl Acks {
@@ -95,7 +95,7 @@ impl Acknowledger {
     fn new(server: ServerId, metrics: &Metrics) -> Acknowledger {
         Acknowledger {
             acked: None,
-            latency_ms: metrics.ack_latency.of(&server.0.to_string()),
+            latency: metrics.ack_latency.of(&server.0.to_string()),
         }
     }
 
@@ -120,7 +120,7 @@ impl Acknowledger {
             let latencies = reached
                 .map(|(_, made)| now.millis_since(*made))
                 .filter(|ms| *ms >= 0);
-            latencies.for_each(|ms| self.latency_ms.record(ms));
+            latencies.for_each(|ms| self.latency.record(ms));
         }
     }
 }

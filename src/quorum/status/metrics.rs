@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::ids::ServerId;
 use base::metrics::{DetailedSummary, Metrics, Summary};
-use base::time::{WallTime, millis};
+use base::time::{AsMillis, WallTime, millis};
 use net::quorum::QueueMetrics;
 use proto::quorum::{PacketKind, QuorumPacket};
 use proto::txn::TxnHeader;
@@ -155,7 +155,7 @@ impl Drop for Ages<'_> {
 /// Metrics for a learner's send queue.
 pub(crate) struct LearnerQueueMetrics {
     size: Arc<Summary>,
-    time_ms: Arc<DetailedSummary>,
+    wait: Arc<DetailedSummary>,
 }
 
 impl LearnerQueueMetrics {
@@ -163,7 +163,7 @@ impl LearnerQueueMetrics {
         let key = server.0.to_string();
         LearnerQueueMetrics {
             size: metrics.learner_handler_qp_size.of(&key),
-            time_ms: metrics.learner_handler_qp_time_ms.of(&key),
+            wait: metrics.learner_handler_qp_time_ms.of(&key),
         }
     }
 }
@@ -172,7 +172,7 @@ impl QueueMetrics for LearnerQueueMetrics {
     fn sent(&self, packets: usize, waited: Duration) {
         // As in Java, the size excludes the packet being dequeued.
         self.size.record(packets.saturating_sub(1) as i64);
-        self.time_ms.record(waited.as_millis() as i64);
+        self.wait.record(waited.millis_i64());
     }
 }
 

@@ -47,10 +47,6 @@ impl QuorumPeer {
             Status::Observing(leader) => Some((Role::Observer, leader)),
         }
         .unzip();
-        let age_ms = core
-            .sessions
-            .contact()
-            .map(|at| self.clock.now().ms_since(at));
         let identity = peer.record().identity.filter(|own| own.is_confirmed);
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
         let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));
@@ -59,7 +55,7 @@ impl QuorumPeer {
             is_serving: peer.serving().is_some() && !peer.withholds_tree(),
             leader,
             epoch: peer.serving(),
-            contact_age: age_ms.map(Duration::from_millis),
+            contact_age: core.sessions.contact().map(|at| self.clock.now() - at),
             snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
             ensemble: identity.map(|identity| identity.id),
             membership: peer.committed_config().clone(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::ids::{Epoch, ServerId};
+use base::time::AsMillis;
 use pipeline::Pipeline;
 use zab::{Peer, Status};
 
@@ -52,7 +53,7 @@ impl Monitor {
             self.looking.get_or_insert_with(Instant::now);
             self.unavailable.get_or_insert_with(Instant::now);
         } else if let Some(since) = self.looking.take() {
-            metrics.election_time.record(milliseconds(since));
+            metrics.election_time.record(since.elapsed().millis_i64());
         }
         let newly = peer.deserted() - std::mem::replace(&mut self.deserted, peer.deserted());
         metrics.quit_leading_due_to_disloyal_voter.add(newly);
@@ -69,7 +70,7 @@ impl Monitor {
         self.recorder.serves(status, epoch);
         self.report_lost_writes(peer);
         if let Some(since) = self.unavailable.take() {
-            let ms = milliseconds(since);
+            let ms = since.elapsed().millis_i64();
             metrics.unavailable_time.record(ms);
             if status == Status::Leading {
                 metrics.leader_unavailable_time.record(ms);
@@ -81,7 +82,7 @@ impl Monitor {
             Status::Leading | Status::Looking => return,
         };
         if let Some(since) = self.syncing.take() {
-            of_learner.record(milliseconds(since));
+            of_learner.record(since.elapsed().millis_i64());
         }
     }
 
@@ -105,8 +106,4 @@ impl Monitor {
             self.recorder.lost(server);
         }
     }
-}
-
-fn milliseconds(since: Instant) -> i64 {
-    since.elapsed().as_millis() as i64
 }

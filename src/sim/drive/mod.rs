@@ -7,9 +7,10 @@ mod quorum_port;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::membership::Membership;
-use zab::{Durable, Input, Mark, Output, Peer, PeerConfig, Status, Timestamp};
+use zab::{Durable, Input, Mark, Output, Peer, PeerConfig, Status};
 
 use crate::checkers::{foreign, leases};
 use crate::image::Image;
@@ -39,7 +40,7 @@ impl World {
         }
         let leases = self.leases_at_start(node);
         let scenario = &self.scenario;
-        let observer_election_delay_ms = self.rng.below(200);
+        let observer_election_delay = Duration::from_millis(self.rng.below(200));
         let fresh_identity = proto::additions::identity::EnsembleId(self.rng.below(u64::MAX));
         let server = &mut self.servers[node];
         server.incarnation += 1;
@@ -48,16 +49,16 @@ impl World {
         let tree = stable.checkpoint.to_tree();
         let config = PeerConfig {
             id: server.id,
-            tick_ms: scenario.tick_ms,
-            init_limit: scenario.init_limit,
-            sync_limit: scenario.sync_limit,
-            connect_limit: 0,
+            tick: Duration::from_micros(scenario.tick),
+            init_limit: Duration::from_micros(scenario.init_limit),
+            sync_limit: Duration::from_micros(scenario.sync_limit),
+            connect_limit: Duration::from_micros(scenario.init_limit),
             heartbeat: scenario.heartbeat,
-            min_notification_ms: 100,
-            max_notification_ms: 1000,
-            finalize_wait_ms: 50,
-            observer_election_delay_ms,
-            observer_dial_delay_ms_max: 0,
+            min_notification: Duration::from_millis(100),
+            max_notification: Duration::from_secs(1),
+            finalize_wait: Duration::from_millis(50),
+            observer_election_delay,
+            observer_dial_delay_max: Duration::ZERO,
             counter_end: scenario.counter_end,
             reconfig_enabled: scenario.reconfigures,
             serves_observers: false,
@@ -69,7 +70,7 @@ impl World {
             always_snapshot: scenario.always_snapshot,
             snapshot_syncs_max: scenario.syncs_max,
             diff_syncs_max: scenario.syncs_max,
-            epoch_wait_ms_max: scenario.epoch_wait_ms_max,
+            epoch_wait_max: scenario.epoch_wait_max,
             fresh_identity,
         };
         let durable = Durable {
@@ -82,7 +83,7 @@ impl World {
             record: stable.record.clone(),
         };
         let log = stable.log.clone();
-        let now = Timestamp(server.clock_ms(self.now));
+        let now = server.clock(self.now);
         let zxid = tree.last_zxid();
         let summary = format!(
             "server {node} starts: accepted {}, current {}, log {}..{}, tree {zxid}",
@@ -112,7 +113,7 @@ impl World {
         if !is_foreign {
             self.oracle.restored(node, zxid);
         }
-        let soon = self.now + self.scenario.tick_ms * MS / 2;
+        let soon = self.now + self.scenario.tick / 2;
         self.schedule(soon, Event::HalfTick(node, incarnation));
         self.schedule(self.now, Event::Work(node, incarnation));
         self.input(node, Input::Tick);
@@ -178,7 +179,7 @@ impl World {
                 }
             }
             let server = &mut self.servers[node];
-            let now = Timestamp(server.clock_ms(self.now));
+            let now = server.clock(self.now);
             let Some(process) = &mut server.process else {
                 return;
             };
@@ -227,7 +228,7 @@ impl World {
         let Some(deadline) = server.process.as_ref().and_then(|p| p.peer.deadline()) else {
             return;
         };
-        let at = server.when(deadline.0).max(now + MS);
+        let at = server.when(deadline).max(now + MS);
         let Some(process) = &mut server.process else {
             return;
         };
@@ -243,7 +244,7 @@ impl World {
         }
         let now = self.now;
         let server = &mut self.servers[node];
-        let clock = server.clock_ms(now);
+        let clock = server.clock(now);
         let Some(process) = &mut server.process else {
             return;
         };
@@ -252,7 +253,7 @@ impl World {
             return;
         }
         process.timer_at = None;
-        if process.peer.deadline().is_some_and(|d| d.0 <= clock) {
+        if process.peer.deadline().is_some_and(|d| d <= clock) {
             self.input(node, Input::Tick);
         } else {
             self.arm(node);
@@ -314,7 +315,7 @@ impl World {
         if !self.alive(node, incarnation) {
             return;
         }
-        let next = self.now + self.scenario.tick_ms * MS / 2;
+        let next = self.now + self.scenario.tick / 2;
         self.schedule(next, Event::HalfTick(node, incarnation));
         if self.rng.chance(self.scenario.checkpoint) {
             self.checkpoint(node);

@@ -6,7 +6,7 @@ use base::ids::{LinkId, Zxid};
 use datatree::ops::members::Members;
 use datatree::ops::{self, Unwatched};
 use proto::quorum::{PacketKind, QuorumPacket};
-use zab::{Input, Output, Status, Timestamp, Write};
+use zab::{Input, Output, Status, Write};
 
 use super::Inputs;
 use crate::accidents::Data;
@@ -21,7 +21,7 @@ use crate::world::World;
 impl World {
     pub(super) fn perform(&mut self, node: NodeIx, output: Output, inputs: &mut Inputs) {
         let server = &mut self.servers[node];
-        let now = Timestamp(server.clock_ms(self.now));
+        let now = server.clock(self.now);
         if let Some(process) = &mut server.process
             && let Some(packets) = process.leases.execute(now, &process.peer, &output)
         {
@@ -138,7 +138,7 @@ impl World {
         if leads {
             self.oracle.leader_serves(node, process.term, epoch);
             for server in &mut self.servers {
-                let now = Timestamp(server.clock_ms(self.now));
+                let now = server.clock(self.now);
                 let serving = server.process.as_mut().and_then(|p| p.serving.as_mut());
                 if let Some(older) = serving.filter(|serving| serving.epoch < epoch) {
                     older.superseded_at.get_or_insert(now);

@@ -15,7 +15,7 @@ use crate::world::{Event, World};
 const LENGTH_MAX: usize = 1 << 20;
 /// The number of connection attempts by a learner, and the pause between attempts.
 const DIAL_TRIES: u32 = 5;
-const DIAL_PAUSE_MS: u64 = 100;
+const DIAL_PAUSE: Time = 100 * MS;
 
 impl World {
     pub(super) fn link_delay(&mut self) -> u64 {
@@ -80,7 +80,7 @@ impl World {
                 self.input(node, Input::Connected(target, wire.link(Side::Dialler)));
             }
         } else if tries < DIAL_TRIES {
-            let at = self.now + DIAL_PAUSE_MS * MS;
+            let at = self.now + DIAL_PAUSE;
             self.schedule(at, Event::Dial(node, incarnation, number));
         } else {
             if let Some(process) = &mut self.servers[node].process {
@@ -255,7 +255,7 @@ impl World {
     }
 
     fn silence(&self) -> Time {
-        self.scenario.tick_ms * self.scenario.init_limit * MS
+        self.scenario.init_limit
     }
 
     pub(crate) fn stream_limit(&mut self, node: NodeIx, incarnation: u32, link: LinkId) {

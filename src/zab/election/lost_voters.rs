@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::PeerTime;
 use proto::election::{Notification, PeerState};
 
 use super::{Configs, Election, Phase, Round, looking, supporters};
+use crate::Output;
 use crate::vote::Vote;
-use crate::{Output, Timestamp};
 
 /// The voters that must support a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +110,7 @@ impl Election {
     /// Notes that the voter is present, and discards any vote that was cast by or for that voter before.
     pub(super) fn note_lost_voter(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         round: &mut Round,
         from: ServerId,
         said: &Notification,

@@ -17,8 +17,10 @@ mod lost_voters;
 mod yielding;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base::ids::{Epoch, ServerId, Zxid};
+use base::time::{AsMillis, PeerTime};
 use bytes::Bytes;
 pub(crate) use lost_voters::Counting;
 use lost_voters::{LostVoters, invitation};
@@ -29,22 +31,22 @@ use yielding::Yielding;
 
 use crate::quorum::Quorum;
 use crate::vote::{Received, Vote};
-use crate::{Output, Status, Timestamp};
+use crate::{Output, Status};
 
 /// No voter tells an observer that an election has ended. So an observer that has lost its leader asks this often
 /// without backoff, which lasts about as long as its clients are held.
 const OBSERVER_QUICK_RESENDS: u32 = 25;
 /// Limits the backoff of a server that abstains, because the responses tell whether the reason still exists.
-pub(crate) const ABSTAINING_RESEND_MS_MAX: u64 = 1000;
+pub(crate) const ABSTAINING_RESEND_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionSettings {
     pub id: ServerId,
     /// Without a response the proposal is resent after this time, with exponential backoff up to the maximum.
-    pub min_notification_ms: u64,
-    pub max_notification_ms: u64,
+    pub min_notification: Duration,
+    pub max_notification: Duration,
     /// How long to wait for a better vote once a quorum agrees.
-    pub finalize_wait_ms: u64,
+    pub finalize_wait: Duration,
     /// Whether to adopt newer configurations that other servers send.
     pub reconfig_enabled: bool,
 }
@@ -88,7 +90,7 @@ pub struct Election {
     /// This server leads with the help of such voters, and does not serve yet.
     invites: bool,
     /// For how long this server is no candidate in its next election.
-    yield_ms: Option<u64>,
+    yield_for: Option<Duration>,
     phase: Phase,
     /// Sent with each notification.
     trailer: Option<Box<Trailer>>,
@@ -172,7 +174,7 @@ struct Round {
     lost_voters: LostVoters,
     yielding: Option<Yielding>,
     /// The proposal is resent at this interval.
-    resend_ms: u64,
+    resend_interval: Duration,
     /// How many resends remain before the interval starts to grow.
     quick_resends: u32,
     /// The voters that have sent anything in this election.
@@ -183,20 +185,20 @@ struct Round {
 impl Round {
     /// A voter's first notification ends the backoff. After an outage the others may decide before this server's proposal
     /// arrives, or respond while their epochs still differ, and they say no more unless they are asked again.
-    fn hear(&mut self, now: Timestamp, voter: ServerId, resend_ms_min: u64) {
-        if self.heard.insert(voter) && self.resend_ms > resend_ms_min {
-            self.resend_ms = resend_ms_min.div_ceil(4);
+    fn hear(&mut self, now: PeerTime, voter: ServerId, resend_min: Duration) {
+        if self.heard.insert(voter) && self.resend_interval > resend_min {
+            self.resend_interval = Duration::from_millis(resend_min.millis_u64().div_ceil(4));
             if let Wake::Repeat(at) = &mut self.wake {
-                *at = now.after(self.resend_ms).min(*at);
+                *at = (now + self.resend_interval).min(*at);
             }
         }
     }
 
     /// Cancels the wait for a better vote. Unlike in Java, a notification does not postpone the next resend: a server
     /// that hears from others often would never replace a notification that was lost.
-    fn keep_asking(&mut self, now: Timestamp) {
+    fn keep_asking(&mut self, now: PeerTime) {
         if let Wake::Settle(_) = self.wake {
-            self.wake = Wake::Repeat(now.after(self.resend_ms));
+            self.wake = Wake::Repeat(now + self.resend_interval);
         }
     }
 }
@@ -204,9 +206,9 @@ impl Round {
 #[derive(Clone, Copy, Debug)]
 enum Wake {
     /// Resend the proposal.
-    Repeat(Timestamp),
+    Repeat(PeerTime),
     /// A quorum agrees. The proposal wins at this time.
-    Settle(Timestamp),
+    Settle(PeerTime),
 }
 
 impl Election {
@@ -233,7 +235,7 @@ impl Election {
             abstains: false,
             has_lost_voters: false,
             invites: false,
-            yield_ms: None,
+            yield_for: None,
             phase: Phase::Waiting,
             trailer: None,
         }
@@ -264,7 +266,7 @@ impl Election {
     /// Starts an election. `lost` is the leader that this server lost.
     pub fn look(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         candidacy: Candidacy,
         lost: Option<ServerId>,
         out: &mut Vec<Output>,
@@ -273,7 +275,10 @@ impl Election {
         self.counting = Counting::IntactVoters;
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
-        let yielding = self.yield_ms.take().map(|ms| Yielding::new(candidacy, ms));
+        let yielding = self
+            .yield_for
+            .take()
+            .map(|length| Yielding::new(candidacy, length));
         let is_candidate =
             self.configs.quorums[0].is_voter(id) && yielding.is_none() && !self.abstains;
         let initial = Vote {
@@ -290,7 +295,7 @@ impl Election {
                 candidacy.current_epoch
             },
         };
-        let resend_ms = self.settings.min_notification_ms;
+        let resend_interval = self.settings.min_notification;
         let mut round = Round {
             initial,
             proposal: initial,
@@ -299,14 +304,14 @@ impl Election {
             lost,
             lost_voters: LostVoters::default(),
             yielding,
-            resend_ms,
+            resend_interval,
             quick_resends: if is_observer && lost.is_some() {
                 OBSERVER_QUICK_RESENDS
             } else {
                 0
             },
             heard: BTreeSet::new(),
-            wake: Wake::Repeat(now.after(resend_ms)),
+            wake: Wake::Repeat(now + resend_interval),
         };
         self.propose(&mut round, out);
         self.settle_if_enough(now, &mut round);
@@ -338,7 +343,7 @@ impl Election {
         self.vote
     }
 
-    pub fn deadline(&self) -> Option<Timestamp> {
+    pub fn deadline(&self) -> Option<PeerTime> {
         match &self.phase {
             Phase::Looking(round) => match round.wake {
                 Wake::Repeat(at) => {
@@ -352,7 +357,7 @@ impl Election {
     }
 
     /// To be called when [`Election::deadline`] is reached.
-    pub fn on_time(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Option<Outcome> {
+    pub fn on_time(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Option<Outcome> {
         if let Phase::Looking(round) = &self.phase
             && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
             && yielding.until.is_some_and(|until| until <= now)
@@ -369,12 +374,12 @@ impl Election {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
                 } else if election.abstains {
-                    round.resend_ms = (round.resend_ms * 2).min(ABSTAINING_RESEND_MS_MAX);
+                    round.resend_interval = (round.resend_interval * 2).min(ABSTAINING_RESEND_MAX);
                 } else {
-                    round.resend_ms =
-                        (round.resend_ms * 2).min(election.settings.max_notification_ms);
+                    round.resend_interval =
+                        (round.resend_interval * 2).min(election.settings.max_notification);
                 }
-                round.wake = Wake::Repeat(now.after(round.resend_ms));
+                round.wake = Wake::Repeat(now + round.resend_interval);
                 election.propose(round, out);
                 None
             }
@@ -385,7 +390,7 @@ impl Election {
     /// Handles a notification from another server. Either server may be in any state.
     pub fn on_notification(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         from: ServerId,
         notification: &Notification,
         out: &mut Vec<Output>,
@@ -410,7 +415,7 @@ impl Election {
                 None
             }
             Phase::Looking(_) => self.with_round(|election, round| {
-                round.hear(now, from, election.settings.min_notification_ms);
+                round.hear(now, from, election.settings.min_notification);
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if notification.state == PeerState::Looking
                     && (election.must_report_loss(round, from, notification)
@@ -523,7 +528,7 @@ impl Election {
     /// Handles a notification from a voter that is either LOOKING or has a leader.
     fn weigh(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         round: &mut Round,
         from: ServerId,
         notification: &Notification,
@@ -559,7 +564,7 @@ impl Election {
             } else if notification.state == PeerState::Leading {
                 round.established.insert(from, received(notification));
             }
-            round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
+            round.wake = Wake::Settle(now + self.finalize_delay(round));
             return None;
         }
         round.keep_asking(now);
@@ -692,19 +697,19 @@ impl Election {
         self.configs.enough(supporters(votes, heard))
     }
 
-    fn settle_if_enough(&self, now: Timestamp, round: &mut Round) {
+    fn settle_if_enough(&self, now: PeerTime, round: &mut Round) {
         // A LOOKING voter responds to an observer with the winner of its previous election, who may be dead or frozen.
         // The observer still passes votes on: a proposed configuration that the observer has missed may need them.
         let is_stale = self.only_observes() && round.lost == Some(round.proposal.leader);
         if !is_stale && self.support(round).is_some() {
-            round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
+            round.wake = Wake::Settle(now + self.finalize_delay(round));
         }
     }
 
     /// How long to wait for a better vote before the proposal wins. Java always waits. Here the wait is skipped if all
     /// voters agree, because no better vote can arrive. The lost leader need not agree: it is dead, or will have to
     /// follow. The wait also ends once the candidate leads in this round.
-    fn finalize_delay_ms(&self, round: &Round) -> u64 {
+    fn finalize_delay(&self, round: &Round) -> Duration {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);
             said.is_some_and(|said| said.vote == round.proposal)
@@ -719,9 +724,9 @@ impl Election {
                 .iter()
                 .all(|id| round.lost == Some(*id) || agrees(id))
         {
-            0
+            Duration::ZERO
         } else {
-            self.settings.finalize_wait_ms
+            self.settings.finalize_wait
         }
     }
 }

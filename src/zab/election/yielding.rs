@@ -4,34 +4,38 @@
 //! Java. A yielding server proposes nobody, but still votes for any history that is as recent as its own, because the
 //! others may need that vote. If no such candidate exists, the server is a candidate again after a while.
 
+use std::time::Duration;
+
+use base::time::PeerTime;
+
 use super::{Candidacy, Election};
+use crate::PeerConfig;
 use crate::vote::Vote;
-use crate::{PeerConfig, Timestamp};
 
 /// One failure is usually a voter that died or changed its vote.
 const FAILURES_TOLERATED: u32 = 1;
 /// Enough for the others to elect a leader, also with the 200 ms that Java waits for a better vote.
-const AFTER_SILENCE_MS: u64 = 500;
+const AFTER_SILENCE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Yielding {
     pub(super) own: Candidacy,
-    duration_ms: u64,
+    length: Duration,
     /// The time starts when another voter is LOOKING. Until then the others may still be dialling this server.
-    pub(super) until: Option<Timestamp>,
+    pub(super) until: Option<PeerTime>,
 }
 
 impl Yielding {
-    pub(super) fn new(own: Candidacy, duration_ms: u64) -> Yielding {
+    pub(super) fn new(own: Candidacy, length: Duration) -> Yielding {
         Yielding {
             own,
-            duration_ms,
+            length,
             until: None,
         }
     }
 
-    pub(super) fn voter_looks(&mut self, now: Timestamp) {
-        self.until.get_or_insert(now.after(self.duration_ms));
+    pub(super) fn voter_looks(&mut self, now: PeerTime) {
+        self.until.get_or_insert(now + self.length);
     }
 
     /// Whether the candidate lacks nothing that this server has.
@@ -43,7 +47,7 @@ impl Yielding {
 impl Election {
     /// This server has led, and its followers fell silent. They may still hear this server, and would vote for it again.
     pub(crate) fn lost_followers(&mut self) {
-        self.yield_ms = Some(AFTER_SILENCE_MS);
+        self.yield_for = Some(AFTER_SILENCE);
     }
 
     /// This server has won `failures` elections in a row without a quorum joining. The time of yielding doubles with
@@ -53,12 +57,12 @@ impl Election {
         if failures <= FAILURES_TOLERATED || is_quorum_alone {
             return;
         }
-        let ticks_max = 2 * config.init_limit.max(config.connect_limit);
-        let ticks = ticks_max.min(1 << (failures - FAILURES_TOLERATED).min(16));
+        let longest = 2 * config.init_limit.max(config.connect_limit);
+        let ticks = 1 << (failures - FAILURES_TOLERATED).min(16);
         tracing::warn!(
             "this server won {failures} elections in a row, and no quorum joined: leaving the next election to the \
              others. Check that they can reach this server's quorum port"
         );
-        self.yield_ms = Some(ticks * config.tick_ms);
+        self.yield_for = Some(longest.min(config.tick * ticks));
     }
 }

@@ -8,32 +8,34 @@
 
 mod monitor;
 
+use std::time::Duration;
+
 use base::ids::{Epoch, ServerId};
+use base::time::{AsMillis, PeerTime, millis};
 pub(crate) use monitor::Monitor;
 
-use crate::Timestamp;
-
 /// How long a gap between a leader's packets raises the failure timeout.
-const GAP_MEMORY_MS: u64 = 60_000;
+const GAP_MEMORY: Duration = Duration::from_secs(60);
 
 /// The settings of quick failure detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    pub interval_ms: u64,
-    pub timeout_ms: u64,
+    pub interval: Duration,
+    pub timeout: Duration,
 }
 
 impl Heartbeat {
     /// No more than needed, because pings are most of what an idle leader does.
-    const PINGS_PER_TIMEOUT: u64 = 4;
+    const PINGS_PER_TIMEOUT: u32 = 4;
     /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up to five intervals
     /// old, and the shortest lease is a second.
-    const INTERVAL_MS_MAX: u64 = 125;
+    const INTERVAL_MAX: Duration = Duration::from_millis(125);
 
-    pub fn with_timeout(timeout_ms: u64) -> Heartbeat {
+    pub fn with_timeout(timeout: Duration) -> Heartbeat {
+        let whole_millis = (timeout / Self::PINGS_PER_TIMEOUT).millis_i64();
         Heartbeat {
-            interval_ms: (timeout_ms / Self::PINGS_PER_TIMEOUT).clamp(1, Self::INTERVAL_MS_MAX),
-            timeout_ms,
+            interval: millis(whole_millis.max(1)).min(Self::INTERVAL_MAX),
+            timeout,
         }
     }
 }
@@ -46,7 +48,7 @@ pub(crate) struct FailureDetector {
     /// The leader that this server has followed last.
     leader: Option<ServerId>,
     /// The longest recent gap between that leader's packets, and when the gap is forgotten.
-    gap: (u64, Timestamp),
+    gap: (Duration, PeerTime),
     /// The leader that this server left last because of silence.
     suspicion: Option<Suspicion>,
     /// The role in which this server served last has ended because other members were silent.
@@ -57,15 +59,15 @@ pub(crate) struct FailureDetector {
 struct Suspicion {
     leader: ServerId,
     epoch: Epoch,
-    silence_ms: u64,
+    silence: Duration,
 }
 
 impl FailureDetector {
-    pub(crate) fn new(now: Timestamp) -> FailureDetector {
+    pub(crate) fn new(now: PeerTime) -> FailureDetector {
         FailureDetector {
             is_leased: false,
             leader: None,
-            gap: (0, now),
+            gap: (Duration::ZERO, now),
             suspicion: None,
             role_timed_out: false,
         }
@@ -77,14 +79,14 @@ impl FailureDetector {
         leader: ServerId,
         epoch: Epoch,
         is_leased: bool,
-        now: Timestamp,
+        now: PeerTime,
     ) {
         (self.is_leased, self.role_timed_out) = (is_leased, false);
         if self.leader.replace(leader) != Some(leader) {
-            self.gap = (0, now);
+            self.gap = (Duration::ZERO, now);
         }
         if let Some(suspicion) = self.suspicion.take().filter(|last| last.epoch == epoch) {
-            self.record_gap(suspicion.silence_ms, now);
+            self.record_gap(suspicion.silence, now);
         }
     }
 
@@ -93,14 +95,14 @@ impl FailureDetector {
         self.suspicion.is_some_and(|last| last.leader == leader)
     }
 
-    fn record_gap(&mut self, gap_ms: u64, now: Timestamp) {
-        if gap_ms >= self.gap_ms(now) {
-            self.gap = (gap_ms, now.after(GAP_MEMORY_MS));
+    fn record_gap(&mut self, gap: Duration, now: PeerTime) {
+        if gap >= self.gap(now) {
+            self.gap = (gap, now + GAP_MEMORY);
         }
     }
 
-    fn gap_ms(&self, now: Timestamp) -> u64 {
-        let (gap_ms, until) = self.gap;
-        if now < until { gap_ms } else { 0 }
+    fn gap(&self, now: PeerTime) -> Duration {
+        let (gap, until) = self.gap;
+        if now < until { gap } else { Duration::ZERO }
     }
 }

@@ -14,20 +14,22 @@
 //! others.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::ids::{LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use proto::additions::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
 use crate::configs::Configs;
 use crate::learner_link::{LearnerLink, links_where, of_server};
 use crate::role::{Ctx, End};
-use crate::{Output, PeerConfig, Timestamp};
+use crate::{Output, PeerConfig};
 
 /// How long the leader waits for a better candidate to accept, and for the last learners to leave.
-const STRAGGLER_WAIT_MS: u64 = 100;
+const STRAGGLER_WAIT: Duration = Duration::from_millis(100);
 /// A step includes fsyncs, which a short failure timeout does not allow for.
-const LIMIT_MS_MIN: u64 = 1000;
+const LIMIT_MIN: Duration = Duration::from_secs(1);
 /// The leader hands over in the last 1/64 of the epoch's zxids: some minutes at full load, so attempts may fail.
 const COUNTER_RESERVE_DIVISOR: u32 = 64;
 
@@ -38,8 +40,8 @@ pub(super) struct HandOver {
     /// The followers that accept the offer must be a quorum.
     needs_quorum: bool,
     /// When the phase began.
-    since: Timestamp,
-    deadline: Timestamp,
+    since: PeerTime,
+    deadline: PeerTime,
 }
 
 /// The recipient of a refusal.
@@ -69,30 +71,31 @@ enum Phase {
 
 impl HandOver {
     fn new(requester: Option<Requester>, phase: Phase, ctx: &Ctx<'_>) -> HandOver {
-        let limit_ms = match phase {
-            Phase::Offering { .. } | Phase::Announced(_) => STRAGGLER_WAIT_MS,
-            Phase::Draining { .. } => ctx.config.hand_over_limit_ms(),
+        let limit = match phase {
+            Phase::Offering { .. } | Phase::Announced(_) => STRAGGLER_WAIT,
+            Phase::Draining { .. } => ctx.config.hand_over_limit(),
         };
         HandOver {
             requester,
             phase,
             needs_quorum: false,
             since: ctx.now,
-            deadline: ctx.now.after(limit_ms),
+            deadline: ctx.now + limit,
         }
     }
 
-    pub(super) fn deadline(&self) -> Timestamp {
+    pub(super) fn deadline(&self) -> PeerTime {
         self.deadline
     }
 }
 
 impl PeerConfig {
     /// The time limit for each step of a hand-over: twice the failure timeout, and short of `syncLimit`.
-    pub(crate) fn hand_over_limit_ms(&self) -> u64 {
-        let timeout_ms = self.heartbeat.map_or(0, |heartbeat| heartbeat.timeout_ms);
-        let limit_ms = (2 * timeout_ms).min(self.tick_ms * self.sync_limit / 2);
-        limit_ms.max(LIMIT_MS_MIN)
+    pub(crate) fn hand_over_limit(&self) -> Duration {
+        let timeout = self
+            .heartbeat
+            .map_or(Duration::ZERO, |heartbeat| heartbeat.timeout);
+        (2 * timeout).min(self.sync_limit / 2).max(LIMIT_MIN)
     }
 }
 
@@ -276,11 +279,11 @@ impl Leader {
                 ref mut candidates,
             } => {
                 candidates.retain(|server, _| self.check_successor(*server, ctx).is_ok());
-                let limit = hand_over.since.after(ctx.config.hand_over_limit_ms());
+                let limit = hand_over.since + ctx.config.hand_over_limit();
                 if is_late {
                     hand_over.deadline = limit;
                 }
-                let has_waited = ctx.now >= hand_over.since.after(STRAGGLER_WAIT_MS);
+                let has_waited = ctx.now >= hand_over.since + STRAGGLER_WAIT;
                 let has_accepted = |id| candidates.get(&id) == Some(&true);
                 let may_choose = !hand_over.needs_quorum || ctx.configs.met(has_accepted);
                 match self
@@ -365,8 +368,8 @@ impl Leader {
 }
 
 /// Identifies the offers made at this time.
-fn attempt(since: Timestamp) -> i64 {
-    since.0 as i64
+fn attempt(since: PeerTime) -> i64 {
+    since.as_millis()
 }
 
 fn drain(successor: Option<ServerId>, ctx: &mut Ctx<'_>) -> Phase {

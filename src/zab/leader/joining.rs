@@ -2,6 +2,7 @@
 //! missing transactions. Corresponds to Java's `LearnerHandler.run` up to UPTODATE, and `syncFollower`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
 use super::{CloseReason, Leader, Phase};
@@ -11,7 +12,7 @@ use crate::learner_link::{
     open_sync,
 };
 use crate::role::{Ctx, End, with_txn};
-use crate::{HistoryForm, Output, Timestamp, identity, vote};
+use crate::{HistoryForm, Output, identity, vote};
 
 impl Leader {
     pub(super) fn greeted(
@@ -264,7 +265,7 @@ impl Leader {
     }
 
     /// The transfer is complete. The learner's timeout applies from now on.
-    pub(crate) fn sent(&mut self, link: LinkId, now: Timestamp) {
+    pub(crate) fn sent(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.sent(now);
             // Extends the wait for a quorum, but only for a voter. Observers that come and go must not keep the leader

@@ -4,16 +4,16 @@
 //! Heartbeats add frequent pings, and make a leader without a quorum step down quickly. See [`crate::heartbeat`].
 
 use base::ids::{LinkId, ServerId, Zxid};
+use base::time::{PeerTime, millis};
 
 use super::{Leader, Phase};
-use crate::Timestamp;
 use crate::heartbeat::Heartbeat;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, of_server};
 use crate::role::{Ctx, End};
 
 /// A connected follower is missing after this many failure timeouts of silence. The leader can afford more
 /// patience than a follower, because its lease ends in any case.
-const SILENT_TIMEOUTS: u64 = 3;
+const SILENT_TIMEOUTS: u32 = 3;
 
 impl Leader {
     /// Call when the epoch is established.
@@ -30,7 +30,7 @@ impl Leader {
         let Some(heartbeat) = ctx.config.heartbeat.filter(|_| is_due) else {
             return Ok(());
         };
-        self.next_heartbeat = Some(ctx.now.after(heartbeat.interval_ms));
+        self.next_heartbeat = Some(ctx.now + heartbeat.interval);
         ctx.tell_leases(leases::Input::Heartbeat);
         self.ping(LearnerLink::is_live, ctx);
         self.watch_quorum(heartbeat, ctx)
@@ -42,12 +42,12 @@ impl Leader {
             && learner.responded(link, ctx)
         {
             // The lease needs a ping that is later than this response.
-            self.next_heartbeat = self.next_heartbeat.min(Some(ctx.now.after(1)));
+            self.next_heartbeat = self.next_heartbeat.min(Some(ctx.now + millis(1)));
         }
     }
 
     /// The learner is alive, but this server is too busy to read.
-    pub(crate) fn unread(&mut self, link: LinkId, now: Timestamp) {
+    pub(crate) fn unread(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.unread_at = now;
         }
@@ -56,10 +56,10 @@ impl Leader {
     /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the
     /// ensemble if the followers hear the pings but cannot respond, because they would never start an election.
     fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        let silence_ms_max = SILENT_TIMEOUTS * heartbeat.timeout_ms;
+        let silence_max = SILENT_TIMEOUTS * heartbeat.timeout;
         let is_heard = |learner: &LearnerLink| {
             let is_monitored = learner.is_live() && learner.trailer.is_some();
-            !is_monitored || ctx.now <= learner.heard.max(learner.unread_at).after(silence_ms_max)
+            !is_monitored || ctx.now <= learner.heard.max(learner.unread_at) + silence_max
         };
         let is_present = |id: ServerId| {
             let mut links = self.links.values();
@@ -71,7 +71,7 @@ impl Leader {
         }
         // Heartbeats are counted instead of time, so that a pause of this process counts as one interval.
         self.heartbeats_without_quorum += 1;
-        if self.heartbeats_without_quorum * heartbeat.interval_ms <= heartbeat.timeout_ms {
+        if self.heartbeats_without_quorum * heartbeat.interval <= heartbeat.timeout {
             return Ok(());
         }
         let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
@@ -111,7 +111,7 @@ impl Leader {
     /// A learner answered a ping, and has received everything up to the response's zxid. The learner's ACK timeout
     /// starts now and no earlier, because a proposal may be queued behind everything else that the follower was
     /// missing.
-    pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: Timestamp) {
+    pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: PeerTime) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)
             && let LinkPhase::Live { acked, ack_due } = &mut learner.phase
@@ -130,7 +130,7 @@ impl Leader {
             LinkPhase::Live {
                 ack_due: Some((_, since)),
                 ..
-            } => !learner.is_observer && ctx.now > since.after(ctx.sync_ms()),
+            } => !learner.is_observer && ctx.now > since + ctx.config.sync_limit,
             _ => false,
         };
         for link in links_where(&self.links, is_overdue) {
@@ -164,7 +164,7 @@ impl Leader {
         match self.successor {
             None if !have_quorum => End::no_contact("too few followers are left"),
             // Followers normally disconnect by themselves. Any that remain find the new leader through an election.
-            Some(designated) if !have_quorum || ctx.now >= self.since.after(ctx.sync_ms()) => {
+            Some(designated) if !have_quorum || ctx.now >= self.since + ctx.config.sync_limit => {
                 Err(End::Designated(designated))
             }
             _ => Ok(()),

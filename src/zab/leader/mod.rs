@@ -22,8 +22,10 @@ mod reconfig;
 mod syncs;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
 use proto::additions::identity::{Identity, MemberRecord};
@@ -36,14 +38,14 @@ use crate::election::Counting;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, syncs_under_way};
 use crate::proposals::Proposals;
 use crate::role::{Ctx, End};
-use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Write, identity, recovery};
+use crate::{LearnerStatus, Mark, Output, PeerConfig, Write, identity, recovery};
 
 #[derive(Debug)]
 pub(super) struct Leader {
     id: ServerId,
     phase: Phase,
     /// When the phase began.
-    since: Timestamp,
+    since: PeerTime,
     /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its accepted epochs.
     epoch: Epoch,
     /// The current epoch and last zxid when this leader started. A learner that is ahead of them should lead instead.
@@ -57,11 +59,11 @@ pub(super) struct Leader {
     /// The identities of the voters that accepted the new epoch, whose links may have closed since.
     identities: BTreeMap<ServerId, Identity>,
     /// When a voter that elected this server first withdrew its vote.
-    vote_withdrawn_at: Option<Timestamp>,
+    vote_withdrawn_at: Option<PeerTime>,
     /// When a voter first reported a more recent history than this server's.
-    newer_history_at: Option<Timestamp>,
+    newer_history_at: Option<PeerTime>,
     /// How long to wait for a quorum after either of these.
-    grace_ms: u64,
+    grace: Duration,
     links: BTreeMap<LinkId, LearnerLink>,
     /// Learners have synced or disconnected since the last [`Output::Synced`].
     links_changed: bool,
@@ -81,11 +83,11 @@ pub(super) struct Leader {
     /// The same for the last ping that was sent for syncs.
     pinged_for_syncs: u64,
     /// When to check the learners next. Checks run twice per tick.
-    next_pass: Timestamp,
+    next_pass: PeerTime,
     passes: u64,
     /// `None` until this server serves, and without heartbeats.
-    next_heartbeat: Option<Timestamp>,
-    heartbeats_without_quorum: u64,
+    next_heartbeat: Option<PeerTime>,
+    heartbeats_without_quorum: u32,
     anonymous: i64,
 }
 
@@ -136,7 +138,7 @@ impl Leader {
             identities: BTreeMap::new(),
             vote_withdrawn_at: None,
             newer_history_at: None,
-            grace_ms: (ctx.config.tick_ms / 2) << attempts.min(16),
+            grace: ctx.config.half_tick() * (1 << attempts.min(16)),
             links: BTreeMap::new(),
             links_changed: false,
             proposals: Proposals::after(history),
@@ -148,7 +150,7 @@ impl Leader {
             syncs: Syncs::default(),
             pinged: 0,
             pinged_for_syncs: 0,
-            next_pass: ctx.now.after(ctx.config.tick_ms / 2),
+            next_pass: ctx.now + ctx.config.half_tick(),
             passes: 0,
             next_heartbeat: None,
             heartbeats_without_quorum: 0,
@@ -184,22 +186,22 @@ impl Leader {
         syncs_under_way(&self.links, with_snapshot)
     }
 
-    pub(super) fn deadline(&self, config: &PeerConfig) -> Timestamp {
+    pub(super) fn deadline(&self, config: &PeerConfig) -> PeerTime {
         let gives_up_at = self.gives_up_at(config).into_iter();
         let gives_up_at = gives_up_at.chain(self.hand_over.as_ref().map(HandOver::deadline));
         let deadlines = gives_up_at.chain(self.next_heartbeat);
-        deadlines.fold(self.next_pass, Timestamp::min)
+        deadlines.fold(self.next_pass, PeerTime::min)
     }
 
     /// When to give up for lack of a quorum. `None` while serving, and while a voter is receiving a snapshot or
     /// history: a new election would not speed that up.
-    fn gives_up_at(&self, config: &PeerConfig) -> Option<Timestamp> {
+    fn gives_up_at(&self, config: &PeerConfig) -> Option<PeerTime> {
         let receives = |learner: &LearnerLink| !learner.is_observer && learner.receiving > 0;
-        let limit = self.since.after(config.tick_ms * config.init_limit);
+        let limit = self.since + config.init_limit;
         match (self.phase, self.vote_withdrawn_at, self.newer_history_at) {
             (Phase::Serving, ..) => None,
             (Phase::CollectingEpochs, Some(at), _) | (Phase::CollectingPromises, _, Some(at)) => {
-                Some(limit.min(at.after(self.grace_ms)))
+                Some(limit.min(at + self.grace))
             }
             _ if self.links.values().any(receives) => None,
             _ => Some(limit),
@@ -233,7 +235,7 @@ impl Leader {
         ctx.out.push(Output::Close(link));
     }
 
-    pub(super) fn heard(&mut self, link: LinkId, now: Timestamp) {
+    pub(super) fn heard(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.note_activity(now);
         }
@@ -292,16 +294,16 @@ impl Leader {
 
     /// A voter that elected this server now votes for another server, or in another round. The others will probably
     /// elect a different leader without notifying this one, so it only waits for voters that are already connecting.
-    pub(super) fn vote_withdrawn(&mut self, now: Timestamp) {
+    pub(super) fn vote_withdrawn(&mut self, now: PeerTime) {
         self.vote_withdrawn_at.get_or_insert(now);
     }
 
     /// A voter that elected this server is LOOKING again, so it will not join. Gives up if the quorum has been missing
     /// for too long, because other voters may be waiting in vain. Corresponds to Java's `Leader.reportLookingSid`.
     pub(super) fn voter_looks(&self, voter: ServerId, ctx: &Ctx<'_>) -> Result<(), End> {
-        let is_too_long = |max: u64| ctx.now > self.since.after(max);
+        let is_too_long = |max: Duration| ctx.now > self.since + max;
         if self.phase == Phase::CollectingEpochs
-            && ctx.config.epoch_wait_ms_max.is_some_and(is_too_long)
+            && ctx.config.epoch_wait_max.is_some_and(is_too_long)
         {
             End::look(format!(
                 "server {voter} voted for this server but is looking for a leader again, and no quorum has joined"
@@ -428,7 +430,7 @@ impl Leader {
         }
         self.heartbeat(ctx)?;
         if ctx.now >= self.next_pass {
-            self.next_pass = ctx.now.after(ctx.config.tick_ms / 2);
+            self.next_pass = ctx.now + ctx.config.half_tick();
             self.passes += 1;
             self.disconnect_silent(ctx);
             self.disconnect_laggards(ctx);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::ids::{ServerId, Zxid};
+use base::time::PeerTime;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -11,7 +12,7 @@ use crate::configs::stays;
 use crate::learner_link::{LearnerLink, links_where};
 use crate::quorum::Quorum;
 use crate::role::{Ctx, End, reconfig_of};
-use crate::{Output, Timestamp, Txn};
+use crate::{Output, Txn};
 
 /// Proposals sent after a reconfiguration but before its commit. They still need a quorum of the old members: servers
 /// that have these proposals may not know of the commit, and would then elect an old member regardless of what its log
@@ -26,7 +27,7 @@ pub(super) struct Overlap {
     /// Old members that have persisted the commit. They will not follow a leader that does not know of it, so they
     /// count as having acknowledged everything.
     informed: BTreeSet<ServerId>,
-    since: Timestamp,
+    since: PeerTime,
 }
 
 impl Leader {
@@ -146,7 +147,7 @@ impl Leader {
     /// Steps down if the old members are gone and no later proposal is acknowledged within `syncLimit`. The next epoch
     /// commits the proposals that were waiting for them.
     pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
-        let is_late = |overlap: &Overlap| ctx.now > overlap.since.after(ctx.sync_ms());
+        let is_late = |overlap: &Overlap| ctx.now > overlap.since + ctx.config.sync_limit;
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
             End::look("no quorum has acknowledged the proposals made during the reconfiguration")
         } else {

@@ -1,13 +1,14 @@
 //! The learner's heartbeats: when the [`Monitor`] applies. See [`crate::heartbeat`].
 
 use base::ids::{LinkId, Zxid};
+use base::time::PeerTime;
 use proto::additions::lease::Lease;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::{Learner, Phase};
+use crate::PeerConfig;
 use crate::heartbeat::Monitor;
 use crate::role::{Ctx, End};
-use crate::{PeerConfig, Timestamp};
 
 impl Learner {
     /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`. Packets that overtake
@@ -41,7 +42,7 @@ impl Learner {
         !is_lease && !is_ahead && packet.kind != PacketKind::SESSIONS
     }
 
-    pub(crate) fn unread(&mut self, link: LinkId, now: Timestamp) {
+    pub(crate) fn unread(&mut self, link: LinkId, now: PeerTime) {
         if let Some(monitor) = self.monitor.as_mut().filter(|_| self.link == Some(link)) {
             monitor.restart_silence(now);
         }
@@ -56,11 +57,11 @@ impl Learner {
         }
     }
 
-    pub(super) fn heartbeat_deadline(&self, config: &PeerConfig) -> Option<Timestamp> {
+    pub(super) fn heartbeat_deadline(&self, config: &PeerConfig) -> Option<PeerTime> {
         match self.phase {
             Phase::Serving(_) => self.monitor.as_ref().map(Monitor::deadline),
             Phase::Dialling | Phase::Greeting | Phase::Asking(_) if self.is_leader_doubted => {
-                Some(self.heard_at.after(config.heartbeat?.timeout_ms))
+                Some(self.heard_at + config.heartbeat?.timeout)
             }
             _ => None,
         }

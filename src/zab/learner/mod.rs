@@ -17,6 +17,7 @@ mod redial;
 mod syncing;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use discovery::begin_sync;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -28,7 +29,7 @@ use crate::heartbeat::Monitor;
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, packet_out_of_place, simple};
-use crate::{LearnerStatus, Mark, Output, Timestamp, Write, identity};
+use crate::{LearnerStatus, Mark, Output, Write, identity};
 
 #[derive(Debug)]
 pub(super) struct Learner {
@@ -36,13 +37,13 @@ pub(super) struct Learner {
     is_observer: bool,
     /// Request a snapshot, because the local log cannot be used for a DIFF or TRUNC.
     wants_snapshot: bool,
-    began: Timestamp,
-    redial_at: Option<Timestamp>,
+    began: PeerTime,
+    redial_at: Option<PeerTime>,
     link: Option<LinkId>,
     /// LEADERINFO had a trailer.
     is_upstream_ferrokeeper: bool,
     /// When the leader was last heard from.
-    heard_at: Timestamp,
+    heard_at: PeerTime,
     /// Present once the leader has announced heartbeats.
     monitor: Option<Monitor>,
     /// This server and another voter have each suspected the leader.
@@ -116,7 +117,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn sent(&mut self, link: LinkId, now: Timestamp) {
+    pub(super) fn sent(&mut self, link: LinkId, now: PeerTime) {
         if let Some(observers) = &mut self.observers {
             observers.sent(link, now);
         }
@@ -199,7 +200,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn deadline(&self, config: &crate::PeerConfig) -> Option<Timestamp> {
+    pub(super) fn deadline(&self, config: &crate::PeerConfig) -> Option<PeerTime> {
         let of_observers = self.observers.as_ref().map(ObserverMaster::deadline);
         let silent_at = self.silent_at(config).into_iter();
         let of_heartbeats = self.heartbeat_deadline(config);
@@ -207,22 +208,18 @@ impl Learner {
         silent_at.chain(others.into_iter().flatten()).min()
     }
 
-    fn silent_at(&self, ctx: &crate::PeerConfig) -> Option<Timestamp> {
-        let delay = match self.phase {
-            Phase::Dialling if self.is_observer => ctx.observer_dial_delay_ms_max,
-            _ => 0,
-        };
-        let ticks = match &self.phase {
-            // The driver enforces the connect limit. This longer timeout is a backstop.
-            Phase::Dialling => {
-                1 + [ctx.connect_limit, ctx.init_limit][usize::from(ctx.connect_limit == 0)]
-            }
+    fn silent_at(&self, config: &crate::PeerConfig) -> Option<PeerTime> {
+        // The driver enforces the connect limit. This longer timeout is a backstop.
+        let dial_limit = config.connect_limit + config.tick;
+        let limit = match &self.phase {
+            Phase::Dialling if self.is_observer => config.observer_dial_delay_max + dial_limit,
+            Phase::Dialling => dial_limit,
             // No packets arrive during a snapshot. The driver monitors the transfer's progress.
             Phase::Receiving(..) => return None,
-            Phase::Serving(_) => ctx.sync_limit,
-            _ => ctx.init_limit,
+            Phase::Serving(_) => config.sync_limit,
+            _ => config.init_limit,
         };
-        Some(self.heard_at.after(delay + ctx.tick_ms * ticks))
+        Some(self.heard_at + limit)
     }
 
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {

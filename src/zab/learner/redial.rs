@@ -1,23 +1,25 @@
 //! A follower may dial before the elected leader listens. The driver retries a refused connection. But a proxy in front
 //! of the quorum port accepts the connection and then closes it, so such a close is retried here.
 
+use std::time::Duration;
+
 use super::{Learner, Phase};
 use crate::Output;
 use crate::role::Ctx;
 
 /// Longer than the 200 ms by which a leader may decide after its follower.
-const REDIAL_MS_MAX: u64 = 250;
-const PAUSE_MS_MIN: u64 = 5;
+const REDIAL_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 impl Learner {
     /// The link has ended. Returns true if this server will dial again. The pauses double.
     pub(super) fn schedule_redial(&mut self, ctx: &Ctx<'_>) -> bool {
-        let elapsed_ms = ctx.now.ms_since(self.began);
-        let is_early = matches!(self.phase, Phase::Greeting) && elapsed_ms < REDIAL_MS_MAX;
+        let elapsed = ctx.now - self.began;
+        let is_early = matches!(self.phase, Phase::Greeting) && elapsed < REDIAL_MAX;
         // No leader waits for an observer.
         if is_early && !self.is_observer && ctx.config.heartbeat.is_some() {
             self.phase = Phase::Dialling;
-            self.redial_at = Some(ctx.now.after(elapsed_ms.max(PAUSE_MS_MIN)));
+            self.redial_at = Some(ctx.now + elapsed.max(PAUSE_MIN));
         }
         self.redial_at.is_some()
     }

@@ -3,15 +3,18 @@
 //! A disk counts as stalled only if other disks have committed what this one lacks. If all disks are slow, no member
 //! could serve the clients better.
 
+use std::time::Duration;
+
 use base::ids::Zxid;
+use base::time::PeerTime;
 
 use super::{Peer, Role};
 use crate::role::End;
-use crate::{Output, Status, Timestamp};
+use crate::{Output, Status};
 
 /// Replaces `syncLimit` while clients wait for the disk: when the backlog is full, and between roles. A healthy disk
 /// catches up with a burst within this time.
-pub(super) const BLOCKING_MS_MAX: u64 = 2_000;
+pub(super) const BLOCKING_MAX: Duration = Duration::from_secs(2);
 
 const STALLED: &str = "the disk of dataLogDir does not keep up with the other members";
 
@@ -22,7 +25,7 @@ pub(super) enum DiskLag {
     /// `last` was committed at that time. Only one commit at a time is watched.
     Behind {
         last: Zxid,
-        since: Timestamp,
+        since: PeerTime,
     },
     /// Lasts until the disk has caught up.
     Stalled,
@@ -34,17 +37,17 @@ impl Peer {
         self.disk_lag == DiskLag::Stalled
     }
 
-    pub(super) fn disk_lag_ms_max(&self) -> u64 {
+    pub(super) fn disk_lag_max(&self) -> Duration {
         match self.role {
-            Role::Settling(..) => BLOCKING_MS_MAX,
-            _ => self.sync_ms(),
+            Role::Settling(..) => BLOCKING_MAX,
+            _ => self.config.sync_limit,
         }
     }
 
     pub(super) fn watch_disk_lag(
         &mut self,
-        now: Timestamp,
-        age_ms_max: u64,
+        now: PeerTime,
+        age_max: Duration,
         out: &mut Vec<Output>,
     ) {
         let durable = self.disk.durable();
@@ -53,7 +56,7 @@ impl Peer {
             _ if durable >= committed => self.disk_lag = DiskLag::None,
             DiskLag::Stalled => {}
             DiskLag::Behind { last, since } if durable < last => {
-                if now.ms_since(since) >= age_ms_max {
+                if now - since >= age_max {
                     self.give_up_on_disk(now, out);
                 }
             }
@@ -66,7 +69,7 @@ impl Peer {
         }
     }
 
-    fn give_up_on_disk(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+    fn give_up_on_disk(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         match self.role(now, out) {
             // Nobody else could lead, and this leader still serves reads.
             (Role::Leading(leader), ctx) if !leader.has_quorum_without_self(&ctx) => return,

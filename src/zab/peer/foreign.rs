@@ -6,19 +6,22 @@
 //! no quorum beside a recovered ensemble. The successor may be a clone or a forgery. So the member stores nothing, and
 //! still joins a leader that has a quorum.
 
+use std::time::Duration;
+
 use base::ids::ServerId;
+use base::time::PeerTime;
 use proto::additions::identity::{Identity, Trailer};
 use proto::election::{Notification, PeerState};
 
 use super::{Peer, Role};
-use crate::election::ABSTAINING_RESEND_MS_MAX;
+use crate::Output;
+use crate::election::ABSTAINING_RESEND_MAX;
 use crate::identity::{self, Exclusion};
 use crate::role::End;
 use crate::vote::Vote;
-use crate::{Output, Timestamp};
 
 /// For how long a successor counts as heard. A successor that runs refuses each notification of the abstaining member.
-const ABSTENTION_TIMEOUT_MS: u64 = 5 * ABSTAINING_RESEND_MS_MAX;
+const ABSTENTION_TIMEOUT: Duration = ABSTAINING_RESEND_MAX.saturating_mul(5);
 
 impl Peer {
     /// Why this server stays out, if the reason is the identity of its data.
@@ -45,7 +48,7 @@ impl Peer {
     /// an identity may have adopted and passed on.
     pub(super) fn screen(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         from: ServerId,
         said: &mut Notification,
         out: &mut Vec<Output>,
@@ -103,8 +106,8 @@ impl Peer {
     /// Ends the abstention if `is_gone` holds for the successor and for the time until which it counts as heard.
     pub(super) fn end_abstention_if(
         &mut self,
-        is_gone: impl FnOnce(ServerId, Timestamp) -> bool,
-        now: Timestamp,
+        is_gone: impl FnOnce(ServerId, PeerTime) -> bool,
+        now: PeerTime,
         out: &mut Vec<Output>,
     ) {
         let gone = self
@@ -118,14 +121,14 @@ impl Peer {
     /// Remembers a foreign server, and withdraws any vote for that server that was adopted from another voter.
     fn note_foreign(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         server: ServerId,
         other: Identity,
         is_successor: bool,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
         let is_news = self.foreign.insert(server, other).is_none();
-        let heard = (server, now.after(ABSTENTION_TIMEOUT_MS));
+        let heard = (server, now + ABSTENTION_TIMEOUT);
         let abstains = is_successor && self.serving().is_none();
         let begins_to_abstain = abstains && self.superseded_by.replace(heard).is_none();
         if !is_news && !begins_to_abstain {

@@ -2,13 +2,14 @@
 //! falls back to an election if the successor's epoch does not get started. `leader::hand_over` has the protocol.
 
 use base::ids::{LinkId, ServerId};
+use base::time::PeerTime;
 use proto::additions::hand_over::{HandOverMessage, Refusal};
 use proto::quorum::QuorumPacket;
 
 use super::{Peer, Role, step_down_cooldown};
 use crate::leader::Requester;
 use crate::role::End;
-use crate::{DataDirHealth, Output, Timestamp};
+use crate::{DataDirHealth, Output};
 
 impl Peer {
     /// Whether this server leads, and is handing leadership over.
@@ -18,7 +19,7 @@ impl Peer {
 
     pub(super) fn request_hand_over(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         to: Option<ServerId>,
         requester: Requester,
         out: &mut Vec<Output>,
@@ -37,7 +38,7 @@ impl Peer {
     }
 
     /// A successor that needs this server for its quorum would gain nothing.
-    pub(super) fn hand_over_before_stop(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+    pub(super) fn hand_over_before_stop(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         self.is_stopping = true;
         let is_ours = matches!(&self.role, Role::Learning(own) if own.is_upstream_ferrokeeper());
         let upstream = self.upstream().filter(|_| is_ours);
@@ -55,24 +56,24 @@ impl Peer {
     /// too, nobody can store a new epoch.
     pub(super) fn check_data_dir(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         health: DataDirHealth,
         out: &mut Vec<Output>,
     ) {
         self.data_dir = health;
         if health == DataDirHealth::Hangs
-            && let Some(pause_ms) = step_down_cooldown(self.stepped_down, now)
+            && let Some(pause) = step_down_cooldown(self.stepped_down, now)
             && let (Role::Leading(leader), mut ctx) = self.role(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
             leader.hand_over_to_quorum("the disk of dataDir hangs", &mut ctx);
-            self.stepped_down = Some((now, pause_ms));
+            self.stepped_down = Some((now, pause));
         }
     }
 
     pub(super) fn hand_over_packet(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         link: LinkId,
         packet: &QuorumPacket,
         out: &mut Vec<Output>,
@@ -138,7 +139,7 @@ impl Peer {
     /// Call after every input.
     pub(super) fn advance_hand_over(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
         if self.successor_deadline().is_some_and(|at| at <= now) {
@@ -153,14 +154,14 @@ impl Peer {
     }
 
     /// When to give up on the successor. The successor may have died, or the old leader before a quorum was told.
-    pub(super) fn successor_deadline(&self) -> Option<Timestamp> {
+    pub(super) fn successor_deadline(&self) -> Option<PeerTime> {
         let due = self.successor_due?;
         match &self.role {
             Role::Leading(leader) => leader.lacks_learners(&self.configs).then_some(due),
             Role::Learning(learner) if learner.link().is_none() => Some(due),
             // The successor has opened its port, and sends nothing until its disk has stored the epoch.
             Role::Learning(learner) if learner.awaits_leader_info() => {
-                Some(due.after(self.sync_ms() / 2))
+                Some(due + self.config.sync_limit / 2)
             }
             _ => None,
         }

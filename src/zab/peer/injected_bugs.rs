@@ -3,17 +3,18 @@
 
 use base::ids::{LinkId, Zxid};
 use base::injected_bug::InjectedBug;
+use base::time::PeerTime;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 
 use super::{Peer, Role};
 use crate::role::simple;
-use crate::{Input, Output, Timestamp, Write};
+use crate::{Input, Output, Write};
 
 impl Peer {
     pub(super) fn step_with_bug(
         &mut self,
         bug: InjectedBug,
-        now: Timestamp,
+        now: PeerTime,
         mut input: Input,
         all_out: &mut Vec<Output>,
     ) {
@@ -61,7 +62,7 @@ impl Peer {
     fn after_packet(
         &mut self,
         bug: InjectedBug,
-        now: Timestamp,
+        now: PeerTime,
         (link, kind, zxid): (LinkId, PacketKind, Zxid),
         out: &mut Vec<Output>,
     ) {

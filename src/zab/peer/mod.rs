@@ -11,10 +11,12 @@ mod tree_check;
 mod voters;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
+use base::time::{AsMillis, PeerTime};
 use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, ServerLine};
@@ -32,8 +34,7 @@ use crate::recovery;
 use crate::role::{Ctx, End, RoleEnd};
 use crate::vote::Vote;
 use crate::{
-    DataDirHealth, Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status,
-    Timestamp, Write,
+    DataDirHealth, Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Write,
 };
 
 /// One server's part in the protocol.
@@ -54,7 +55,7 @@ pub struct Peer {
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
     /// When this server last stepped down, and the cooldown before the next step-down.
-    stepped_down: Option<(Timestamp, u64)>,
+    stepped_down: Option<(PeerTime, Duration)>,
     /// How often this server gave up leading because a voter that had elected it went back to LOOKING.
     deserted: u64,
     /// How often this server started leading since it last served.
@@ -62,9 +63,9 @@ pub struct Peer {
     /// The listed servers whose last notification was foreign.
     foreign: BTreeMap<ServerId, Identity>,
     /// While this server abstains: a server of an ensemble that succeeds this one, and until when it counts as heard.
-    superseded_by: Option<(ServerId, Timestamp)>,
+    superseded_by: Option<(ServerId, PeerTime)>,
     /// In a role that began with a hand-over: by when the successor has to start an epoch.
-    successor_due: Option<Timestamp>,
+    successor_due: Option<PeerTime>,
     is_stopping: bool,
     data_dir: DataDirHealth,
 }
@@ -72,20 +73,18 @@ pub struct Peer {
 type DeferredNotifications = BTreeMap<ServerId, Notification>;
 
 /// How long a leader that stepped down stays out of the election.
-const STEP_DOWN_PAUSE_MS: u64 = 2_000;
+const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
 /// The initial and the maximum cooldown before it steps down again.
-const STEP_DOWN_COOLDOWN_MS: (u64, u64) = (30_000, 600_000);
+const COOLDOWN_MIN: Duration = Duration::from_secs(30);
+const COOLDOWN_MAX: Duration = Duration::from_secs(600);
 
 /// The cooldown that applies if the server steps down now and is re-elected. `None` during the previous cooldown: the
 /// other disks are probably full as well, and leadership should not flap.
-fn step_down_cooldown(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> {
-    let (first, longest) = STEP_DOWN_COOLDOWN_MS;
+fn step_down_cooldown(before: Option<(PeerTime, Duration)>, now: PeerTime) -> Option<Duration> {
     match before {
-        Some((at, pause_ms)) if now < at.after(pause_ms) => None,
-        Some((at, pause_ms)) if now < at.after(pause_ms + longest) => {
-            Some((2 * pause_ms).min(longest))
-        }
-        _ => Some(first),
+        Some((at, pause)) if now < at + pause => None,
+        Some((at, pause)) if now < at + pause + COOLDOWN_MAX => Some((2 * pause).min(COOLDOWN_MAX)),
+        _ => Some(COOLDOWN_MIN),
     }
 }
 
@@ -94,7 +93,7 @@ enum Role {
     /// Waiting for the previous role's disk writes. Notifications are deferred until they complete.
     Settling(Next, DeferredNotifications),
     /// Waiting to give the other servers time to elect a leader.
-    Pausing(Timestamp, DeferredNotifications),
+    Pausing(PeerTime, DeferredNotifications),
     Looking,
     Leading(Leader),
     Learning(Learner),
@@ -104,7 +103,7 @@ enum Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
     Look,
-    LookIn(u64),
+    LookIn(Duration),
     Resync(ServerId),
     Designated(ServerId),
     HandedOver(ServerId),
@@ -118,7 +117,7 @@ impl leases::Voters for Peer {
 
 impl Peer {
     /// Creates a peer in the LOOKING state. Nothing happens before the first [`Peer::step`].
-    pub fn new(now: Timestamp, config: PeerConfig, durable: Durable) -> Peer {
+    pub fn new(now: PeerTime, config: PeerConfig, durable: Durable) -> Peer {
         let disk = Disk::new(durable);
         let configs = Configs::new(
             config.id,
@@ -128,9 +127,9 @@ impl Peer {
         );
         let settings = ElectionSettings {
             id: config.id,
-            min_notification_ms: config.min_notification_ms,
-            max_notification_ms: config.max_notification_ms,
-            finalize_wait_ms: config.finalize_wait_ms,
+            min_notification: config.min_notification,
+            max_notification: config.max_notification,
+            finalize_wait: config.finalize_wait,
             reconfig_enabled: config.reconfig_enabled,
         };
         let election = Election::new(
@@ -175,18 +174,18 @@ impl Peer {
     }
 
     /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes backwards.
-    pub fn step(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
+    pub fn step(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) {
         match injected() {
             None => self.step_correctly(now, input, out),
             Some(bug) => self.step_with_bug(bug, now, input, out),
         }
     }
 
-    fn step_correctly(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
+    fn step_correctly(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
-        self.watch_disk_lag(now, self.disk_lag_ms_max(), out);
+        self.watch_disk_lag(now, self.disk_lag_max(), out);
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             self.end_role(end, out);
         }
@@ -208,7 +207,7 @@ impl Peer {
         }
     }
 
-    fn take(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) -> Result<(), End> {
+    fn take(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) -> Result<(), End> {
         match input {
             Input::Tick => return self.tick(now, out),
             Input::Notification(from, mut notification) => {
@@ -258,7 +257,7 @@ impl Peer {
             Input::HandOver { to, ticket } => {
                 self.request_hand_over(now, to, Requester { link: None, ticket }, out);
             }
-            Input::BacklogFull => self.watch_disk_lag(now, backlog::BLOCKING_MS_MAX, out),
+            Input::BacklogFull => self.watch_disk_lag(now, backlog::BLOCKING_MAX, out),
             Input::DataDir(health) => self.check_data_dir(now, health, out),
             Input::Stopping => self.hand_over_before_stop(now, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {
@@ -274,24 +273,24 @@ impl Peer {
     /// Steps down, if the followers form a quorum and no cooldown applies.
     fn step_down(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         why: &'static str,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
-        let Some(pause_ms) = step_down_cooldown(self.stepped_down, now) else {
+        let Some(pause) = step_down_cooldown(self.stepped_down, now) else {
             return Ok(());
         };
         let (role, ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) if leader.has_quorum_without_self(&ctx) => {
-                self.stepped_down = Some((now, pause_ms));
+                self.stepped_down = Some((now, pause));
                 Err(End::StepDown(why))
             }
             _ => Ok(()),
         }
     }
 
-    fn tick(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+    fn tick(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         self.end_abstention_if(|_, until| until <= now, now, out);
         let (role, mut ctx) = self.role(now, out);
         match role {
@@ -307,7 +306,7 @@ impl Peer {
         }
     }
 
-    fn persisted(&mut self, now: Timestamp, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
+    fn persisted(&mut self, now: PeerTime, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
         let was_empty = self.disk.is_empty();
         self.disk.persisted(mark);
         self.spread_who_had_data(mark, was_empty, out);
@@ -325,7 +324,7 @@ impl Peer {
     /// Handles inputs about links and proposals. They may arrive after their role has ended.
     fn take_of_role(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         input: Input,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
@@ -374,7 +373,7 @@ impl Peer {
         Ok(())
     }
 
-    fn role<'a>(&'a mut self, now: Timestamp, out: &'a mut Vec<Output>) -> (&'a mut Role, Ctx<'a>) {
+    fn role<'a>(&'a mut self, now: PeerTime, out: &'a mut Vec<Output>) -> (&'a mut Role, Ctx<'a>) {
         let ctx = Ctx {
             now,
             config: &self.config,
@@ -387,7 +386,7 @@ impl Peer {
     }
 
     /// Handles a notification from the election port.
-    fn heard(&mut self, now: Timestamp, from: ServerId, said: Notification, out: &mut Vec<Output>) {
+    fn heard(&mut self, now: PeerTime, from: ServerId, said: Notification, out: &mut Vec<Output>) {
         if let Role::Settling(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
             // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
             // will resend its notification.
@@ -425,7 +424,7 @@ impl Peer {
         (configs.committed().version, configs.last_seen().version)
     }
 
-    fn look(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+    fn look(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         assert!(self.disk.has_tree(), "an election without a tree");
         self.role = Role::Looking;
         let lost = self.lost.take();
@@ -434,7 +433,7 @@ impl Peer {
         self.election.look(now, candidacy(&self.disk), lost, out);
     }
 
-    fn decide(&mut self, now: Timestamp, outcome: Option<Outcome>, out: &mut Vec<Output>) {
+    fn decide(&mut self, now: PeerTime, outcome: Option<Outcome>, out: &mut Vec<Output>) {
         if let Some(Outcome::Decided(status)) = outcome {
             self.become_role(now, status, false, out);
             self.election.announce_to_lost_voters(out);
@@ -443,7 +442,7 @@ impl Peer {
 
     fn become_role(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         status: Status,
         wants_snapshot: bool,
         out: &mut Vec<Output>,
@@ -485,18 +484,18 @@ impl Peer {
             (Role::Learning(learner), End::Resync(_)) => Next::Resync(learner.leader()),
             (_, End::Look(_) | End::NoContact(_) | End::Resync(_)) => {
                 if self.configs.is_observer() {
-                    Next::LookIn(self.config.observer_election_delay_ms)
+                    Next::LookIn(self.config.observer_election_delay)
                 } else {
                     Next::Look
                 }
             }
-            (_, End::LookLater(_)) => Next::LookIn(self.config.min_notification_ms),
+            (_, End::LookLater(_)) => Next::LookIn(self.config.min_notification),
             // The network may return at any moment, so this server takes part in the election, but not as a candidate.
             (_, End::StepDown(_)) if self.detector.role_timed_out => {
                 self.election.lost_followers();
                 Next::Look
             }
-            (_, End::StepDown(_)) => Next::LookIn(STEP_DOWN_PAUSE_MS),
+            (_, End::StepDown(_)) => Next::LookIn(STEP_DOWN_PAUSE),
             (_, End::Outdated(epoch)) => {
                 self.accepted_elsewhere = self.accepted_elsewhere.max(epoch);
                 Next::Look
@@ -505,7 +504,7 @@ impl Peer {
             (Role::Leading(_), End::Designated(_))
                 if self.is_stopping || self.data_dir == DataDirHealth::Hangs =>
             {
-                Next::LookIn(STEP_DOWN_PAUSE_MS)
+                Next::LookIn(STEP_DOWN_PAUSE)
             }
             (Role::Leading(old), End::Designated(leader)) if old.has_announced_successor() => {
                 Next::HandedOver(leader)
@@ -528,7 +527,7 @@ impl Peer {
     }
 
     /// Starts the next role once all disk writes have completed.
-    fn settle(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+    fn settle(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         if let Role::Pausing(until, deferred) = &mut self.role
             && *until <= now
         {
@@ -544,11 +543,11 @@ impl Peer {
         let Role::Settling(next, deferred) = role else {
             return;
         };
-        self.successor_due = matches!(next, Next::HandedOver(_))
-            .then(|| now.after(self.config.hand_over_limit_ms()));
+        self.successor_due =
+            matches!(next, Next::HandedOver(_)).then(|| now + self.config.hand_over_limit());
         match next {
-            Next::LookIn(pause_ms) => {
-                self.role = Role::Pausing(now.after(pause_ms), deferred);
+            Next::LookIn(pause) => {
+                self.role = Role::Pausing(now + pause, deferred);
                 return;
             }
             Next::Look => self.look(now, out),
@@ -585,7 +584,7 @@ impl Peer {
 
     fn join(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         leader: ServerId,
         wants_snapshot: bool,
         out: &mut Vec<Output>,
@@ -617,12 +616,12 @@ impl Peer {
     }
 
     /// When the next [`Input::Tick`] is needed at the latest.
-    pub fn deadline(&self) -> Option<Timestamp> {
+    pub fn deadline(&self) -> Option<PeerTime> {
         let of_role = self.role_deadline().into_iter();
         of_role.chain(self.successor_deadline()).min()
     }
 
-    fn role_deadline(&self) -> Option<Timestamp> {
+    fn role_deadline(&self) -> Option<PeerTime> {
         match &self.role {
             Role::Settling(..) | Role::Stopped => None,
             Role::Pausing(until, _) => Some(*until),
@@ -637,9 +636,9 @@ impl Peer {
         let config = &self.config;
         leases::Settings {
             id: config.id,
-            interval_ms: config.heartbeat.map(|own| own.interval_ms as i64),
-            tick_ms: config.tick_ms as i64,
-            sync_limit_ms: (config.tick_ms * config.sync_limit) as i64,
+            interval_ms: config.heartbeat.map(|own| own.interval.millis_i64()),
+            tick_ms: config.tick.millis_i64(),
+            sync_limit_ms: config.sync_limit.millis_i64(),
             timeout_ms_max: timeout_ms_max.into(),
             entries_max,
         }
@@ -651,9 +650,9 @@ impl Peer {
     }
 
     /// Whether a heartbeat is late. Only then does [`Input::Unread`] matter.
-    pub fn is_contact_overdue(&self, contact: Option<Timestamp>, now: Timestamp) -> bool {
+    pub fn is_contact_overdue(&self, contact: Option<PeerTime>, now: PeerTime) -> bool {
         let both = contact.zip(self.config.heartbeat);
-        both.is_some_and(|(contact, heartbeat)| now >= contact.after(2 * heartbeat.interval_ms))
+        both.is_some_and(|(contact, heartbeat)| now >= contact + 2 * heartbeat.interval)
     }
 
     pub fn status(&self) -> Status {
@@ -811,9 +810,9 @@ mod tests {
         let mut before = None;
         let mut times = Vec::new();
         for second in 0..4000 {
-            let now = Timestamp(1000 * second);
-            if let Some(pause_ms) = step_down_cooldown(before, now) {
-                before = Some((now, pause_ms));
+            let now = PeerTime::from_millis(1000 * second);
+            if let Some(pause) = step_down_cooldown(before, now) {
+                before = Some((now, pause));
                 times.push(second);
             }
         }
@@ -822,8 +821,8 @@ mod tests {
             [0, 30, 90, 210, 450, 930, 1530, 2130, 2730, 3330, 3930]
         );
         assert_eq!(
-            step_down_cooldown(before, Timestamp(10_000_000)),
-            Some(30_000)
+            step_down_cooldown(before, PeerTime::from_millis(10_000_000)),
+            Some(Duration::from_secs(30))
         );
     }
 }

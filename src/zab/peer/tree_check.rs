@@ -15,18 +15,20 @@
 //! after a restart the next comparison finds the difference again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::ids::{LinkId, ServerId, Zxid};
+use base::time::PeerTime;
 use proto::additions::tree_check::{Tally, TreeCheck};
 use proto::quorum::QuorumPacket;
 
 use super::{Peer, Role};
 use crate::role::End;
-use crate::{Output, Status, Timestamp};
+use crate::{Output, Status};
 
 const OUTVOTED: &str = "most members have another tree";
 /// The longest pause between two requests for a snapshot, if the snapshots are not installed.
-const RETRY_MS_MAX: u64 = 3_600_000;
+const RETRY_MAX: Duration = Duration::from_secs(3600);
 
 /// What the comparisons have shown about this server's tree. A zxid is that of the first comparison with this result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,13 +56,13 @@ pub(super) struct TreeChecker {
     may_repair: bool,
     /// How many snapshots were requested since the last one was installed, and the earliest time for another.
     attempts: u32,
-    next_attempt: Timestamp,
+    next_attempt: PeerTime,
 }
 
 #[derive(Debug)]
 struct Poll {
     zxid: Zxid,
-    deadline: Timestamp,
+    deadline: PeerTime,
     /// The learners that have not responded yet.
     awaited: BTreeMap<LinkId, ServerId>,
     digests: BTreeMap<ServerId, u64>,
@@ -97,12 +99,12 @@ impl TreeChecker {
     }
 
     /// Whether a snapshot may be requested now. If so, doubles the pause before the next request.
-    fn begin_attempt(&mut self, now: Timestamp, first_pause_ms: u64) -> bool {
+    fn begin_attempt(&mut self, now: PeerTime, first_pause: Duration) -> bool {
         if !self.may_repair || now < self.next_attempt {
             return false;
         }
-        let pause_ms = first_pause_ms.saturating_mul(1 << self.attempts.min(16));
-        self.next_attempt = now.after(pause_ms.min(RETRY_MS_MAX));
+        let pause = first_pause.saturating_mul(1 << self.attempts.min(16));
+        self.next_attempt = now + pause.min(RETRY_MAX);
         self.attempts = self.attempts.saturating_add(1);
         true
     }
@@ -122,7 +124,7 @@ impl Peer {
     /// On a leader, ends a comparison that is overdue, and starts the next.
     pub(super) fn compare_trees(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         may_repair: bool,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
@@ -135,7 +137,7 @@ impl Peer {
             let zxid = committed.max(leader.last_commit_sent());
             self.trees.poll = Some(Poll {
                 zxid,
-                deadline: now.after(self.sync_ms()),
+                deadline: now + self.config.sync_limit,
                 awaited: self.synced_ferrokeepers(),
                 digests: BTreeMap::new(),
             });
@@ -146,7 +148,7 @@ impl Peer {
 
     pub(super) fn tree_measured(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         zxid: Zxid,
         digest: u64,
         out: &mut Vec<Output>,
@@ -165,7 +167,7 @@ impl Peer {
 
     pub(super) fn tree_check_packet(
         &mut self,
-        now: Timestamp,
+        now: PeerTime,
         link: LinkId,
         packet: &QuorumPacket,
         out: &mut Vec<Output>,
@@ -211,7 +213,7 @@ impl Peer {
     }
 
     /// Leader: ends the comparison once a quorum agrees, or no more responses are expected.
-    fn count_digests(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+    fn count_digests(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         let Some(poll) = &mut self.trees.poll else {
             return Ok(());
         };
@@ -245,7 +247,7 @@ impl Peer {
     }
 
     /// Learner: compares the own digest with the tally, once both are there.
-    fn apply_tally(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+    fn apply_tally(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         let Some((zxid, own)) = self.trees.own else {
             return Ok(());
         };
@@ -257,7 +259,7 @@ impl Peer {
             .judge(zxid, own, tally.quorum, tally.sender != own);
         let is_wrong = self.trees.is_wrong();
         let is_sender_right = tally.quorum == Some(tally.sender);
-        if is_wrong && is_sender_right && self.trees.begin_attempt(now, self.sync_ms()) {
+        if is_wrong && is_sender_right && self.trees.begin_attempt(now, self.config.sync_limit) {
             return Err(End::Resync(OUTVOTED.to_owned()));
         }
         // Serving starts and stops only with a role.
@@ -299,9 +301,5 @@ impl Peer {
             Role::Learning(learner) => learner.serving().and(learner.link()),
             _ => None,
         }
-    }
-
-    pub(super) fn sync_ms(&self) -> u64 {
-        self.config.tick_ms * self.config.sync_limit
     }
 }

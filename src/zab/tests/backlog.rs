@@ -51,16 +51,17 @@ fn commit(script: &mut Script, counter: u32) {
     assert_eq!(script.peer.delivered(), zxid);
 }
 
-/// Repeats `input` while the other members stay in touch. Returns when the role ended, if within `ms`.
-fn leaves_after(script: &mut Script, input: &Input, ms: u64) -> Option<u64> {
-    (500..=ms).step_by(500).find(|_| {
+/// Repeats `input` while the other members stay in touch. Returns when the role ended, if within `limit`.
+fn leaves_after(script: &mut Script, input: &Input, limit: Duration) -> Option<Duration> {
+    let times = (1..).map(|step| millis(500) * step);
+    times.take_while(|time| *time <= limit).find(|_| {
         if script.peer.status() == Status::Leading {
             script.from(1, PacketKind::PING, z(2, 0));
             script.from(2, PacketKind::PING, z(2, 0));
         } else {
             script.up(PacketKind::PING, z(2, 0));
         }
-        script.pass(500);
+        script.pass(millis(500));
         script.step(input.clone());
         script.peer.serving().is_none()
     })
@@ -68,10 +69,13 @@ fn leaves_after(script: &mut Script, input: &Input, ms: u64) -> Option<u64> {
 
 #[test]
 fn every_role_ends_after_sync_limit_or_sooner_if_the_backlog_is_full() {
-    for (input, limit_ms) in [(Input::Tick, 5000), (Input::BacklogFull, 2000)] {
+    for (input, limit) in [(Input::Tick, 5000), (Input::BacklogFull, 2000)] {
         for mut script in each_role() {
             commit(&mut script, 1);
-            assert_eq!(leaves_after(&mut script, &input, 10_000), Some(limit_ms));
+            assert_eq!(
+                leaves_after(&mut script, &input, millis(10_000)),
+                Some(millis(limit))
+            );
             assert!(script.peer.is_disk_stalled());
             script.persist_all();
             assert!(!script.peer.is_disk_stalled());
@@ -85,7 +89,10 @@ fn no_role_ends_if_bursts_fill_the_backlog_of_a_working_disk() {
         commit(&mut script, 1);
         // The backlog is never empty.
         for counter in 2..10 {
-            assert_eq!(leaves_after(&mut script, &Input::BacklogFull, 1500), None);
+            assert_eq!(
+                leaves_after(&mut script, &Input::BacklogFull, millis(1500)),
+                None
+            );
             commit(&mut script, counter);
             script.persist();
         }
@@ -99,7 +106,10 @@ fn no_role_ends_while_the_other_disks_commit_nothing() {
     leader.from(1, PacketKind::ACK, z(2, 1));
     follower.up_proposal(z(2, 1));
     for mut script in [leader, follower] {
-        assert_eq!(leaves_after(&mut script, &Input::BacklogFull, 10_000), None);
+        assert_eq!(
+            leaves_after(&mut script, &Input::BacklogFull, millis(10_000)),
+            None
+        );
     }
 }
 
@@ -107,7 +117,7 @@ fn no_role_ends_while_the_other_disks_commit_nothing() {
 fn leader_stays_if_its_followers_are_no_quorum() {
     let mut cluster = ensemble(&[3]);
     cluster.crash(1);
-    cluster.pass(20_000);
+    cluster.pass(millis(20_000));
     assert!(cluster.serves(&[2, 3]));
 }
 
@@ -117,7 +127,7 @@ fn member_that_cannot_vote_for_its_backlog_gives_up_its_clients() {
     commit(&mut script, 1);
     script.step(Input::Down(UP));
     assert!(!script.peer.is_disk_stalled());
-    script.pass(2000);
+    script.pass(millis(2000));
     script.step(Input::Tick);
     assert!(script.peer.is_disk_stalled());
 }
@@ -125,7 +135,7 @@ fn member_that_cannot_vote_for_its_backlog_gives_up_its_clients() {
 #[test]
 fn ensemble_outlasts_a_stall_of_all_disks() {
     let mut cluster = ensemble(&[1, 2, 3]);
-    cluster.pass(3000);
+    cluster.pass(millis(3000));
     for id in 1..=3 {
         cluster.input(id, Input::BacklogFull);
     }
@@ -165,7 +175,7 @@ fn zookeeper_4882_what_was_applied_ahead_of_the_disk_reaches_the_log() {
                 cluster.crash(id);
                 cluster.start(id);
             } else {
-                cluster.pass(20_000);
+                cluster.pass(millis(20_000));
                 assert!(!cluster.serves(&[id]));
                 cluster.resume_disk(id);
             }

@@ -39,7 +39,7 @@ fn run_with_faults(seed: u64, voters: i64) -> Cluster {
     for _ in 0..6000 {
         let turn = rng.next() as usize;
         if !cluster.happen(turn) || rng.one_in(60) {
-            cluster.now = cluster.now.after(1 + rng.below(150));
+            cluster.now += Duration::from_millis(1 + rng.below(150));
             cluster.tick_all();
         }
         if rng.one_in(8) && cluster.leader().is_some() {

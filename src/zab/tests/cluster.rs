@@ -89,7 +89,7 @@ enum Event {
 pub(super) struct Cluster {
     /// The servers that log no fences as leader.
     pub(super) unfenced: Vec<i64>,
-    pub(super) now: Timestamp,
+    pub(super) now: PeerTime,
     pub(super) nodes: BTreeMap<i64, Node>,
     queue: VecDeque<(i64, Channel, Event)>,
     /// All transactions that any server has delivered. Each server has to deliver the same ones.
@@ -114,7 +114,7 @@ impl Cluster {
     pub(super) fn new(members: &Membership) -> Cluster {
         let mut cluster = Cluster {
             unfenced: Vec::new(),
-            now: Timestamp(0),
+            now: PeerTime::ZERO,
             nodes: BTreeMap::new(),
             queue: VecDeque::new(),
             history: Vec::new(),
@@ -523,7 +523,7 @@ impl Cluster {
     pub(super) fn jump(&mut self) {
         let peers = self.nodes.values().filter_map(|node| node.peer.as_ref());
         let next = peers.filter_map(Peer::deadline).min();
-        self.now = next.unwrap_or(self.now).max(self.now.after(1));
+        self.now = next.unwrap_or(self.now).max(self.now + millis(1));
         self.tick_all();
         self.run();
     }
@@ -535,8 +535,8 @@ impl Cluster {
         }
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
-        let end = self.now.after(ms);
+    pub(super) fn pass(&mut self, length: Duration) {
+        let end = self.now + length;
         while self.now < end {
             self.jump();
         }

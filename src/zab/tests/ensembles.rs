@@ -232,7 +232,7 @@ fn all_crash_and_come_back() {
 fn an_idle_ensemble_stays_as_it_is() {
     let mut cluster = running(3, 1);
     cluster.commit(1);
-    cluster.pass(120_000);
+    cluster.pass(millis(120_000));
     assert_eq!(cluster.leader(), Some(3));
     for node in cluster.nodes.values() {
         assert_eq!(node.store.current, Epoch(1));

@@ -8,7 +8,7 @@ use super::*;
 /// Three voters, of which server 3 leads, and an observer.
 fn ensemble() -> Cluster {
     let mut cluster = Cluster::new(&members(3, 1));
-    cluster.heartbeat = Some(Heartbeat::with_timeout(500));
+    cluster.heartbeat = Some(Heartbeat::with_timeout(millis(500)));
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3, 4]);
     assert_eq!(cluster.leader(), Some(3));
@@ -112,7 +112,7 @@ fn leader_chooses_the_highest_id_that_responds() {
     let began = cluster.now;
     cluster.input(2, request(None));
     cluster.until("the hand-over", |cluster| cluster.leader() == Some(1));
-    assert!(cluster.now <= began.after(200));
+    assert!(cluster.now <= began + millis(200));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn election_follows_if_the_designated_successor_dies() {
     run_until(&mut cluster, |cluster| !cluster.serves(&[1]));
     cluster.crash(1);
     cluster.until_served_by(&[2, 3]);
-    assert!(cluster.now < began.after(3000), "far below initLimit");
+    assert!(cluster.now < began + millis(3000), "far below initLimit");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn successor_gives_up_if_no_other_voter_was_told() {
     cluster.crash(3);
     cluster.reconnect(2);
     cluster.until_served_by(&[1, 2]);
-    assert!(cluster.now < began.after(3000), "far below initLimit");
+    assert!(cluster.now < began + millis(3000), "far below initLimit");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn learners_wait_for_a_successor_with_a_slow_disk() {
     let mut cluster = ensemble();
     cluster.stall_disk(1);
     cluster.input(3, request(Some(1)));
-    cluster.pass(2000);
+    cluster.pass(millis(2000));
     cluster.resume_disk(1);
     cluster.until_served_by(&[1, 2, 3]);
     assert_eq!(cluster.leader(), Some(1));
@@ -183,7 +183,7 @@ fn successor_gives_up_when_its_learners_have() {
     assert_eq!(cluster.peer(1).status(), Status::Looking);
     cluster.resume_disk(1);
     cluster.until_served_by(&[1, 2, 3]);
-    assert!(cluster.now < began.after(6000), "below initLimit");
+    assert!(cluster.now < began + millis(6000), "below initLimit");
 }
 
 #[test]
@@ -205,14 +205,14 @@ fn stopping_leader_hands_over_and_does_not_follow() {
 fn leader_hands_over_before_the_zxid_counter_ends() {
     let mut cluster = Cluster::new(&members(3, 0));
     cluster.counter_end = 128;
-    cluster.heartbeat = Some(Heartbeat::with_timeout(500));
+    cluster.heartbeat = Some(Heartbeat::with_timeout(millis(500)));
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3]);
     cluster.commit(125);
-    cluster.pass(2000);
+    cluster.pass(millis(2000));
     assert_eq!(cluster.leader(), Some(3));
     cluster.commit(1);
-    cluster.pass(2000);
+    cluster.pass(millis(2000));
     assert_eq!(cluster.leader(), Some(2));
     assert_eq!(cluster.history.len(), 126);
 }

@@ -10,8 +10,8 @@ use super::script::{Script, UP, said, used};
 use super::*;
 
 const HEARTBEAT: Heartbeat = Heartbeat {
-    interval_ms: 100,
-    timeout_ms: 500,
+    interval: Duration::from_millis(100),
+    timeout: Duration::from_millis(500),
 };
 
 fn with_heartbeat(id: i64) -> PeerConfig {
@@ -27,15 +27,13 @@ fn cluster(voters: i64) -> Cluster {
     cluster.heartbeat = Some(HEARTBEAT);
     cluster.start_all();
     cluster.until_served_by(&(1..=voters).collect::<Vec<_>>());
-    cluster.pass(1000);
+    cluster.pass(millis(1000));
     assert_eq!(cluster.leader(), Some(voters));
     cluster
 }
 
-fn contact_age_ms(cluster: &Cluster, id: i64) -> u64 {
-    cluster
-        .now
-        .ms_since(cluster.nodes[&id].leases.contact().unwrap())
+fn contact_age(cluster: &Cluster, id: i64) -> Duration {
+    cluster.now - cluster.nodes[&id].leases.contact().unwrap()
 }
 
 fn lease(responses: i64) -> Input {
@@ -74,13 +72,13 @@ fn leased_follower() -> Script {
 }
 
 /// Ticks at each deadline, and returns the time until the role ends.
-fn ms_until_looking(script: &mut Script) -> u64 {
+fn time_until_looking(script: &mut Script) -> Duration {
     let began = script.now;
     while script.peer.status() != Status::Looking {
         script.now = script.now.max(script.peer.deadline().unwrap());
         script.tick();
     }
-    script.now.ms_since(began)
+    script.now - began
 }
 
 #[test]
@@ -88,7 +86,7 @@ fn healthy_members_keep_their_leader_and_a_recent_contact() {
     let mut cluster = cluster(5);
     for _ in 0..300 {
         cluster.jump();
-        assert!((1..=5).all(|id| contact_age_ms(&cluster, id) <= 300));
+        assert!((1..=5).all(|id| contact_age(&cluster, id) <= millis(300)));
         assert!(
             !cluster
                 .peer(5)
@@ -104,7 +102,7 @@ fn silent_leader_is_replaced_after_the_timeout_and_its_contact_stays_behind() {
     let cut_at = cluster.now;
     cluster.muted.extend([(3, 1), (3, 2), (1, 3), (2, 3)]);
     cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
-    assert!((400..=510).contains(&cluster.now.ms_since(cut_at)));
+    assert!((millis(400)..=millis(510)).contains(&(cluster.now - cut_at)));
     assert!(cluster.nodes[&3].leases.contact().unwrap() <= cut_at);
 }
 
@@ -113,7 +111,7 @@ fn leader_that_hears_nobody_steps_down_before_sync_limit() {
     let mut cluster = cluster(3);
     let cut_at = cluster.now;
     cluster.muted.extend([(1, 3), (2, 3)]);
-    cluster.pass(1000);
+    cluster.pass(millis(1000));
     for id in 1..=3 {
         assert!(
             cluster.nodes[&id].leases.contact().unwrap() <= cut_at,
@@ -121,7 +119,7 @@ fn leader_that_hears_nobody_steps_down_before_sync_limit() {
         );
     }
     cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
-    assert!(cluster.now.ms_since(cut_at) <= 2200);
+    assert!(cluster.now - cut_at <= millis(2200));
 }
 
 #[test]
@@ -141,9 +139,9 @@ fn learner_that_is_not_heard_loses_its_lease() {
     let mut cluster = cluster(3);
     let cut_at = cluster.now;
     cluster.muted.insert((1, 3));
-    cluster.pass(3000);
+    cluster.pass(millis(3000));
     assert!(cluster.nodes[&1].leases.contact().unwrap() <= cut_at);
-    assert!(contact_age_ms(&cluster, 2) <= 300 && contact_age_ms(&cluster, 3) <= 100);
+    assert!(contact_age(&cluster, 2) <= millis(300) && contact_age(&cluster, 3) <= millis(100));
 }
 
 #[test]
@@ -151,7 +149,7 @@ fn follower_in_the_leaders_minority_loses_its_lease() {
     let mut cluster = cluster(5);
     let cut_at = cluster.now;
     cluster.muted.extend([(1, 5), (2, 5), (3, 5)]);
-    cluster.pass(1000);
+    cluster.pass(millis(1000));
     assert!(cluster.serves(&[4, 5]));
     assert!(cluster.nodes[&4].leases.contact().unwrap() <= cut_at);
 }
@@ -169,10 +167,10 @@ fn leader_dates_its_contact_by_the_ping_and_sends_no_lease_to_java() {
     script.ack_epoch(1, 1, z(1, 3));
     script.persist_all();
     script.from(1, PacketKind::ACK, z(2, 0));
-    assert_eq!(script.pass(10), ["1 <- PING 2.0"]);
+    assert_eq!(script.pass(millis(10)), ["1 <- PING 2.0"]);
     let first_ping = script.now;
-    assert_eq!(script.pass(100), ["1 <- PING 2.0"]);
-    script.now = script.now.after(3000);
+    assert_eq!(script.pass(millis(100)), ["1 <- PING 2.0"]);
+    script.now += millis(3000);
     script.from(1, PacketKind::PING, z(2, 0));
     assert_eq!(script.leases.contact(), Some(first_ping));
 }
@@ -180,13 +178,13 @@ fn leader_dates_its_contact_by_the_ping_and_sends_no_lease_to_java() {
 #[test]
 fn follower_dates_its_contact_by_its_own_response() {
     let mut script = leased_follower();
-    script.now = script.now.after(100);
+    script.now += millis(100);
     let first = script.now;
     script.up(PacketKind::PING, z(2, 0));
-    script.now = script.now.after(100);
+    script.now += millis(100);
     script.up(PacketKind::PING, z(2, 0));
     // The lease has waited in the socket during a freeze.
-    script.now = script.now.after(3000);
+    script.now += millis(3000);
     script.step(lease(1));
     assert_eq!(script.leases.contact(), Some(first));
     for unknown in [0, 3, -1, i64::MAX] {
@@ -194,7 +192,7 @@ fn follower_dates_its_contact_by_its_own_response() {
     }
     assert_eq!(script.leases.contact(), Some(first));
     script.step(lease(2));
-    assert_eq!(script.leases.contact(), Some(first.after(100)));
+    assert_eq!(script.leases.contact(), Some(first + millis(100)));
 }
 
 #[test]
@@ -205,51 +203,51 @@ fn sync_limit_applies_under_a_java_leader_and_without_heartbeats() {
     serve_with_lease(&mut switched_off);
     for mut script in [under_java, switched_off] {
         assert_eq!(script.leases.contact(), None);
-        assert_eq!(ms_until_looking(&mut script), 5000);
+        assert_eq!(time_until_looking(&mut script), millis(5000));
     }
 }
 
 #[test]
 fn own_pause_and_unread_input_are_not_silence() {
-    assert_eq!(ms_until_looking(&mut leased_follower()), 500);
+    assert_eq!(time_until_looking(&mut leased_follower()), millis(500));
 
     let mut frozen = leased_follower();
-    assert_eq!(frozen.pass(3000), ["9 <- touches -1"]);
+    assert_eq!(frozen.pass(millis(3000)), ["9 <- touches -1"]);
     assert!(
         frozen
             .peer
             .is_contact_overdue(frozen.leases.contact(), frozen.now)
     );
-    assert_eq!(ms_until_looking(&mut frozen), 300);
+    assert_eq!(time_until_looking(&mut frozen), millis(300));
 
     let mut busy = leased_follower();
     for _ in 0..20 {
-        busy.now = busy.now.after(100);
+        busy.now += millis(100);
         busy.step(Input::Unread(UP));
         busy.tick();
     }
-    assert_eq!(ms_until_looking(&mut busy), 500);
+    assert_eq!(time_until_looking(&mut busy), millis(500));
 }
 
 #[test]
 fn gaps_raise_the_timeout_for_a_while() {
-    for (healthy_pings, timeout_ms) in [(0, 800), (600, 500)] {
+    for (healthy_pings, timeout) in [(0, 800), (600, 500)] {
         let mut script = leased_follower();
-        (0..4).for_each(|_| drop(script.pass(100)));
+        (0..4).for_each(|_| drop(script.pass(millis(100))));
         script.up(PacketKind::PING, z(2, 0));
         for _ in 0..healthy_pings {
-            script.pass(100);
+            script.pass(millis(100));
             script.up(PacketKind::PING, z(2, 0));
         }
-        assert_eq!(ms_until_looking(&mut script), timeout_ms);
+        assert_eq!(time_until_looking(&mut script), millis(timeout));
     }
 }
 
 #[test]
 fn false_suspicion_doubles_the_timeout() {
     let mut script = leased_follower();
-    for timeout_ms in [500, 1000, 2000, 4000, 5000] {
-        assert_eq!(ms_until_looking(&mut script), timeout_ms);
+    for timeout in [500, 1000, 2000, 4000, 5000] {
+        assert_eq!(time_until_looking(&mut script), millis(timeout));
         script.persist_all();
         acknowledge(&mut script);
         serve_with_lease(&mut script);
@@ -268,14 +266,14 @@ fn raised_timeout_does_not_delay_an_election_that_another_voter_has_begun() {
     let cut_at = cluster.now;
     cluster.muted.extend([(3, 1), (3, 2), (1, 3), (2, 3)]);
     cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
-    assert!(cluster.now.ms_since(cut_at) <= 610);
+    assert!(cluster.now - cut_at <= millis(610));
 
-    cluster.pass(1000);
+    cluster.pass(millis(1000));
     let cut_at = cluster.now;
     cluster.muted.insert((2, 1));
     cluster.until("suspicion", |cluster| !cluster.serves(&[1]));
     assert!(
-        cluster.now.ms_since(cut_at) <= 510,
+        cluster.now - cut_at <= millis(510),
         "gaps belong to a leader"
     );
 }
@@ -293,9 +291,9 @@ fn connection_that_a_proxy_closes_before_the_leader_listens_is_dialled_again() {
         }
         script.now = script.peer.deadline().unwrap();
         assert_eq!(script.tick(), ["dial 2"]);
-        dialled_at.push(script.now.ms_since(began));
+        dialled_at.push(script.now - began);
     }
-    assert_eq!(dialled_at, [5, 10, 20, 40, 80, 160, 320]);
+    assert_eq!(dialled_at, [5, 10, 20, 40, 80, 160, 320].map(millis));
 }
 
 #[test]
@@ -304,15 +302,15 @@ fn leases_alone_prevent_suspicion_until_sync_limit() {
     let began = script.now;
     while script.peer.serving().is_some() {
         script.step(lease(0));
-        script.pass(50);
+        script.pass(millis(50));
     }
-    assert_eq!(script.now.ms_since(began), 5000);
+    assert_eq!(script.now - began, millis(5000));
 }
 
 #[test]
 fn suspected_leader_is_not_awaited_once_another_voter_has_left() {
     let mut script = leased_follower();
-    ms_until_looking(&mut script);
+    time_until_looking(&mut script);
     script.persist_all();
     script.find_leader();
     script.step(Input::Connected(ServerId(2), UP));
@@ -321,7 +319,7 @@ fn suspected_leader_is_not_awaited_once_another_voter_has_left() {
         ..said(PeerState::Looking, 3, z(1, 3), 2)
     };
     script.step(Input::Notification(ServerId(3), looking));
-    assert_eq!(ms_until_looking(&mut script), 500);
+    assert_eq!(time_until_looking(&mut script), millis(500));
 }
 
 #[test]
@@ -350,12 +348,12 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     assert_eq!(out, ["4 <- lease 0", "4 <- UPTODATE -1"]);
     assert_eq!(script.tick(), ["4 <- lease 0", "4 <- PING 1.3"]);
 
-    script.now = script.now.after(70);
+    script.now += millis(70);
     let out = script.from(4, PacketKind::PING, z(1, 3));
     assert_eq!(out, ["4 upward PING"]);
     // The observer's touches go with this server's second response, so only a lease for that response covers them.
     for (own_responses, responses) in [(1, 0), (2, 1)] {
-        script.now = script.now.after(100);
+        script.now += millis(100);
         script.up(PacketKind::PING, z(2, 0));
         script.step(lease(own_responses));
         assert_eq!(script.tick()[0], format!("4 <- lease {responses}"));

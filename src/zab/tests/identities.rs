@@ -89,7 +89,7 @@ fn all_members_store_one_identity_that_outlives_leaders() {
 fn foreign_member_stays_out_through_elections() {
     let mut cluster = serving(3, 0);
     restart_as(&mut cluster, 1, record(OTHERS).identity.unwrap());
-    cluster.pass(5000);
+    cluster.pass(millis(5000));
     assert_eq!(cluster.established.len(), 1, "the leader stays");
     let others = vec![ServerId(2), ServerId(3)];
     assert_eq!(
@@ -98,7 +98,7 @@ fn foreign_member_stays_out_through_elections() {
     );
 
     cluster.crash(3);
-    cluster.pass(30_000);
+    cluster.pass(millis(30_000));
     assert_eq!(
         (cluster.leader(), cluster.peer(2).exclusion()),
         (None, None)
@@ -214,10 +214,10 @@ fn identity_is_confirmed_only_by_a_quorum_of_ferrokeeper_voters() {
     script.step(Input::Down(LinkId(1)));
     greet(&mut script, 1, 2, "");
     script.ack_epoch(1, -1, z(1, 3));
-    script.pass(500);
+    script.pass(millis(500));
     assert!(!is_confirmed(&script));
     script.from(1, PacketKind::ACK, z(2, 0));
-    script.pass(500);
+    script.pass(millis(500));
     assert!(is_confirmed(&script));
 }
 
@@ -267,7 +267,7 @@ fn old_members_form_no_quorum_for_as_long_as_they_hear_a_successor() {
     (2..=3).for_each(|id| cluster.crash(id));
     recover(&mut cluster, 1);
     (2..=3).for_each(|id| cluster.start(id));
-    cluster.pass(200_000);
+    cluster.pass(millis(200_000));
     assert_eq!((cluster.leader(), cluster.established.len()), (None, 1));
     assert_eq!(
         cluster.peer(2).exclusion(),
@@ -275,7 +275,7 @@ fn old_members_form_no_quorum_for_as_long_as_they_hear_a_successor() {
     );
 
     cluster.crash(1);
-    cluster.pass(7000);
+    cluster.pass(millis(7000));
     assert!(cluster.serves(&[2, 3]));
 }
 
@@ -309,7 +309,7 @@ fn restart_undoes_yielding_to_a_recovery_that_never_came() {
         let forged = record(RECOVERED).identity.unwrap();
         cluster.input(id, Input::Recovered(forged, z(9, 9)));
     }
-    cluster.pass(60_000);
+    cluster.pass(millis(60_000));
     assert_eq!(cluster.leader(), None);
     (1..=3).for_each(|id| cluster.crash(id));
     cluster.start_all();

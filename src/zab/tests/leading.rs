@@ -48,7 +48,7 @@ fn voter_with_later_epoch_forces_election_with_higher_epoch() {
         };
         script.step(Input::Notification(ServerId(id), vote));
     }
-    assert_eq!(script.pass(200), ["became Leading"]);
+    assert_eq!(script.pass(millis(200)), ["became Leading"]);
     assert_eq!(script.greet(1, 2), ["write accepted 8"]);
 }
 
@@ -429,7 +429,7 @@ fn a_sync_is_answered_when_a_quorum_still_follows() {
     let mut script = Script::leading_two(used(3, 3));
     let pings = ["1 <- PING 2.0", "2 <- PING 2.0"];
     // These pings are sent before the syncs, so answers to them do not count.
-    assert_eq!(script.pass(500), pings);
+    assert_eq!(script.pass(millis(500)), pings);
     assert_eq!(script.step(Input::SyncHere(z(2, 0))), pings);
     assert_eq!(script.step(Input::Sync(LinkId(1), z(2, 0))), NONE);
     let mut respond = || script.from(1, PacketKind::PING, z(2, 0)).split_off(1);
@@ -495,7 +495,7 @@ fn sole_voter_answers_syncs_immediately() {
     script.tick();
     while script.peer.serving().is_none() {
         script.persist_all();
-        script.pass(200);
+        script.pass(millis(200));
     }
     let epoch = script.peer.serving().unwrap();
     let out = script.step(Input::SyncHere(Zxid::new(epoch, 0)));
@@ -524,12 +524,12 @@ fn learners_are_pinged_from_newleader_on_twice_a_tick() {
     script.greet(1, 1);
     script.persist_all();
     script.ack_epoch(1, 1, z(1, 3));
-    assert_eq!(script.pass(500), NONE);
+    assert_eq!(script.pass(millis(500)), NONE);
     script.persist_all();
-    assert_eq!(script.pass(500), ["1 <- PING 1.3"]);
+    assert_eq!(script.pass(millis(500)), ["1 <- PING 1.3"]);
     script.from(1, PacketKind::ACK, z(2, 0));
-    assert_eq!(script.pass(500), ["1 <- PING 2.0"]);
-    assert_eq!(script.peer.deadline(), Some(script.now.after(500)));
+    assert_eq!(script.pass(millis(500)), ["1 <- PING 2.0"]);
+    assert_eq!(script.peer.deadline(), Some(script.now + millis(500)));
 }
 
 #[test]
@@ -537,11 +537,11 @@ fn a_leader_whose_followers_are_silent_steps_down() {
     let mut script = Script::leading_two(used(3, 3));
     let mut out = Vec::new();
     for _ in 0..9 {
-        out.extend(script.pass(500));
+        out.extend(script.pass(millis(500)));
     }
     assert!(!out.contains(&"became Looking".to_owned()));
-    out.extend(script.pass(500));
-    out.extend(script.pass(500));
+    out.extend(script.pass(millis(500)));
+    out.extend(script.pass(millis(500)));
     assert!(out.contains(&"became Looking".to_owned()), "{out:?}");
     assert_eq!(script.peer.serving(), None);
 }
@@ -551,7 +551,7 @@ fn partial_packet_resets_learner_timeout() {
     let mut script = Script::leading_two(used(3, 3));
     for _ in 0..20 {
         script.step(Input::Heard(LinkId(1)));
-        let out = script.pass(500);
+        let out = script.pass(millis(500));
         assert!(!out.contains(&"1 close".to_owned()), "{out:?}");
     }
     assert!(script.peer.serving().is_some());
@@ -560,13 +560,17 @@ fn partial_packet_resets_learner_timeout() {
 #[test]
 fn a_leader_without_a_quorum_in_time_looks_again() {
     let mut script = Script::leading(used(3, 3));
-    assert_eq!(script.pass(9_999), NONE);
-    assert_eq!(script.pass(1), ["became Looking"]);
+    assert_eq!(script.pass(millis(9_999)), NONE);
+    assert_eq!(script.pass(millis(1)), ["became Looking"]);
     let mut script = Script::leading(used(3, 3));
-    script.pass(5_000);
+    script.pass(millis(5_000));
     script.greet(1, 1);
     script.persist_all();
-    assert_eq!(script.pass(9_000), NONE, "each wait has its own time");
+    assert_eq!(
+        script.pass(millis(9_000)),
+        NONE,
+        "each wait has its own time"
+    );
 }
 
 #[test]
@@ -578,9 +582,9 @@ fn joining_observers_do_not_extend_wait_for_quorum() {
     script.persist_all();
     script.greet(4, 1);
     script.ack_epoch(4, 1, z(1, 1));
-    script.pass(9_000);
+    script.pass(millis(9_000));
     script.step(Input::Sent(LinkId(4)));
-    let out = script.pass(1_000);
+    let out = script.pass(millis(1_000));
     assert!(out.contains(&"became Looking".to_owned()), "{out:?}");
 }
 
@@ -593,14 +597,14 @@ fn leader_waits_for_voter_that_is_receiving_history() {
     script.ack_epoch(1, 1, z(1, 1));
     script.persist_all();
     for _ in 0..100 {
-        let out = script.pass(500);
+        let out = script.pass(millis(500));
         assert_eq!(out, ["1 <- PING 1.3"]);
         assert!(script.peer.deadline() > Some(script.now));
     }
     script.step(Input::Sent(LinkId(1)));
-    script.pass(9_999);
+    script.pass(millis(9_999));
     assert_eq!(script.peer.status(), Status::Leading);
-    script.pass(1);
+    script.pass(millis(1));
     assert_eq!(script.peer.status(), Status::Looking);
 }
 
@@ -612,7 +616,7 @@ fn follower_with_late_acks_is_disconnected() {
     script.from(1, PacketKind::ACK, z(2, 1));
     let mut wait = |passes, pinged| {
         for _ in 0..passes {
-            let out = script.pass(500);
+            let out = script.pass(millis(500));
             assert_eq!(out, ["1 <- PING 2.1", "2 <- PING 2.1"]);
             for id in [1, 2] {
                 script.from(id, PacketKind::PING, pinged);
@@ -622,7 +626,7 @@ fn follower_with_late_acks_is_disconnected() {
     // As long as the follower answers earlier pings, the proposal is still in flight.
     wait(30, z(2, 0));
     wait(11, z(2, 1));
-    assert_eq!(script.pass(500), ["2 close", "1 <- PING 2.1"]);
+    assert_eq!(script.pass(millis(500)), ["2 close", "1 <- PING 2.1"]);
 }
 
 #[test]
@@ -638,7 +642,7 @@ fn the_log_is_needed_until_a_learner_has_what_was_held_back_for_it() {
     script.propose([z(2, 1)]);
     script.persist_all();
     script.from(1, PacketKind::ACK, z(2, 1));
-    let pings = script.pass(500);
+    let pings = script.pass(millis(500));
     assert_eq!(pings.last().unwrap(), "4 <- PING 1.3", "it has no more yet");
     let out = script.from(4, PacketKind::ACK, z(2, 0));
     assert_eq!(out[1], "4 <- history (1.3, 2.1] Inform");
@@ -656,7 +660,7 @@ fn leader_with_full_disk_steps_down_if_followers_form_quorum() {
     let pause = script.peer.deadline();
     assert_eq!(
         pause,
-        Some(script.now.after(2000)),
+        Some(script.now + millis(2000)),
         "an election without it"
     );
 
@@ -719,17 +723,17 @@ fn a_learner_that_connects_again_replaces_its_older_connection() {
     assert_eq!(out, ["7 <- LEADERINFO 2.0"]);
 
     let (mut script, _) = connect_again();
-    script.pass(500);
-    let out = script.pass(500);
+    script.pass(millis(500));
+    let out = script.pass(millis(500));
     assert_eq!(out[..2], ["1 close", "7 <- LEADERINFO 2.0"], "it is silent");
 }
 
 #[test]
 fn duplicate_id_of_live_learner_is_rejected() {
     let (mut script, _) = connect_again();
-    script.pass(500);
+    script.pass(millis(500));
     script.from(1, PacketKind::PING, z(2, 0));
-    assert_eq!(script.pass(500)[0], "7 close");
+    assert_eq!(script.pass(millis(500))[0], "7 close");
     let mut learners = script.peer.learners().into_iter();
     assert!(learners.any(|one| one.link == LinkId(1) && one.is_synced));
 }
@@ -756,7 +760,7 @@ fn silent_learner_is_disconnected_except_during_transfer() {
         let wait = |script: &mut Script| {
             let mut out = Vec::new();
             for _ in 0..22 {
-                out.extend(script.pass(500));
+                out.extend(script.pass(millis(500)));
                 for id in [1, 2] {
                     script.from(id, PacketKind::PING, z(2, 0));
                 }

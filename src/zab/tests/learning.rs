@@ -48,7 +48,7 @@ fn learner_leaves_leader_with_old_epoch() {
     assert_eq!(script.step(Input::Packet(UP, leader_info(3))), LOOKING);
     assert_eq!(
         script.peer.deadline(),
-        Some(script.now.after(200)),
+        Some(script.now + millis(200)),
         "not found again at once"
     );
 }
@@ -247,12 +247,14 @@ fn server_without_its_tree_neither_votes_nor_delivers() {
     let vote = Input::Notification(ServerId(2), said(PeerState::Looking, 1, z(1, 5), 1));
     let mut out = Vec::new();
     for input in [Input::Tick, vote, Input::WasCommitted(z(1, 4))] {
-        script.peer.step(script.now.after(60_000), input, &mut out);
+        script
+            .peer
+            .step(script.now + millis(60_000), input, &mut out);
     }
     assert_eq!(out, []);
 
     let reloaded = Input::Persisted(Mark::DropSnapshot(UP));
-    script.now = script.now.after(60_000);
+    script.now += millis(60_000);
     script.peer.step(script.now, reloaded, &mut out);
     let is_vote =
         |output: &Output| matches!(output, Output::Notify(_, vote) if vote.zxid == z(1, 5).0);
@@ -526,16 +528,16 @@ fn sync_responses_are_dropped_when_role_ends() {
 #[test]
 fn leader_timeout_is_init_limit_then_sync_limit() {
     let mut script = Script::asking(used(3, 3), 2);
-    assert_eq!(script.pass(9_999), NONE);
-    assert_eq!(script.pass(1), LOOKING);
+    assert_eq!(script.pass(millis(9_999)), NONE);
+    assert_eq!(script.pass(millis(1)), LOOKING);
     let mut script = Script::serving(used(3, 3));
-    assert_eq!(script.pass(4_999), NONE);
+    assert_eq!(script.pass(millis(4_999)), NONE);
     script.up(PacketKind::PING, z(2, 0));
-    assert_eq!(script.pass(4_999), NONE);
+    assert_eq!(script.pass(millis(4_999)), NONE);
     // A large packet is arriving.
     script.step(Input::Heard(UP));
-    assert_eq!(script.pass(4_999), NONE);
-    assert_eq!(script.pass(1), LOOKING);
+    assert_eq!(script.pass(millis(4_999)), NONE);
+    assert_eq!(script.pass(millis(1)), LOOKING);
 }
 
 #[test]
@@ -745,7 +747,7 @@ fn an_observer_is_informed_and_acknowledges_nothing() {
 fn an_observer_pauses_before_it_looks_again() {
     let mut script = Script::observing(used(3, 3));
     script.step(Input::Unreachable(ServerId(2)));
-    assert_eq!(script.peer.deadline(), Some(script.now.after(100)));
+    assert_eq!(script.peer.deadline(), Some(script.now + millis(100)));
 }
 
 #[test]
@@ -806,7 +808,7 @@ fn the_vote_that_brings_a_newer_configuration_counts() {
     };
     script.step(Input::Notification(ServerId(3), vote));
     assert_eq!(script.peer.committed_config().version, newer.version);
-    let out = script.pass(200);
+    let out = script.pass(millis(200));
     assert_eq!(out, ["became Following(ServerId(3))"]);
 }
 

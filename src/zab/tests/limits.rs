@@ -115,10 +115,15 @@ fn observers_that_came_before_the_epoch_are_limited_too() {
     assert!(is_there("5 close") && !is_there("4 close"), "{out:?}");
 }
 
-/// A leader is waiting for epochs, and server `voter` goes back to LOOKING after `after` milliseconds.
-fn voter_looks(by: &[i64], voter: i64, max: Option<u64>, after: u64) -> (Vec<String>, u64) {
+/// A leader is waiting for epochs, and server `voter` goes back to LOOKING after `after`.
+fn voter_looks(
+    by: &[i64],
+    voter: i64,
+    max: Option<Duration>,
+    after: Duration,
+) -> (Vec<String>, u64) {
     let mut config = config(3, members(5, 0));
-    config.epoch_wait_ms_max = max;
+    config.epoch_wait_max = max;
     let mut script = Script::elected_with(config, used(3, 3), by);
     script.pass(after);
     let vote = said(proto::election::PeerState::Looking, 3, z(1, 3), 1);
@@ -130,18 +135,24 @@ fn voter_looks(by: &[i64], voter: i64, max: Option<u64>, after: u64) -> (Vec<Str
 fn leader_past_epoch_wait_gives_up_when_voter_is_looking() {
     let gives_up = (vec!["became Looking".to_owned()], 1);
     let goes_on = (Vec::new(), 0);
-    assert_eq!(voter_looks(&[1, 2], 1, Some(1000), 1001), gives_up);
-    assert_eq!(voter_looks(&[1, 2], 1, Some(1000), 1000), goes_on);
-    assert_eq!(voter_looks(&[1, 2], 1, None, 5000), goes_on);
     assert_eq!(
-        voter_looks(&[1, 2], 4, Some(1000), 5000),
+        voter_looks(&[1, 2], 1, Some(millis(1000)), millis(1001)),
+        gives_up
+    );
+    assert_eq!(
+        voter_looks(&[1, 2], 1, Some(millis(1000)), millis(1000)),
+        goes_on
+    );
+    assert_eq!(voter_looks(&[1, 2], 1, None, millis(5000)), goes_on);
+    assert_eq!(
+        voter_looks(&[1, 2], 4, Some(millis(1000)), millis(5000)),
         goes_on,
         "it is none of those who elected it"
     );
 }
 
 /// Server 1 elects server 3, and then sends this vote. Returns how long server 3 keeps leading.
-fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
+fn leads_for(leader: i64, round: i64, is_joined: bool) -> Duration {
     let mut script = Script::elected_with(config(3, members(3, 0)), used(3, 3), &[1]);
     let vote = Notification {
         election_epoch: round,
@@ -154,28 +165,28 @@ fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
     }
     let began = script.now;
     while script.peer.status() == Status::Leading {
-        script.pass(script.peer.deadline().unwrap().0 - script.now.0);
+        script.pass(script.peer.deadline().unwrap() - script.now);
     }
-    script.now.0 - began.0
+    script.now - began
 }
 
 #[test]
 fn leader_gives_up_early_when_vote_is_withdrawn() {
     let config = config(3, members(3, 0));
-    let short = config.tick_ms / 2;
-    let long = config.tick_ms * config.init_limit;
-    assert_eq!(leads_on_ms(2, 1, false), short, "another candidate");
-    assert_eq!(leads_on_ms(3, 2, false), short, "another round");
-    assert_eq!(leads_on_ms(3, 1, false), long, "the vote is repeated");
-    assert_eq!(leads_on_ms(2, 1, true), long, "another voter has come");
+    let short = config.tick / 2;
+    let long = config.init_limit;
+    assert_eq!(leads_for(2, 1, false), short, "another candidate");
+    assert_eq!(leads_for(3, 2, false), short, "another round");
+    assert_eq!(leads_for(3, 1, false), long, "the vote is repeated");
+    assert_eq!(leads_for(2, 1, true), long, "another voter has come");
 }
 
 /// Server 1 votes but cannot reach the quorum port, so it withdraws each vote. Server 2 is slow to connect.
 #[test]
 fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     let config = config(3, members(3, 0));
-    let short = config.tick_ms / 2;
-    let long = config.tick_ms * config.init_limit;
+    let short = config.tick / 2;
+    let long = config.init_limit;
     let mut script = Script::elected_with(config, used(3, 3), &[1]);
     let vote = |leader, round| {
         let looking = proto::election::PeerState::Looking;
@@ -189,23 +200,23 @@ fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
         script.step(vote(1, 2 * round));
         let began = script.now;
         while script.peer.status() == Status::Leading {
-            script.pass(script.peer.deadline().unwrap().0 - script.now.0);
+            script.pass(script.peer.deadline().unwrap() - script.now);
         }
-        assert_eq!(script.now.0 - began.0, long.min(short << (round - 2)));
+        assert_eq!(script.now - began, long.min(short * (1 << (round - 2))));
         if round > 2 {
             // The server yields, and stands again because no other candidate appears.
             script.step(vote(3, 2 * round));
             script.pass(2 * long);
         }
         script.step(vote(3, 2 * round));
-        assert_eq!(script.pass(200), ["became Leading"]);
+        assert_eq!(script.pass(millis(200)), ["became Leading"]);
     }
 }
 
 /// A Java leader keeps proposing after designating a successor, so the old leader's log is the longer one.
 #[test]
 fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
-    let leads_on_ms = |ahead: i64, is_joined: bool| {
+    let leads_for = |ahead: i64, is_joined: bool| {
         let mut script = Script::elected(config(3, members(3, 1)), used(3, 3));
         for id in [1, 2, 4] {
             script.greet(id, 1);
@@ -218,25 +229,25 @@ fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
         }
         let began = script.now;
         while script.peer.status() == Status::Leading {
-            script.pass(script.peer.deadline().unwrap().0 - script.now.0);
+            script.pass(script.peer.deadline().unwrap() - script.now);
         }
-        script.now.0 - began.0
+        script.now - began
     };
     let config = config(3, members(3, 1));
-    let short = config.tick_ms / 2;
-    let long = config.tick_ms * config.init_limit;
-    assert_eq!(leads_on_ms(1, false), short);
-    assert_eq!(leads_on_ms(1, true), long, "another voter has promised");
-    assert_eq!(leads_on_ms(4, false), long, "an observer cannot lead");
+    let short = config.tick / 2;
+    let long = config.init_limit;
+    assert_eq!(leads_for(1, false), short);
+    assert_eq!(leads_for(1, true), long, "another voter has promised");
+    assert_eq!(leads_for(4, false), long, "an observer cannot lead");
 }
 
 #[test]
 fn leader_with_fixed_epoch_ignores_looking_voters() {
     let mut config = config(3, members(3, 0));
-    config.epoch_wait_ms_max = Some(0);
+    config.epoch_wait_max = Some(Duration::ZERO);
     let mut script = Script::elected(config, used(3, 3));
     script.greet(1, 1);
-    script.pass(100);
+    script.pass(millis(100));
     let vote = said(proto::election::PeerState::Looking, 3, z(1, 3), 1);
     assert_eq!(script.step(Input::Notification(ServerId(2), vote)), NONE);
 }

@@ -6,7 +6,7 @@ use super::cluster::{Cluster, Store};
 use super::*;
 
 /// Longer than every timeout, and than the election's backoff.
-const LONG_MS: u64 = 200_000;
+const LONG: Duration = Duration::from_secs(200);
 
 /// Server `voters` leads, and all have three transactions.
 fn running(voters: i64, observers: i64) -> Cluster {
@@ -28,7 +28,7 @@ fn has_lost_data(cluster: &Cluster, id: i64) -> bool {
 
 fn assert_no_leader(cluster: &mut Cluster) {
     let before = cluster.established.len();
-    cluster.pass(LONG_MS);
+    cluster.pass(LONG);
     assert_eq!(
         (cluster.leader(), cluster.established.len()),
         (None, before)
@@ -40,7 +40,7 @@ fn assert_served_at_once(cluster: &mut Cluster, ids: &[i64]) {
     let began = cluster.now;
     cluster.until_served_by(ids);
     assert!(
-        cluster.now < began.after(1000),
+        cluster.now < began + millis(1000),
         "{began:?} {:?}",
         cluster.now
     );
@@ -72,7 +72,7 @@ fn wiped_member_does_not_help_a_lagging_member_to_lead() {
 
 /// A copy of a running server's disk, after the driver has stored the positions of the voters.
 fn copy(cluster: &mut Cluster, id: i64) -> Store {
-    cluster.pass(2000);
+    cluster.pass(millis(2000));
     Store {
         record: cluster.peer(id).record().clone(),
         ..cluster.nodes[&id].store.clone()
@@ -103,7 +103,7 @@ fn copy_from_earlier_in_the_epoch_does_not_help_a_lagging_member_to_lead() {
     assert_eq!(cluster.nodes[&2].store.tree.len(), 5);
     assert!(!cluster.peer(3).may_have_lost_writes());
     cluster.crash(3);
-    cluster.pass(LONG_MS);
+    cluster.pass(LONG);
     assert!(cluster.serves(&[1, 2]));
 }
 
@@ -203,7 +203,7 @@ fn all_voters_go_on_with_the_best_history() {
     assert!(cluster.peer(1).current_epoch() > Epoch(1000));
 
     cluster.crash(1);
-    cluster.pass(LONG_MS);
+    cluster.pass(LONG);
     assert!(cluster.serves(&[2, 3, 4, 5]));
     assert!(!cluster.peer(2).may_have_lost_writes());
 }
@@ -248,7 +248,7 @@ fn voters_without_any_history_do_not_go_on() {
     }
     for id in [1, 2, 3] {
         cluster.start(id);
-        cluster.pass(LONG_MS);
+        cluster.pass(LONG);
         assert!(has_lost_data(&cluster, id), "the observer knows");
     }
     assert_no_leader(&mut cluster);
@@ -311,7 +311,7 @@ fn reconfiguration_forgets_removed_members_and_notes_added_ones() {
         config.servers.retain(|id, _| Some(id.0) != without);
         config.version = zxid.0;
         cluster.input(4, Input::Propose(vec![reconfig_txn(zxid, &config)]));
-        cluster.pass(20_000);
+        cluster.pass(millis(20_000));
     };
     assert_eq!(had_data(&cluster, 2), [1, 2, 3, 4]);
     reconfigure(&mut cluster, Some(1));
@@ -354,7 +354,7 @@ fn member_with_a_shortened_history_does_not_vote() {
     while cluster.nodes[&1].store.log.len() == 3 {
         assert!(!cluster.serves(&[1, 3]), "no snapshot was installed");
         if !cluster.happen(0) {
-            cluster.now = cluster.now.after(10);
+            cluster.now += millis(10);
             cluster.tick_all();
         }
     }

@@ -20,6 +20,7 @@ mod script;
 mod tree_check;
 mod yielding;
 
+use base::time::PeerTime;
 use bytes::Bytes;
 
 use super::*;
@@ -52,16 +53,16 @@ pub(super) fn members(voters: i64, observers: i64) -> Membership {
 pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
     PeerConfig {
         id: ServerId(id),
-        tick_ms: 1000,
-        init_limit: 10,
-        sync_limit: 5,
-        connect_limit: 0,
+        tick: millis(1000),
+        init_limit: millis(10_000),
+        sync_limit: millis(5000),
+        connect_limit: millis(10_000),
         heartbeat: None,
-        min_notification_ms: 200,
-        max_notification_ms: 60_000,
-        finalize_wait_ms: 200,
-        observer_election_delay_ms: 100,
-        observer_dial_delay_ms_max: 0,
+        min_notification: millis(200),
+        max_notification: millis(60_000),
+        finalize_wait: millis(200),
+        observer_election_delay: millis(100),
+        observer_dial_delay_max: millis(0),
         counter_end: u32::MAX,
         reconfig_enabled: true,
         serves_observers: false,
@@ -73,7 +74,7 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
         always_snapshot: false,
         snapshot_syncs_max: 10,
         diff_syncs_max: 100,
-        epoch_wait_ms_max: None,
+        epoch_wait_max: None,
         fresh_identity: EnsembleId(id as u64),
     }
 }

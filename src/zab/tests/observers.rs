@@ -179,10 +179,10 @@ fn an_observer_acknowledges_no_transaction() {
 #[test]
 fn observers_are_pinged_and_disconnected_when_silent() {
     let mut script = with_observer();
-    assert_eq!(script.pass(500), ["4 <- PING 1.3"]);
+    assert_eq!(script.pass(millis(500)), ["4 <- PING 1.3"]);
     for _ in 0..9 {
         script.up(PacketKind::PING, z(1, 3));
-        script.pass(500);
+        script.pass(millis(500));
     }
     assert!(script.peer.learners().is_empty());
     assert_eq!(script.peer.status(), Status::Following(ServerId(2)));
@@ -200,12 +200,12 @@ fn duplicate_id_of_live_observer_is_rejected() {
         };
         let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, info.encode());
         assert_eq!(script.step(Input::Packet(LinkId(7), greeting)), NONE);
-        script.pass(500);
+        script.pass(millis(500));
         if is_alive {
             script.from(4, PacketKind::PING, z(1, 3));
         }
         let closed = if is_alive { "7 close" } else { "4 close" };
-        assert_eq!(script.pass(500)[0], closed);
+        assert_eq!(script.pass(millis(500))[0], closed);
     }
 }
 

@@ -109,7 +109,7 @@ fn old_member_reconnecting_with_new_config_is_not_awaited() {
 fn a_leader_that_waits_for_old_members_asks_for_a_later_proposal() {
     let asks = |mut script: Script| {
         let next_pass = script.peer.deadline().unwrap();
-        let out = script.pass(next_pass.0 - script.now.0);
+        let out = script.pass(next_pass - script.now);
         out.contains(&"propose empty".to_owned())
     };
     assert!(asks(grown()));
@@ -131,7 +131,9 @@ fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
             for id in [4, 5] {
                 script.from(id, PacketKind::PING, z(2, 2));
             }
-            script.pass(100).contains(&"became Looking".to_owned())
+            script
+                .pass(millis(100))
+                .contains(&"became Looking".to_owned())
         })
     };
     assert!(looks(grown()));

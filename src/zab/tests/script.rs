@@ -13,7 +13,7 @@ pub(super) const UP: LinkId = LinkId(9);
 pub(super) struct Script {
     pub(super) peer: Peer,
     pub(super) leases: PlainLeases,
-    pub(super) now: Timestamp,
+    pub(super) now: PeerTime,
     /// Writes in flight.
     pub(super) writes: Vec<Mark>,
     /// The learners that ask for early commits when they next connect.
@@ -73,7 +73,7 @@ pub(super) fn said(state: PeerState, leader: i64, zxid: Zxid, peer_epoch: i64) -
 
 impl Script {
     pub(super) fn new(config: PeerConfig, durable: Durable) -> Script {
-        let now = Timestamp(1_000_000);
+        let now = PeerTime::from_millis(1_000_000);
         let peer = Peer::new(now, config, durable);
         Script {
             peer,
@@ -158,7 +158,7 @@ impl Script {
             let vote = said(PeerState::Looking, 3, last, epoch);
             script.step(Input::Notification(ServerId(*id), vote));
         }
-        let out = script.pass(200);
+        let out = script.pass(millis(200));
         assert_eq!(out, ["became Leading"]);
         script
     }
@@ -235,8 +235,8 @@ impl Script {
         self.step(Input::Tick)
     }
 
-    pub(super) fn pass(&mut self, ms: u64) -> Vec<String> {
-        self.now = self.now.after(ms);
+    pub(super) fn pass(&mut self, length: Duration) -> Vec<String> {
+        self.now += length;
         self.tick()
     }
 

@@ -168,7 +168,7 @@ fn leader_goes_on_if_no_quorum_agrees() {
 fn silent_follower_agrees_with_nobody() {
     let mut script = leading(&[1, 2]);
     assert_eq!(poll(&mut script, RIGHT, &[ODD]), NONE);
-    script.now = script.now.after(5000);
+    script.now += millis(5000);
     let out = sweep(&mut script, true);
     assert_eq!(out[0], "1 <- Tally(Tally { sender: 7, quorum: None }) 2.0");
     assert!(has(&out, "measure 2.0"), "{out:?}");
@@ -240,7 +240,7 @@ fn failed_repairs_back_off() {
             script.step(Input::Unreachable(ServerId(2)));
             rejoin(&mut script);
         }
-        script.now = script.now.after(1000);
+        script.now += millis(1000);
     }
     assert_eq!(attempts, [0, 5, 15, 35]);
 }

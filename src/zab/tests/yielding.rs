@@ -24,7 +24,7 @@ fn unreachable_candidate_yields_and_follows() {
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3]);
     assert_eq!(cluster.leader(), Some(2));
-    assert!(cluster.now < began.after(25_000), "two attempts");
+    assert!(cluster.now < began + millis(25_000), "two attempts");
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn yielding_candidate_refuses_an_older_history_and_stands_again() {
     });
     cluster.start(1);
     cluster.start(3);
-    cluster.pass(200_000);
+    cluster.pass(millis(200_000));
     assert!(
         !cluster.nodes[&1]
             .notes
@@ -64,7 +64,7 @@ fn others_go_on_without_the_uncommitted_tail_of_an_unreachable_candidate() {
     });
     cluster.start(1);
     cluster.start(3);
-    cluster.pass(4_000);
+    cluster.pass(millis(4_000));
     cluster.start(2);
     cluster.until_served_by(&[1, 2, 3]);
     assert_eq!(cluster.leader(), Some(2));

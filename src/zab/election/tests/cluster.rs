@@ -3,10 +3,10 @@
 use super::*;
 
 /// The network loses messages until this time. Afterwards all servers have to agree on a leader.
-const FAULTS_END: u64 = 15_000;
-const END: u64 = 200_000;
+const FAULTS_END: PeerTime = PeerTime::from_millis(15_000);
+const END: PeerTime = PeerTime::from_millis(200_000);
 /// How long a server waits for its leader to lead, or a leader for a quorum to follow.
-const PATIENCE: u64 = 2_000;
+const PATIENCE: Duration = Duration::from_secs(2);
 
 struct Random(u64);
 
@@ -25,16 +25,16 @@ struct Elector {
     election: Election,
     candidacy: Candidacy,
     status: Status,
-    since: u64,
+    since: PeerTime,
 }
 
 struct Cluster {
     random: Random,
-    now: u64,
+    now: PeerTime,
     members: BTreeMap<i64, Elector>,
     voters: i64,
     /// Messages in flight, keyed by arrival time and a unique sequence number.
-    flying: BTreeMap<(u64, u64), (i64, i64, Notification)>,
+    flying: BTreeMap<(PeerTime, u64), (i64, i64, Notification)>,
     sent: u64,
 }
 
@@ -55,7 +55,7 @@ impl Cluster {
         for id in 1..=voters + observers {
             let candidacy = candidacy(random.below(2) as i64, random.below(4) as i64);
             let election = Election::new(settings(id), candidacy, &membership, None);
-            let since = random.below(3000);
+            let since = PeerTime::ZERO + Duration::from_millis(random.below(3000));
             members.insert(
                 id,
                 Elector {
@@ -69,7 +69,7 @@ impl Cluster {
         let flying = BTreeMap::new();
         Cluster {
             random,
-            now: 0,
+            now: PeerTime::ZERO,
             members,
             voters,
             flying,
@@ -79,13 +79,13 @@ impl Cluster {
 
     /// Runs until all servers have the same leader, and returns it.
     fn run(&mut self) -> i64 {
-        let starts: BTreeMap<u64, i64> = self
+        let starts: BTreeSet<(PeerTime, i64)> = self
             .members
             .iter()
-            .map(|(id, member)| (member.since * 10 + *id as u64, *id))
+            .map(|(id, member)| (member.since, *id))
             .collect();
         for (at, id) in starts {
-            self.run_until(at / 10);
+            self.run_until(at);
             self.look(id);
         }
         loop {
@@ -100,15 +100,15 @@ impl Cluster {
         }
     }
 
-    fn run_until(&mut self, end: u64) {
+    fn run_until(&mut self, end: PeerTime) {
         loop {
             let arrival = self.flying.keys().next().copied();
             let timers = self.members.iter();
             let timer = timers
-                .filter_map(|(id, member)| Some((member.election.deadline()?.0, *id)))
+                .filter_map(|(id, member)| Some((member.election.deadline()?, *id)))
                 .min();
-            let arrives = arrival.map_or(u64::MAX, |key| key.0);
-            let rings = timer.map_or(u64::MAX, |key| key.0);
+            let arrives = arrival.map_or(PeerTime::MAX, |key| key.0);
+            let rings = timer.map_or(PeerTime::MAX, |key| key.0);
             if arrives.min(rings) > end {
                 self.now = end;
                 return;
@@ -120,18 +120,13 @@ impl Cluster {
                 let election = &mut self.members.get_mut(&to).unwrap().election;
                 (
                     to,
-                    election.on_notification(
-                        Timestamp(self.now),
-                        ServerId(from),
-                        &notification,
-                        &mut out,
-                    ),
+                    election.on_notification(self.now, ServerId(from), &notification, &mut out),
                 )
             } else {
                 self.now = rings;
                 let id = timer.unwrap().1;
                 let election = &mut self.members.get_mut(&id).unwrap().election;
-                (id, election.on_time(Timestamp(self.now), &mut out))
+                (id, election.on_time(self.now, &mut out))
             };
             self.send(id, out);
             if let Some(outcome) = outcome {
@@ -169,7 +164,7 @@ impl Cluster {
             };
             let is_lost = self.now < FAULTS_END && self.random.below(100) < 35;
             if !is_lost && self.members.contains_key(&to.0) {
-                let arrives = self.now + 1 + self.random.below(400);
+                let arrives = self.now + Duration::from_millis(1 + self.random.below(400));
                 self.sent += 1;
                 self.flying
                     .insert((arrives, self.sent), (from, to.0, notification));
@@ -183,7 +178,7 @@ impl Cluster {
         member.status = Status::Looking;
         member
             .election
-            .look(Timestamp(self.now), member.candidacy, None, &mut out);
+            .look(self.now, member.candidacy, None, &mut out);
         self.send(id, out);
     }
 

@@ -2,12 +2,14 @@
 
 mod cluster;
 
+use base::time::millis;
+
 use super::*;
 
-const MIN: u64 = 200;
-const MAX: u64 = 60_000;
-const WAIT: u64 = 200;
-const NOW: Timestamp = Timestamp(1000);
+const MIN: Duration = Duration::from_millis(200);
+const MAX: Duration = Duration::from_secs(60);
+const WAIT: Duration = Duration::from_millis(200);
+const NOW: PeerTime = PeerTime::from_millis(1000);
 
 fn three() -> Membership {
     "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2:observer\nversion=100000000"
@@ -18,9 +20,9 @@ fn three() -> Membership {
 fn settings(id: i64) -> ElectionSettings {
     ElectionSettings {
         id: ServerId(id),
-        min_notification_ms: MIN,
-        max_notification_ms: MAX,
-        finalize_wait_ms: WAIT,
+        min_notification: MIN,
+        max_notification: MAX,
+        finalize_wait: WAIT,
         reconfig_enabled: true,
     }
 }
@@ -53,13 +55,13 @@ impl Server {
         self.hears_at(NOW, from, notification)
     }
 
-    fn hears_at(&mut self, now: Timestamp, from: i64, n: Notification) -> Option<Outcome> {
+    fn hears_at(&mut self, now: PeerTime, from: i64, n: Notification) -> Option<Outcome> {
         self.out.clear();
         self.election
             .on_notification(now, ServerId(from), &n, &mut self.out)
     }
 
-    fn on_time(&mut self, now: Timestamp) -> Option<Outcome> {
+    fn on_time(&mut self, now: PeerTime) -> Option<Outcome> {
         self.out.clear();
         self.election.on_time(now, &mut self.out)
     }
@@ -107,7 +109,7 @@ fn election_starts_by_sending_self_vote_to_other_voters() {
         server.said(),
         [(1, Looking, 2, 5, 1, 1), (3, Looking, 2, 5, 1, 1)]
     );
-    assert_eq!(server.election.deadline(), Some(NOW.after(MIN)));
+    assert_eq!(server.election.deadline(), Some(NOW + MIN));
 }
 
 #[test]
@@ -123,13 +125,13 @@ fn election_needs_quorum_of_proposed_config_too() {
     assert_eq!(asked, [2, 3, 5, 6]);
     server.hears(2, told(Looking, 1, 5, 1, 1));
     assert_eq!(
-        server.on_time(NOW.after(WAIT)),
+        server.on_time(NOW + WAIT),
         None,
         "a quorum of the committed one alone"
     );
-    let later = NOW.after(WAIT);
+    let later = NOW + WAIT;
     server.hears_at(later, 6, told(Looking, 1, 5, 1, 1));
-    assert_eq!(server.on_time(later.after(WAIT)), decided(Status::Leading));
+    assert_eq!(server.on_time(later + WAIT), decided(Status::Leading));
 }
 
 /// Seed 286 of the simulated operator: servers that had seen a never-committed configuration waited for each other.
@@ -210,7 +212,7 @@ fn stale_vote_for_self_starts_new_round() {
     server.hears(1, told(Looking, 2, 9, 4, 1));
     assert_eq!(server.said()[0], (1, Looking, 2, 5, 5, 1), "a later round");
     server.hears(1, told(Looking, 2, 5, 5, 1));
-    assert_eq!(server.on_time(NOW.after(WAIT)), decided(Status::Leading));
+    assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
     assert_eq!(server.election.vote().zxid, Zxid(5));
 }
 
@@ -226,9 +228,9 @@ fn stale_vote_for_self_loses_to_better_vote() {
 fn quorum_wins_after_finalize_wait() {
     let mut server = Server::looking(3, candidacy(1, 5));
     assert_eq!(server.hears(1, told(Looking, 3, 5, 1, 1)), None);
-    assert_eq!(server.election.deadline(), Some(NOW.after(WAIT)));
-    assert_eq!(server.on_time(NOW.after(WAIT - 1)), None);
-    assert_eq!(server.on_time(NOW.after(WAIT)), decided(Status::Leading));
+    assert_eq!(server.election.deadline(), Some(NOW + WAIT));
+    assert_eq!(server.on_time(NOW + WAIT - millis(1)), None);
+    assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
     assert_eq!(server.election.deadline(), None);
     let vote = server.election.vote();
     assert_eq!(
@@ -244,7 +246,7 @@ fn unanimous_vote_skips_finalize_wait() {
     // A worse vote is answered with the proposal.
     server.hears(2, told(Looking, 2, 5, 1, 1));
     assert_eq!(server.said(), [(2, Looking, 3, 5, 1, 1)]);
-    assert_eq!(server.election.deadline(), Some(NOW.after(WAIT)));
+    assert_eq!(server.election.deadline(), Some(NOW + WAIT));
     server.hears(2, told(Looking, 3, 5, 1, 1));
     assert_eq!(server.on_time(NOW), decided(Status::Leading));
 }
@@ -279,23 +281,23 @@ fn missing_voter_is_awaited_unless_it_is_the_lost_leader() {
         .look(NOW, candidacy(1, 5), lost, &mut Vec::new());
     server.hears(1, told(Looking, 2, 5, 2, 1));
     assert_eq!(server.on_time(NOW), None);
-    assert_eq!(server.on_time(NOW.after(WAIT)), decided(Status::Leading));
+    assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
 }
 
 #[test]
 fn better_vote_during_finalize_wait_continues_election() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(1, told(Looking, 2, 5, 1, 1));
-    let later = NOW.after(100);
+    let later = NOW + millis(100);
     server.hears_at(later, 3, told(Looking, 3, 5, 1, 1));
     assert_eq!(
         server.said(),
         [(1, Looking, 3, 5, 1, 1), (3, Looking, 3, 5, 1, 1)]
     );
     // The sender agrees, so the wait begins again.
-    assert_eq!(server.on_time(NOW.after(WAIT)), None);
+    assert_eq!(server.on_time(NOW + WAIT), None);
     assert_eq!(
-        server.on_time(later.after(WAIT)),
+        server.on_time(later + WAIT),
         decided(Status::Following(ServerId(3)))
     );
 }
@@ -304,10 +306,10 @@ fn better_vote_during_finalize_wait_continues_election() {
 fn other_notifications_extend_finalize_wait() {
     let mut server = Server::looking(3, candidacy(1, 5));
     server.hears(1, told(Looking, 3, 5, 1, 1));
-    server.hears_at(NOW.after(150), 2, told(Looking, 2, 5, 1, 1));
-    assert_eq!(server.on_time(NOW.after(WAIT)), None);
+    server.hears_at(NOW + millis(150), 2, told(Looking, 2, 5, 1, 1));
+    assert_eq!(server.on_time(NOW + WAIT), None);
     assert_eq!(
-        server.on_time(NOW.after(150 + WAIT)),
+        server.on_time(NOW + millis(150) + WAIT),
         decided(Status::Leading)
     );
 }
@@ -338,7 +340,7 @@ fn higher_round_restarts_count_with_better_vote() {
     );
     // Votes from the previous round are ignored, so there is no quorum.
     server.hears(3, told(Looking, 2, 5, 1, 1));
-    assert_eq!(server.on_time(NOW.after(WAIT)), None);
+    assert_eq!(server.on_time(NOW + WAIT), None);
 }
 
 #[test]
@@ -349,7 +351,7 @@ fn a_lower_round_is_answered_and_does_not_count() {
     server.hears(1, told(Looking, 1, 9, 3, 1));
     assert_eq!(server.said(), [(1, Looking, 2, 5, 4, 1)]);
     assert_eq!(server.election.deadline(), settled);
-    assert_eq!(server.on_time(NOW.after(WAIT)), decided(Status::Leading));
+    assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
 }
 
 #[test]
@@ -359,9 +361,9 @@ fn proposal_is_resent_with_backoff() {
     for wait in [
         200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200, 60_000, 60_000,
     ] {
-        assert_eq!(server.on_time(at.after(wait - 1)), None);
+        assert_eq!(server.on_time(at + millis(wait - 1)), None);
         assert_eq!(server.said(), []);
-        at = at.after(wait);
+        at += millis(wait);
         server.on_time(at);
         assert_eq!(
             server.said(),
@@ -375,8 +377,8 @@ fn proposal_is_resent_with_backoff() {
 fn notifications_do_not_postpone_the_resend() {
     for zxid in [5, -1] {
         let mut lost = Server::looking(2, candidacy(1, -1));
-        lost.hears_at(NOW.after(MIN - 1), 3, told(Looking, 3, zxid, 1, 1));
-        assert_eq!(lost.election.deadline(), Some(NOW.after(MIN)));
+        lost.hears_at(NOW + MIN - millis(1), 3, told(Looking, 3, zxid, 1, 1));
+        assert_eq!(lost.election.deadline(), Some(NOW + MIN));
     }
 }
 
@@ -387,12 +389,12 @@ fn votes_that_may_have_lost_data_neither_count_nor_win() {
     assert_eq!(server.said(), []);
     assert_eq!(server.election.clock, 1);
     server.hears(1, told(Looking, 2, 5, 1, 1));
-    assert_eq!(server.on_time(NOW.after(WAIT)), decided(Status::Leading));
+    assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
 
     let mut lost = Server::looking(2, candidacy(1, -1));
     lost.hears(1, told(Looking, 3, 5, 1, 1));
     lost.hears(3, told(Looking, 3, 5, 1, 1));
-    assert_eq!(lost.on_time(NOW.after(WAIT)), None);
+    assert_eq!(lost.on_time(NOW + WAIT), None);
     // The server can still join an ensemble that has a leader.
     lost.hears(1, told(Following, 3, 5, 1, 2));
     assert_eq!(
@@ -411,8 +413,8 @@ fn votes_from_or_for_non_voters_do_not_count() {
     );
     assert_eq!(server.said(), []);
     server.hears(4, told(Looking, 2, 5, 1, 1));
-    assert_eq!(server.on_time(NOW.after(WAIT - 1)), None);
-    assert_eq!(server.election.deadline(), Some(NOW.after(MIN)));
+    assert_eq!(server.on_time(NOW + WAIT - millis(1)), None);
+    assert_eq!(server.election.deadline(), Some(NOW + MIN));
 }
 
 #[test]
@@ -486,7 +488,7 @@ fn settled_server_answers_only_looking_servers() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 3, 5, 1, 1));
     assert_eq!(
-        server.on_time(NOW.after(WAIT)),
+        server.on_time(NOW + WAIT),
         decided(Status::Following(ServerId(3)))
     );
     server.hears(1, told(Looking, 1, 9, 7, 1));
@@ -507,7 +509,7 @@ fn non_voter_is_answered_with_current_round() {
     server.hears(4, told(Looking, i64::MIN, i64::MIN, 1, i64::MIN));
     // The response carries the vote from the last completed election. There was none, so the vote is for this server.
     assert_eq!(server.said(), [(4, Looking, 2, 5, 6, 1)]);
-    server.on_time(NOW.after(WAIT));
+    server.on_time(NOW + WAIT);
     server.hears(9, told(Following, 2, 5, 1, 1));
     assert_eq!(server.said(), [(9, Leading, 2, 5, 6, 1)]);
     server.election.pause();
@@ -589,7 +591,7 @@ fn observer_keeps_asking_while_looking_voters_name_the_lost_leader() {
         for voter in [1, 2] {
             assert_eq!(server.hears_at(now, voter, told(Looking, 3, 5, 2, 1)), None);
         }
-        now = now.after(MIN);
+        now += MIN;
         assert_eq!(server.on_time(now), None);
         assert_eq!(server.said().len(), 3);
     }
@@ -662,7 +664,7 @@ fn newer_config_is_returned_only_while_looking() {
 
     let mut settled = Server::looking(2, candidacy(1, 5));
     settled.hears(3, told(Looking, 3, 5, 1, 1));
-    settled.on_time(NOW.after(WAIT));
+    settled.on_time(NOW + WAIT);
     assert_eq!(settled.hears(3, with_config.clone()), None);
 
     let fixed = ElectionSettings {
@@ -696,7 +698,7 @@ fn first_word_of_a_voter_ends_the_backoff() {
             server.on_time(now);
         }
         server.hears_at(now, 2, told(Following, 3, 5, 1, 1));
-        assert_eq!(server.election.deadline() < Some(now.after(MIN)), is_first);
+        assert_eq!(server.election.deadline() < Some(now + MIN), is_first);
     }
 }
 
