@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
+use datatree::tree::stored::InvalidNode;
 
 use crate::java::JavaError;
 
@@ -128,6 +129,17 @@ pub enum StorageError {
         accepted: i64,
         current: i64,
     },
+}
+
+/// Why a [`Restore`](crate::Restore) has not accepted a record of the state.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    #[error("ACL {0}: {1}")]
+    Acl(u32, jute::Error),
+    #[error(transparent)]
+    Node(#[from] InvalidNode),
+    #[error(transparent)]
+    Write(#[from] std::io::Error),
 }
 
 /// What to do about damaged files.

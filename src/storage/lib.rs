@@ -64,7 +64,7 @@ pub use db::DbMetrics;
 use disk_budget::DiskBudget;
 pub use disk_budget::{Headroom, disk_space};
 pub use epochs::Epochs;
-pub use error::{DirectoryKind, StorageError, fatal};
+pub use error::{DirectoryKind, RecordError, StorageError, fatal};
 pub use files::{Files, StagedSnapshot};
 pub use install::Install;
 use java::log_file::{HEADER_BYTES, Tail};
@@ -149,9 +149,9 @@ impl StorageConfig {
 
 /// Receives the state, in this order: ACLs, sessions, nodes (sorted by path), the marker.
 pub trait Restore {
-    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String>;
+    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError>;
     fn session(&mut self, id: i64, timeout_ms: i32);
-    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String>;
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError>;
     fn marker(&mut self, zxid: i64);
 }
 

@@ -12,7 +12,7 @@ use proto::Acl;
 use crate::java::log_file::LogFile;
 use crate::java::{self, JavaError};
 use crate::layout::Layout;
-use crate::{LogHandle, PROGRESS_INTERVAL, Restore, StorageConfig, StorageError};
+use crate::{LogHandle, PROGRESS_INTERVAL, RecordError, Restore, StorageConfig, StorageError};
 
 /// Builds a tree from the records of the state.
 pub(crate) struct Restoring {
@@ -31,8 +31,8 @@ impl Restoring {
 }
 
 impl Restore for Restoring {
-    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String> {
-        let list: Vec<Acl<'_>> = jute::from_slice(bytes).map_err(|e| format!("ACL {id}: {e}"))?;
+    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError> {
+        let list: Vec<Acl<'_>> = jute::from_slice(bytes).map_err(|e| RecordError::Acl(id, e))?;
         self.tree
             .restore_acl(id, list.iter().map(from_wire).collect::<AclList>());
         Ok(())
@@ -42,9 +42,9 @@ impl Restore for Restoring {
         self.tree.restore_session(SessionId(id), timeout_ms);
     }
 
-    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {
         let nodes = self.nodes.get_or_insert_default();
-        nodes.node(&mut self.tree, path, node)
+        Ok(nodes.node(&mut self.tree, path, node)?)
     }
 
     fn marker(&mut self, zxid: i64) {

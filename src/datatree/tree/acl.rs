@@ -149,15 +149,13 @@ impl AclTable {
         }
     }
 
-    /// Increments the reference count of an existing id. Used when loading nodes from disk.
-    pub(super) fn take_id(&mut self, id: u32) -> Result<(), String> {
-        match self.slots.get_mut(id as usize) {
-            Some(Some(slot)) => {
-                slot.nodes += 1;
-                Ok(())
-            }
-            _ => Err(format!("ACL {id} is not stored")),
-        }
+    /// Increments the reference count of an id, and returns whether the id exists. Used when loading nodes from disk.
+    pub(super) fn take_id(&mut self, id: u32) -> bool {
+        let Some(Some(slot)) = self.slots.get_mut(id as usize) else {
+            return false;
+        };
+        slot.nodes += 1;
+        true
     }
 
     pub(super) fn release(&mut self, id: u32) {
@@ -264,7 +262,7 @@ mod tests {
         let mut table = AclTable::default();
         table.restore(1, list("a"));
         table.restore(2, list("a"));
-        assert_eq!(table.take_id(2), Ok(()));
+        assert!(table.take_id(2));
         table.restored();
         assert_eq!(table.take(list("a")), 2);
         table.release(2);

@@ -33,6 +33,17 @@ impl<'a> StoredNode<'a> {
     }
 }
 
+/// Why a stored node cannot be restored. This server never writes such a node.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidNode {
+    #[error("{0}: ACL {1} is not stored")]
+    UnknownAcl(String, u32),
+    #[error("{0:?} is not a path")]
+    Path(String),
+    #[error("{0} has no parent")]
+    NoParent(String),
+}
+
 /// Restores nodes that arrive sorted by path into a [`Tree::bare`]. Faster than [`Tree::restore_node`], because the
 /// path index is built at the end. So the tree cannot look up a path until [`SortedRestore::finish`].
 #[derive(Default)]
@@ -49,7 +60,7 @@ impl SortedRestore {
         tree: &mut Tree,
         path: &str,
         stored: StoredNode<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), InvalidNode> {
         let prefixes = &mut self.prefixes;
         while let Some(&(len, id)) = prefixes.last()
             && !path
@@ -100,9 +111,8 @@ impl Tree {
         self.sessions.insert(session, timeout_ms);
     }
 
-    /// Parents must be restored before their children. The error describes why the store cannot have been written by
-    /// this server.
-    pub fn restore_node(&mut self, path: &str, stored: StoredNode<'_>) -> Result<(), String> {
+    /// Parents must be restored before their children.
+    pub fn restore_node(&mut self, path: &str, stored: StoredNode<'_>) -> Result<(), InvalidNode> {
         let id = self.restore_unindexed(path, stored, Tree::find)?;
         if id != NodeId::ROOT {
             self.index.insert(self.index.hash(path), id);
@@ -115,10 +125,10 @@ impl Tree {
         path: &str,
         stored: StoredNode<'_>,
         find_parent: impl FnOnce(&Tree, &str) -> Option<NodeId>,
-    ) -> Result<NodeId, String> {
-        self.acls
-            .take_id(stored.acl)
-            .map_err(|e| format!("{path}: {e}"))?;
+    ) -> Result<NodeId, InvalidNode> {
+        if !self.acls.take_id(stored.acl) {
+            return Err(InvalidNode::UnknownAcl(path.to_owned(), stored.acl));
+        }
         let stat = stored.stat;
         let id = if path == "/" {
             self.node_bytes -= self.bytes_of(self.node(NodeId::ROOT));
@@ -128,13 +138,13 @@ impl Tree {
             NodeId::ROOT
         } else {
             let (parent_path, name) =
-                path::split(path).ok_or_else(|| format!("{path:?} is not a path"))?;
+                path::split(path).ok_or_else(|| InvalidNode::Path(path.to_owned()))?;
             let parent = if parent_path.is_empty() {
                 Some(NodeId::ROOT)
             } else {
                 find_parent(self, parent_path)
             };
-            let parent = parent.ok_or_else(|| format!("{path} has no parent"))?;
+            let parent = parent.ok_or_else(|| InvalidNode::NoParent(path.to_owned()))?;
             let mut node = Node::new(name, stored.data);
             node.owner = stat.ephemeral_owner;
             self.link(parent, path, node)
@@ -241,7 +251,7 @@ mod tests {
 
     use super::*;
 
-    fn restore_sorted<'a>(paths: impl IntoIterator<Item = &'a str>) -> Result<Tree, String> {
+    fn restore_sorted<'a>(paths: impl IntoIterator<Item = &'a str>) -> Result<Tree, InvalidNode> {
         let mut tree = Tree::bare(false);
         let mut sorted = SortedRestore::default();
         for path in paths {
@@ -279,7 +289,7 @@ mod tests {
     fn sorted_restore_detects_a_missing_parent() {
         // The previous node's path is as long as the parent's, or a prefix of the parent's.
         for paths in [["/", "/a", "/b/c"], ["/", "/a", "/ab/c"]] {
-            let error = restore_sorted(paths).err();
+            let error = restore_sorted(paths).err().map(|e| e.to_string());
             assert_eq!(error, Some(format!("{} has no parent", paths[2])));
         }
     }

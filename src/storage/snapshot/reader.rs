@@ -253,7 +253,7 @@ impl SnapshotReader {
                 };
                 if path != END {
                     let node: NodeRecord<'_> = self.read(rest)?;
-                    self.node(path, &node).map_err(Failure::Wrong)?;
+                    self.node(path, &node)?;
                     Stage::Nodes
                 } else if !self.has_root {
                     return Err(Failure::Wrong(
@@ -277,10 +277,10 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), String> {
+    fn node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), Failure> {
         let is_root = path.is_empty();
         if is_root == self.has_root && (is_root || self.tree.find(path).is_some()) {
-            return Err(format!("{path:?} a second time"));
+            return Err(Failure::Wrong(format!("{path:?} a second time")));
         }
         // The parent of "//a" would be the root, as is that of "/a".
         let is_child = self.has_root
@@ -288,9 +288,9 @@ impl SnapshotReader {
             && !path.starts_with("//")
             && !path.ends_with('/');
         if !is_root && !is_child {
-            return Err(format!(
+            return Err(Failure::Wrong(format!(
                 "{path:?}, which is not a valid path or precedes the root"
-            ));
+            )));
         }
         let acl = match self.keys.get(&node.acl) {
             _ if node.acl == OPEN_KEY => acl::OPEN,
@@ -307,6 +307,7 @@ impl SnapshotReader {
         self.has_root = true;
         self.tree
             .restore_node(if is_root { "/" } else { path }, stored)
+            .map_err(|e| Failure::Wrong(e.to_string()))
     }
 
     /// Interns an ACL: each distinct ACL gets one id, however many keys it has in the snapshot.

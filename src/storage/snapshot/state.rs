@@ -11,7 +11,7 @@ use datatree::tree::stored::StoredNode;
 use jute::Text;
 
 use super::{DigestRecord, END, FILE_HEADER, OPEN_KEY, SessionRecord, put_node, put_seal};
-use crate::Restore;
+use crate::{RecordError, Restore};
 
 pub struct StateWriter<W> {
     out: W,
@@ -87,7 +87,7 @@ impl<W: Write> StateWriter<W> {
 }
 
 impl<W: Write> Restore for StateWriter<W> {
-    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String> {
+    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError> {
         self.acls.push((id, bytes.to_vec()));
         Ok(())
     }
@@ -96,7 +96,7 @@ impl<W: Write> Restore for StateWriter<W> {
         self.sessions.push(SessionRecord { id, timeout_ms });
     }
 
-    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), String> {
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {
         if self.nodes == 0 {
             self.begin();
         }
@@ -111,7 +111,7 @@ impl<W: Write> Restore for StateWriter<W> {
             id => i64::from(id),
         };
         put_node(&mut self.piece, path, node.data, acl, node.stat);
-        self.flush().map_err(|e| e.to_string())
+        Ok(self.flush()?)
     }
 
     fn marker(&mut self, zxid: i64) {

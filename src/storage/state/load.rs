@@ -13,7 +13,7 @@ use rocksdb::{DB, Range, ReadOptions};
 
 use super::{damaged, failed};
 use crate::batch::{ACL, NODE, SESSION};
-use crate::error::StorageError;
+use crate::error::{RecordError, StorageError};
 use crate::{PROGRESS_INTERVAL, Restore, record};
 
 /// A batch ends with the entry that reaches this size.
@@ -123,9 +123,9 @@ fn restore_entry(
     value: &[u8],
     into: &mut dyn Restore,
 ) -> Result<(), StorageError> {
-    let refused = |why| StorageError::Restore {
+    let refused = |error: RecordError| StorageError::Restore {
         place: dir.to_path_buf(),
-        why,
+        why: error.to_string(),
     };
     match key.split_first() {
         Some((&NODE, path)) => {
@@ -173,14 +173,15 @@ mod tests {
     struct Accept(u64);
 
     impl Restore for Accept {
-        fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {
+        fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), RecordError> {
             Ok(())
         }
 
         fn session(&mut self, _: i64, _: i32) {}
 
-        fn node(&mut self, path: &str, _: StoredNode<'_>) -> Result<(), String> {
-            self.0 = self.0.checked_sub(1).ok_or(format!("{path} is refused"))?;
+        fn node(&mut self, path: &str, _: StoredNode<'_>) -> Result<(), RecordError> {
+            let refused = std::io::Error::other(format!("{path} is refused"));
+            self.0 = self.0.checked_sub(1).ok_or(refused)?;
             Ok(())
         }
 
