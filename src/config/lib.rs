@@ -33,7 +33,7 @@ pub use load::{SourceFile, Sources};
 use proto::four_letter::Command;
 pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 pub use sasl::{Kerberos, QuorumSasl, Sasl};
-pub use settings::check_key;
+pub use settings::{UnusedKey, check_key};
 pub use system_properties::{SystemProperties, split_flags};
 pub use tls::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, StoreFormat, Tls, TlsProtocols, TlsStore,

@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write as _};
 use std::path::Path;
 
-use crate::build::cluster::MY_ID_IS_MISSING;
+use crate::build::cluster::MY_ID;
 use crate::diagnostics::{ConfigError, Diagnostics, Invalid, Level};
 use crate::keys::Verdict;
 use crate::settings::{Setting, Settings};
@@ -81,7 +81,7 @@ fn as_a_member(
     missing: &mut Vec<String>,
 ) -> Result<Loaded, Invalid> {
     let result = Config::from_sources(&sources, properties);
-    let is_missed = |error: &ConfigError| error.message.starts_with(MY_ID_IS_MISSING);
+    let is_missed = |e: &ConfigError| e.line.is_none() && e.key.as_deref() == Some(MY_ID);
     let is_unknown = matches!(&result, Err(invalid) if invalid.errors.iter().any(is_missed));
     let first = settings.family("server.").next().map(|(id, _)| id);
     let (Some(first), true) = (first, is_unknown) else {

@@ -192,11 +192,19 @@ fn counts(key: &Key, spelling: &str, origin: &Origin, diagnostics: &mut Diagnost
     key.is_read()
 }
 
-/// Says why a key of zoo.cfg would have no effect.
-pub fn check_key(spelling: &str) -> Result<(), String> {
-    let found = keys::find(spelling).ok_or_else(|| unknown("key", spelling))?;
+/// Why a key of zoo.cfg would have no effect.
+#[derive(Debug, thiserror::Error)]
+pub enum UnusedKey {
+    #[error("{}", unknown("key", .0))]
+    Unknown(String),
+    #[error("no effect in this server: {0}")]
+    NoEffect(&'static str),
+}
+
+pub fn check_key(spelling: &str) -> Result<(), UnusedKey> {
+    let found = keys::find(spelling).ok_or_else(|| UnusedKey::Unknown(spelling.to_owned()))?;
     match found.key.verdict {
-        Verdict::NoEffect(reason) => Err(format!("no effect in this server: {reason}")),
+        Verdict::NoEffect(reason) => Err(UnusedKey::NoEffect(reason)),
         _ => Ok(()),
     }
 }

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use base::ids::ServerId;
 
 use crate::settings::{COUNT, INT, MILLISECONDS, NATURAL, Reader};
-use crate::{Config, ElectionPort, Ensemble, Membership, Role};
+use crate::{Config, ConfigError, ElectionPort, Ensemble, Membership, Role};
 
-/// Java's message, with which ours begins.
-pub(crate) const MY_ID_IS_MISSING: &str = "myid file is missing";
+/// Stands for the key in the error about a missing server id.
+pub(crate) const MY_ID: &str = "myid";
 
 pub(super) fn ensemble(
     server_id: Option<i64>,
@@ -30,9 +30,14 @@ pub(super) fn ensemble(
     }
     if is_distributed && server_id.is_none() {
         let data_dir = r.text("dataDir").unwrap_or("dataDir");
-        r.diagnostics.general_error(format!(
-            "{MY_ID_IS_MISSING}: write the N of this member's server.N line to {data_dir}/myid"
-        ));
+        // Begins with Java's message.
+        let message = format!(
+            "myid file is missing: write the N of this member's server.N line to {data_dir}/myid"
+        );
+        r.diagnostics.errors.push(ConfigError {
+            key: Some(MY_ID.to_owned()),
+            ..ConfigError::general(message)
+        });
     }
     Ensemble {
         init_limit_ticks,

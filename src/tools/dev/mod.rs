@@ -106,7 +106,8 @@ fn setting(line: &str) -> Result<String, String> {
             "`dev` sets {key} itself: see --port and --data-dir"
         ));
     }
-    config::check_key(key).map(|()| line.to_owned())
+    config::check_key(key).map_err(|e| e.to_string())?;
+    Ok(line.to_owned())
 }
 
 pub(super) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> {
