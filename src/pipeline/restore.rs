@@ -12,31 +12,42 @@ use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
 use storage::{Log, State, StorageError};
 
-use crate::checkpoint::recovery::{check_types, remove_orphans};
+use crate::checkpoint::recovery::{TtlsDisabled, check_types, remove_orphans};
 use crate::checkpoint::stored_bytes;
 use crate::role::Role;
 use crate::{NewRole, Pipeline};
 
-enum Failure {
+/// Why the tree was not replaced.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("restore is only supported on a standalone server")]
+    NotStandalone,
+    #[error(transparent)]
+    Types(#[from] TtlsDisabled),
+    #[error("the disk has no space for the restored data beside the current data")]
+    NoSpace,
+    #[error("the server is stopping")]
+    Stopping,
     /// Nothing has changed, so the server resumes with the old tree.
-    BeforeSwitch(String),
-    /// A restart may find either tree, so clients must not see the old one again. The sync thread stops the process.
+    #[error(transparent)]
+    BeforeSwitch(StorageError),
+    /// A restart may find either tree, so clients must not see the old one again. The sync thread stops the process with
+    /// the error itself, and this is its text.
+    #[error("{0}")]
     InSwitch(String),
 }
 
 impl Pipeline {
     /// Replaces the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
     /// the new tree. Blocks. After an error either nothing has changed, or the server is stopping.
-    pub fn restore(self: &Arc<Self>, mut new: Tree, state: Arc<State>) -> Result<(), String> {
+    pub fn restore(self: &Arc<Self>, mut new: Tree, state: Arc<State>) -> Result<(), RestoreError> {
         if self.role() != Role::Standalone {
-            return Err("restore is only supported on a standalone server".to_owned());
+            return Err(RestoreError::NotStandalone);
         }
         check_types(&new)?;
         remove_orphans(&mut new);
         if state.files().spare_bytes() <= stored_bytes(&new) {
-            return Err(
-                "the disk has no space for the restored data beside the current data".to_owned(),
-            );
+            return Err(RestoreError::NoSpace);
         }
         self.stop_serving();
         let (done, outcome) = sync_channel(1);
@@ -50,23 +61,21 @@ impl Pipeline {
             let install = match state.files().stage(&new) {
                 Ok(install) => install,
                 Err(e) => {
-                    let _ = done.send(Err(Failure::BeforeSwitch(e.to_string())));
+                    let _ = done.send(Err(RestoreError::BeforeSwitch(e)));
                     return Ok(());
                 }
             };
             let handle = log.handle();
             let checkpointer = pipeline.checkpointer(&state, &handle);
             let result = checkpointer.install(new, install, log);
-            let failure = |e: &StorageError| Failure::InSwitch(e.to_string());
+            let failure = |e: &StorageError| RestoreError::InSwitch(e.to_string());
             let _ = done.send(result.as_ref().copied().map_err(failure));
             result
         }));
-        let result = match outcome.recv().map_err(|_| "the server is stopping")? {
-            Ok(()) => Ok(()),
-            Err(Failure::BeforeSwitch(why)) => Err(why),
-            Err(Failure::InSwitch(why)) => return Err(why),
-        };
-        self.set_role(NewRole::Standalone);
+        let result = outcome.recv().map_err(|_| RestoreError::Stopping)?;
+        if !matches!(result, Err(RestoreError::InSwitch(_))) {
+            self.set_role(NewRole::Standalone);
+        }
         result
     }
 

@@ -6,7 +6,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::{self, MemoryBudget};
 use base::time::millis;
 use config::Config;
-use datatree::auth::{AuthSettings, Providers};
+use datatree::auth::{AuthConfigError, AuthSettings, Providers};
 use datatree::ops::Rules;
 use datatree::ops::keeper::Extensions;
 use datatree::ops::read::MultiReadLimits;
@@ -72,7 +72,7 @@ pub struct Settings {
 }
 
 /// The rules by which operations are validated. Fails if the authentication settings are invalid.
-pub fn rules(config: &Config) -> Result<Rules, String> {
+pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
     let auth = &config.auth;
     let settings = AuthSettings {
         skip_acl: config.skip_acl,
@@ -84,11 +84,9 @@ pub fn rules(config: &Config) -> Result<Rules, String> {
         let_any_sasl_user_do: auth.let_any_sasl_user_do.clone(),
         x509_super_user: auth.x509_super_user.clone(),
     };
-    let providers = Providers::new(settings).map_err(|e| e.to_string())?;
+    let providers = Providers::new(settings)?;
     if config.enforce_auth.enabled {
-        providers
-            .check_enforced_schemes(&config.enforce_auth.schemes)
-            .map_err(|e| e.to_string())?;
+        providers.check_enforced_schemes(&config.enforce_auth.schemes)?;
     }
     Ok(Rules {
         providers,

@@ -136,7 +136,7 @@ pub(crate) fn open_store(
                 .to_owned(),
         ));
     }
-    check_types(&tree).map_err(ServerError::Config)?;
+    check_types(&tree).map_err(ServerError::config)?;
     Ok((store, tree))
 }
 

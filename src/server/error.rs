@@ -41,7 +41,7 @@ impl From<JoinError> for ServerError {
 
 impl From<Unresolved> for ServerError {
     fn from(error: Unresolved) -> ServerError {
-        ServerError::Config(error.to_string())
+        ServerError::config(error)
     }
 }
 
@@ -55,6 +55,10 @@ impl From<admin::OpenError> for ServerError {
 }
 
 impl ServerError {
+    pub(crate) fn config(why: impl ToString) -> ServerError {
+        ServerError::Config(why.to_string())
+    }
+
     /// Advice for the operator, if the error alone does not say what to do.
     pub fn advice(&self) -> &'static str {
         use std::io::ErrorKind;

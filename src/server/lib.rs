@@ -82,7 +82,7 @@ fn serve<Stop: Future<Output = ()>>(
 ) -> Result<(), ServerError> {
     raise_descriptor_limit();
     // Errors in the configuration come first, because loading the data takes long.
-    let rules = rules(config).map_err(ServerError::Config)?;
+    let rules = rules(config).map_err(ServerError::config)?;
     let sasl = sasl::accounts(&config.sasl)?;
     let settings = pipeline_settings(config, sasl.clients);
     let tls = TlsContexts::new(config)?;

@@ -156,7 +156,7 @@ pub(crate) fn select_krb5_conf(config: &Kerberos) -> Result<(), kerberos::Error>
 fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
     let in_file = select_krb5_conf(config)
         .and_then(|()| kerberos::default_realm())
-        .map_err(|e| ServerError::Config(e.to_string()))?;
+        .map_err(ServerError::config)?;
     Ok(config.default_realm.clone().or(in_file))
 }
 

@@ -67,8 +67,7 @@ impl TlsContexts {
     pub(crate) fn new(config: &Config) -> Result<TlsContexts, ServerError> {
         let mut all = Vec::new();
         let mut context = |what, tls: &config::Tls| {
-            let context =
-                Context::new(tls.clone()).map_err(|e| ServerError::Config(e.to_string()))?;
+            let context = Context::new(tls.clone()).map_err(ServerError::config)?;
             let context = Arc::new(context);
             all.push((what, context.clone()));
             Ok::<_, ServerError>(context)

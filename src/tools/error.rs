@@ -17,7 +17,7 @@ pub enum Error {
     #[error(transparent)]
     ConfigFile(#[from] config::Invalid),
     #[error("invalid configuration: {0}")]
-    Config(String),
+    Auth(#[from] datatree::auth::AuthConfigError),
     #[error(transparent)]
     Storage(#[from] storage::StorageError),
     #[error(transparent)]

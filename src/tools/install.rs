@@ -78,7 +78,7 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
             tree.restore_session(id, RESTORED_TIMEOUT_MS);
         }
     } else {
-        let rules = rules(config).map_err(Error::Config)?;
+        let rules = rules(config)?;
         let epoch = unseen_epoch(seen.max(tree.exact_from()), WallTime::now());
         begin_epoch(tree, &rules, epoch);
     }

@@ -2,19 +2,27 @@
 
 use datatree::tree::{Kind, Tree};
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{example} and {others} other nodes have a time to live: without extendedTypesEnabled=true they would be deleted"
+)]
+pub struct TtlsDisabled {
+    example: String,
+    others: usize,
+}
+
 /// Fails if the tree has TTL znodes while `extendedTypesEnabled` is off. Such a znode looks like an ephemeral of an
 /// unknown session and would be removed, which is what Java's server does.
-pub fn check_types(tree: &Tree) -> Result<(), String> {
+pub fn check_types(tree: &Tree) -> Result<(), TtlsDisabled> {
     let orphans = tree.orphans().into_iter();
     let mut ttls = orphans.filter(|id| Kind::is_ttl(tree.node(*id).owner));
     let Some(example) = ttls.next() else {
         return Ok(());
     };
-    Err(format!(
-        "{} and {} other nodes have a time to live: without extendedTypesEnabled=true they would be deleted",
-        tree.path_of(example),
-        ttls.count()
-    ))
+    Err(TtlsDisabled {
+        example: tree.path_of(example),
+        others: ttls.count(),
+    })
 }
 
 /// Removes ephemerals that have no session, since nothing else would ever delete them.

@@ -149,7 +149,7 @@ fn restore_without_disk_space_changes_nothing() {
             rig.pipeline.sync.await_disk();
             let peer = opened(&rig);
             let refused = rig.pipeline.restore(other, Arc::new(state));
-            assert!(refused.unwrap_err().contains("no space"));
+            assert!(refused.unwrap_err().to_string().contains("no space"));
             rig.send(&peer, &create(1, "/a", 0));
             wait_until(|| rig.answers(&peer) == [(1, OK)]);
         });
@@ -380,7 +380,7 @@ fn failed_install_does_not_resume_serving() {
         }));
         has_started.recv().unwrap();
         let restored = rig.pipeline.restore(other, Arc::new(state));
-        assert!(restored.unwrap_err().contains("Is a directory"));
+        assert!(restored.unwrap_err().to_string().contains("Is a directory"));
         assert!(sync_thread.join().unwrap().is_err());
     });
     assert!(!rig.pipeline.context.serves_clients());
