@@ -3,6 +3,7 @@
 //!
 //! Must not know the socket type.
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
@@ -11,7 +12,7 @@ use security::tls::context::{Context, Current};
 use security::tls::session::Session;
 
 use crate::fair_semaphore::FairSemaphore;
-use crate::io_thread;
+use crate::{denied, io_thread};
 
 /// Handshake steps computed concurrently, or half the cores if that is more.
 const STEPS_MAX: usize = 4;
@@ -36,9 +37,11 @@ pub async fn check_peer(
     session: Option<&Session>,
     remote: IpAddr,
     dialled: Option<&str>,
-) -> Result<(), String> {
-    let session = session.ok_or("the connection does not use TLS")?;
-    current.check_resumed(session, UnixTime::now())?;
+) -> io::Result<()> {
+    let session = session.ok_or_else(|| denied("the connection does not use TLS"))?;
+    current
+        .check_resumed(session, UnixTime::now())
+        .map_err(denied)?;
     let chain = session.peer_certificates().unwrap_or_default();
     if chain.is_empty() || !context.checks_peers() {
         return Ok(());
@@ -46,5 +49,8 @@ pub async fn check_peer(
     let context = context.clone();
     let host = dialled.map(str::to_owned);
     let check = move || context.check_peer(&chain, remote, host.as_deref(), &current);
-    pool.run(remote, check).await.map_err(|e| e.to_string())?
+    pool.run(remote, check)
+        .await
+        .map_err(denied)?
+        .map_err(denied)
 }

@@ -55,6 +55,6 @@ pub async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>
     done.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, why()))?
 }
 
-fn denied(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, why.into())
+fn denied(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, why)
 }

@@ -9,7 +9,6 @@ use rustls::pki_types::ServerName;
 use security::tls::context::Context;
 use tokio::net::TcpStream;
 
-use crate::denied;
 use crate::fair_semaphore::FairSemaphore;
 use crate::handshakes::check_peer;
 use crate::peer_stream::PeerStream;
@@ -56,8 +55,7 @@ impl PeerSecurity {
         let host = host.trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ip.into());
         let stream = PeerStream::connect(tcp, client, name).await?;
-        let checked = check_peer(checks, context, current, stream.tls(), ip, Some(host));
-        checked.await.map_err(denied)?;
+        check_peer(checks, context, current, stream.tls(), ip, Some(host)).await?;
         let negotiated = stream.negotiated();
         tracing::info!("SSL handshake complete with {remote} - {negotiated}");
         Ok(stream)
@@ -78,8 +76,7 @@ impl PeerSecurity {
         let ip = remote.ip().to_canonical();
         let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
-        let checked = check_peer(checks, context, current, stream.tls(), ip, None);
-        checked.await.map_err(denied)?;
+        check_peer(checks, context, current, stream.tls(), ip, None).await?;
         let negotiated = stream.negotiated();
         tracing::info!("Accepted TLS connection from {remote} - {negotiated}");
         Ok(stream)

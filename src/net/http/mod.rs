@@ -277,7 +277,7 @@ impl HttpPort {
         let ip = remote.ip();
         if let Err(why) = check_peer(checks, context, current, stream.tls(), ip, None).await {
             tracing::warn!(%remote, "a certificate is not accepted: {why}");
-            return Err(crate::denied(why));
+            return Err(why);
         }
         Ok(Some(stream))
     }

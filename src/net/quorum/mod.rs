@@ -65,12 +65,12 @@ const SHORT_PAUSES_MS: [u64; 5] = [5, 10, 20, 40, 75];
 pub trait Events: Send + Sync + 'static {
     fn up(&self, link: &Arc<Link>);
     /// The packets of one read, in order. A SNAP is always the last one. An error closes the link.
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String>;
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()>;
     /// More bytes of an incomplete packet have arrived.
     fn part(&self, link: &Arc<Link>);
     /// More of the stream that follows a SNAP packet. Consumes as much as possible. Returns `true` at the end of the
     /// stream.
-    fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String>;
+    fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> io::Result<bool>;
     /// Backpressure: while this is false, the link is not read.
     fn has_space(&self) -> bool {
         true
@@ -356,14 +356,15 @@ impl Links {
                 ended = read(input, received, &link, &*events, limits) => ended,
                 () = link.close.notified() => Ok(()),
                 () = link.evicted() => {
-                    Err(End::Refused("evicted: too many pending learner connections".to_owned()))
+                    let why = "evicted: too many pending learner connections";
+                    Err(End::Refused(io::Error::other(why)))
                 }
             }
         };
         let write = self.write(&link, limits.snapshot_silence);
         let ended = tokio::select! {
             ended = read => ended,
-            ended = write => ended.map_err(|e| End::Left(e.to_string())),
+            ended = write => ended.map_err(End::Left),
         };
         match ended {
             Ok(()) => {}
@@ -469,14 +470,8 @@ impl Links {
 /// Why reading ended.
 enum End {
     /// The peer closed the connection, or the network failed.
-    Left(String),
-    Refused(String),
-}
-
-impl From<String> for End {
-    fn from(why: String) -> End {
-        End::Refused(why)
-    }
+    Left(io::Error),
+    Refused(io::Error),
 }
 
 async fn read(
@@ -497,19 +492,20 @@ async fn read(
     loop {
         let mut is_part = !buffer.is_empty();
         loop {
-            if in_snapshot && !events.snapshot(link, &mut buffer)? {
+            if in_snapshot && !events.snapshot(link, &mut buffer).map_err(End::Refused)? {
                 break;
             }
             let bytes_max = link.whole_bytes_max();
             let last =
-                decode_up_to_snapshot(&mut buffer, &mut progress, limits, bytes_max, &mut packets)?;
+                decode_up_to_snapshot(&mut buffer, &mut progress, limits, bytes_max, &mut packets)
+                    .map_err(End::Refused)?;
             if let Some(kind) = last {
                 limit = (kind == PacketKind::SNAP).then_some(limits.snapshot_silence);
             }
             if !packets.is_empty() {
                 // A narrow link can take `syncLimit` for a backlog of heartbeats, which do not count as progress.
                 is_part = !buffer.is_empty();
-                events.packets(link, &mut packets)?;
+                events.packets(link, &mut packets).map_err(End::Refused)?;
                 packets.clear();
             }
             in_snapshot = last == Some(PacketKind::SNAP);
@@ -538,9 +534,12 @@ async fn read(
             None => more.await,
         };
         match more {
-            Ok(0) => return Err(End::Left("the peer closed the connection".to_owned())),
+            Ok(0) => {
+                let closed = io::Error::other("the peer closed the connection");
+                return Err(End::Left(closed));
+            }
             Ok(read) => handled += read,
-            Err(e) => return Err(End::Left(e.to_string())),
+            Err(e) => return Err(End::Left(e)),
         }
     }
 }
@@ -552,16 +551,17 @@ fn decode_up_to_snapshot(
     limits: LinkLimits,
     whole_bytes_max: usize,
     packets: &mut Vec<QuorumPacket>,
-) -> Result<Option<PacketKind>, String> {
+) -> io::Result<Option<PacketKind>> {
     let mut last = None;
     while last != Some(PacketKind::SNAP) {
         let before = buffer.len();
         let length_max = limits.packet_bytes_max.min(whole_bytes_max);
         let decoded = QuorumPacket::decode_resuming(buffer, length_max, progress);
-        let decoded = decoded.map_err(|e| e.to_string())?;
+        let decoded = decoded.map_err(io::Error::other)?;
         let behind = decoded.as_ref().map_or(0, |_| buffer.len());
         if before - behind > whole_bytes_max {
-            return Err(format!("a packet has more than {whole_bytes_max} bytes"));
+            let why = format!("a packet has more than {whole_bytes_max} bytes");
+            return Err(io::Error::other(why));
         }
         let Some(packet) = decoded else { break };
         last = Some(packet.kind);

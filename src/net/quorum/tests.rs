@@ -34,9 +34,9 @@ impl Events for Recorder {
         self.ups.lock().push(link.clone());
     }
 
-    fn packets(&self, _: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+    fn packets(&self, _: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         if packets.iter().any(|packet| packet.data_or_empty() == b"X") {
-            return Err("an X".to_owned());
+            return Err(io::Error::other("an X"));
         }
         self.batches.lock().push(packets.len());
         self.packets
@@ -49,7 +49,7 @@ impl Events for Recorder {
         *self.parts.lock() += 1;
     }
 
-    fn snapshot(&self, _: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String> {
+    fn snapshot(&self, _: &Arc<Link>, bytes: &mut BytesMut) -> io::Result<bool> {
         let mut stream = self.stream.lock();
         let used = bytes.len().min(self.stream_len - *stream);
         *stream += used;

@@ -1,5 +1,6 @@
 //! Where inputs come from: the election port, the log writer, the links from learners, and the link to the leader.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,10 +150,10 @@ impl Events for Inbound {
         self.0.up(link, Input::Accepted(link.id));
     }
 
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         let has_many = |packet: &QuorumPacket| packet.ids().len() > 1024;
         if is_enabled(InjectedBug::ManyIdentities) && packets.iter().any(has_many) {
-            return Err("too many identities".to_owned());
+            return Err(io::Error::other("too many identities"));
         }
         // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
@@ -170,8 +171,8 @@ impl Events for Inbound {
         self.0.input(Input::Heard(link.id));
     }
 
-    fn snapshot(&self, _: &Arc<Link>, _: &mut BytesMut) -> Result<bool, String> {
-        Err("a learner sent a snapshot".to_owned())
+    fn snapshot(&self, _: &Arc<Link>, _: &mut BytesMut) -> io::Result<bool> {
+        Err(io::Error::other("a learner sent a snapshot"))
     }
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {
@@ -209,12 +210,15 @@ impl Events for Outbound {
         self.member.up(link, Input::Connected(self.leader, link.id));
     }
 
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         for packet in &*packets {
             check(packet).map_err(|wrong| {
                 let kind = packet.kind;
                 let zxid = Zxid(packet.zxid);
-                format!("server {} sent {kind} {zxid}: {wrong}", self.leader)
+                io::Error::other(format!(
+                    "server {} sent {kind} {zxid}: {wrong}",
+                    self.leader
+                ))
             })?;
         }
         if self.member.forwarding.upstream_id() == Some(link.id) {
@@ -243,7 +247,7 @@ impl Events for Outbound {
         self.member.input(Input::Heard(link.id));
     }
 
-    fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String> {
+    fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> io::Result<bool> {
         self.member.sync.push(link.id, bytes)
     }
 
@@ -275,18 +279,18 @@ fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
 }
 
 /// Validates the transaction in a leader's packet, because the transaction is later logged and applied unchecked.
-fn check(packet: &QuorumPacket) -> Result<(), String> {
+fn check(packet: &QuorumPacket) -> io::Result<()> {
     let activated;
     let txn = match packet.kind {
         PacketKind::PROPOSAL | PacketKind::INFORM => packet.data_or_empty(),
         PacketKind::INFORMANDACTIVATE => {
             let parts = packet.designated_leader();
-            activated = parts.map_err(|e| e.to_string())?.1;
+            activated = parts.map_err(io::Error::other)?.1;
             &activated[..]
         }
         _ => return Ok(()),
     };
-    ops::validate(Zxid(packet.zxid), txn).map_err(|e| e.to_string())
+    ops::validate(Zxid(packet.zxid), txn).map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -326,7 +330,9 @@ mod tests {
         for (bytes, wrong) in cases {
             for kind in [PacketKind::PROPOSAL, PacketKind::INFORM] {
                 let packet = QuorumPacket::with_data(kind, ZXID, bytes.to_vec());
-                let said = check(&packet).err().unwrap_or_default();
+                let said = check(&packet)
+                    .err()
+                    .map_or(String::new(), |e| e.to_string());
                 assert!(
                     said.contains(wrong) && said.is_empty() == wrong.is_empty(),
                     "{said}"
@@ -338,6 +344,6 @@ mod tests {
         }
         let without_leader = QuorumPacket::with_data(PacketKind::INFORMANDACTIVATE, ZXID, vec![1]);
         assert!(check(&without_leader).is_err());
-        assert_eq!(check(&QuorumPacket::new(PacketKind::COMMIT, ZXID)), Ok(()));
+        assert!(check(&QuorumPacket::new(PacketKind::COMMIT, ZXID)).is_ok());
     }
 }

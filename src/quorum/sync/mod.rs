@@ -9,6 +9,7 @@
 mod repair;
 pub(crate) mod streams;
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -112,12 +113,12 @@ impl Synchroniser {
     }
 
     /// Consumes more of the stream. Returns true when the snapshot is complete.
-    pub(crate) fn push(&self, link: LinkId, bytes: &mut BytesMut) -> Result<bool, String> {
+    pub(crate) fn push(&self, link: LinkId, bytes: &mut BytesMut) -> io::Result<bool> {
         let mut reader = self.reader.lock();
         let Some((_, reader)) = reader.as_mut().filter(|(expected, _)| *expected == link) else {
-            return Err("an unexpected snapshot".to_owned());
+            return Err(io::Error::other("an unexpected snapshot"));
         };
-        let used = reader.push(bytes).map_err(|e| e.to_string())?;
+        let used = reader.push(bytes).map_err(io::Error::other)?;
         bytes.advance(used);
         self.received_bytes.fetch_add(used, Ordering::Relaxed);
         let nodes = reader.tree().node_count();

@@ -57,7 +57,7 @@ impl Drop for UnderWay<'_> {
 enum Refused {
     Quietly,
     Io(io::Error),
-    Untrusted(String),
+    Untrusted(io::Error),
 }
 
 impl Security {
@@ -154,7 +154,8 @@ impl ClientSecurity {
             // The client was not asked for a certificate, or needs none.
             return Ok((socket, Vec::new()));
         };
-        let subject = names::subject_of(&chain[0]).map_err(Refused::Untrusted)?;
+        let subject =
+            names::subject_of(&chain[0]).map_err(|e| Refused::Untrusted(io::Error::other(e)))?;
         Ok((socket, pipeline.rules().providers.x509_ids(&subject)))
     }
 }
