@@ -38,7 +38,8 @@ impl Stop {
         Stop { text, exit_code: 0 }
     }
 
-    pub(crate) fn invalid(text: String) -> Stop {
+    pub(crate) fn invalid(why: impl ToString) -> Stop {
+        let text = why.to_string();
         Stop { text, exit_code: 2 }
     }
 }

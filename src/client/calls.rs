@@ -1,4 +1,4 @@
-//! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
+//! One method per operation. Paths are validated first, as in Java's client.
 
 use std::time::Duration;
 
@@ -19,8 +19,7 @@ use crate::{Client, Decode, Response, WatchKind, path};
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
-    /// What is wrong with the path.
-    Path(String),
+    Path(path::PathError),
     /// An error from the server or the connection, and the path as the caller passed it.
     Server(ErrorCode, Option<String>),
 }

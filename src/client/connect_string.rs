@@ -14,6 +14,22 @@ pub struct ConnectString {
     pub chroot: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    #[error(transparent)]
+    Chroot(#[from] path::PathError),
+    #[error("{DNS_SRV} takes one name, without a port")]
+    ServiceName,
+    #[error("DNS SRV lookup failed for {0}: {1}")]
+    Lookup(String, &'static str),
+    #[error("the connect string names no server")]
+    NoServer,
+    #[error("{0}: the port {1:?} is not a number from 0 to 65535")]
+    Port(String, String),
+    #[error("{0}: there is no host")]
+    NoHost(String),
+}
+
 impl ConnectString {
     pub fn of(servers: Vec<(String, u16)>) -> ConnectString {
         ConnectString {
@@ -31,14 +47,14 @@ impl ConnectString {
     }
 
     /// Blocks on a DNS lookup for `dns-srv://`.
-    pub fn parse(text: &str) -> Result<ConnectString, String> {
+    pub fn parse(text: &str) -> Result<ConnectString, ParseError> {
         Self::parse_with(text, srv::look_up)
     }
 
     fn parse_with(
         text: &str,
-        look_up: impl Fn(&str) -> Result<Vec<(String, u16)>, String>,
-    ) -> Result<ConnectString, String> {
+        look_up: impl Fn(&str) -> Result<Vec<(String, u16)>, &'static str>,
+    ) -> Result<ConnectString, ParseError> {
         let of_service = text.trim().strip_prefix(DNS_SRV);
         let text = of_service.unwrap_or(text);
         let (servers, chroot) = match text.find('/') {
@@ -49,9 +65,9 @@ impl ConnectString {
         let service = of_service.map(|_| servers.to_owned());
         let servers = match &service {
             Some(name) if name.is_empty() || name.contains([',', ':']) => {
-                return Err(format!("{DNS_SRV} takes one name, without a port"));
+                return Err(ParseError::ServiceName);
             }
-            Some(name) => look_up(name)?,
+            Some(name) => look_up(name).map_err(|why| ParseError::Lookup(name.clone(), why))?,
             None => {
                 let servers = servers.split(',').map(str::trim);
                 let servers = servers.filter(|server| !server.is_empty()).map(server);
@@ -59,7 +75,7 @@ impl ConnectString {
             }
         };
         if servers.is_empty() {
-            return Err("the connect string names no server".to_owned());
+            return Err(ParseError::NoServer);
         }
         Ok(ConnectString {
             servers,
@@ -70,7 +86,7 @@ impl ConnectString {
 }
 
 /// `host`, `host:port`, `[v6]`, `[v6]:port`, or a bare IPv6 address.
-fn server(text: &str) -> Result<(String, u16), String> {
+fn server(text: &str) -> Result<(String, u16), ParseError> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, rest)) => (host, rest.strip_prefix(':').unwrap_or(rest)),
         None if text.parse::<std::net::Ipv6Addr>().is_ok() => (text, ""),
@@ -80,10 +96,10 @@ fn server(text: &str) -> Result<(String, u16), String> {
         "" => PORT,
         port => port
             .parse()
-            .map_err(|_| format!("{text}: the port {port:?} is not a number from 0 to 65535"))?,
+            .map_err(|_| ParseError::Port(text.to_owned(), port.to_owned()))?,
     };
     match host {
-        "" => Err(format!("{text}: there is no host")),
+        "" => Err(ParseError::NoHost(text.to_owned())),
         host => Ok((host.to_owned(), port)),
     }
 }

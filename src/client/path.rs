@@ -1,18 +1,34 @@
 //! Validates paths before they are sent. The messages match Java's, because users see them. Corresponds to Java's
 //! `PathUtils`.
 
-pub fn validate(path: &str) -> Result<(), String> {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PathError {
+    #[error("Path length must be > 0")]
+    Empty,
+    #[error("Path must start with / character")]
+    NoLeadingSlash,
+    #[error("Path must not end with / character")]
+    TrailingSlash,
+    #[error("Invalid path string \"{path}\" caused by {reason} @{at}")]
+    Character {
+        path: String,
+        reason: &'static str,
+        at: usize,
+    },
+}
+
+pub fn validate(path: &str) -> Result<(), PathError> {
     if path.is_empty() {
-        return Err("Path length must be > 0".to_owned());
+        return Err(PathError::Empty);
     }
     if !path.starts_with('/') {
-        return Err("Path must start with / character".to_owned());
+        return Err(PathError::NoLeadingSlash);
     }
     if path.len() == 1 {
         return Ok(());
     }
     if path.ends_with('/') {
-        return Err("Path must not end with / character".to_owned());
+        return Err(PathError::TrailingSlash);
     }
     // Java's error offsets count UTF-16 code units.
     let units: Vec<u16> = path.encode_utf16().collect();
@@ -29,9 +45,8 @@ pub fn validate(path: &str) -> Result<(), String> {
             0x01..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..=0xffff => "invalid character",
             _ => continue,
         };
-        return Err(format!(
-            "Invalid path string \"{path}\" caused by {reason} @{at}"
-        ));
+        let path = path.to_owned();
+        return Err(PathError::Character { path, reason, at });
     }
     Ok(())
 }
@@ -88,7 +103,8 @@ mod tests {
                 "Invalid path string \"/a\u{1}\" caused by invalid character @2",
             ),
         ] {
-            assert_eq!(validate(path), Err(why.to_owned()), "{path}");
+            let error = validate(path).map_err(|e| e.to_string());
+            assert_eq!(error, Err(why.to_owned()), "{path}");
         }
     }
 }

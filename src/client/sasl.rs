@@ -14,8 +14,8 @@ use security::dns::canonical_host;
 use security::kerberos::{self, Initiator, Source};
 use security::sasl::digest_md5::{Client, Refusal, Service};
 use security::sasl::gssapi::{self, ClientStep};
-use security::sasl::jaas::{Credentials, Jaas};
-use security::sasl::service_name::ServiceName;
+use security::sasl::jaas::{Credentials, Jaas, JaasError, SectionError};
+use security::sasl::service_name::{MalformedServiceName, ServiceName};
 use security::sasl::{Login, nonce};
 
 use crate::connection::{Connection, Xids};
@@ -49,19 +49,56 @@ pub struct KerberosLogin {
     canonicalizes: bool,
 }
 
+/// Why the JAAS file gives no login.
+#[derive(Debug, thiserror::Error)]
+#[error("{path}: {cause}")]
+pub struct JaasFileError {
+    path: String,
+    cause: Cause,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error(transparent)]
+    Read(io::Error),
+    #[error(transparent)]
+    Syntax(JaasError),
+    #[error("there is no section {0}")]
+    NoSection(String),
+    #[error("section {0}: {1}")]
+    Section(String, LoginError),
+    #[error(
+        "the login uses DIGEST-MD5, which FIPS mode does not allow; set zookeeper.fips-mode=false"
+    )]
+    Fips,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LoginError {
+    #[error(transparent)]
+    Credentials(SectionError),
+    #[error("the server's principal: {0}")]
+    Principal(#[from] MalformedServiceName),
+    #[error(transparent)]
+    Kerberos(#[from] kerberos::Error),
+}
+
 /// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS` to server and client.
-pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
+pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, JaasFileError> {
     let named = properties.get("sasl.clientconfig");
     let path = match properties.get(FILE).filter(|path| !path.is_empty()) {
         Some(path) if is_on(properties, "sasl.client", true) => path,
         _ => return Ok(ClientSaslSettings::default()),
     };
-    let unusable = |why: String| format!("{path}: {why}");
-    let bytes = std::fs::read(path).map_err(|e| unusable(e.to_string()))?;
-    let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(e.to_string()))?;
+    let unusable = |cause| JaasFileError {
+        path: path.clone(),
+        cause,
+    };
+    let bytes = std::fs::read(path).map_err(|e| unusable(Cause::Read(e)))?;
+    let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(Cause::Syntax(e)))?;
     let name = named.map_or(SECTION, String::as_str);
     let Some(section) = jaas.section(name) else {
-        let missing = unusable(format!("there is no section {name}"));
+        let missing = unusable(Cause::NoSection(name.to_owned()));
         return match named {
             Some(_) => Err(missing),
             None => Ok(ClientSaslSettings {
@@ -70,15 +107,11 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
             }),
         };
     };
-    let in_section = |why: String| unusable(format!("section {name}: {why}"));
-    let login = match section
-        .credentials()
-        .map_err(|e| in_section(e.to_string()))?
-    {
+    let in_section = |error| unusable(Cause::Section(name.to_owned(), error));
+    let credentials = section.credentials().map_err(LoginError::Credentials);
+    let login = match credentials.map_err(in_section)? {
         Credentials::Password(_) if is_on(properties, "fips-mode", false) => {
-            return Err(unusable(
-                "the login uses DIGEST-MD5, which FIPS mode does not allow; set zookeeper.fips-mode=false".to_owned(),
-            ));
+            return Err(unusable(Cause::Fips));
         }
         Credentials::Password(login) => Mechanism::DigestMd5(login),
         Credentials::Kerberos(source) => Mechanism::Gssapi(Arc::new(
@@ -91,14 +124,14 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
     })
 }
 
-fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLogin, String> {
+fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLogin, LoginError> {
     let get = |name: &str| properties.get(name).map(String::as_str);
     let service = get("sasl.client.username").unwrap_or("zookeeper");
     let server = get("server.principal").map_or_else(|| format!("{service}/_HOST"), str::to_owned);
-    let server = ServiceName::parse(&server).map_err(|e| format!("the server's principal: {e}"))?;
-    select_krb5_conf(properties).map_err(|e| e.to_string())?;
+    let server = ServiceName::parse(&server)?;
+    select_krb5_conf(properties)?;
     Ok(KerberosLogin {
-        initiator: Initiator::new(source).map_err(|e| e.to_string())?,
+        initiator: Initiator::new(source)?,
         server,
         canonicalizes: is_on(properties, "sasl.client.canonicalize.hostname", true),
     })
@@ -222,7 +255,7 @@ mod tests {
             .collect();
         let path = path.to_str().unwrap().to_owned();
         properties.entry(FILE.to_owned()).or_insert(path);
-        settings(&properties)
+        settings(&properties).map_err(|e| e.to_string())
     }
 
     fn user(file: &str, others: &[(&str, &str)]) -> Option<String> {

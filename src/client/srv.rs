@@ -9,13 +9,11 @@ const HEADER_BYTES: usize = 12;
 /// A name has at most 127 labels, and each may be reached through a compression pointer.
 const STEPS_MAX: usize = 256;
 
-/// Returns at least one host and port. Blocks.
-pub(crate) fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
-    let failed = |why| format!("DNS SRV lookup failed for {name}: {why}");
-    let answer = ask(name).map_err(failed)?;
-    match servers(&answer) {
-        None => Err(failed("malformed DNS response")),
-        Some(servers) if servers.is_empty() => Err(failed("the records list no server")),
+/// Returns at least one host and port, or what has failed. Blocks.
+pub(crate) fn look_up(name: &str) -> Result<Vec<(String, u16)>, &'static str> {
+    match servers(&ask(name)?) {
+        None => Err("malformed DNS response"),
+        Some(servers) if servers.is_empty() => Err("the records list no server"),
         Some(servers) => Ok(servers),
     }
 }

@@ -29,9 +29,24 @@ pub struct ClientTls {
     verifies_host: bool,
 }
 
+/// Why the properties give no usable TLS configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsSettingsError {
+    #[error(
+        "client.secure is set, but zookeeper.ssl.trustStore.location is not: cannot verify the server"
+    )]
+    NoTrustStore,
+    #[error("ssl.enabledProtocols: this client speaks TLSv1.2 and TLSv1.3")]
+    NoProtocol,
+    #[error("{key}.type: unknown format of {location}; choose JKS, PKCS12 or PEM")]
+    Format { key: &'static str, location: String },
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
 impl ClientTls {
     /// `None` unless `client.secure` is set.
-    pub fn new(properties: &Properties) -> Result<Option<Arc<ClientTls>>, String> {
+    pub fn new(properties: &Properties) -> Result<Option<Arc<ClientTls>>, TlsSettingsError> {
         let get = |name: &str| properties.get(name).map(String::as_str);
         if !is_on(properties, "client.secure", false) {
             return Ok(None);
@@ -40,9 +55,8 @@ impl ClientTls {
             None => store("ssl.keyStore", properties)?,
             for_clients => for_clients,
         };
-        let trust_store = store("ssl.trustStore", properties)?.ok_or(
-            "client.secure is set, but zookeeper.ssl.trustStore.location is not: cannot verify the server",
-        )?;
+        let trust_store =
+            store("ssl.trustStore", properties)?.ok_or(TlsSettingsError::NoTrustStore)?;
         let is_enabled = |version: &str| match get("ssl.enabledProtocols") {
             Some(enabled) => enabled.split(',').any(|name| name.trim() == version),
             // Java's `ssl.protocol` sets the maximum version.
@@ -51,7 +65,7 @@ impl ClientTls {
         let [v1_2, v1_3] = ["TLSv1.2", "TLSv1.3"].map(is_enabled);
         let protocols = TlsProtocols { v1_2, v1_3 };
         if !protocols.v1_2 && !protocols.v1_3 {
-            return Err("ssl.enabledProtocols: this client speaks TLSv1.2 and TLSv1.3".to_owned());
+            return Err(TlsSettingsError::NoProtocol);
         }
         let suites: Vec<String> = get("ssl.ciphersuites")
             .unwrap_or_default()
@@ -59,9 +73,9 @@ impl ClientTls {
             .map(|name| name.trim().to_owned())
             .filter(|name| CIPHER_SUITES.contains(&name.as_str()))
             .collect();
-        let config = context::for_client(key_store.as_ref(), &trust_store, protocols, &suites);
+        let config = context::for_client(key_store.as_ref(), &trust_store, protocols, &suites)?;
         Ok(Some(Arc::new(ClientTls {
-            config: config.map_err(|e| e.to_string())?,
+            config,
             verifies_host: is_on(properties, "ssl.hostnameVerification", true),
         })))
     }
@@ -134,7 +148,7 @@ impl ClientTls {
     }
 }
 
-fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>, String> {
+fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>, TlsSettingsError> {
     let get = |suffix: &str| properties.get(&format!("{key}.{suffix}"));
     let Some(location) = get("location").filter(|location| !location.is_empty()) else {
         return Ok(None);
@@ -150,9 +164,8 @@ fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>,
         "PKCS12" | "P12" | "PFX" => StoreFormat::Pkcs12,
         "PEM" => StoreFormat::Pem,
         _ => {
-            return Err(format!(
-                "{key}.type: unknown format of {location}; choose JKS, PKCS12 or PEM"
-            ));
+            let location = location.clone();
+            return Err(TlsSettingsError::Format { key, location });
         }
     };
     Ok(Some(TlsStore {

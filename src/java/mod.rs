@@ -45,7 +45,8 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
             return Ok(serve(line));
         }
         Some("ZooKeeperMain") => {
-            let mut arguments = Arguments::parse(line.arguments.clone())?;
+            let mut arguments =
+                Arguments::parse(line.arguments.clone()).map_err(|e| e.to_string())?;
             arguments.definitions.splice(..0, line.definitions());
             return Ok(crate::run_shell(arguments, true));
         }
@@ -132,7 +133,7 @@ fn four_letter_command(line: &CommandLine) -> Result<String, String> {
         .map_err(|_| format!("{port} is not a port number"))?;
     let mut properties = crate::client_properties(&line.definitions(), None)?;
     properties.insert("client.secure".to_owned(), secure.to_owned());
-    let tls = ClientTls::new(&properties)?;
+    let tls = ClientTls::new(&properties).map_err(|e| e.to_string())?;
     client::four_letter::send(
         (host.trim_matches(['[', ']']), port),
         tls.as_deref(),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use base::ids::SessionId;
+use client::path::{self, PathError};
 use client::tls::Properties;
 use config::{Config, SystemProperties};
 
@@ -35,8 +36,8 @@ pub(crate) fn session(text: &str) -> Result<i64, String> {
 }
 
 /// Validates a path filter. An invalid path matches no znode, so the output would suggest that nothing had changed.
-pub(crate) fn path(text: &str) -> Result<String, String> {
-    client::path::validate(text).map(|()| text.to_owned())
+pub(crate) fn path(text: &str) -> Result<String, PathError> {
+    path::validate(text).map(|()| text.to_owned())
 }
 
 pub(crate) fn zxids(text: &str) -> Result<(i64, i64), String> {

@@ -363,7 +363,7 @@ fn read_value(argument: &Option<OsString>) -> io::Result<Option<Vec<u8>>> {
 impl From<CallError> for Error {
     fn from(error: CallError) -> Error {
         let (code, path) = match error {
-            CallError::Path(why) => return Error::wrong(escaped(&why)),
+            CallError::Path(why) => return Error::wrong(escaped(&why.to_string())),
             CallError::Server(code, path) => (code, path.unwrap_or_default()),
         };
         let (exit_code, why) = match code {

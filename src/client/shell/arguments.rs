@@ -43,9 +43,19 @@ A client with the commands of zkCli.sh; without a command it reads them from the
 Exit codes: 0 done, 1 the command failed, 2 wrong options, 127 no such command.
 `ferrokeeper cli help` lists the commands.";
 
+#[derive(Debug, thiserror::Error)]
+pub enum UsageError {
+    #[error("Error: no argument found for option {0}")]
+    NoValue(String),
+    #[error("-timeout: {0:?} is not a positive number of milliseconds")]
+    Timeout(String),
+    #[error("unknown option {0}\n\n{USAGE}")]
+    Unknown(String),
+}
+
 impl Arguments {
-    /// Parses everything after the word `cli`. `Err` is a message to exit with.
-    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String> {
+    /// Parses everything after the word `cli`.
+    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, UsageError> {
         let mut parsed = Arguments {
             timeout: Duration::from_secs(30),
             ..Arguments::default()
@@ -53,7 +63,7 @@ impl Arguments {
         let mut arguments = arguments.into_iter();
         while let Some(argument) = arguments.next() {
             let mut value = |option: &str| {
-                let missing = || format!("Error: no argument found for option {option}");
+                let missing = || UsageError::NoValue(option.to_owned());
                 arguments.next().ok_or_else(missing)
             };
             match argument.as_str() {
@@ -66,9 +76,7 @@ impl Arguments {
                 "-timeout" | "--timeout" => {
                     let text = value("-timeout")?;
                     let number = text.parse::<i32>().ok().filter(|ms| *ms > 0);
-                    parsed.timeout = number.map(millis).ok_or_else(|| {
-                        format!("-timeout: {text:?} is not a positive number of milliseconds")
-                    })?;
+                    parsed.timeout = number.map(millis).ok_or(UsageError::Timeout(text))?;
                 }
                 "-r" => parsed.read_only = true,
                 "-waitforconnection" => parsed.wait_for_connection = true,
@@ -81,7 +89,7 @@ impl Arguments {
                 }
                 option if option.starts_with("--") => parsed.connection.push(argument),
                 option if option.starts_with('-') => {
-                    return Err(format!("unknown option {option}\n\n{USAGE}"));
+                    return Err(UsageError::Unknown(argument));
                 }
                 _ => {
                     parsed.command.push(argument);
@@ -140,7 +148,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn parse(line: &[&str]) -> Result<Arguments, String> {
+    fn parse(line: &[&str]) -> Result<Arguments, UsageError> {
         Arguments::parse(line.iter().map(|text| (*text).to_owned()))
     }
 

@@ -57,9 +57,9 @@ pub struct Failed {
 }
 
 impl Failed {
-    fn new(text: impl Into<String>) -> Failed {
+    fn new(text: impl ToString) -> Failed {
         Failed {
-            text: text.into(),
+            text: text.to_string(),
             exit_code: 1,
             failure: None,
         }
@@ -73,7 +73,7 @@ impl Failed {
 impl From<CallError> for Failed {
     fn from(error: CallError) -> Failed {
         match error {
-            CallError::Path(text) => Failed::new(text),
+            CallError::Path(error) => Failed::new(error),
             CallError::Server(code, path) => Failed {
                 text: failure_text(code, path.as_deref()),
                 exit_code: 1,
@@ -221,7 +221,7 @@ impl Shell {
         };
         let printer = self.printer.clone();
         let listener = Arc::new(move |event| printer.event(&event));
-        let client = Client::begin(options, listener).map_err(|e| Failed::new(e.to_string()))?;
+        let client = Client::begin(options, listener).map_err(Failed::new)?;
         for (scheme, secret) in &self.security.auth {
             client.add_auth(scheme, secret.as_bytes());
         }

@@ -147,7 +147,7 @@ impl<R: BufRead> Reader<R> {
         if dump != VERSION {
             bail!("the dump has format {dump}: load it with a newer release");
         }
-        client::path::validate(&top)?;
+        client::path::validate(&top).map_err(|e| e.to_string())?;
         reader.top = top;
         Ok(reader)
     }
@@ -204,7 +204,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         });
     }
     let path = fields.path;
-    client::path::validate(&path)?;
+    client::path::validate(&path).map_err(|e| e.to_string())?;
     if !is_within(&path, top) {
         bail!("{path} is not below {top}, which the first line names");
     }
