@@ -4,6 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use admin::ensemble::in_parallel;
+use admin::ensemble::responses::AskError;
 use admin::ensemble::survey::{Member, Survey};
 use admin::report::Role;
 use base::ids::SessionId;
@@ -104,7 +105,7 @@ impl Kill<'_> {
     fn attempt(&mut self) -> Result<bool, Obstacle> {
         let survey = Survey::take(self.remote);
         let leader = self.remote.admin_session(leader(&survey)?);
-        let leader = leader.map_err(Obstacle::Transient)?;
+        let leader = leader.map_err(|why| Obstacle::Transient(why.to_string()))?;
         let is_global = self.revoke(&leader)?;
         if !is_global && self.timeout.is_some() {
             return Ok(true);
@@ -147,12 +148,11 @@ impl Kill<'_> {
     }
 
     /// Returns whether the member had the session's connection.
-    fn disconnect(&self, member: &Member) -> Result<bool, String> {
+    fn disconnect(&self, member: &Member) -> Result<bool, AskError> {
         let client = self.remote.admin_session(member)?;
         // The sync closes a connection that the client has left for another member.
-        sync(&client)
-            .and_then(|()| client.ask(AdminCommand::DISCONNECT_SESSION, &self.session.0))
-            .map_err(|error| error.to_string())
+        sync(&client)?;
+        Ok(client.ask(AdminCommand::DISCONNECT_SESSION, &self.session.0)?)
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::Environment;
 use crate::ensemble::survey::{Member, Survey};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, bail};
 use crate::remote::{Remote, RemoteArgs, in_parallel};
 use crate::text::escaped;
 use crate::time;
@@ -114,18 +114,14 @@ fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>> {
     Ok(vec![member])
 }
 
-fn ask(
-    remote: &Remote,
-    member: &Member,
-    request: &LogLevelRequest,
-) -> Result<LogLevelResponse, String> {
+fn ask(remote: &Remote, member: &Member, request: &LogLevelRequest) -> Result<LogLevelResponse> {
     if member.is_java() {
-        return Err("a Java server takes its log level from logback.xml".to_owned());
+        bail!("a Java server takes its log level from logback.xml");
     }
-    let session = remote.session_at(std::slice::from_ref(member.serving_address()?));
-    let client = session.map_err(|error| error.to_string())?;
+    let address = member.serving_address().map_err(Error::failed)?;
+    let client = remote.session_at(std::slice::from_ref(address))?;
     let response = client.ask(AdminCommand::LOG_LEVEL, request);
-    response.map_err(|e| e.to_string())
+    response.map_err(Error::failed)
 }
 
 fn describe(state: &LogLevelResponse) -> String {
@@ -141,7 +137,7 @@ fn describe(state: &LogLevelResponse) -> String {
     format!("{level} for {left}, then {configured}")
 }
 
-fn json(member: &Member, result: &Result<LogLevelResponse, String>) -> Value {
+fn json(member: &Member, result: &Result<LogLevelResponse>) -> Value {
     let id = member.id.map(|id| id.0);
     match result {
         Ok(state) => json!({
@@ -150,6 +146,6 @@ fn json(member: &Member, result: &Result<LogLevelResponse, String>) -> Value {
             "configured_level": state.configured,
             "seconds_left": (state.left_ms.max(0) as u64).div_ceil(1000),
         }),
-        Err(why) => json!({ "id": id, "error": why }),
+        Err(why) => json!({ "id": id, "error": why.to_string() }),
     }
 }

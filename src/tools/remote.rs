@@ -9,6 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use admin::ensemble::responses::AskError;
 use admin::ensemble::survey::Member;
 pub(crate) use admin::ensemble::{Address, in_parallel};
 use clap::builder::TypedValueParser;
@@ -283,11 +284,11 @@ impl Remote {
         self.connect(servers, addresses, Arc::new(drop))
     }
 
-    /// Opens a session for administrative requests. The error says why this member cannot execute any.
-    pub(crate) fn admin_session(&self, member: &Member) -> Result<Client, String> {
+    /// Opens a session for administrative requests.
+    pub(crate) fn admin_session(&self, member: &Member) -> Result<Client, AskError> {
         member.check_not_java()?;
         let address = std::slice::from_ref(member.serving_address()?);
-        self.session_at(address).map_err(|e| e.to_string())
+        Ok(self.session_at(address).map_err(io::Error::other)?)
     }
 
     fn connect(

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use admin::ensemble::in_parallel;
-use admin::ensemble::responses::{Members, NoResponse};
+use admin::ensemble::responses::{AskError, Members, NoResponse};
 use admin::ensemble::survey::{Member, Survey};
 use proto::additions::admin::AdminCommand;
 use serde::Serialize;
@@ -39,10 +39,10 @@ impl RemoteMembers<'_> {
 }
 
 impl Members for RemoteMembers<'_> {
-    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, String>)> {
+    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, AskError>)> {
         let ask = |member: &Member| {
             let client = self.remote.admin_session(member)?;
-            client.admin(command, body).map_err(|e| e.to_string())
+            Ok(client.admin(command, body)?)
         };
         in_parallel(&self.survey.members, |member| (member, ask(member)))
     }

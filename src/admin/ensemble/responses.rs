@@ -1,16 +1,39 @@
 //! Sends one administrative request to all members, and collects the responses, which are JSON.
 
+use std::io;
+use std::time::Duration;
+
 use base::ids::ServerId;
-use proto::additions::admin::AdminCommand;
+use proto::additions::admin::{AdminCommand, AdminError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::survey::Member;
+use super::survey::{Member, NoReport};
+use crate::report::State;
 
 /// A way to reach all members with one user's rights.
 pub trait Members {
-    /// Blocks until each member has responded, or has failed to. An error says why.
-    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, String>)>;
+    /// Blocks until each member has responded, or has failed to.
+    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, AskError>)>;
+}
+
+/// Why one member has not executed an administrative request.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    #[error(transparent)]
+    NoReport(#[from] NoReport),
+    #[error("does not serve clients ({0})")]
+    NotServing(State),
+    #[error("a Java server cannot answer this question")]
+    Java,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Connection(#[from] io::Error),
+    #[error(transparent)]
+    Request(#[from] AdminError),
+    #[error(transparent)]
+    Response(#[from] serde_json::Error),
 }
 
 pub struct Responses<T> {
@@ -47,7 +70,7 @@ impl<T: DeserializeOwned> Responses<T> {
         let mut reports = Vec::new();
         let mut warnings = Vec::new();
         for (member, response) in members.ask(command, &jute::to_vec(request)?) {
-            let parse = |json: Vec<u8>| serde_json::from_slice(&json).map_err(|e| e.to_string());
+            let parse = |json: Vec<u8>| Ok(serde_json::from_slice(&json)?);
             match response.and_then(parse) {
                 Ok(report) => reports.push((member.id, report)),
                 Err(why) => warnings.push(format!("{}: {why}", member.name())),

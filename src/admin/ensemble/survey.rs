@@ -1,6 +1,7 @@
 //! Finds all members from any one, and asks each for its report, in parallel. Needs neither a session nor a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use base::ids::{ServerId, Zxid};
 use proto::membership::Membership;
 
 use super::directory::Directory;
+use super::responses::AskError;
 use super::{Address, in_parallel};
 use crate::events::server_name;
 use crate::report::{Report, Role, State};
@@ -19,17 +21,38 @@ const WAVES_MAX: usize = 4;
 /// A server must not make the tool start any number of threads.
 const ADDRESSES_MAX: usize = 512;
 
-const UNKNOWN_PORT: &str = "its client address is unknown: the member is down, or is Java. Add the address to \
-                            --server, or the port to the server.N line";
+type Responses = BTreeMap<Address, Result<Report, NoReport>>;
 
-type Responses = BTreeMap<Address, Result<Report, String>>;
+/// Why there is no report of a member.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum NoReport {
+    /// With a diagnosis for the operator.
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("the response is not that of a ZooKeeper server")]
+    NotZooKeeper,
+    #[error("the report is invalid: {0}")]
+    Invalid(Arc<serde_json::Error>),
+    #[error(
+        "its client address is unknown: the member is down, or is Java. Add the address to --server, or the port to \
+         the server.N line"
+    )]
+    UnknownAddress,
+    #[error("The member has only just been added.")]
+    NotPolled,
+    #[error("a standalone server responds")]
+    Standalone,
+    #[error("server {0} responds")]
+    OtherServer(ServerId),
+    #[error("a member of another ensemble responds")]
+    OtherEnsemble,
+}
 
 /// Asks single servers, at their client ports.
 pub trait Probe: Sync {
     fn given(&self) -> Given;
 
-    /// The error says why there is no report.
-    fn report(&self, address: &Address) -> Result<Report, String>;
+    fn report(&self, address: &Address) -> Result<Report, NoReport>;
 
     /// The id and the membership of a serving Java member.
     fn identify_java(&self, address: &Address) -> Option<(ServerId, Membership)>;
@@ -63,8 +86,7 @@ pub struct Member {
     /// Nobody has told the port, so that of the other members is assumed.
     pub is_guessed: bool,
     pub is_voter: bool,
-    /// The error says why the member is unreachable.
-    pub report: Result<Report, String>,
+    pub report: Result<Report, NoReport>,
     /// The member leads or follows in another epoch than the latest leader, and has not noticed yet.
     pub is_stale: bool,
     /// How many transactions the member is behind the leader.
@@ -75,7 +97,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(id: Option<ServerId>, report: Result<Report, String>) -> Member {
+    pub fn new(id: Option<ServerId>, report: Result<Report, NoReport>) -> Member {
         Member {
             id,
             address: None,
@@ -115,16 +137,16 @@ impl Member {
     }
 
     /// Where the member grants a session, or why the member does not.
-    pub fn serving_address(&self) -> Result<&Address, String> {
-        let report = self.report.as_ref().map_err(String::clone)?;
+    pub fn serving_address(&self) -> Result<&Address, AskError> {
+        let report = self.report.as_ref().map_err(NoReport::clone)?;
         let address = self.address.as_ref().filter(|_| report.is_in_quorum());
-        address.ok_or_else(|| format!("does not serve clients ({})", report.state))
+        address.ok_or(AskError::NotServing(report.state))
     }
 
     /// Java knows no administrative request.
-    pub fn check_not_java(&self) -> Result<(), String> {
+    pub fn check_not_java(&self) -> Result<(), AskError> {
         if self.is_java() {
-            return Err("a Java server cannot answer this question".to_owned());
+            return Err(AskError::Java);
         }
         Ok(())
     }
@@ -227,7 +249,7 @@ impl Survey {
             .iter()
             .filter(|(address, _)| given.contains(address));
         let Some(membership) = directory.membership.clone() else {
-            let row = |(address, report): (&Address, &Result<Report, String>)| Member {
+            let row = |(address, report): (&Address, &Result<Report, NoReport>)| Member {
                 address: Some(address.clone()),
                 ..Member::new(None, report.clone())
             };
@@ -246,7 +268,7 @@ impl Survey {
             let mut addresses = members.iter().flat_map(|member| &member.address);
             let why = match report {
                 _ if addresses.any(|known| known == address) => return None,
-                Err(why) => why.clone(),
+                Err(why) => why.to_string(),
                 Ok(report) if report.role() == Some(Role::Standalone) => {
                     "the server is standalone".to_owned()
                 }
@@ -311,7 +333,7 @@ impl Survey {
 /// An address may have been reused, or guessed wrongly. The given member defines which ensemble is meant, unless that
 /// member does not serve: then the given member may be the one with foreign data.
 fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
-    let identity = |report: &Result<Report, String>| match report {
+    let identity = |report: &Result<Report, NoReport>| match report {
         Ok(report) if report.is_in_quorum() => report.member.ensemble,
         _ => None,
     };
@@ -320,7 +342,7 @@ fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
     };
     for report in responses.values_mut() {
         if identity(report).is_some_and(|other| other != own) {
-            *report = Err("a member of another ensemble responds".to_owned());
+            *report = Err(NoReport::OtherEnsemble);
         }
     }
 }
@@ -331,12 +353,10 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
         .as_ref()
         .and_then(|location| responses.get(&location.address))
     {
-        None => Err(UNKNOWN_PORT.to_owned()),
-        Some(Ok(report)) if report.role() == Some(Role::Standalone) => {
-            Err("a standalone server responds".to_owned())
-        }
+        None => Err(NoReport::UnknownAddress),
+        Some(Ok(report)) if report.role() == Some(Role::Standalone) => Err(NoReport::Standalone),
         Some(Ok(report)) => match report.member.id {
-            Some(other) if other != id => Err(format!("server {other} responds")),
+            Some(other) if other != id => Err(NoReport::OtherServer(other)),
             _ => Ok(report.clone()),
         },
         Some(error) => error.clone(),
@@ -403,7 +423,7 @@ mod tests {
         }
     }
 
-    fn serving(id: i64, ensemble: EnsembleId) -> Result<Report, String> {
+    fn serving(id: i64, ensemble: EnsembleId) -> Result<Report, NoReport> {
         Ok(Report {
             state: State::Serving,
             member: MemberReport {
@@ -427,7 +447,10 @@ mod tests {
         let mut responses = Responses::from([
             (at("forwarded"), serving(1, OURS)),
             (at("joining"), serving(4, OURS)),
-            (at("a"), Err("unknown host".to_owned())),
+            (
+                at("a"),
+                Err(NoReport::Unreachable("unknown host".to_owned())),
+            ),
             (at("b"), serving(1, OURS)),
             (at("c"), serving(3, THEIRS)),
         ]);
@@ -436,12 +459,13 @@ mod tests {
         let errors = survey
             .members
             .iter()
-            .map(|member| member.report.as_ref().err().map(String::as_str));
+            .map(|member| member.report.as_ref().err().map(NoReport::to_string));
         let expected = [
             None,
             Some("server 1 responds"),
             Some("a member of another ensemble responds"),
         ];
+        let expected = expected.map(|text| text.map(str::to_owned));
         assert_eq!(Vec::from_iter(errors), expected);
         assert_eq!(
             survey.strays,

@@ -295,7 +295,7 @@ mod tests {
                 ..Report::default()
             };
             let report = if letter == '-' {
-                Err(String::new())
+                Err(crate::ensemble::survey::NoReport::UnknownAddress)
             } else {
                 Ok(report)
             };

@@ -44,7 +44,7 @@ impl AdminCommand {
     pub const CLOSE_SESSION: AdminCommand = AdminCommand(22);
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     /// The server's explanation, for the operator.
     Refused(String),

@@ -238,7 +238,7 @@ fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) ->
                 "is synchronising".to_owned()
             }
             Some(Ok(_)) => "runs, but has not joined the leader: see its log".to_owned(),
-            Some(Err(why)) => format!("does not respond: {}", escaped(why)),
+            Some(Err(why)) => format!("does not respond: {}", escaped(&why.to_string())),
             None => "is not a member".to_owned(),
         };
         if began.elapsed() > limit {

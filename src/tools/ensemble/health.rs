@@ -136,7 +136,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
             "voter": member.is_voter,
             "role": role(member, report),
             "state": state(member),
-            "error": member.report.as_ref().err(),
+            "error": member.report.as_ref().err().map(ToString::to_string),
             "sync_percent": sync_percent(survey, member),
             "zxid": report.zxid.map(|zxid| zxid.to_string()),
             "lag": member.lag,
@@ -250,7 +250,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         survey.membership.is_none() && survey.members.iter().all(|member| member.report.is_err());
     for member in &survey.members {
         match &member.report {
-            Err(why) => add("warning", member.name(), why.clone()),
+            Err(why) => add("warning", member.name(), why.to_string()),
             Ok(Report { process, .. }) => {
                 for alarm in &process.alarms {
                     let text = format!("{} (`ferrokeeper help alarms {}`)", alarm.text, alarm.name);

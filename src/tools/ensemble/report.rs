@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use admin::ensemble::survey::{Given, Probe};
+use admin::ensemble::survey::{Given, NoReport, Probe};
 pub(crate) use admin::report::{Report, Role, State};
 use base::ids::ServerId;
 use proto::four_letter::Command;
@@ -23,7 +23,7 @@ impl Probe for Remote {
         }
     }
 
-    fn report(&self, address: &Address) -> Result<Report, String> {
+    fn report(&self, address: &Address) -> Result<Report, NoReport> {
         fetch(self, address)
     }
 
@@ -42,18 +42,19 @@ impl Probe for Remote {
     }
 }
 
-/// Asks any server, member or not. The error says why there is no report.
-pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, String> {
+/// Asks any server, member or not.
+pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, NoReport> {
     let ask = |command| remote.ask_within(address, command, TIMEOUT);
+    let unreachable = |e: io::Error| NoReport::Unreachable(e.to_string());
     // `srvr` goes first, because Java logs a warning about a command that it does not know.
-    let srvr = ask(Command::Srvr).map_err(|e| e.to_string())?;
+    let srvr = ask(Command::Srvr).map_err(unreachable)?;
     let has_version = |report: &Report| report.summary.iter().all(|s| s.version.is_some());
     let brief = Report::from_lines(&srvr).filter(has_version);
-    let brief = brief.ok_or("the response is not that of a ZooKeeper server")?;
+    let brief = brief.ok_or(NoReport::NotZooKeeper)?;
     let report = match (!brief.is_java).then(|| ask(Command::Rprt)) {
-        Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(e.to_string()),
+        Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(unreachable(e)),
         Some(Ok(text)) if !text.is_empty() => {
-            serde_json::from_str(&text).map_err(|e| format!("the report is invalid: {e}"))?
+            serde_json::from_str(&text).map_err(|e| NoReport::Invalid(e.into()))?
         }
         // Java, which without a quorum does not even tell its version.
         _ => brief,

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::ensemble::is_loopback;
-use crate::ensemble::survey::{Member, Survey};
+use crate::ensemble::survey::{Member, NoReport, Survey};
 use crate::report::{Mode, Report, Role, State};
 use crate::status::Status;
 
@@ -148,8 +148,8 @@ impl Poll {
                     Ok(presumed_report(view, &own))
                 }
                 Some(Ok(polled)) => Ok(polled.report.clone()),
-                Some(Err(failure)) => Err(failure.why.clone()),
-                None => Err("The member has only just been added.".to_owned()),
+                Some(Err(failure)) => Err(NoReport::Unreachable(failure.why.clone())),
+                None => Err(NoReport::NotPolled),
             };
             Member {
                 is_voter: view.is_voter,

@@ -22,7 +22,7 @@ use super::NOT_AN_OPERATOR;
 use super::view_request::ViewRequest;
 use crate::access::is_super;
 use crate::admin_server::auth;
-use crate::ensemble::responses::Members;
+use crate::ensemble::responses::{AskError, Members};
 use crate::ensemble::survey::Member;
 use crate::requests;
 use crate::status::Status;
@@ -48,7 +48,7 @@ pub(super) struct RelayedMembers<'a> {
 }
 
 impl Members for RelayedMembers<'_> {
-    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, String>)> {
+    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, AskError>)> {
         let runtime = Handle::current();
         let start = |member: &Member| {
             let request = Request::of(self.viewer, command, body);
@@ -58,7 +58,7 @@ impl Members for RelayedMembers<'_> {
         let tasks = Vec::from_iter(self.members.iter().map(start));
         let responses = tasks.into_iter().map(|task| match runtime.block_on(task) {
             Ok(Ok(response)) => response,
-            _ => Err(format!("no response within {TIMEOUT:?}")),
+            _ => Err(AskError::Timeout(TIMEOUT)),
         });
         self.members.iter().zip(responses).collect()
     }
@@ -80,18 +80,18 @@ impl Request {
     }
 }
 
-async fn ask(status: Arc<Status>, member: Member, request: Request) -> Result<Vec<u8>, String> {
+async fn ask(status: Arc<Status>, member: Member, request: Request) -> Result<Vec<u8>, AskError> {
     member.check_not_java()?;
     member.report?;
     let other = member.id.filter(|id| id.0 != status.server_id());
     let response = match status.member.as_ref().zip(other) {
         Some((peer, id)) => {
             let request = crate::json::encode(request);
-            read_response(&peer.relay(id, request).await.map_err(|e| e.to_string())?)
+            read_response(&peer.relay(id, request).await?)
         }
         None => execute(status, request).await,
     };
-    response.map_err(|e| e.to_string())
+    Ok(response?)
 }
 
 /// Executes the requests of other members' dashboards, also if this member has none.
