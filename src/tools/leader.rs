@@ -54,7 +54,7 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64> {
     let mut now = before;
     loop {
         if let Some(result) = result(wanted, before, now) {
-            return result.map_err(Error::failed);
+            return result;
         }
         if began.elapsed() > TIMEOUT {
             return Err(explain(ErrorCode::OPERATION_TIMEOUT));
@@ -70,23 +70,17 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64> {
 }
 
 /// The new leader, or the error. `None` while the hand-over is in progress.
-fn result(
-    to: Option<i64>,
-    before: HandOverResponse,
-    now: HandOverResponse,
-) -> Option<Result<i64, String>> {
+fn result(to: Option<i64>, before: HandOverResponse, now: HandOverResponse) -> Option<Result<i64>> {
     let leader = now.leader;
     if to.map_or(leader != before.leader, |to| leader == to) {
         Some(Ok(leader))
     } else if now.refusal != Refusal::NONE {
-        Some(Err(format!(
-            "server {leader} remains the leader: {}",
-            now.refusal
-        )))
+        let text = format!("server {leader} remains the leader: {}", now.refusal);
+        Some(Err(Error::failed(text)))
     } else if now.epoch > before.epoch {
         let text =
             format!("an election took place instead, and server {leader} has won: try again");
-        Some(Err(text))
+        Some(Err(Error::failed(text)))
     } else {
         None
     }

@@ -17,7 +17,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use sha2::{Digest, Sha256};
 
-use crate::error::bail;
+use crate::error::{Result, bail, in_file};
 
 pub(crate) const FILE: &str = "MANIFEST";
 /// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.
@@ -69,15 +69,15 @@ impl Manifest {
     }
 
     /// `None` if there is no backup in that directory.
-    pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>, String> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>> {
         Manifest::read_file(&dir.join(FILE))
     }
 
-    pub(crate) fn read_file(path: &Path) -> Result<Option<Manifest>, String> {
-        let failed = |e: io::Error| format!("{}: {e}", path.display());
+    pub(crate) fn read_file(path: &Path) -> Result<Option<Manifest>> {
+        let failed = in_file(path);
         let file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file.map_err(failed)?,
+            file => file.map_err(&failed)?,
         };
         let mut content = Vec::new();
         let read = file.take(BYTES_MAX).read_to_end(&mut content);
@@ -188,10 +188,10 @@ impl SealedFile {
     }
 
     /// Checks that the file is unchanged.
-    pub(crate) fn verify(&self, dir: &Path) -> Result<PathBuf, String> {
+    pub(crate) fn verify(&self, dir: &Path) -> Result<PathBuf> {
         let path = dir.join(&self.name);
         let shown = path.display();
-        let (bytes, sha256) = sum(&path).map_err(|e| format!("{shown}: {e}"))?;
+        let (bytes, sha256) = sum(&path).map_err(in_file(&path))?;
         if bytes != self.bytes {
             bail!("{shown} has {bytes} bytes instead of {}", self.bytes);
         }
@@ -335,7 +335,7 @@ mod tests {
         many.segments
             .extend((20..20_000).map(|zxid| segment(zxid, zxid + 1)));
         many.write(dir.path()).unwrap();
-        assert_eq!(Manifest::read(dir.path()), Ok(Some(many)));
+        assert_eq!(Manifest::read(dir.path()).unwrap(), Some(many));
     }
 
     #[test]

@@ -245,7 +245,7 @@ impl Plan<'_> {
     }
 }
 
-fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>, String> {
+fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>> {
     let progress = Progress::new("checking files", files.len() as u64);
     let paths = files.iter().map(|file| file.verify(dir));
     paths.inspect(|_| progress.add(1)).collect()

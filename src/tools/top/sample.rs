@@ -8,6 +8,7 @@ use client::{AdminError, Client};
 use proto::additions::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
 use proto::four_letter::{Command, NOT_SERVING};
 
+use crate::error::{Error, Result, bail};
 use crate::remote::{Address, Remote};
 
 pub(super) struct Sample {
@@ -43,16 +44,16 @@ impl Sampler {
         remote: &Remote,
         server: Option<ServerId>,
         address: &Address,
-    ) -> Result<Sample, String> {
+    ) -> Result<Sample> {
         let (client, since) = match self.0.take() {
             Some(last) => last,
             None => {
                 let session = remote.session_at(std::slice::from_ref(address));
-                (session.map_err(|error| error.to_string())?, Instant::now())
+                (session?, Instant::now())
             }
         };
         let now = Instant::now();
-        let mut sample = ask(&client, server, now - since).map_err(|e| e.to_string())?;
+        let mut sample = ask(&client, server, now - since).map_err(Error::failed)?;
         let in_chroot = |hot: TopPath| {
             let path = remote.servers.relative(&hot.path)?;
             Some(TopPath { path, ..hot })
@@ -92,15 +93,13 @@ pub(super) fn of_java(
     remote: &Remote,
     server: Option<ServerId>,
     address: &Address,
-) -> Result<Sample, String> {
-    let response = remote
-        .ask(address, Command::Cons)
-        .map_err(|e| e.to_string())?;
+) -> Result<Sample> {
+    let response = remote.ask(address, Command::Cons)?;
     if response.contains("not in the whitelist") {
-        return Err("add cons to 4lw.commands.whitelist to see the clients of Java".to_owned());
+        bail!("add cons to 4lw.commands.whitelist to see the clients of Java");
     }
     if response.starts_with(NOT_SERVING) {
-        return Err("does not serve clients".to_owned());
+        bail!("does not serve clients");
     }
     Ok(Sample {
         server,
