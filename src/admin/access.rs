@@ -1,6 +1,6 @@
 //! What a user may see of the tree, and how users are named, at every port.
 
-use base::time::{WallTime, millis};
+use base::time::WallTime;
 use datatree::access::Right;
 pub(crate) use datatree::access::users;
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
@@ -37,7 +37,7 @@ pub(crate) fn history_filter<'a>(
     let user = pipeline.user(ids);
     let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok()
         && pipeline.checkpoints.installs() == 0;
-    let started_at = WallTime::now() - millis(pipeline.now_ms());
+    let started_at = WallTime::now() - pipeline.uptime();
     move |path, time| {
         (sees_all && time > started_at) || may_find(&pipeline.tree(), user.providers, path, ids)
     }

@@ -40,7 +40,7 @@ pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
         sink("max_proposal_size", Int(max));
         sink("min_proposal_size", Int(min));
     }
-    sink("uptime", Int(pipeline.now_ms()));
+    sink("uptime", Int(pipeline.now().as_millis()));
     sink("watch_count", int(pipeline.connections.watch_count()));
     let tree = pipeline.tree();
     sink("ephemerals_count", int(tree.ephemeral_count()));

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::ConnId;
-use base::time::{WallTime, millis};
+use base::time::{AsMillis, SessionTime, WallTime};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
 use pipeline::connection::client::Client;
@@ -40,10 +40,10 @@ pub(crate) fn session_stats(client: &Client) -> Option<SessionStats> {
         session_id: session.id.0,
         last_operation: last_operation(OpCode(stats.last_op.load(Relaxed))),
         established: client.since,
-        session_timeout: session.timeout_ms(),
+        session_timeout: session.timeout().millis_i32(),
         last_cxid: stats.last_xid.load(Relaxed),
         last_zxid: stats.last_zxid.load(Relaxed),
-        last_response_time: stats.last_response_ms.load(Relaxed),
+        last_response_time: stats.last_response_at.load(Relaxed).as_millis(),
         last_latency: stats.last_latency_ms.load(Relaxed),
         min_latency: match stats.min_latency_ms.load(Relaxed) {
             i64::MAX => 0,
@@ -105,13 +105,16 @@ fn last_operation(op: OpCode) -> &'static str {
 /// Items by the time at which they expire.
 pub(crate) type Buckets<T> = BTreeMap<WallTime, Vec<T>>;
 
-/// `items` come with their expiry by the pipeline's clock.
-pub(crate) fn buckets<T>(pipeline: &Pipeline, items: impl Iterator<Item = (T, i64)>) -> Buckets<T> {
-    let started_at = WallTime::now() - millis(pipeline.now_ms());
+/// `items` come with their expiry.
+pub(crate) fn buckets<T>(
+    pipeline: &Pipeline,
+    items: impl Iterator<Item = (T, SessionTime)>,
+) -> Buckets<T> {
+    let started_at = WallTime::now() - pipeline.uptime();
     let mut buckets = Buckets::<T>::new();
-    for (item, at_ms) in items {
+    for (item, at) in items {
         buckets
-            .entry(started_at + millis(at_ms))
+            .entry(started_at + (at - SessionTime::ZERO))
             .or_default()
             .push(item);
     }

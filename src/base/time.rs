@@ -144,6 +144,44 @@ impl<C> AtomicTime<C> {
     pub fn fetch_max(&self, time: Time<C>, order: Ordering) -> Time<C> {
         Time::from_millis(self.0.fetch_max(time.0, order))
     }
+
+    pub fn fetch_min(&self, time: Time<C>, order: Ordering) -> Time<C> {
+        Time::from_millis(self.0.fetch_min(time.0, order))
+    }
+
+    /// Stores `new` if the time is still `current`. Returns whether it was.
+    pub fn compare_and_set(&self, current: Time<C>, new: Time<C>, order: Ordering) -> bool {
+        let exchanged = self
+            .0
+            .compare_exchange(current.0, new.0, order, Ordering::Relaxed);
+        exchanged.is_ok()
+    }
+
+    /// Calls `change` again if another thread has stored a time meanwhile.
+    pub fn update(&self, order: Ordering, change: impl Fn(Time<C>) -> Time<C>) {
+        let change = |count| Some(change(Time::from_millis(count)).0);
+        let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
+    }
+}
+
+/// A [`Duration`] that threads share, in whole milliseconds.
+#[derive(Default)]
+pub struct AtomicDuration(AtomicI64);
+
+impl AtomicDuration {
+    #[inline]
+    pub fn load(&self, order: Ordering) -> Duration {
+        millis(self.0.load(order))
+    }
+
+    #[inline]
+    pub fn store(&self, length: Duration, order: Ordering) {
+        self.0.store(length.millis_i64(), order);
+    }
+
+    pub fn add(&self, length: Duration, order: Ordering) {
+        self.0.fetch_add(length.millis_i64(), order);
+    }
 }
 
 /// The monotonic clock `C`, which reads zero at its start.

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::{AsMillis, SessionTime};
 use proto::additions::lease::Lease;
 
 use crate::{Context, Leases, Output, Role};
@@ -18,14 +19,14 @@ use crate::{Context, Leases, Output, Role};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Grant {
     /// When the pings without a response were sent. Learners respond in order.
-    pending_ms: VecDeque<i64>,
+    pending: VecDeque<SessionTime>,
     /// When the last ping with a response was sent.
-    confirmed_ms: i64,
+    confirmed_at: SessionTime,
     /// How many responses the last lease has covered, and when the later ones arrived.
     covered: i64,
-    uncovered_ms: VecDeque<i64>,
+    uncovered: VecDeque<SessionTime>,
     /// When the response of a waiting learner arrived, until a lease covers that response.
-    waits_since_ms: Option<i64>,
+    waits_since: Option<SessionTime>,
 }
 
 /// The learner's end of a link.
@@ -33,28 +34,32 @@ pub(crate) struct Grant {
 pub(crate) struct Responses {
     /// How many responses the last lease has covered, and when the later ones were sent.
     covered: i64,
-    uncovered_ms: VecDeque<i64>,
+    uncovered: VecDeque<SessionTime>,
 }
 
 impl Leases {
     /// Sends a lease to each learner that `is_due` at this member's contact.
-    pub(crate) fn renew_leases(&mut self, is_due: fn(&Grant, i64) -> bool, ctx: &mut Context<'_>) {
-        let Some(interval_ms) = ctx.settings.interval_ms else {
+    pub(crate) fn renew_leases(
+        &mut self,
+        is_due: fn(&Grant, SessionTime) -> bool,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(interval) = ctx.settings.interval else {
             return;
         };
         if self.leads() {
             self.update_leaders_contact(ctx);
         }
-        let contact_ms = if is_enabled(InjectedBug::LeaseBeforeQuorumKnows) {
-            i64::MAX
+        let contact = if is_enabled(InjectedBug::LeaseBeforeQuorumKnows) {
+            SessionTime::MAX
         } else {
-            self.contact_ms
+            self.contact
         };
         for (link, learner) in &mut self.learners {
-            if learner.greeting.is_leased() && is_due(&learner.grant, contact_ms) {
+            if learner.greeting.is_leased() && is_due(&learner.grant, contact) {
                 let lease = Lease {
-                    interval_ms,
-                    responses: learner.grant.cover(contact_ms),
+                    interval_ms: interval.millis_i64(),
+                    responses: learner.grant.cover(contact),
                 };
                 ctx.out.push(Output::Lease(*link, lease));
             }
@@ -67,82 +72,87 @@ impl Leases {
                 .values()
                 .filter(|one| one.greeting.is_follower)
         };
-        let is_confirmed = |at_ms: &i64| {
+        let is_confirmed = |at: &SessionTime| {
             ctx.voters.is_quorum(&|id| {
                 id == ctx.settings.id
                     || followers()
-                        .any(|one| one.greeting.server == id && one.grant.confirmed_ms >= *at_ms)
+                        .any(|one| one.greeting.server == id && one.grant.confirmed_at >= *at)
             })
         };
         // A member that is a quorum by itself cannot be replaced.
-        let is_sole_voter = is_confirmed(&i64::MAX);
-        self.is_leased = !is_sole_voter && ctx.settings.interval_ms.is_some();
-        self.contact_ms = if is_sole_voter {
-            ctx.now_ms
+        let is_sole_voter = is_confirmed(&SessionTime::MAX);
+        self.is_leased = !is_sole_voter && ctx.settings.interval.is_some();
+        self.contact = if is_sole_voter {
+            ctx.now
         } else {
             followers()
-                .map(|follower| follower.grant.confirmed_ms)
-                .filter(|at_ms| *at_ms > self.contact_ms && is_confirmed(at_ms))
-                .fold(self.contact_ms, i64::max)
+                .map(|follower| follower.grant.confirmed_at)
+                .filter(|at| *at > self.contact && is_confirmed(at))
+                .fold(self.contact, Ord::max)
         };
     }
 
-    pub(crate) fn take_lease(&mut self, lease: Lease, now_ms: i64) {
+    pub(crate) fn take_lease(&mut self, lease: Lease, now: SessionTime) {
         if let Role::Learning { responses, .. } = &mut self.role
-            && let Some(sent_ms) = responses.cover(lease.responses)
+            && let Some(sent_at) = responses.cover(lease.responses)
         {
-            self.contact_ms = self.contact_ms.max(sent_ms);
+            self.contact = self.contact.max(sent_at);
             if is_enabled(InjectedBug::LeaseCountsFromItsArrival) {
-                self.contact_ms = now_ms;
+                self.contact = now;
             }
         }
     }
 }
 
 impl Grant {
-    pub(crate) fn pinged(&mut self, now_ms: i64) {
-        self.pending_ms.push_back(now_ms);
+    pub(crate) fn pinged(&mut self, now: SessionTime) {
+        self.pending.push_back(now);
     }
 
     /// Returns when the ping was sent.
-    pub(crate) fn responded(&mut self, is_waiting: bool, is_leased: bool, now_ms: i64) -> i64 {
-        self.confirmed_ms = self.pending_ms.pop_front().unwrap_or(self.confirmed_ms);
+    pub(crate) fn responded(
+        &mut self,
+        is_waiting: bool,
+        is_leased: bool,
+        now: SessionTime,
+    ) -> SessionTime {
+        self.confirmed_at = self.pending.pop_front().unwrap_or(self.confirmed_at);
         if is_leased {
-            self.uncovered_ms.push_back(now_ms);
+            self.uncovered.push_back(now);
         }
         if is_waiting {
-            self.waits_since_ms = Some(now_ms);
+            self.waits_since = Some(now);
         }
-        self.confirmed_ms
+        self.confirmed_at
     }
 
     /// Whether the learner waits for a lease that this contact allows.
-    pub(crate) fn is_due(&self, contact_ms: i64) -> bool {
-        self.waits_since_ms.is_some_and(|at_ms| at_ms < contact_ms)
+    pub(crate) fn is_due(&self, contact: SessionTime) -> bool {
+        self.waits_since.is_some_and(|at| at < contact)
     }
 
     /// Returns how many responses arrived before the contact. Their touches went out with the ping or the report that
     /// earned the contact.
-    fn cover(&mut self, contact_ms: i64) -> i64 {
-        let count = self.uncovered_ms.partition_point(|at| *at < contact_ms);
-        self.uncovered_ms.drain(..count);
-        self.waits_since_ms.take_if(|at_ms| *at_ms < contact_ms);
+    fn cover(&mut self, contact: SessionTime) -> i64 {
+        let count = self.uncovered.partition_point(|at| *at < contact);
+        self.uncovered.drain(..count);
+        self.waits_since.take_if(|at| *at < contact);
         self.covered += count as i64;
         self.covered
     }
 }
 
 impl Responses {
-    pub(crate) fn sent(&mut self, now_ms: i64) {
-        self.uncovered_ms.push_back(now_ms);
+    pub(crate) fn sent(&mut self, now: SessionTime) {
+        self.uncovered.push_back(now);
     }
 
     /// Returns when the last of so many responses was sent. `None` if that response is unknown, or was covered before.
-    fn cover(&mut self, responses: i64) -> Option<i64> {
+    fn cover(&mut self, responses: i64) -> Option<SessionTime> {
         let index = usize::try_from(responses.checked_sub(self.covered + 1)?).ok()?;
-        let sent_ms = *self.uncovered_ms.get(index)?;
-        self.uncovered_ms.drain(..=index);
+        let sent_at = *self.uncovered.get(index)?;
+        self.uncovered.drain(..=index);
         self.covered = responses;
-        Some(sent_ms)
+        Some(sent_at)
     }
 }

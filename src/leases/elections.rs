@@ -4,9 +4,11 @@
 //! Java servers the next leader begins no earlier. Ours does, and therefore expires nothing until that member has noticed.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use base::ids::{LinkId, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
 use proto::additions::lease::{IdRange, SessionUpdate, Silence};
 
@@ -20,36 +22,34 @@ pub(crate) enum Knowledge {
     /// As after a start, and under a Java leader.
     #[default]
     Incomplete,
-    /// A new leader has the times of these members, and was without service for `outage_ms`.
+    /// A new leader has the times of these members, and was without service for `outage`.
     Collecting {
         from: BTreeSet<ServerId>,
-        outage_ms: i64,
+        outage: Duration,
     },
     Complete,
 }
 
 impl Leases {
     pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) {
-        let confirmed_ms = self.confirmed_ms(ctx);
+        let confirmed_at = self.confirmed_at(ctx);
         hear_own_touches(ctx);
-        repeat_touches(confirmed_ms, ctx);
+        repeat_touches(confirmed_at, ctx);
         let own = self.silences(ctx);
-        self.role = Role::Leading {
-            since_ms: ctx.now_ms,
-        };
+        self.role = Role::Leading { since: ctx.now };
         self.knowledge = Knowledge::Incomplete;
         self.update_leaders_contact(ctx);
         if self.is_leased {
             self.knowledge = Knowledge::Collecting {
                 from: BTreeSet::new(),
-                outage_ms: ctx.now_ms - confirmed_ms,
+                outage: ctx.now - confirmed_at,
             };
             self.collect_silences(ctx.settings.id, &own, IdRange::ALL, std::iter::empty(), ctx);
         }
     }
 
     pub(crate) fn learn(&mut self, upstream: LinkId, terms: Terms, ctx: &mut Context<'_>) {
-        repeat_touches(self.confirmed_ms(ctx), ctx);
+        repeat_touches(self.confirmed_at(ctx), ctx);
         if terms.is_follower && terms.is_leased {
             self.send_silences(upstream, ctx);
         } else {
@@ -64,9 +64,9 @@ impl Leases {
     }
 
     /// The last leader got the touches before this time. A Java leader confirms nothing, so there the time is a guess.
-    fn confirmed_ms(&self, ctx: &Context<'_>) -> i64 {
-        let guess_ms = self.answered_ms - ctx.settings.tick_ms;
-        self.contact_ms().unwrap_or(guess_ms)
+    fn confirmed_at(&self, ctx: &Context<'_>) -> SessionTime {
+        let guess = self.answered_at - ctx.settings.tick;
+        self.contact().unwrap_or(guess)
     }
 
     pub(crate) fn end_role(&mut self) {
@@ -112,9 +112,9 @@ impl Leases {
 
     /// After `syncLimit`, an unleased member has left the previous leader, or is down.
     pub(crate) fn give_up_on_unleased(&mut self, ctx: &mut Context<'_>) {
-        if let Role::Leading { since_ms } = self.role
+        if let Role::Leading { since } = self.role
             && !self.unleased.is_empty()
-            && ctx.now_ms >= since_ms + ctx.settings.sync_limit_ms
+            && ctx.now >= since + ctx.settings.sync_limit
         {
             self.unleased.clear();
             self.restart_timeouts(ctx);
@@ -123,7 +123,7 @@ impl Leases {
 
     /// An unleased member repeats no touches, so any client may have been heard there until now.
     fn restart_timeouts(&self, ctx: &mut Context<'_>) {
-        merge_silences(&[], IdRange::ALL, i64::max, ctx);
+        merge_silences(&[], IdRange::ALL, Ord::max, ctx);
         self.spread_silences(ctx);
     }
 
@@ -136,7 +136,7 @@ impl Leases {
         unleased: impl Iterator<Item = ServerId>,
         ctx: &mut Context<'_>,
     ) {
-        let Knowledge::Collecting { from, outage_ms } = &mut self.knowledge else {
+        let Knowledge::Collecting { from, outage } = &mut self.knowledge else {
             return;
         };
         let is_absent = |id: &ServerId| {
@@ -144,19 +144,19 @@ impl Leases {
         };
         self.unleased.extend(unleased.filter(is_absent));
         if !ids.is_last_part() {
-            return merge_silences(silences, ids, i64::max, ctx);
+            return merge_silences(silences, ids, Ord::max, ctx);
         }
         from.insert(server);
         if !ctx.voters.is_quorum(&|id| from.contains(&id))
             && !is_enabled(InjectedBug::NewLeaderTrustsItsOwnTimes)
         {
-            return merge_silences(silences, ids, i64::max, ctx);
+            return merge_silences(silences, ids, Ord::max, ctx);
         }
         if is_enabled(InjectedBug::OutageCountsAsSilence) {
-            *outage_ms = 0;
+            *outage = Duration::ZERO;
         }
-        let now_ms = ctx.now_ms;
-        let credit = |own: i64, other| (own.max(other) + *outage_ms).min(now_ms).max(own);
+        let now = ctx.now;
+        let credit = |own: SessionTime, other| (own.max(other) + *outage).min(now).max(own);
         merge_silences(silences, ids, credit, ctx);
         self.knowledge = Knowledge::Complete;
         ctx.out.push(Output::ContinueTimeouts);
@@ -228,7 +228,7 @@ impl Leases {
             .filter(|session| !session.is_renegotiated)
             .map(|session| Silence {
                 session_id: session.id.0,
-                silent_ms: ctx.age_ms(session.heard_ms),
+                silent_ms: (ctx.now - session.heard_at).millis_i32(),
             })
             .collect()
     }
@@ -246,9 +246,9 @@ impl Leases {
 /// to itself.
 fn hear_own_touches(ctx: &mut Context<'_>) {
     let sessions = ctx.sessions.all();
-    ctx.sessions.set_heard(&|id, heard_ms| {
+    ctx.sessions.set_heard(&|id, heard_at| {
         let at = sessions.binary_search_by_key(&id, |session| session.id);
-        at.map_or(heard_ms, |at| heard_ms.max(sessions[at].touched_ms))
+        at.map_or(heard_at, |at| heard_at.max(sessions[at].touched_at))
     });
 }
 
@@ -257,16 +257,16 @@ fn hear_own_touches(ctx: &mut Context<'_>) {
 fn merge_silences(
     silences: &[Silence],
     ids: IdRange,
-    combine: impl Fn(i64, i64) -> i64,
+    combine: impl Fn(SessionTime, SessionTime) -> SessionTime,
     ctx: &mut Context<'_>,
 ) {
-    let now_ms = ctx.now_ms;
-    ctx.sessions.set_heard(&|id, own_ms| {
+    let now = ctx.now;
+    ctx.sessions.set_heard(&|id, own| {
         if !(ids.first..=ids.last).contains(&id.0) {
-            return combine(own_ms, own_ms);
+            return combine(own, own);
         }
         let at = silences.binary_search_by_key(&id.0, |one| one.session_id);
-        let silent_ms = at.map_or(0, |at| silences[at].silent_ms.max(0));
-        combine(own_ms, now_ms - i64::from(silent_ms))
+        let silent_ms = at.map_or(0, |at| silences[at].silent_ms);
+        combine(own, now - millis(silent_ms))
     });
 }

@@ -4,11 +4,11 @@
 //!
 //! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine answers two questions:
 //!
-//! - Until when may this member send to a client? For [`lease_ms`] after [`Leases::contact_ms`].
-//! - From when may this leader expire a session? From [`Leases::expiry_ms`].
+//! - Until when may this member send to a client? For [`lease`] after [`Leases::contact`].
+//! - From when may this leader expire a session? From [`Leases::expiry`].
 //!
 //! A request does not step the machine. The request stores a time in the [`SessionTable`], where the next ping finds
-//! that time. All times are in milliseconds since this member's start.
+//! that time.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
@@ -22,11 +22,13 @@ mod table;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base::ids::{LinkId, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::SessionTime;
 use bounds::LastReport;
-pub use bounds::{latest_expiry_ms, lease_ms, timeout_ms_min};
+pub use bounds::{latest_expiry, lease, timeout_min};
 use contact::{Grant, Responses};
 use elections::Knowledge;
 use proto::additions::lease::{Lease, Lessee, ReportAge, SessionUpdate};
@@ -39,11 +41,11 @@ pub use table::{PlainTable, SessionTable, SessionTimes};
 pub struct Leases {
     role: Role,
     /// The start is a valid contact: a member serves only after a quorum has named its leader since then.
-    contact_ms: i64,
+    contact: SessionTime,
     /// Whether the contact was kept up to date in the role in which this member served last.
     is_leased: bool,
     /// When this member last answered a leader that grants no leases.
-    answered_ms: i64,
+    answered_at: SessionTime,
     learners: BTreeMap<LinkId, Learner>,
     /// Of the processes that have taken leases in this role, directly or through a follower.
     reports: BTreeMap<Lessee, LastReport>,
@@ -61,7 +63,7 @@ enum Role {
     Standalone,
     Looking,
     Leading {
-        since_ms: i64,
+        since: SessionTime,
     },
     Learning {
         upstream: LinkId,
@@ -75,7 +77,7 @@ struct Learner {
     grant: Grant,
     /// Applies once the next ping response arrives, which has the observers' touches.
     observers: Vec<ReportAge>,
-    /// The ages of the touches in the next ping response.
+    /// The ages of the touches in the next ping response, as in [`SessionUpdate`].
     ages_ms: Option<Vec<i32>>,
 }
 
@@ -106,11 +108,11 @@ pub struct Terms {
 pub struct Settings {
     pub id: ServerId,
     /// How often this member pings its learners. `None` if this member grants no leases.
-    pub interval_ms: Option<i64>,
-    pub tick_ms: i64,
-    pub sync_limit_ms: i64,
+    pub interval: Option<Duration>,
+    pub tick: Duration,
+    pub sync_limit: Duration,
     /// `maxSessionTimeout`.
-    pub timeout_ms_max: i64,
+    pub timeout_max: Duration,
     /// How many sessions fit into one packet.
     pub entries_max: usize,
 }
@@ -123,7 +125,7 @@ pub trait Voters {
 /// What the driver lends to the machine for one step.
 pub struct Context<'a> {
     /// Never goes backwards. Read after the input has arrived, and before the step.
-    pub now_ms: i64,
+    pub now: SessionTime,
     pub settings: &'a Settings,
     pub voters: &'a dyn Voters,
     pub sessions: &'a mut dyn SessionTable,
@@ -184,7 +186,7 @@ pub enum Output {
     Touches(LinkId, Vec<Touch>),
     /// The last output of [`Input::Report`]: the data of the PING.
     Report(Vec<Touch>),
-    /// Leader: sessions may now expire earlier than a timeout after the election, at their [`latest_expiry_ms`].
+    /// Leader: sessions may now expire earlier than a timeout after the election, at their [`latest_expiry`].
     ContinueTimeouts,
 }
 
@@ -203,21 +205,21 @@ impl Leases {
             Input::Ping(link) => {
                 self.spread_touches(ctx);
                 if let Some(learner) = self.learners.get_mut(&link) {
-                    learner.grant.pinged(ctx.now_ms);
+                    learner.grant.pinged(ctx.now);
                 }
             }
             Input::Touches(link, touches) => self.read_touches(link, touches, ctx),
             Input::Responded { link, is_waiting } => {
-                self.record_report(link, is_waiting, ctx.now_ms);
+                self.record_report(link, is_waiting, ctx.now);
                 self.renew_leases(Grant::is_due, ctx);
             }
             Input::Update(link, update) => self.read_update(link, update, ctx),
             Input::Report { is_response } => self.report(is_response, ctx),
-            Input::Lease(lease) => self.take_lease(lease, ctx.now_ms),
+            Input::Lease(lease) => self.take_lease(lease, ctx.now),
             Input::Sweep => {
                 // The leases behind older reports have ended for every session.
-                let since_ms = ctx.now_ms - ctx.settings.timeout_ms_max;
-                self.reports.retain(|_, last| last.arrived_ms >= since_ms);
+                let since = ctx.now - ctx.settings.timeout_max;
+                self.reports.retain(|_, last| last.arrived_at >= since);
                 // A leader without learners sends no pings.
                 self.spread_touches(ctx);
             }
@@ -225,37 +227,37 @@ impl Leases {
     }
 
     /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, under a
-    /// Java leader, or without [`Settings::interval_ms`].
-    pub fn contact_ms(&self) -> Option<i64> {
-        self.is_leased.then_some(self.contact_ms)
+    /// Java leader, or without [`Settings::interval`].
+    pub fn contact(&self) -> Option<SessionTime> {
+        self.is_leased.then_some(self.contact)
     }
 
     /// When this member may expire a global session, unless a later input says otherwise. `None` if only an input can
     /// allow that. The times must not be from before the last step.
-    pub fn expiry_ms(&self, session: &SessionTimes) -> Option<i64> {
-        let since_ms = match self.role {
-            Role::Standalone => i64::MIN,
-            Role::Leading { since_ms } if self.unleased.is_empty() => since_ms,
+    pub fn expiry(&self, session: &SessionTimes) -> Option<SessionTime> {
+        let since = match self.role {
+            Role::Standalone => SessionTime::MIN,
+            Role::Leading { since } if self.unleased.is_empty() => since,
             Role::Leading { .. } | Role::Looking | Role::Learning { .. } => return None,
         };
         let is_informed = self.knowledge == Knowledge::Complete
             && !is_enabled(InjectedBug::ElectionRestartsTimeouts);
-        let heard_ms = if is_informed {
-            session.heard_ms
+        let heard_at = if is_informed {
+            session.heard_at
         } else {
-            session.heard_ms.max(since_ms)
+            session.heard_at.max(since)
         };
         // Without a quorum, the client has had nobody to turn to.
-        if self.is_leased && self.contact_ms < bounds::due_ms(heard_ms, session.timeout_ms) {
+        if self.is_leased && self.contact < bounds::due_at(heard_at, session.timeout) {
             return None;
         }
         // Any member may have a lease from an earlier leader.
         let earlier = (!is_enabled(InjectedBug::EarlierLeasesIgnored)).then_some(LastReport {
-            complete_ms: i64::MIN,
-            arrived_ms: since_ms,
+            complete_until: SessionTime::MIN,
+            arrived_at: since,
         });
         let reports = self.reports.values().copied().chain(earlier);
-        Some(bounds::expiry_ms(heard_ms, session.timeout_ms, reports))
+        Some(bounds::expiry(heard_at, session.timeout, reports))
     }
 
     /// Whether this member grants leases on the link.
@@ -275,8 +277,8 @@ impl Leases {
                 self.collect_silences(server, &silences, ids, unleased, ctx);
             }
         } else if matches!(self.role, Role::Learning { upstream, .. } if upstream == link) {
-            for (touch, age_ms) in reports::with_ages(update.touched, update.ages_ms.0) {
-                ctx.sessions.hear(link, touch, age_ms, ctx.now_ms);
+            for (touch, age) in reports::with_ages(update.touched, update.ages_ms.0) {
+                ctx.sessions.hear(link, touch, age, ctx.now);
             }
             if let Some(silences) = update.silences {
                 self.adopt_silences(&silences, ids, unleased, ctx);
@@ -294,13 +296,5 @@ impl Leases {
                 ctx.out.push(Output::Update(*link, update.clone()));
             }
         }
-    }
-}
-
-impl Context<'_> {
-    /// 0 for a time that another thread has stored during this step.
-    fn age_ms(&self, at_ms: i64) -> i32 {
-        let age_ms = self.now_ms.saturating_sub(at_ms).max(0);
-        age_ms.try_into().unwrap_or(i32::MAX)
     }
 }

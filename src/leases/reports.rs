@@ -2,8 +2,11 @@
 //!
 //! A report also proves that its member has heard no other client. So a report must never arrive without its touches.
 
+use std::time::Duration;
+
 use base::ids::{LinkId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
 use proto::additions::lease::{ReportAge, SessionUpdate};
 use proto::quorum::Touch;
@@ -12,10 +15,10 @@ use crate::bounds::LastReport;
 use crate::{Context, Leases, Output, Role};
 
 /// Younger touches count as new, so that no ages are sent while the pings are on time.
-const AGE_MS_MIN: i32 = 250;
+const AGE_MIN: Duration = Duration::from_millis(250);
 
-/// A touch, and its age in milliseconds.
-pub(crate) type AgedTouch = (Touch, i32);
+/// A touch, and its age.
+pub(crate) type AgedTouch = (Touch, Duration);
 
 impl Leases {
     /// Reports the touches since the last report. Their ages and the observers' reports go first.
@@ -33,11 +36,11 @@ impl Leases {
                 ..SessionUpdate::default()
             };
             if is_response {
-                responses.sent(ctx.now_ms);
+                responses.sent(ctx.now);
                 let ages = self.reports.iter().map(|(lessee, last)| ReportAge {
                     lessee: *lessee,
-                    asked_ms: ctx.age_ms(last.complete_ms),
-                    arrived_ms: ctx.age_ms(last.arrived_ms),
+                    asked_ms: (ctx.now - last.complete_until).millis_i32(),
+                    arrived_ms: (ctx.now - last.arrived_at).millis_i32(),
                 });
                 update.observers = ages.collect();
             }
@@ -45,7 +48,7 @@ impl Leases {
                 ctx.out.push(Output::Update(*upstream, update));
             }
         } else if is_response {
-            self.answered_ms = ctx.now_ms;
+            self.answered_at = ctx.now;
         }
         ctx.out.push(Output::Report(touches));
     }
@@ -82,26 +85,26 @@ impl Leases {
     ) {
         let learner = self.learners.get_mut(&link);
         let ages_ms = learner.and_then(|learner| learner.ages_ms.take());
-        for (touch, age_ms) in with_ages(touches, ages_ms) {
-            ctx.sessions.hear(link, touch, age_ms, ctx.now_ms);
+        for (touch, age) in with_ages(touches, ages_ms) {
+            ctx.sessions.hear(link, touch, age, ctx.now);
             // A follower's table has the timeout of the newest connection. But an observer that comes from another
             // follower may have a session that is not applied here.
-            let at_ms = ctx.now_ms - i64::from(age_ms);
+            let at = ctx.now - age;
             let is_queued = !self.leads()
-                && (ctx.sessions.queue(SessionId(touch.session_id), at_ms)
+                && (ctx.sessions.queue(SessionId(touch.session_id), at)
                     || is_enabled(InjectedBug::UnappliedSessionNotRelayed));
             if !is_queued {
-                self.relayed.push((touch, age_ms));
+                self.relayed.push((touch, age));
             }
         }
     }
 
-    pub(crate) fn record_report(&mut self, link: LinkId, is_waiting: bool, now_ms: i64) {
+    pub(crate) fn record_report(&mut self, link: LinkId, is_waiting: bool, now: SessionTime) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
         let is_leased = learner.greeting.is_leased();
-        let mut asked_ms = learner.grant.responded(is_waiting, is_leased, now_ms);
+        let mut asked_at = learner.grant.responded(is_waiting, is_leased, now);
         let Some(lessee) = learner.greeting.lessee else {
             return;
         };
@@ -109,7 +112,7 @@ impl Leases {
             return;
         }
         if is_enabled(InjectedBug::ReportCompleteUpToItsArrival) {
-            asked_ms = now_ms;
+            asked_at = now;
         }
         let own = ReportAge {
             lessee,
@@ -118,13 +121,13 @@ impl Leases {
         };
         for age in learner.observers.drain(..).chain([own]) {
             let report = LastReport {
-                complete_ms: asked_ms - i64::from(age.asked_ms),
-                arrived_ms: now_ms - i64::from(age.arrived_ms),
+                complete_until: asked_at - millis(age.asked_ms),
+                arrived_at: now - millis(age.arrived_ms),
             };
             let last = self.reports.entry(age.lessee);
             let last = last.or_insert(report);
-            last.complete_ms = last.complete_ms.max(report.complete_ms);
-            last.arrived_ms = last.arrived_ms.max(report.arrived_ms);
+            last.complete_until = last.complete_until.max(report.complete_until);
+            last.arrived_at = last.arrived_at.max(report.arrived_at);
         }
     }
 
@@ -149,11 +152,12 @@ impl Leases {
         touches.extend(ctx.sessions.take_queued().iter().map(|session| {
             let touch = Touch {
                 session_id: session.id.0,
-                timeout_ms: session.timeout_ms,
+                timeout_ms: session.timeout.millis_i32(),
             };
-            let age_ms = ctx.age_ms(session.touched_ms);
-            let is_new = age_ms < AGE_MS_MIN || is_enabled(InjectedBug::LateTouchCountsAsNew);
-            (touch, if is_new { 0 } else { age_ms })
+            // Zero for a time that another thread has stored during this step.
+            let age = ctx.now - session.touched_at;
+            let is_new = age < AGE_MIN || is_enabled(InjectedBug::LateTouchCountsAsNew);
+            (touch, if is_new { Duration::ZERO } else { age })
         }));
         touches
     }
@@ -161,23 +165,26 @@ impl Leases {
 
 /// Queues the touches since that time again, because they may have been lost with a link or a leader. Also queues the
 /// connected sessions whose timeout the leader may not know.
-pub(crate) fn repeat_touches(since_ms: i64, ctx: &mut Context<'_>) {
+pub(crate) fn repeat_touches(since: SessionTime, ctx: &mut Context<'_>) {
     for session in ctx.sessions.all() {
         let may_be_lost = if is_enabled(InjectedBug::ReportsOutliveReadOnlyMode) {
-            session.touched_ms >= 0
+            session.touched_at >= SessionTime::ZERO
         } else {
-            session.touched_ms >= since_ms && !is_enabled(InjectedBug::LostTouchesNotRepeated)
+            session.touched_at >= since && !is_enabled(InjectedBug::LostTouchesNotRepeated)
         };
         if is_enabled(InjectedBug::RejoinTouchesSessions) {
-            ctx.sessions.queue(session.id, ctx.now_ms);
+            ctx.sessions.queue(session.id, ctx.now);
         } else if may_be_lost || (session.is_renegotiated && session.is_connected) {
-            ctx.sessions.queue(session.id, session.touched_ms);
+            ctx.sessions.queue(session.id, session.touched_at);
         }
     }
 }
 
 fn split_ages(touches: &[AgedTouch]) -> (Vec<Touch>, Trailing<Vec<i32>>) {
-    let (touches, ages_ms): (Vec<_>, Vec<i32>) = touches.iter().copied().unzip();
+    let encoded = touches
+        .iter()
+        .map(|(touch, age)| (*touch, age.millis_i32()));
+    let (touches, ages_ms): (Vec<_>, Vec<_>) = encoded.unzip();
     let is_any_late = ages_ms.iter().any(|ms| *ms > 0);
     (touches, Trailing(is_any_late.then_some(ages_ms)))
 }
@@ -186,6 +193,6 @@ pub(crate) fn with_ages(
     touches: Vec<Touch>,
     ages_ms: Option<Vec<i32>>,
 ) -> impl Iterator<Item = AgedTouch> {
-    let ages_ms = ages_ms.into_iter().flatten().map(|ms| ms.max(0));
-    touches.into_iter().zip(ages_ms.chain(std::iter::repeat(0)))
+    let ages_ms = ages_ms.into_iter().flatten().chain(std::iter::repeat(0));
+    touches.into_iter().zip(ages_ms.map(millis))
 }

@@ -1,19 +1,21 @@
 //! The times of each session. They are outside the machine, so that the server's threads can store a touch without a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base::ids::{LinkId, SessionId};
+use base::time::SessionTime;
 use proto::quorum::Touch;
 
 /// What one member knows of a global session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SessionTimes {
     pub id: SessionId,
-    pub timeout_ms: i32,
+    pub timeout: Duration,
     /// No member is known to have heard the client after this time.
-    pub heard_ms: i64,
+    pub heard_at: SessionTime,
     /// The last touch that was queued for the other members.
-    pub touched_ms: i64,
+    pub touched_at: SessionTime,
     /// The session has had another timeout than the logged one.
     pub is_renegotiated: bool,
     /// The client has a connection to this member.
@@ -25,12 +27,12 @@ pub struct SessionTimes {
 pub trait SessionTable {
     /// In the order of their ids.
     fn all(&self) -> Vec<SessionTimes>;
-    /// The member on `link` knows that the client was heard `age_ms` ago. Ignores an unknown session.
-    fn hear(&mut self, link: LinkId, touch: Touch, age_ms: i32, now_ms: i64);
+    /// The member on `link` knows that the client was heard `age` ago. Ignores an unknown session.
+    fn hear(&mut self, link: LinkId, touch: Touch, age: Duration, now: SessionTime);
     /// Changes when each client was heard, in either direction.
-    fn set_heard(&mut self, change: &dyn Fn(SessionId, i64) -> i64);
+    fn set_heard(&mut self, change: &dyn Fn(SessionId, SessionTime) -> SessionTime);
     /// Queues a touch for the other members. Returns false if the session is unknown.
-    fn queue(&mut self, id: SessionId, at_ms: i64) -> bool;
+    fn queue(&mut self, id: SessionId, at: SessionTime) -> bool;
     /// The cost must not depend on the sessions that are not queued.
     fn take_queued(&mut self) -> Vec<SessionTimes>;
 }
@@ -48,23 +50,23 @@ impl PlainTable {
     }
 
     /// The session's creation or fence is applied.
-    pub fn apply(&mut self, id: SessionId, timeout_ms: i32, now_ms: i64) {
+    pub fn apply(&mut self, id: SessionId, timeout: Duration, now: SessionTime) {
         let new = SessionTimes {
             id,
-            timeout_ms,
-            heard_ms: now_ms,
-            touched_ms: i64::MIN,
+            timeout,
+            heard_at: now,
+            touched_at: SessionTime::MIN,
             is_renegotiated: false,
             is_connected: false,
         };
-        self.sessions.entry(id).or_insert(new).heard_ms = now_ms;
+        self.sessions.entry(id).or_insert(new).heard_at = now;
     }
 
     /// Input from the client has arrived.
-    pub fn touch(&mut self, id: SessionId, now_ms: i64) {
+    pub fn touch(&mut self, id: SessionId, now: SessionTime) {
         if let Some(session) = self.sessions.get_mut(&id) {
-            session.heard_ms = now_ms;
-            self.queue(id, now_ms);
+            session.heard_at = now;
+            self.queue(id, now);
         }
     }
 }
@@ -74,23 +76,23 @@ impl SessionTable for PlainTable {
         self.sessions.values().copied().collect()
     }
 
-    fn hear(&mut self, _: LinkId, touch: Touch, age_ms: i32, now_ms: i64) {
+    fn hear(&mut self, _: LinkId, touch: Touch, age: Duration, now: SessionTime) {
         if let Some(session) = self.sessions.get_mut(&SessionId(touch.session_id)) {
-            session.heard_ms = session.heard_ms.max(now_ms - i64::from(age_ms));
+            session.heard_at = session.heard_at.max(now - age);
         }
     }
 
-    fn set_heard(&mut self, change: &dyn Fn(SessionId, i64) -> i64) {
+    fn set_heard(&mut self, change: &dyn Fn(SessionId, SessionTime) -> SessionTime) {
         for session in self.sessions.values_mut() {
-            session.heard_ms = change(session.id, session.heard_ms);
+            session.heard_at = change(session.id, session.heard_at);
         }
     }
 
-    fn queue(&mut self, id: SessionId, at_ms: i64) -> bool {
+    fn queue(&mut self, id: SessionId, at: SessionTime) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else {
             return false;
         };
-        session.touched_ms = session.touched_ms.max(at_ms);
+        session.touched_at = session.touched_at.max(at);
         self.queued.insert(id);
         true
     }

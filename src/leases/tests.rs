@@ -1,6 +1,7 @@
 //! What the model in `compat-tests/models` leaves out: members that take no leases, and lists in several packets.
 
 use base::ids::SessionId;
+use base::time::{SessionTime, millis};
 
 use super::*;
 
@@ -22,6 +23,10 @@ const JAVA_OBSERVER: Greeting = Greeting {
 };
 const JAVA_JOINS: Input = Input::Joined(JAVA_LINK, JAVA_OBSERVER);
 
+fn at(ms: i64) -> SessionTime {
+    SessionTime::from_millis(ms)
+}
+
 struct Three;
 
 impl Voters for Three {
@@ -41,7 +46,7 @@ struct Member {
 impl Member {
     fn new(id: i64) -> Member {
         let mut sessions = PlainTable::default();
-        sessions.apply(SESSION, TIMEOUT_MS as i32, 0);
+        sessions.apply(SESSION, millis(TIMEOUT_MS), at(0));
         Member {
             id: ServerId(id),
             leases: Leases::default(),
@@ -54,14 +59,14 @@ impl Member {
     fn step(&mut self, now_ms: i64, input: Input) {
         let settings = Settings {
             id: self.id,
-            interval_ms: Some(125),
-            tick_ms: 2000,
-            sync_limit_ms: SYNC_LIMIT_MS,
-            timeout_ms_max: 40_000,
+            interval: Some(millis(125)),
+            tick: millis(2000),
+            sync_limit: millis(SYNC_LIMIT_MS),
+            timeout_max: millis(40_000),
             entries_max: self.entries_max,
         };
         let mut ctx = Context {
-            now_ms,
+            now: at(now_ms),
             settings: &settings,
             voters: &Three,
             sessions: &mut self.sessions,
@@ -108,8 +113,8 @@ impl Member {
             for input in [Input::Heartbeat, Input::Ping(LINK), responded] {
                 self.step(*now_ms, input);
             }
-            let expiry_ms = self.leases.expiry_ms(&self.sessions.all()[0]);
-            expiry_ms.is_some_and(|at_ms| at_ms <= *now_ms)
+            let expiry = self.leases.expiry(&self.sessions.all()[0]);
+            expiry.is_some_and(|expiry| expiry <= at(*now_ms))
         })
     }
 }
@@ -174,8 +179,8 @@ fn crowded(id: i64) -> Member {
     for number in -35_000..35_000_i64 {
         member.sessions.apply(
             SessionId(3 * number),
-            TIMEOUT_MS as i32,
-            number.rem_euclid(500),
+            millis(TIMEOUT_MS),
+            at(number.rem_euclid(500)),
         );
     }
     member
@@ -188,10 +193,12 @@ fn crowded_survivors(entries_max: usize) -> [Member; 2] {
         member.entries_max = entries_max;
         member.leases.knowledge = Knowledge::Complete;
         member.leases.is_leased = true;
-        member.leases.contact_ms = ELECTED_MS - 100;
+        member.leases.contact = at(ELECTED_MS - 100);
     }
     for session in follower.sessions.all().iter().step_by(3) {
-        follower.sessions.apply(session.id, TIMEOUT_MS as i32, 600);
+        follower
+            .sessions
+            .apply(session.id, millis(TIMEOUT_MS), at(600));
     }
     [leader, follower]
 }
@@ -207,7 +214,7 @@ fn silences_in_parts_have_the_effect_of_one_packet() {
         leader.sessions.all()
     };
     let expected = times(usize::MAX);
-    assert!(expected.iter().all(|session| session.heard_ms <= 700));
+    assert!(expected.iter().all(|session| session.heard_at <= at(700)));
     for entries_max in [ENTRIES_MAX, 70_000, 10_000] {
         assert!(times(entries_max) == expected, "{entries_max}");
     }
@@ -251,7 +258,7 @@ fn long_report_reaches_the_leader_and_is_spread_with_its_ages() {
         );
         follower.out.clear();
         for session in follower.sessions.all() {
-            follower.sessions.touch(session.id, 2000);
+            follower.sessions.touch(session.id, at(2000));
         }
         follower.step(3000, Input::Report { is_response: true });
         let is_update = |output: &Output| matches!(output, Output::Update(..));
@@ -259,13 +266,13 @@ fn long_report_reaches_the_leader_and_is_spread_with_its_ages() {
         follower.tell(3000, &mut leader);
         leader.step(3000, Input::Ping(LINK));
         leader.tell(3000, &mut other);
-        let heard_ms = if is_leased { 2000 } else { 3000 };
+        let heard_at = at(if is_leased { 2000 } else { 3000 });
         assert!(
             other
                 .sessions
                 .all()
                 .iter()
-                .all(|session| session.heard_ms == heard_ms)
+                .all(|session| session.heard_at == heard_at)
         );
     }
 }

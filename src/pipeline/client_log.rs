@@ -5,13 +5,14 @@
 //! moment, to see whether the FIN is acknowledged. A living session is never probed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::client_log::{
     ClientLog, ConnectionRecord, ConnectionState, Entry, Event, NAMES_BYTES_MAX, bounded,
 };
 use base::ids::SessionId;
 use base::locks::Mutex;
-use base::time::{WallTime, millis};
+use base::time::{SessionTime, WallTime};
 use datatree::auth::{scheme, without_hash};
 
 use crate::connection::client::{Client, State};
@@ -23,7 +24,7 @@ const KEPT_USERS_BYTES_MAX: usize = 256;
 /// Each probe holds a file descriptor.
 const PROBES_MAX: usize = 1024;
 /// Enough for a delayed acknowledgement and a retransmission.
-const PROBE_MS: i64 = 1000;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records how connections end.
 #[derive(Default)]
@@ -34,7 +35,7 @@ pub(crate) struct Disconnects {
 struct FinProbe {
     client: Arc<Client>,
     entry: Entry,
-    due_ms: i64,
+    deadline: SessionTime,
 }
 
 impl Disconnects {
@@ -44,13 +45,13 @@ impl Disconnects {
         log: &ClientLog,
         client: &Client,
         shared: impl FnOnce() -> Option<Arc<Client>>,
-        now_ms: i64,
+        now: SessionTime,
     ) {
         let end = client.state().end_reason();
         if end == ConnectionState::SessionClosed {
             return;
         }
-        let (Some(session), Some(entry)) = (client.session(), client.entry(end, now_ms)) else {
+        let (Some(session), Some(entry)) = (client.session(), client.entry(end, now)) else {
             return;
         };
         if end != ConnectionState::Silent {
@@ -61,7 +62,7 @@ impl Disconnects {
             });
             return log.push(entry);
         }
-        let was_heard = now_ms - client.heard_at_ms() < i64::from(session.timeout_ms()) / 2;
+        let was_heard = now < client.heard_at() + session.timeout() / 2;
         let state = match (client.sink.unsent(), shared()) {
             // The client did its part, but the leader never learned of that.
             _ if was_heard => ConnectionState::NoQuorum,
@@ -76,7 +77,7 @@ impl Disconnects {
                 return self.probes.lock().push(FinProbe {
                     client,
                     entry,
-                    due_ms: now_ms + PROBE_MS,
+                    deadline: now + PROBE_TIMEOUT,
                 });
             }
             _ => end,
@@ -85,12 +86,12 @@ impl Disconnects {
     }
 
     /// Call about once a second.
-    pub(crate) fn check_probes(&self, log: &ClientLog, now_ms: i64) {
+    pub(crate) fn check_probes(&self, log: &ClientLog, now: SessionTime) {
         let probes = std::mem::take(&mut *self.probes.lock());
         for probe in probes {
             if probe.client.sink.under_way() == 0 {
                 expired_while_connected(log, probe.entry, ConnectionState::Frozen);
-            } else if now_ms >= probe.due_ms {
+            } else if now >= probe.deadline {
                 expired_while_connected(log, probe.entry, ConnectionState::Unreachable);
             } else {
                 self.probes.lock().push(probe);
@@ -108,13 +109,13 @@ fn expired_while_connected(log: &ClientLog, mut entry: Entry, state: ConnectionS
 
 impl Client {
     /// An entry with the connection's record. `None` if the connection has no session.
-    pub fn entry(&self, state: ConnectionState, now_ms: i64) -> Option<Entry> {
+    pub fn entry(&self, state: ConnectionState, now: SessionTime) -> Option<Entry> {
         let locked = self.state();
         let session = locked.session.as_ref()?.id;
         let event = Event::Connection(ConnectionRecord {
             state,
             since: self.since,
-            heard_at: WallTime::now() - millis(now_ms - self.heard_at_ms()),
+            heard_at: WallTime::now() - (now - self.heard_at()),
             was_waiting: !locked.queue.is_empty(),
         });
         Some(client_entry(session, event, self, &locked))

@@ -8,7 +8,7 @@ use base::events::{Event, Events};
 use base::ids::SessionId;
 use base::locks::{Mutex, Rank, RwLock};
 use base::slow_log::SlowLog;
-use base::time::WallTime;
+use base::time::{self, Clock, SessionTime, WallTime};
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
@@ -16,7 +16,6 @@ use datatree::tree::Tree;
 use leases::Leases;
 
 use crate::admin::Administration;
-use crate::clock::SessionClock;
 use crate::drain::Drain;
 use crate::flow::admission::Admission;
 use crate::flow::connection_throttle::ConnectionThrottle;
@@ -40,7 +39,7 @@ pub struct Context {
     pub(crate) role: CurrentRole,
     pub(crate) rules: Rules,
     pub(crate) settings: Settings,
-    pub(crate) clock: SessionClock,
+    pub(crate) clock: Clock<time::Sessions>,
     pub gate: Arc<Gate>,
     pub drain: Drain,
     /// Unset on a standalone server.
@@ -58,11 +57,11 @@ impl Context {
     pub(crate) fn new(tree: Tree, mut rules: Rules, settings: Settings) -> Context {
         tree.charge_to(&settings.memory.tree);
         rules.tree_limit = TreeLimit::new(settings.memory.tree.clone());
-        let sessions = Sessions::new(settings.tick_ms, settings.session_id_byte, WallTime::now());
-        for (id, timeout_ms) in tree.sessions() {
-            sessions.track(id, timeout_ms, 0);
+        let sessions = Sessions::new(settings.tick, settings.session_id_byte, WallTime::now());
+        for (id, timeout) in tree.sessions() {
+            sessions.track(id, timeout, SessionTime::ZERO);
         }
-        let clock = SessionClock::start();
+        let clock = Clock::start();
         let events = Arc::new(Events::default());
         events.record(Event::Started);
         Context {
@@ -72,7 +71,7 @@ impl Context {
             limits: limits(&settings),
             tree: Rank::Tree.rw_lock(tree),
             sessions,
-            liveness: Liveness::new(settings.tick_ms),
+            liveness: Liveness::new(settings.tick),
             leases: Rank::AboveLeaves.mutex(Leases::default()),
             role: CurrentRole::new(Role::Standalone),
             rules,
@@ -86,20 +85,14 @@ impl Context {
         }
     }
 
-    /// When the session clock showed 0.
+    /// When the session clock showed zero.
     pub fn started_at(&self) -> Instant {
-        self.clock.started_at()
-    }
-
-    /// The session clock, in milliseconds.
-    #[inline]
-    pub fn now_ms(&self) -> i64 {
-        self.ms_at(Instant::now())
+        self.clock.instant(SessionTime::ZERO)
     }
 
     #[inline]
-    pub fn ms_at(&self, instant: Instant) -> i64 {
-        self.clock.at(instant).as_millis() as i64
+    pub fn now(&self) -> SessionTime {
+        self.clock.now()
     }
 
     #[inline]
@@ -150,6 +143,6 @@ fn limits(settings: &Settings) -> Limits {
             settings.large_request_bytes_max,
         ),
         connection_throttle: connection_throttle
-            .map(|settings| Mutex::new(ConnectionThrottle::new(settings, 0))),
+            .map(|settings| Mutex::new(ConnectionThrottle::new(settings, SessionTime::ZERO))),
     }
 }

@@ -9,10 +9,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use base::client_log::ConnectionState;
 use base::ids::SessionId;
 use base::locks::Mutex;
+use base::time::{SessionTime, millis};
 use proto::additions::drain::{DrainResponse, RebalanceRequest, RebalanceResponse, TOOL_PASSWORD};
 use proto::client::ConnectRequest;
 
@@ -22,13 +24,13 @@ use crate::connection::client::{Phase, State};
 /// At this limit the sessions are forgotten, which costs a returning client one more attempt.
 const SENT_AWAY_MAX: usize = 8192;
 /// How long a rebalanced session may take to try the other members.
-const RETURN_MS: i64 = 60_000;
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Drain {
     is_on: AtomicBool,
     /// The sessions that were refused or rebalanced, and until when that counts. A leaf lock.
-    sent_away: Mutex<BTreeMap<SessionId, i64>>,
+    sent_away: Mutex<BTreeMap<SessionId, SessionTime>>,
 }
 
 /// How a drain treats a connection.
@@ -47,7 +49,11 @@ impl Drain {
 
     /// `None` if the handshake is refused. Call under the connection's lock, so that [`Pipeline::shed_clients`] misses
     /// no connection.
-    pub(crate) fn admit(&self, request: &ConnectRequest<'_>, now_ms: i64) -> Option<DrainClass> {
+    pub(crate) fn admit(
+        &self,
+        request: &ConnectRequest<'_>,
+        now: SessionTime,
+    ) -> Option<DrainClass> {
         let session = SessionId(request.session_id);
         if session == SessionId::NONE && request.passwd.or_empty() == TOOL_PASSWORD {
             return Some(DrainClass::Tool);
@@ -55,23 +61,23 @@ impl Drain {
         if session == SessionId::NONE {
             return (!self.is_on()).then_some(DrainClass::Movable);
         }
-        let until_ms = self.sent_away.lock().remove(&session);
-        if until_ms.is_some_and(|until_ms| now_ms <= until_ms) {
+        let until = self.sent_away.lock().remove(&session);
+        if until.is_some_and(|until| now <= until) {
             return Some(DrainClass::Returned);
         }
         if !self.is_on() {
             return Some(DrainClass::Movable);
         }
-        self.send_away(session, now_ms + i64::from(request.time_out));
+        self.send_away(session, now + millis(request.time_out));
         None
     }
 
-    fn send_away(&self, session: SessionId, until_ms: i64) {
+    fn send_away(&self, session: SessionId, until: SessionTime) {
         let mut sent_away = self.sent_away.lock();
         if sent_away.len() == SENT_AWAY_MAX {
             sent_away.clear();
         }
-        sent_away.insert(session, until_ms);
+        sent_away.insert(session, until);
     }
 }
 
@@ -148,7 +154,7 @@ impl Pipeline {
             }
         }
         movable.sort_unstable_by_key(|(is_owner, _, client)| (*is_owner, Reverse(client.id)));
-        let until_ms = self.context.now_ms() + RETURN_MS;
+        let until = self.context.now() + RETURN_TIMEOUT;
         for (_, session, client) in movable {
             if counts.clients <= request.clients_max {
                 break;
@@ -158,7 +164,7 @@ impl Pipeline {
             let mut state = client.state();
             if state.takes_requests() {
                 counts.closed += 1;
-                self.context.drain.send_away(session, until_ms);
+                self.context.drain.send_away(session, until);
                 shed(&mut state);
                 drop(state);
                 client.wake();
@@ -192,11 +198,12 @@ mod tests {
     #[test]
     fn drained_member_admits_only_tools_and_sessions_that_return() {
         let drain = Drain::default();
-        let admit = |session, now_ms| drain.admit(&request(session, &[0; 16]), now_ms);
+        let admit =
+            |session, ms| drain.admit(&request(session, &[0; 16]), SessionTime::from_millis(ms));
         assert_eq!(admit(0, 0), Some(DrainClass::Movable));
         drain.is_on.store(true, Ordering::Relaxed);
         assert_eq!([admit(0, 0), admit(0, 1)], [None, None]);
-        let of_tool = drain.admit(&request(0, TOOL_PASSWORD), 0);
+        let of_tool = drain.admit(&request(0, TOOL_PASSWORD), SessionTime::ZERO);
         assert_eq!(of_tool, Some(DrainClass::Tool));
         assert_eq!([admit(7, 0), admit(8, 0)], [None, None]);
         assert_eq!(admit(7, 1000), Some(DrainClass::Returned));

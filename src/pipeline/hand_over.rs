@@ -37,7 +37,7 @@ impl Pipeline {
         let _tree = self.context.tree.write();
         let last = self.prep.prepared()?;
         self.prep.set_paused(true);
-        self.context.gate.shut(self.now_ms());
+        self.context.gate.shut(self.now());
         Some(last)
     }
 

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 use base::client_log::{ConnectionState, Outage};
 use base::events::Event;
 use base::locks::Mutex;
+use base::time::{AsMillis, SessionTime};
 use datatree::session::Session;
 use datatree::tree::Tree;
-use leases::lease_ms;
+use leases::lease;
 
 use crate::Pipeline;
 use crate::connection::client::{Client, Phase};
@@ -25,14 +26,14 @@ use crate::forward::resend;
 use crate::role::Role;
 
 /// Bounds how often all connections are scanned for their deadlines.
-const CHECK_MS_MIN: i64 = 50;
+const CHECK_MIN: Duration = Duration::from_millis(50);
 
 /// What the current election has cost this member's clients. `None` while the member serves, and before it first has.
 #[derive(Default)]
 pub(crate) struct Hold(Mutex<Option<ElectionCost>>);
 
 pub(crate) struct ElectionCost {
-    since_ms: i64,
+    since: SessionTime,
     held: u64,
     closed: u64,
 }
@@ -48,10 +49,10 @@ pub(crate) enum Clients {
 impl Pipeline {
     /// Call under the tree's write lock, when the role `ended` is over or another attempt to find a leader begins.
     pub(crate) fn begin_hold(&self, ended: Role, clients: Clients) {
-        let now_ms = self.now_ms();
+        let now = self.now();
         if matches!(ended, Role::Leading | Role::Learner) {
             *self.hold.0.lock() = Some(ElectionCost {
-                since_ms: now_ms,
+                since: now,
                 held: 0,
                 closed: 0,
             });
@@ -59,9 +60,9 @@ impl Pipeline {
         // Without a lease, a learner may have responded for all of `syncLimit` while its sessions were expiring.
         self.context.gate.shut(match clients {
             Clients::Hold(Some(heard_at)) if !self.context.gate.is_leased() => {
-                self.context.ms_at(heard_at)
+                self.context.clock.at(heard_at)
             }
-            _ => now_ms,
+            _ => now,
         });
         let holds = matches!(clients, Clients::Hold(_))
             && self.settings().seamless_elections
@@ -105,7 +106,7 @@ impl Pipeline {
             }
         }
         let is_seamless = self.settings().seamless_elections;
-        self.sessions().restart(self.now_ms(), |session| {
+        self.sessions().restart(self.now(), |session| {
             let is_open =
                 tree.session_timeout(session.id).is_some() && !session.has_ended_locally();
             if is_open && is_seamless {
@@ -140,7 +141,7 @@ impl Pipeline {
             return;
         };
         let metrics = &self.stats.metrics;
-        let ms = self.now_ms() - cost.since_ms;
+        let ms = (self.now() - cost.since).millis_i64();
         self.context.events.record(Event::Outage {
             outage: Outage::Election,
             length: ms.into(),
@@ -157,25 +158,25 @@ impl Pipeline {
     /// Closes the connections that have been held for too long. Call at least every second, and again after the
     /// returned time.
     pub fn close_overdue(&self) -> Option<Duration> {
-        self.close_overdue_at(self.now_ms())
+        self.close_overdue_at(self.now())
     }
 
-    pub(crate) fn close_overdue_at(&self, now_ms: i64) -> Option<Duration> {
-        if !self.context.gate.may_hold(now_ms) {
+    pub(crate) fn close_overdue_at(&self, now: SessionTime) -> Option<Duration> {
+        if !self.context.gate.may_hold(now) {
             return None;
         }
         let mut closed = 0;
-        let mut next_ms = i64::MAX;
+        let mut next = SessionTime::MAX;
         for client in self.connections.all() {
             let Some(session) = client.open_session() else {
                 continue;
             };
-            let deadline_ms = self.deadline_ms(&client, session.timeout_ms(), now_ms);
-            if deadline_ms <= now_ms {
+            let deadline = self.deadline(&client, session.timeout(), now);
+            if deadline <= now {
                 self.close_held(&client);
                 closed += 1;
             } else {
-                next_ms = next_ms.min(deadline_ms);
+                next = next.min(deadline);
             }
         }
         if closed > 0 {
@@ -183,21 +184,20 @@ impl Pipeline {
                 "closing {closed} connections: no contact with a quorum, so their clients must try another member"
             );
         }
-        (next_ms != i64::MAX)
-            .then(|| Duration::from_millis((next_ms - now_ms).max(CHECK_MS_MIN) as u64))
+        (next != SessionTime::MAX).then(|| (next - now).max(CHECK_MIN))
     }
 
     /// The gate's deadline never comes if each lease has run out by the time it arrives. So a connection is also closed
     /// once it has got nothing for three leases. The next handshake is granted a timeout that suits the distance.
-    fn deadline_ms(&self, client: &Client, timeout_ms: i32, now_ms: i64) -> i64 {
+    fn deadline(&self, client: &Client, timeout: Duration, now: SessionTime) -> SessionTime {
         let gate = &self.context.gate;
-        let deadline_ms = gate.deadline_ms(timeout_ms);
+        let deadline = gate.deadline(timeout);
         let mut state = client.state();
-        if state.blocked != Some(Blocked::Quorum) || gate.has_lease(timeout_ms) {
-            return deadline_ms;
+        if state.blocked != Some(Blocked::Quorum) || gate.has_lease(timeout) {
+            return deadline;
         }
-        let since_ms = *state.lease_lapsed_at_ms.get_or_insert(now_ms);
-        deadline_ms.min(since_ms + 3 * lease_ms(timeout_ms))
+        let since = *state.lease_lapsed_at.get_or_insert(now);
+        deadline.min(since + 3 * lease(timeout))
     }
 
     /// Closes the connections that have a session, because they would miss a watch event.

@@ -2,13 +2,11 @@
 //! leader. `zab/PROTOCOL.md` shows why the client has lost its connection before it loses its locks. Java has no
 //! counterpart.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::client_log::{ConnectionState, Entry, Event};
 use base::ids::SessionId;
 use base::time::WallTime;
-use datatree::session::Session;
 
 use crate::Pipeline;
 use crate::admin::AdminRequest;
@@ -45,8 +43,7 @@ impl Pipeline {
         if is_first {
             self.record_kill(id, killer);
         }
-        let timeout = |session: Arc<Session>| session.timeout_ms().unsigned_abs().into();
-        Ok(session.map(timeout).map(Duration::from_millis))
+        Ok(session.map(|session| session.timeout()))
     }
 
     /// Closes the session's connection to this server, and ends a local session. Returns whether either existed.

@@ -19,7 +19,6 @@
 pub mod admin;
 pub mod checkpoint;
 mod client_log;
-mod clock;
 pub mod commit;
 mod completion;
 pub mod connection;
@@ -63,7 +62,7 @@ use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::RwLockReadGuard;
 use base::memory::MemoryBudget;
-use base::time::WallTime;
+use base::time::{SessionTime, WallTime};
 use datatree::access::User;
 use datatree::auth::Id;
 use datatree::ops::keeper::Reach;
@@ -239,14 +238,14 @@ impl Pipeline {
     fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         self.resume_held(role, tree);
-        let now_ms = self.now_ms();
+        let now = self.now();
         if is_enabled(InjectedBug::SessionsForgotten) {
             self.sessions()
-                .restart(now_ms, |session| session.conn().is_some());
+                .restart(now, |session| session.conn().is_some());
             return;
         }
-        for (id, timeout_ms) in tree.sessions() {
-            self.sessions().track_created(id, timeout_ms, now_ms);
+        for (id, timeout) in tree.sessions() {
+            self.sessions().track_created(id, timeout, now);
         }
     }
 
@@ -336,10 +335,13 @@ impl Pipeline {
         self.context.role()
     }
 
-    /// The session clock, in milliseconds.
     #[inline]
-    pub fn now_ms(&self) -> i64 {
-        self.context.now_ms()
+    pub fn now(&self) -> SessionTime {
+        self.context.now()
+    }
+
+    pub fn uptime(&self) -> Duration {
+        self.now() - SessionTime::ZERO
     }
 }
 
@@ -372,11 +374,11 @@ impl Pipeline {
         &self,
         link: LinkId,
         id: SessionId,
-        timeout_ms: i32,
+        timeout: Duration,
         server_byte: Option<u8>,
     ) -> bool {
         self.learner_requests()
-            .revalidate(link, (id, timeout_ms), server_byte)
+            .revalidate(link, (id, timeout), server_byte)
     }
 
     /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.
@@ -562,7 +564,7 @@ impl Pipeline {
     pub fn leave(&self, client: &Client) {
         let shared = || self.connections.get(client.id);
         let log = &self.context.events.client_log;
-        self.disconnects.record(log, client, shared, self.now_ms());
+        self.disconnects.record(log, client, shared, self.now());
         client.give_up();
         self.context.gate.forget(client.id);
         if let Some(session) = client.session() {
@@ -579,7 +581,7 @@ impl Pipeline {
     /// Finds out why the clients of expired sessions were silent. Call about once a second.
     pub fn check_probes(&self) {
         let log = &self.context.events.client_log;
-        self.disconnects.check_probes(log, self.now_ms());
+        self.disconnects.check_probes(log, self.now());
     }
 
     /// Probability that a handshake is rejected before the token bucket is consulted.

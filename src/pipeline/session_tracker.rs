@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::client_log::{ConnectionState, SessionState};
 use base::ids::{LinkId, SessionId};
-use base::time::WallTime;
+use base::time::{SessionTime, WallTime, millis};
 use datatree::ops::Write;
 use datatree::session::{Owner, Session};
 use leases::{SessionTable, SessionTimes};
@@ -18,7 +18,7 @@ use crate::role::Role;
 use crate::stages::Stages;
 
 /// How often a session is checked while a member's report is missing.
-const REPORT_POLL_MS: i64 = 100;
+const REPORT_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
 pub struct SessionTracker<'a>(pub(crate) Stages<'a>);
@@ -26,42 +26,48 @@ pub struct SessionTracker<'a>(pub(crate) Stages<'a>);
 impl SessionTracker<'_> {
     /// Records that input has arrived on the session's connection.
     #[inline]
-    pub(crate) fn touch(self, client: &Client, session: &Arc<Session>, now_ms: i64) {
-        client.mark_heard(now_ms);
-        self.touch_session(session, now_ms);
+    pub(crate) fn touch(self, client: &Client, session: &Arc<Session>, now: SessionTime) {
+        client.mark_heard(now);
+        self.touch_session(session, now);
     }
 
     /// The same for input that cannot be handled yet, so that the delay does not expire the session.
     pub fn touch_connection(self, client: &Client) {
-        let now_ms = self.0.context.now_ms();
-        client.mark_heard(now_ms);
+        let now = self.0.context.now();
+        client.mark_heard(now);
         if let Some(session) = open_session(client) {
-            self.touch_session(&session, now_ms);
+            self.touch_session(&session, now);
         }
     }
 
     #[inline]
-    fn touch_session(self, session: &Arc<Session>, now_ms: i64) {
-        self.0.context.sessions.touch(session, now_ms);
-        self.0.forwarder.touched(session, now_ms);
+    fn touch_session(self, session: &Arc<Session>, now: SessionTime) {
+        self.0.context.sessions.touch(session, now);
+        self.0.forwarder.touched(session, now);
     }
 
-    /// A member heard the client `age_ms` ago. If the client has moved since, the timeout of its new connection is
+    /// A member heard the client `age` ago. If the client has moved since, the timeout of its new connection is
     /// kept. A touch that changes the timeout counts as new, whatever its age.
-    pub(crate) fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32, age_ms: i32) {
+    pub(crate) fn touch_remote(
+        self,
+        link: LinkId,
+        id: SessionId,
+        timeout: Duration,
+        age: Duration,
+    ) {
         let context = self.0.context;
         let Some(session) = context.sessions.get(id) else {
             return;
         };
         let has_moved = session.conn().is_some() || session.has_other_owner(Owner::Link(link));
-        if age_ms > 0 && (has_moved || timeout_ms == session.timeout_ms()) {
-            let at_ms = context.now_ms() - i64::from(age_ms);
-            context.sessions.touch_late(&session, at_ms);
+        if !age.is_zero() && (has_moved || timeout == session.timeout()) {
+            let at = context.now() - age;
+            context.sessions.touch_late(&session, at);
         } else if has_moved {
-            context.sessions.touch(&session, context.now_ms());
+            context.sessions.touch(&session, context.now());
         } else {
             let sessions = &context.sessions;
-            sessions.touch_with(&session, timeout_ms, context.now_ms());
+            sessions.touch_with(&session, timeout, context.now());
         }
     }
 
@@ -69,8 +75,8 @@ impl SessionTracker<'_> {
     pub fn continue_timeouts(self) {
         let context = self.0.context;
         for session in context.sessions.global() {
-            let at_ms = leases::latest_expiry_ms(session.heard_ms(), session.timeout_ms());
-            context.sessions.shorten(&session, at_ms);
+            let at = leases::latest_expiry(session.heard_at(), session.timeout());
+            context.sessions.shorten(&session, at);
         }
     }
 
@@ -78,44 +84,46 @@ impl SessionTracker<'_> {
     /// timeout covers: those before their handshake or after their last request. Also ends the waits for memory that
     /// stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
-        let now = Instant::now();
-        let now_ms = self.0.context.now_ms();
+        let instant = Instant::now();
+        let now = self.0.context.now();
         let context = self.0.context;
         let input = &self.0.context.limits.input;
         self.0.connections.output.check();
         for client in self.0.connections.all() {
-            context.waits(&client, &mut client.state(), now).output();
-            client.outbox().watermark.ask(now_ms);
-            if client.is_idle_too_long(now, idle_timeout) {
+            context
+                .waits(&client, &mut client.state(), instant)
+                .output();
+            client.outbox().watermark.ask(now);
+            if client.is_idle_too_long(instant, idle_timeout) {
                 client.kill();
-            } else if client.is_transfer_stalled(now_ms) && input.is_contended() {
+            } else if client.is_transfer_stalled(now) && input.is_contended() {
                 input.account().count_refusal();
                 client.evict("client does not complete its request");
             } else {
-                self.touch_if_unread(&client, now_ms);
+                self.touch_if_unread(&client, now);
             }
         }
     }
 
-    pub(crate) fn touch_if_unread(self, client: &Client, now_ms: i64) {
+    pub(crate) fn touch_if_unread(self, client: &Client, now: SessionTime) {
         if let Some(session) = open_session(client)
-            && Liveness::must_touch(client, &session, now_ms)
+            && Liveness::must_touch(client, &session, now)
         {
-            self.touch_session(&session, now_ms);
+            self.touch_session(&session, now);
         }
     }
 
     /// Time until [`SessionTracker::expire_sessions`] may have work.
     pub fn until_expiry(self) -> Duration {
-        let now_ms = self.0.context.now_ms();
-        let deadline_ms = self.0.context.sessions.next_deadline_ms(now_ms);
-        Duration::from_millis((deadline_ms - now_ms).max(1) as u64)
+        let now = self.0.context.now();
+        let deadline = self.0.context.sessions.next_deadline(now);
+        (deadline - now).max(millis(1))
     }
 
     pub fn expire_sessions(self) {
-        let now_ms = self.0.context.now_ms();
-        self.0.context.liveness.detect_process_pause(now_ms);
-        self.check_sessions(now_ms);
+        let now = self.0.context.now();
+        self.0.context.liveness.detect_process_pause(now);
+        self.check_sessions(now);
     }
 
     /// See [`Liveness::suspend_expiry`].
@@ -123,19 +131,19 @@ impl SessionTracker<'_> {
         self.0.context.liveness.suspend_expiry();
     }
 
-    pub(crate) fn check_sessions(self, now_ms: i64) {
+    pub(crate) fn check_sessions(self, now: SessionTime) {
         let context = self.0.context;
         let mut due = Vec::new();
         let role_before = context.role();
-        context.sessions.expired(now_ms, &mut due);
+        context.sessions.expired(now, &mut due);
         for session in due {
-            if let Some(deadline_ms) = self.extended_deadline_ms(&session, now_ms) {
-                context.sessions.prolong(session, deadline_ms);
+            if let Some(deadline) = self.extended_deadline(&session, now) {
+                context.sessions.prolong(session, deadline);
                 continue;
             }
             // A new role has given the session a new deadline. On a learner the old one said nothing about the client.
             if context.role() != role_before {
-                context.sessions.keep(session, now_ms);
+                context.sessions.keep(session, now);
                 continue;
             }
             match context.liveness.expire(&session, role_before) {
@@ -144,7 +152,7 @@ impl SessionTracker<'_> {
                     self.forget_local(&session);
                 }
                 Expiry::Forget => self.forget(&session, ConnectionState::NoQuorum),
-                Expiry::Keep => context.sessions.keep(session, now_ms),
+                Expiry::Keep => context.sessions.keep(session, now),
                 Expiry::Close => {
                     self.log_expiry(&session);
                     self.close(&session);
@@ -170,9 +178,9 @@ impl SessionTracker<'_> {
     }
 
     /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to serve. Returns their ids.
-    pub fn end_sessions(self, is_over: impl Fn(i32) -> bool) -> Vec<SessionId> {
+    pub fn end_sessions(self, is_over: impl Fn(Duration) -> bool) -> Vec<SessionId> {
         let context = self.0.context;
-        let ending = |(id, timeout_ms)| is_over(timeout_ms).then_some(id);
+        let ending = |(id, timeout)| is_over(timeout).then_some(id);
         let all: Vec<SessionId> = context.tree.read().sessions().filter_map(ending).collect();
         for id in &all {
             if let Some(session) = context.sessions.get(*id)
@@ -184,7 +192,7 @@ impl SessionTracker<'_> {
         all
     }
 
-    fn extended_deadline_ms(self, session: &Session, now_ms: i64) -> Option<i64> {
+    fn extended_deadline(self, session: &Session, now: SessionTime) -> Option<SessionTime> {
         let conn = session.conn();
         let client = conn.and_then(|conn| self.0.connections.get(conn));
         let disk_stall = || self.0.sync.keeps_from_clients_for();
@@ -192,24 +200,18 @@ impl SessionTracker<'_> {
         let liveness = &self.0.context.liveness;
         if context.role() == Role::Leading
             && !session.is_local()
-            && self.may_hold_locks(session, now_ms)
+            && self.may_hold_locks(session, now)
         {
-            return Some(now_ms + REPORT_POLL_MS);
+            return Some(now + REPORT_POLL);
         }
-        liveness.extended_deadline_ms(
-            session,
-            client.as_deref(),
-            conn.is_some(),
-            disk_stall,
-            now_ms,
-        )
+        liveness.extended_deadline(session, client.as_deref(), conn.is_some(), disk_stall, now)
     }
 
-    fn may_hold_locks(self, session: &Session, now_ms: i64) -> bool {
+    fn may_hold_locks(self, session: &Session, now: SessionTime) -> bool {
         // The times are read under the lock, so that they have the touches of every report that the machine has.
         let leases = self.0.context.leases.lock();
-        let expiry_ms = leases.expiry_ms(&times(session));
-        expiry_ms.is_none_or(|at_ms| now_ms < at_ms)
+        let expiry = leases.expiry(&times(session));
+        expiry.is_none_or(|at| now < at)
     }
 
     /// Removes the session from this server, and closes its connection without a response.
@@ -225,7 +227,7 @@ impl SessionTracker<'_> {
         tracing::info!(
             "Expiring session {0}, timeout of {1}ms exceeded: `ferrokeeper session {0}` shows why",
             session.id,
-            session.timeout_ms()
+            session.timeout().as_millis()
         );
         let stats = &self.0.context.stats;
         stats.expired.fetch_add(1, Ordering::Relaxed);
@@ -240,21 +242,26 @@ impl SessionTable for SessionTracker<'_> {
     }
 
     /// Reads the clock again, because the time of the step may be older than a touch by another thread.
-    fn hear(&mut self, link: LinkId, touch: Touch, age_ms: i32, _: i64) {
-        self.touch_remote(link, SessionId(touch.session_id), touch.timeout_ms, age_ms);
+    fn hear(&mut self, link: LinkId, touch: Touch, age: Duration, _: SessionTime) {
+        self.touch_remote(
+            link,
+            SessionId(touch.session_id),
+            millis(touch.timeout_ms),
+            age,
+        );
     }
 
-    fn set_heard(&mut self, change: &dyn Fn(SessionId, i64) -> i64) {
+    fn set_heard(&mut self, change: &dyn Fn(SessionId, SessionTime) -> SessionTime) {
         for session in self.0.context.sessions.global() {
-            session.set_heard(|heard_ms| change(session.id, heard_ms));
+            session.set_heard(|heard_at| change(session.id, heard_at));
         }
     }
 
-    fn queue(&mut self, id: SessionId, at_ms: i64) -> bool {
+    fn queue(&mut self, id: SessionId, at: SessionTime) -> bool {
         let Some(session) = self.0.context.sessions.get(id) else {
             return false;
         };
-        self.0.forwarder.touched(&session, at_ms);
+        self.0.forwarder.touched(&session, at);
         true
     }
 
@@ -267,9 +274,9 @@ impl SessionTable for SessionTracker<'_> {
 fn times(session: &Session) -> SessionTimes {
     SessionTimes {
         id: session.id,
-        timeout_ms: session.timeout_ms(),
-        heard_ms: session.heard_ms(),
-        touched_ms: session.touched_ms(),
+        timeout: session.timeout(),
+        heard_at: session.heard_at(),
+        touched_at: session.touched_at(),
         is_renegotiated: session.is_renegotiated(),
         is_connected: session.conn().is_some(),
     }

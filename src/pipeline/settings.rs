@@ -33,9 +33,9 @@ pub struct GroupCommitSettings {
 pub struct Settings {
     /// Top byte of the session ids that this server generates. Unique within an ensemble.
     pub session_id_byte: u8,
-    pub tick_ms: i32,
-    pub session_timeout_ms_min: i32,
-    pub session_timeout_ms_max: i32,
+    pub tick: Duration,
+    pub session_timeout_min: Duration,
+    pub session_timeout_max: Duration,
     /// `jute.maxbuffer`.
     pub frame_bytes_max: usize,
     /// `globalOutstandingLimit`.
@@ -117,9 +117,9 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
 pub fn settings(config: &Config) -> Settings {
     Settings {
         session_id_byte: session_id_byte(config.server_id.filter(|_| config.is_distributed())),
-        tick_ms: config.tick_ms as i32,
-        session_timeout_ms_min: config.session_timeout_ms_min as i32,
-        session_timeout_ms_max: config.session_timeout_ms_max as i32,
+        tick: millis(config.tick_ms),
+        session_timeout_min: millis(config.session_timeout_ms_min),
+        session_timeout_max: millis(config.session_timeout_ms_max),
         frame_bytes_max: config.frame_bytes_max as usize,
         outstanding_max: config.global_outstanding_limit as usize,
         enforced_schemes: if config.enforce_auth.enabled {
@@ -171,7 +171,7 @@ fn has_local_sessions(config: &Config) -> bool {
 
 fn request_throttle(config: &Config) -> Option<RequestThrottleSettings> {
     let throttle = &config.request_throttle;
-    let millis = |ms: u32| Duration::from_millis(u64::from(ms));
+
     (throttle.requests_max > 0).then(|| RequestThrottleSettings {
         requests_max: throttle.requests_max as usize,
         stall: millis(throttle.stall_ms),
@@ -190,9 +190,9 @@ fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
     let new_session = weights.map_or(1, |w| i64::from(w.global_session));
     (throttle.tokens_max > 0).then(|| ConnectionThrottleSettings {
         tokens_max: i64::from(throttle.tokens_max) * new_session,
-        fill_interval_ms: i64::from(throttle.fill_interval_ms),
+        fill_interval: millis(throttle.fill_interval_ms),
         fill_tokens: i64::from(throttle.fill_tokens) * new_session,
-        freeze_ms: throttle.freeze_ms.map(i64::from),
+        freeze: throttle.freeze_ms.map(millis),
         drop_increase: throttle.drop_increase,
         drop_decrease: throttle.drop_decrease,
         decrease_ratio: throttle.decrease_ratio,

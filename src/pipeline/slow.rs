@@ -192,7 +192,12 @@ impl WaitRecorder<'_> {
         if 2 * self.context.events.paused_during(since..self.now) > self.now - since {
             cause = Cause::Pause;
         }
-        if cause == Cause::Quorum && self.context.gate.was_shut_since(self.context.ms_at(since)) {
+        if cause == Cause::Quorum
+            && self
+                .context
+                .gate
+                .was_shut_since(self.context.clock.at(since))
+        {
             cause = Cause::Election;
         }
         let request = SlowRequest {

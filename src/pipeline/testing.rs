@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use base::ids::SessionId;
 use base::locks::Mutex;
+use base::time::{AsMillis, millis};
 use datatree::auth::{AuthSettings, Providers};
 use datatree::ops::{Rules, put};
 use datatree::tree::Tree;
@@ -78,9 +79,9 @@ pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, Pending)
 pub fn settings() -> Settings {
     Settings {
         session_id_byte: 0x5e,
-        tick_ms: 1000,
-        session_timeout_ms_min: 2000,
-        session_timeout_ms_max: 20_000,
+        tick: millis(1000),
+        session_timeout_min: millis(2000),
+        session_timeout_max: millis(20_000),
         frame_bytes_max: 1 << 20,
         outstanding_max: 1000,
         enforced_schemes: Vec::new(),
@@ -299,6 +300,8 @@ impl crate::forward::Forwarder {
     /// Takes the queued sessions, with their timeouts.
     pub fn take_touched_timeouts(&self) -> Vec<(base::ids::SessionId, i32)> {
         let touched = self.take_touched().into_iter();
-        touched.map(|one| (one.id, one.timeout_ms())).collect()
+        touched
+            .map(|one| (one.id, one.timeout().millis_i32()))
+            .collect()
     }
 }

@@ -4,8 +4,9 @@
 //! No session really expires. Instead, the time at which the leader would expire a session is checked after each input,
 //! as if the network failed at that moment. Sessions are not logged either: all servers apply a fence at once.
 
+use std::time::Duration;
+
 use base::ids::SessionId;
-use base::time::{SessionTime, Sessions, millis};
 use zab::PlainLeases;
 
 use crate::checkers::holders::TIMEOUT_MS_MIN;
@@ -13,7 +14,7 @@ use crate::network::NodeIx;
 use crate::workload::{MS, Time};
 use crate::world::{Event, World};
 
-const TIMEOUT_MS: i32 = TIMEOUT_MS_MIN as i32;
+const SESSION_TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_MIN);
 const TIMEOUT: Time = TIMEOUT_MS_MIN * MS;
 /// Each server on the way of a touch counts whole milliseconds.
 const ROUNDING: Time = 10 * MS;
@@ -31,10 +32,10 @@ fn session(node: NodeIx) -> SessionId {
 
 impl World {
     pub(crate) fn leases_at_start(&self, node: NodeIx) -> PlainLeases {
-        let now_ms = self.servers[node].clock::<Sessions>(self.now).as_millis();
+        let now = self.servers[node].clock(self.now);
         let mut leases = PlainLeases::default();
         for other in 0..self.servers.len() {
-            leases.sessions.apply(session(other), TIMEOUT_MS, now_ms);
+            leases.sessions.apply(session(other), SESSION_TIMEOUT, now);
         }
         leases
     }
@@ -42,7 +43,7 @@ impl World {
     /// The client pings, or resumes its session.
     pub(crate) fn touch(&mut self, node: NodeIx) {
         let server = &mut self.servers[node];
-        let now_ms = server.clock::<Sessions>(self.now).as_millis();
+        let now = server.clock(self.now);
         let is_connected =
             server.holder.incarnation == server.incarnation && self.now < server.holder.holds_until;
         let process = server.process.as_mut();
@@ -50,19 +51,19 @@ impl World {
         else {
             return self.schedule(self.now + 100 * MS, Event::Touch(node));
         };
-        process.leases.sessions.touch(session(node), now_ms);
+        process.leases.sessions.touch(session(node), now);
         if !is_connected {
             server.holder = Holder {
                 incarnation: server.incarnation,
                 holds_until: self.now + TIMEOUT / 2,
             };
             for server in &mut self.servers {
-                let now_ms = server.clock::<Sessions>(self.now).as_millis();
+                let now = server.clock(self.now);
                 if let Some(process) = &mut server.process {
                     process
                         .leases
                         .sessions
-                        .apply(session(node), TIMEOUT_MS, now_ms);
+                        .apply(session(node), SESSION_TIMEOUT, now);
                 }
             }
         }
@@ -82,7 +83,7 @@ impl World {
             && server.holder.incarnation == server.incarnation
             && self.now < server.holder.holds_until
         {
-            let lease_end = server.when(contact + millis(leases::lease_ms(TIMEOUT_MS)));
+            let lease_end = server.when(contact + leases::lease(SESSION_TIMEOUT));
             server.holder.holds_until = server.holder.holds_until.max(lease_end + TIMEOUT * 2 / 3);
         }
         if let Some(what) = self.early_expiry(node) {
@@ -100,9 +101,7 @@ impl World {
         }
         self.servers.iter().enumerate().find_map(|(other, server)| {
             let times = process.leases.sessions.get(session(other))?;
-            let expiry = leader.when(SessionTime::from_millis(
-                process.leases.machine.expiry_ms(times)?,
-            ));
+            let expiry = leader.when(process.leases.machine.expiry(times)?);
             let early = server
                 .holder
                 .holds_until

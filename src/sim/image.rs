@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use base::ids::{SessionId, Zxid};
+use base::time::AsMillis;
 use datatree::ops;
 use datatree::tree::acl::AclList;
 use datatree::tree::stored::StoredNode;
@@ -18,7 +20,7 @@ struct StoredOwned {
 pub struct Image {
     pub zxid: Zxid,
     acls: BTreeMap<u32, AclList>,
-    sessions: BTreeMap<SessionId, i32>,
+    sessions: BTreeMap<SessionId, Duration>,
     nodes: Vec<StoredOwned>,
 }
 
@@ -63,8 +65,8 @@ impl Image {
         for (id, list) in &self.acls {
             tree.restore_acl(*id, list.clone());
         }
-        for (session, timeout_ms) in &self.sessions {
-            tree.restore_session(*session, *timeout_ms);
+        for (session, timeout) in &self.sessions {
+            tree.restore_session(*session, *timeout);
         }
         for StoredOwned { path, node, data } in &self.nodes {
             let node = StoredNode {
@@ -87,9 +89,9 @@ pub(crate) fn digest(tree: &Tree) -> u64 {
     for (id, node) in tree.all() {
         sum = sum.wrapping_add(node_hash(tree, &tree.path_of(id), node));
     }
-    for (session, timeout_ms) in tree.sessions() {
+    for (session, timeout) in tree.sessions() {
         let mut hasher = Fnv::default();
-        (session.0, timeout_ms).hash(&mut hasher);
+        (session.0, timeout.millis_i32()).hash(&mut hasher);
         sum = sum.wrapping_add(hasher.finish());
     }
     sum

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use base::ids::{Epoch, SessionId, Zxid};
+use base::time::millis;
 use datatree::ops::{self, Unwatched};
 use datatree::tree::Tree;
 use datatree::tree::acl::{AclList, from_wire};
@@ -39,7 +40,7 @@ impl Restore for Restoring {
     }
 
     fn session(&mut self, id: i64, timeout_ms: i32) {
-        self.tree.restore_session(SessionId(id), timeout_ms);
+        self.tree.restore_session(SessionId(id), millis(timeout_ms));
     }
 
     fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {

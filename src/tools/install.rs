@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::{AsMillis, WallTime};
 use config::Config;
-use datatree::session::RESTORED_TIMEOUT_MS;
+use datatree::session::RESTORED_TIMEOUT;
 use datatree::tree::Tree;
 use pipeline::checkpoint::recovery::check_types;
 use pipeline::restore::begin_epoch;
@@ -75,7 +75,7 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
     check_types(tree).map_err(Error::failed)?;
     if config.is_distributed() {
         for (id, _) in tree.sessions().collect::<Vec<_>>() {
-            tree.restore_session(id, RESTORED_TIMEOUT_MS);
+            tree.restore_session(id, RESTORED_TIMEOUT);
         }
     } else {
         let rules = rules(config)?;

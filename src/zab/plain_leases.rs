@@ -1,7 +1,7 @@
 //! Drives a peer's [`leases`] machine for tests and the protocol simulator, as `quorum` does for the server.
 
 use base::ids::LinkId;
-use base::time::PeerTime;
+use base::time::{PeerTime, SessionTime, millis};
 use leases::{Context, Input, Leases, PlainTable};
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
 
@@ -15,7 +15,7 @@ pub struct PlainLeases {
 
 impl PlainLeases {
     pub fn contact(&self) -> Option<PeerTime> {
-        self.machine.contact_ms().map(PeerTime::from_millis)
+        Some(PeerTime::from_millis(self.machine.contact()?.as_millis()))
     }
 
     /// Returns the packets to send. `None` if the peer's output is not for the machine.
@@ -39,8 +39,8 @@ impl PlainLeases {
         };
         let mut out = Vec::new();
         let mut ctx = Context {
-            now_ms: now.as_millis(),
-            settings: &peer.lease_settings(i32::MAX, usize::MAX),
+            now: SessionTime::from_millis(now.as_millis()),
+            settings: &peer.lease_settings(millis(i32::MAX), usize::MAX),
             voters: peer,
             sessions: &mut self.sessions,
             out: &mut out,

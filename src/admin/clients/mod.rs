@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use pipeline::connection::client::Client;
 use proto::additions::admin::{AdminCommand, AdminError};
 pub(crate) use recent_requests::RecentRequests;
@@ -118,7 +118,7 @@ fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
             users: Some(users(&client.ids())),
             secure: client.is_secure(),
             since: client.since,
-            timeout_ms: session.timeout_ms(),
+            timeout_ms: session.timeout().millis_i32(),
             requests_per_hour: status.recent_requests.per_hour(client),
             queued: client.queued(),
             latency_max_ms: client.stats.max_latency_ms.load(Ordering::Relaxed),

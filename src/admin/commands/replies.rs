@@ -215,7 +215,7 @@ pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
             "max_latency": latency_ms.max,
             "min_latency": latency_ms.min,
             "provider_null": false,
-            "uptime": status.pipeline.now_ms(),
+            "uptime": status.pipeline.now().as_millis(),
         },
         "client_response": response_sizes,
     });

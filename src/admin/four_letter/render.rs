@@ -259,8 +259,8 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
         let mut known = Vec::from_iter(pipeline.tree().sessions());
         known.sort_unstable();
         writeln!(out, "Global Sessions({}):", known.len())?;
-        for (session, timeout_ms) in known {
-            writeln!(out, "{session}\t{timeout_ms}ms")?;
+        for (session, timeout) in known {
+            writeln!(out, "{session}\t{}ms", timeout.as_millis())?;
         }
     }
 
@@ -277,7 +277,7 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     out.write_str("Connections dump:\n")?;
     let clients = pipeline.connections.all().into_iter().filter_map(|client| {
         let session = client.session()?;
-        Some(((client.remote, session.id), session.expires_at_ms()))
+        Some(((client.remote, session.id), session.expires_at()))
     });
     let buckets = listings::buckets(pipeline, clients);
     let show = |(peer, session)| format!("ip: {} sessionId: {session}", Address(peer));

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::{Epoch, SessionId};
-use base::time::WallTime;
+use base::time::{SessionTime, WallTime};
 use base::version;
 use pipeline::testing::{Rig, Wire, create, request, settings};
 use proto::OpCode;
@@ -197,7 +197,9 @@ fn cons_and_crst() {
     let since = client.since.as_millis();
     let stats = &client.stats;
     assert_eq!(server.ask("crst"), "Connection stats reset.\n");
-    stats.last_response_ms.store(1906447, Relaxed);
+    stats
+        .last_response_at
+        .store(SessionTime::from_millis(1906447), Relaxed);
     assert_eq!(
         server.ask("cons"),
         format!(

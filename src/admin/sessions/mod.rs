@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::client_log::{ConnectionState, Entry, Event, SessionState};
 use base::ids::SessionId;
-use base::time::{WallTime, millis};
+use base::time::{SessionTime, WallTime};
 use datatree::auth::Id;
 use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
@@ -158,14 +158,11 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
 /// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
 fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<> {
     let pipeline = &status.pipeline;
-    let now_ms = status.pipeline.now_ms();
-    let mut present = vec![Entry::new(
-        WallTime::now() - millis(now_ms),
-        0,
-        Event::Started,
-    )];
+    let now = status.pipeline.now();
+    let started_at = WallTime::now() - (now - SessionTime::ZERO);
+    let mut present = vec![Entry::new(started_at, 0, Event::Started)];
     for client in pipeline.connections.all() {
-        present.extend(client.entry(ConnectionState::Open, now_ms));
+        present.extend(client.entry(ConnectionState::Open, now));
     }
     let living = |id: &i64| pipeline.sessions().get(SessionId(*id));
     for session in sessions.iter().filter_map(living) {

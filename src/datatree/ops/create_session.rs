@@ -1,5 +1,6 @@
 //! createSession: issued by the server on behalf of a connecting client.
 
+use base::time::millis;
 use proto::txn::CreateSessionTxn;
 use proto::{ErrorCode, OpCode};
 
@@ -17,6 +18,6 @@ pub(super) fn apply<'a>(
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let txn: CreateSessionTxn = jute::read(body)?;
-    cx.tree.add_session(cx.session, txn.time_out);
+    cx.tree.add_session(cx.session, millis(txn.time_out));
     Ok(Applied::Nothing)
 }

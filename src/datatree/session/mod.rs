@@ -1,8 +1,8 @@
 //! The sessions that this server tracks, and when they expire. Corresponds to Java's `SessionTrackerImpl`,
 //! `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`, `LeaderSessionTracker`, `LearnerSessionTracker`.
 //!
-//! Time is an argument, in milliseconds on one monotonic clock. A touch is a single store into the session, so a ping
-//! does not modify the shared table. A session moves to its new expiry bucket lazily, when the old bucket is due.
+//! Time is an argument. A touch is a single store into the session, so a ping does not modify the shared table.
+//! A session moves to its new expiry bucket lazily, when the old bucket is due.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -13,28 +13,29 @@ use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
+use std::time::Duration;
 
 use base::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
 use base::hashing::RandomState;
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
-use base::time::{WallTime, millis};
+use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
 
 /// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
 /// whichever member leads expires these sessions.
-pub const RESTORED_TIMEOUT_MS: i32 = 0;
+pub const RESTORED_TIMEOUT: Duration = Duration::ZERO;
 
-#[derive(Debug)]
 pub struct Session {
     pub id: SessionId,
+    /// As on the wire, which takes half the memory of an [`AtomicDuration`].
     timeout_ms: AtomicI32,
     is_renegotiated: AtomicBool,
-    expires_at_ms: AtomicI64,
+    expires_at: AtomicTime<time::Sessions>,
     /// Extra time granted beyond the timeout since the client was last heard from.
-    given_ms: AtomicI64,
+    given: AtomicDuration,
     /// The bucket in which the session is checked next. Changed only under the table lock.
-    check_at_ms: AtomicI64,
+    check_at: AtomicTime<time::Sessions>,
     /// The session is being closed, and later requests are rejected.
     closing: AtomicBool,
     /// The id of the session's connection, plus one. 0 means none.
@@ -46,9 +47,9 @@ pub struct Session {
     /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255 if unknown.
     server_byte: AtomicU16,
     /// No member is known to have heard the client after this time. Outlives roles, unlike the expiry.
-    heard_ms: AtomicI64,
+    heard_at: AtomicTime<time::Sessions>,
     /// The last touch that was queued for the other members.
-    touched_ms: AtomicI64,
+    touched_at: AtomicTime<time::Sessions>,
     /// The session is queued for the next report to the leader, or for the leader's next ping.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding.
@@ -112,7 +113,7 @@ impl Session {
     pub fn record(&self, state: SessionState) -> SessionRecord {
         SessionRecord {
             state,
-            timeout: millis(self.timeout_ms()).into(),
+            timeout: self.timeout().into(),
             ..SessionRecord::default()
         }
     }
@@ -225,16 +226,13 @@ impl Session {
                 })
     }
 
-    pub fn heard_ms(&self) -> i64 {
-        self.heard_ms.load(Ordering::Relaxed)
+    pub fn heard_at(&self) -> SessionTime {
+        self.heard_at.load(Ordering::Relaxed)
     }
 
     /// Moves the last sign of life, in either direction, and leaves the expiry alone.
-    pub fn set_heard(&self, change: impl Fn(i64) -> i64) {
-        let order = Ordering::Relaxed;
-        let _ = self
-            .heard_ms
-            .fetch_update(order, order, |ms| Some(change(ms)));
+    pub fn set_heard(&self, change: impl Fn(SessionTime) -> SessionTime) {
+        self.heard_at.update(Ordering::Relaxed, change);
     }
 
     /// Whether only this server knows the session.
@@ -273,14 +271,14 @@ impl Session {
     }
 
     /// Returns true for the first touch since the last report. `SeqCst` ensures that either this call returns true, or
-    /// the thread that clears the mark then reads `at_ms`. A stale time could expire a live session.
-    pub fn mark_touched(&self, at_ms: i64) -> bool {
-        self.touched_ms.fetch_max(at_ms, Ordering::SeqCst);
+    /// the thread that clears the mark then reads `at`. A stale time could expire a live session.
+    pub fn mark_touched(&self, at: SessionTime) -> bool {
+        self.touched_at.fetch_max(at, Ordering::SeqCst);
         !self.touched.load(Ordering::SeqCst) && !self.touched.swap(true, Ordering::SeqCst)
     }
 
-    pub fn touched_ms(&self) -> i64 {
-        self.touched_ms.load(Ordering::SeqCst)
+    pub fn touched_at(&self) -> SessionTime {
+        self.touched_at.load(Ordering::SeqCst)
     }
 
     pub fn clear_touched(&self) {
@@ -297,8 +295,9 @@ impl Session {
         self.orphaned_writes.swap(false, Ordering::AcqRel)
     }
 
-    pub fn timeout_ms(&self) -> i32 {
-        self.timeout_ms.load(Ordering::Relaxed)
+    #[inline]
+    pub fn timeout(&self) -> Duration {
+        millis(self.timeout_ms.load(Ordering::Relaxed))
     }
 
     /// Whether the session has had another timeout than the logged one, which is all that a restarted member knows.
@@ -306,8 +305,8 @@ impl Session {
         self.is_renegotiated.load(Ordering::Relaxed)
     }
 
-    fn detect_renegotiation(&self, timeout_ms: i32) {
-        if timeout_ms != self.timeout_ms() {
+    fn detect_renegotiation(&self, timeout: Duration) {
+        if timeout != self.timeout() {
             self.is_renegotiated.store(true, Ordering::Relaxed);
         }
     }
@@ -353,17 +352,17 @@ impl Session {
         raw.checked_sub(1).map(ConnId)
     }
 
-    pub fn expires_at_ms(&self) -> i64 {
-        self.expires_at_ms.load(Ordering::Relaxed)
+    pub fn expires_at(&self) -> SessionTime {
+        self.expires_at.load(Ordering::Relaxed)
     }
 
-    pub fn given_ms(&self) -> i64 {
-        self.given_ms.load(Ordering::Relaxed)
+    pub fn given(&self) -> Duration {
+        self.given.load(Ordering::Relaxed)
     }
 
     /// Roughly when the client was last heard from.
-    pub fn silent_since_ms(&self) -> i64 {
-        self.expires_at_ms() - i64::from(self.timeout_ms()) - self.given_ms()
+    pub fn silent_since(&self) -> SessionTime {
+        self.expires_at() - self.timeout() - self.given()
     }
 }
 
@@ -371,15 +370,15 @@ impl Session {
 struct Table {
     by_id: HashMap<SessionId, Arc<Session>, RandomState>,
     /// Sessions by the time of their next check, which is never later than their expiry.
-    buckets: BTreeMap<i64, Vec<Arc<Session>>>,
+    buckets: BTreeMap<SessionTime, Vec<Arc<Session>>>,
     next_id: i64,
 }
 
 impl Table {
     /// Moves the session to a bucket. Any entry for it in another bucket becomes stale.
-    fn schedule_check(&mut self, at_ms: i64, session: Arc<Session>) {
-        session.check_at_ms.store(at_ms, Ordering::Relaxed);
-        self.buckets.entry(at_ms).or_default().push(session);
+    fn schedule_check(&mut self, at: SessionTime, session: Arc<Session>) {
+        session.check_at.store(at, Ordering::Relaxed);
+        self.buckets.entry(at).or_default().push(session);
     }
 }
 
@@ -387,7 +386,7 @@ impl Table {
 const BUCKETS_PER_TICK: i64 = 8;
 
 pub struct Sessions {
-    tick_ms: i64,
+    tick: Duration,
     bucket_ms: i64,
     server: u8,
     table: Mutex<Table>,
@@ -395,7 +394,7 @@ pub struct Sessions {
 
 impl Sessions {
     /// `server` is the low byte of the server's id. `now` makes session ids differ after a restart.
-    pub fn new(tick_ms: i32, server: u8, now: WallTime) -> Sessions {
+    pub fn new(tick: Duration, server: u8, now: WallTime) -> Sessions {
         let first = (i64::from(server) << 56) | ((now.as_millis() << 16) & 0x00ff_ffff_ffff_0000);
         // As an ephemeral owner this value marks containers, so no session may have it.
         let next_id = if first == i64::MIN { first + 1 } else { first };
@@ -404,16 +403,17 @@ impl Sessions {
             ..Table::default()
         };
         Sessions {
-            tick_ms: i64::from(tick_ms),
-            bucket_ms: (i64::from(tick_ms) / BUCKETS_PER_TICK).max(1),
+            tick,
+            bucket_ms: (tick.millis_i64() / BUCKETS_PER_TICK).max(1),
             server,
             table: Mutex::new(table),
         }
     }
 
-    /// The end of the bucket that contains `at_ms`.
-    fn bucket(&self, at_ms: i64) -> i64 {
-        (at_ms.div_euclid(self.bucket_ms) + 1) * self.bucket_ms
+    /// The end of the bucket that contains `at`.
+    fn bucket(&self, at: SessionTime) -> SessionTime {
+        let number = at.as_millis().div_euclid(self.bucket_ms);
+        SessionTime::from_millis((number + 1) * self.bucket_ms)
     }
 
     pub fn new_id(&self) -> SessionId {
@@ -429,30 +429,36 @@ impl Sessions {
     }
 
     /// Tracks a global session. An already tracked session is touched, and a local one becomes global.
-    pub fn track(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
-        let session = self.track_as(Scope::Global, id, timeout_ms, now_ms);
+    pub fn track(&self, id: SessionId, timeout: Duration, now: SessionTime) -> Arc<Session> {
+        let session = self.track_as(Scope::Global, id, timeout, now);
         session.upgrade();
         session
     }
 
     /// The same for a session with the timeout of its createSession. If the session has been resumed in the meantime,
     /// it keeps the renegotiated timeout.
-    pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
-        let (session, _) = self.find_or_add(Scope::Global, id, timeout_ms, now_ms);
-        session.detect_renegotiation(timeout_ms);
-        self.renew(&session, now_ms);
+    pub fn track_created(&self, id: SessionId, timeout: Duration, now: SessionTime) {
+        let (session, _) = self.find_or_add(Scope::Global, id, timeout, now);
+        session.detect_renegotiation(timeout);
+        self.renew(&session, now);
         session.upgrade();
     }
 
     /// Tracks a session that only this server knows.
-    pub fn track_local(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
-        self.track_as(Scope::Local, id, timeout_ms, now_ms)
+    pub fn track_local(&self, id: SessionId, timeout: Duration, now: SessionTime) -> Arc<Session> {
+        self.track_as(Scope::Local, id, timeout, now)
     }
 
-    fn track_as(&self, scope: Scope, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
-        let (session, is_new) = self.find_or_add(scope, id, timeout_ms, now_ms);
+    fn track_as(
+        &self,
+        scope: Scope,
+        id: SessionId,
+        timeout: Duration,
+        now: SessionTime,
+    ) -> Arc<Session> {
+        let (session, is_new) = self.find_or_add(scope, id, timeout, now);
         if !is_new {
-            self.touch_with(&session, timeout_ms, now_ms);
+            self.touch_with(&session, timeout, now);
         }
         session
     }
@@ -462,28 +468,28 @@ impl Sessions {
         &self,
         scope: Scope,
         id: SessionId,
-        timeout_ms: i32,
-        now_ms: i64,
+        timeout: Duration,
+        now: SessionTime,
     ) -> (Arc<Session>, bool) {
-        let expires = self.bucket(now_ms + i64::from(timeout_ms));
+        let expires = self.bucket(now + timeout);
         let mut table = self.table.lock();
         if let Some(session) = table.by_id.get(&id) {
             return (session.clone(), false);
         }
         let session = Arc::new(Session {
             id,
-            timeout_ms: AtomicI32::new(timeout_ms),
+            timeout_ms: AtomicI32::new(timeout.millis_i32()),
             is_renegotiated: AtomicBool::new(false),
-            expires_at_ms: AtomicI64::new(expires),
-            given_ms: AtomicI64::new(0),
-            check_at_ms: AtomicI64::new(expires),
+            expires_at: AtomicTime::new(expires),
+            given: AtomicDuration::default(),
+            check_at: AtomicTime::new(expires),
             closing: AtomicBool::new(false),
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
             resumed_at: AtomicI64::new(NOT_RESUMED),
             server_byte: AtomicU16::new(u16::MAX),
-            heard_ms: AtomicI64::new(now_ms),
-            touched_ms: AtomicI64::new(i64::MIN),
+            heard_at: AtomicTime::new(now),
+            touched_at: AtomicTime::new(SessionTime::MIN),
             touched: AtomicBool::new(false),
             orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),
@@ -506,7 +512,7 @@ impl Sessions {
     }
 
     /// Begins a new role with only the sessions that satisfy `keeps`. Each gets a full timeout, and has no owner.
-    pub fn restart(&self, now_ms: i64, keeps: impl Fn(&Session) -> bool) {
+    pub fn restart(&self, now: SessionTime, keeps: impl Fn(&Session) -> bool) {
         let mut table = self.table.lock();
         table.buckets.clear();
         table.by_id.retain(|_, session| keeps(session));
@@ -516,8 +522,8 @@ impl Sessions {
             session.resumed_at.store(NOT_RESUMED, Ordering::Relaxed);
             session.owner.store(0, Ordering::Release);
             session.set_server_byte(None);
-            self.renew(&session, now_ms);
-            table.schedule_check(session.expires_at_ms(), session);
+            self.renew(&session, now);
+            table.schedule_check(session.expires_at(), session);
         }
     }
 
@@ -525,56 +531,58 @@ impl Sessions {
         self.table.lock().by_id.remove(&id)
     }
 
-    pub fn touch(&self, session: &Session, now_ms: i64) {
-        session.heard_ms.store(now_ms, Ordering::Relaxed);
-        self.renew(session, now_ms);
+    pub fn touch(&self, session: &Session, now: SessionTime) {
+        session.heard_at.store(now, Ordering::Relaxed);
+        self.renew(session, now);
     }
 
     /// Records a touch that may be older than the last one.
-    pub fn touch_late(&self, session: &Session, at_ms: i64) {
-        if session.heard_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {
-            self.renew(session, at_ms);
+    pub fn touch_late(&self, session: &Session, at: SessionTime) {
+        if session.heard_at.fetch_max(at, Ordering::Relaxed) < at {
+            self.renew(session, at);
         }
     }
 
-    /// Extends the expiry to a full timeout after `from_ms`.
-    fn renew(&self, session: &Session, from_ms: i64) {
-        let expires = self.bucket(from_ms + i64::from(session.timeout_ms()));
-        if expires > session.expires_at_ms() {
-            session.expires_at_ms.fetch_max(expires, Ordering::Relaxed);
+    /// Extends the expiry to a full timeout after `from`.
+    fn renew(&self, session: &Session, from: SessionTime) {
+        let expires = self.bucket(from + session.timeout());
+        if expires > session.expires_at() {
+            session.expires_at.fetch_max(expires, Ordering::Relaxed);
         }
-        if session.given_ms() != 0 {
-            session.given_ms.store(0, Ordering::Relaxed);
+        if !session.given().is_zero() {
+            session.given.store(Duration::ZERO, Ordering::Relaxed);
         }
     }
 
     /// Touches a session with a new timeout. A shorter timeout may bring the next check forward.
-    pub fn touch_with(&self, session: &Arc<Session>, timeout_ms: i32, now_ms: i64) {
-        let shorter = timeout_ms < session.timeout_ms();
-        session.detect_renegotiation(timeout_ms);
-        session.timeout_ms.store(timeout_ms, Ordering::Relaxed);
-        session.heard_ms.store(now_ms, Ordering::Relaxed);
-        let expires = self.bucket(now_ms + i64::from(timeout_ms));
-        session.expires_at_ms.store(expires, Ordering::Relaxed);
-        session.given_ms.store(0, Ordering::Relaxed);
+    pub fn touch_with(&self, session: &Arc<Session>, timeout: Duration, now: SessionTime) {
+        let shorter = timeout < session.timeout();
+        session.detect_renegotiation(timeout);
+        session
+            .timeout_ms
+            .store(timeout.millis_i32(), Ordering::Relaxed);
+        session.heard_at.store(now, Ordering::Relaxed);
+        let expires = self.bucket(now + timeout);
+        session.expires_at.store(expires, Ordering::Relaxed);
+        session.given.store(Duration::ZERO, Ordering::Relaxed);
         if shorter {
-            self.shorten(session, now_ms + i64::from(timeout_ms));
+            self.shorten(session, now + timeout);
         }
     }
 
-    /// Moves the expiry to `at_ms`, if that is earlier.
-    pub fn shorten(&self, session: &Arc<Session>, at_ms: i64) {
+    /// Moves the expiry to `at`, if that is earlier.
+    pub fn shorten(&self, session: &Arc<Session>, at: SessionTime) {
         let mut table = self.table.lock();
-        let expires = self.bucket(at_ms);
-        session.expires_at_ms.fetch_min(expires, Ordering::Relaxed);
-        if expires < session.check_at_ms.load(Ordering::Relaxed) {
+        let expires = self.bucket(at);
+        session.expires_at.fetch_min(expires, Ordering::Relaxed);
+        if expires < session.check_at.load(Ordering::Relaxed) {
             table.schedule_check(expires, session.clone());
         }
     }
 
     /// When to call [`Sessions::expired`] next. New sessions live for at least a tick.
-    pub fn next_deadline_ms(&self, now_ms: i64) -> i64 {
-        let latest = now_ms + self.tick_ms;
+    pub fn next_deadline(&self, now: SessionTime) -> SessionTime {
+        let latest = now + self.tick;
         let table = self.table.lock();
         let first = table.buckets.first_key_value();
         first.map_or(latest, |(at, _)| latest.min(*at))
@@ -582,15 +590,15 @@ impl Sessions {
 
     /// Adds the sessions that have timed out to `out`, in no particular order. They stay tracked until they are
     /// removed.
-    pub fn expired(&self, now_ms: i64, out: &mut Vec<Arc<Session>>) {
+    pub fn expired(&self, now: SessionTime, out: &mut Vec<Arc<Session>>) {
         let mut table = self.table.lock();
         while let Some(entry) = table.buckets.first_entry() {
-            if *entry.key() > now_ms {
+            if *entry.key() > now {
                 break;
             }
-            let (at_ms, sessions) = entry.remove_entry();
+            let (at, sessions) = entry.remove_entry();
             for session in sessions {
-                if session.check_at_ms.load(Ordering::Relaxed) != at_ms
+                if session.check_at.load(Ordering::Relaxed) != at
                     || session.is_closing()
                     || table
                         .by_id
@@ -599,8 +607,8 @@ impl Sessions {
                 {
                     continue;
                 }
-                let expires = session.expires_at_ms();
-                if expires > now_ms {
+                let expires = session.expires_at();
+                if expires > now {
                     table.schedule_check(expires, session);
                 } else {
                     out.push(session);
@@ -611,23 +619,23 @@ impl Sessions {
 
     /// Keeps a session that [`Sessions::expired`] returned, because another server decides when it expires. The session
     /// is checked again later.
-    pub fn keep(&self, session: Arc<Session>, now_ms: i64) {
-        self.renew(&session, now_ms);
-        let expires = session.expires_at_ms();
+    pub fn keep(&self, session: Arc<Session>, now: SessionTime) {
+        self.renew(&session, now);
+        let expires = session.expires_at();
         self.table.lock().schedule_check(expires, session);
     }
 
     /// Extends a session that [`Sessions::expired`] returned, although its client has not been heard from.
-    pub fn prolong(&self, session: Arc<Session>, until_ms: i64) {
-        let before = session.expires_at_ms();
-        let until = self.bucket(until_ms);
-        let at = &session.expires_at_ms;
+    pub fn prolong(&self, session: Arc<Session>, until: SessionTime) {
+        let before = session.expires_at();
+        let until = self.bucket(until);
+
         let order = Ordering::Relaxed;
         // Changes nothing if the session was touched in the meantime.
-        if before < until && at.compare_exchange(before, until, order, order).is_ok() {
-            session.given_ms.fetch_add(until - before, order);
+        if before < until && session.expires_at.compare_and_set(before, until, order) {
+            session.given.add(until - before, order);
         }
-        let expires = session.expires_at_ms();
+        let expires = session.expires_at();
         self.table.lock().schedule_check(expires, session);
     }
 
@@ -664,13 +672,13 @@ impl Sessions {
     }
 
     /// All local or all other sessions, with their expiry times.
-    pub fn snapshot(&self, local: bool) -> Vec<(SessionId, i64)> {
+    pub fn snapshot(&self, local: bool) -> Vec<(SessionId, SessionTime)> {
         self.table
             .lock()
             .by_id
             .values()
             .filter(|s| s.is_local() == local)
-            .map(|s| (s.id, s.expires_at_ms()))
+            .map(|s| (s.id, s.expires_at()))
             .collect()
     }
 }
@@ -679,9 +687,13 @@ impl Sessions {
 mod tests {
     use super::*;
 
+    fn at(ms: i64) -> SessionTime {
+        SessionTime::from_millis(ms)
+    }
+
     fn expired(sessions: &Sessions, now: i64) -> Vec<i64> {
         let mut out = Vec::new();
-        sessions.expired(now, &mut out);
+        sessions.expired(at(now), &mut out);
         out.into_iter().map(|s| s.id.0).collect()
     }
 
@@ -689,10 +701,10 @@ mod tests {
     #[test]
     fn expires_soon_after_its_timeout() {
         for began in [0, 1, 500, 999] {
-            let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-            sessions.track(SessionId(7), 3000, began);
+            let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+            sessions.track(SessionId(7), millis(3000), at(began));
             assert_eq!(expired(&sessions, began + 3000), [0i64; 0]);
-            let due = sessions.next_deadline_ms(began + 2500);
+            let due = sessions.next_deadline(at(began + 2500)).as_millis();
             assert!((began + 3001..=began + 3125).contains(&due), "{due}");
             assert_eq!(expired(&sessions, due), [7]);
         }
@@ -700,48 +712,48 @@ mod tests {
 
     #[test]
     fn ids_stay_unique_after_clock_is_set_back() {
-        let before = Sessions::new(1000, 1, WallTime::from_millis(5));
+        let before = Sessions::new(millis(1000), 1, WallTime::from_millis(5));
         let ids = [before.new_id(), before.new_id()];
-        let after = Sessions::new(1000, 1, WallTime::from_millis(5));
+        let after = Sessions::new(millis(1000), 1, WallTime::from_millis(5));
         for id in ids {
-            after.track(id, 3000, 0);
+            after.track(id, millis(3000), at(0));
         }
         assert!(!ids.contains(&after.new_id()));
     }
 
     #[test]
     fn next_deadline_is_first_bucket_or_one_tick() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        assert_eq!(sessions.next_deadline_ms(100), 1100);
-        sessions.track(SessionId(7), 3000, 100);
-        assert_eq!(sessions.next_deadline_ms(100), 1100);
-        assert!(sessions.next_deadline_ms(2900) < 3300);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        assert_eq!(sessions.next_deadline(at(100)), at(1100));
+        sessions.track(SessionId(7), millis(3000), at(100));
+        assert_eq!(sessions.next_deadline(at(100)), at(1100));
+        assert!(sessions.next_deadline(at(2900)) < at(3300));
     }
 
     #[test]
     fn touch_postpones_expiry() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 3000, 0);
-        sessions.touch(&session, 2500);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(3000), at(0));
+        sessions.touch(&session, at(2500));
         assert_eq!(expired(&sessions, 4000), [0i64; 0]);
         assert_eq!(expired(&sessions, 6000), [7]);
     }
 
     #[test]
     fn a_shorter_timeout_counts_at_once() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 60_000, 0);
-        sessions.touch_with(&session, 2000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(60_000), at(0));
+        sessions.touch_with(&session, millis(2000), at(0));
         assert_eq!(expired(&sessions, 3000), [7]);
     }
 
     #[test]
     fn frequent_timeout_changes_do_not_leak_bucket_entries() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 60_000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(60_000), at(0));
         for now in 0..10_000 {
-            sessions.touch_with(&session, 2000, now);
-            sessions.touch_with(&session, 60_000, now);
+            sessions.touch_with(&session, millis(2000), at(now));
+            sessions.touch_with(&session, millis(60_000), at(now));
             assert_eq!(expired(&sessions, now), [0i64; 0]);
         }
         let table = sessions.table.lock();
@@ -751,36 +763,39 @@ mod tests {
 
     #[test]
     fn extension_lasts_until_next_touch() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 2000, 0);
-        let silent_since = session.silent_since_ms();
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(2000), at(0));
+        let silent_since = session.silent_since();
         let mut out = Vec::new();
-        sessions.expired(2500, &mut out);
-        sessions.prolong(out.pop().expect("its time is up"), 4000);
-        assert_eq!(session.silent_since_ms(), silent_since);
+        sessions.expired(at(2500), &mut out);
+        sessions.prolong(out.pop().expect("its time is up"), at(4000));
+        assert_eq!(session.silent_since(), silent_since);
         assert_eq!(expired(&sessions, 3900), [0i64; 0]);
-        sessions.touch(&session, 3900);
-        assert_eq!(session.given_ms(), 0);
+        sessions.touch(&session, at(3900));
+        assert_eq!(session.given(), Duration::ZERO);
         assert_eq!(expired(&sessions, 5900), [0i64; 0]);
         assert_eq!(expired(&sessions, 6200), [7]);
     }
 
     #[test]
     fn touch_before_extension_keeps_full_timeout() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 30_000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(30_000), at(0));
         let mut out = Vec::new();
-        sessions.expired(31_000, &mut out);
-        sessions.touch(&session, 31_000);
-        let expires = session.expires_at_ms();
-        sessions.prolong(out.pop().expect("its time was up"), 32_000);
-        assert_eq!((session.expires_at_ms(), session.given_ms()), (expires, 0));
+        sessions.expired(at(31_000), &mut out);
+        sessions.touch(&session, at(31_000));
+        let expires = session.expires_at();
+        sessions.prolong(out.pop().expect("its time was up"), at(32_000));
+        assert_eq!(
+            (session.expires_at(), session.given()),
+            (expires, Duration::ZERO)
+        );
     }
 
     #[test]
     fn a_session_that_is_closing_is_not_expired_again() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 2000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(2000), at(0));
         assert!(session.begin_closing());
         assert!(!session.begin_closing());
         assert_eq!(expired(&sessions, 10_000), [0i64; 0]);
@@ -788,8 +803,8 @@ mod tests {
 
     #[test]
     fn the_last_connection_holds_the_session() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let session = sessions.track(SessionId(7), 2000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let session = sessions.track(SessionId(7), millis(2000), at(0));
         assert_eq!(session.attach(ConnId(0)), None);
         assert_eq!(session.attach(ConnId(5)), Some(ConnId(0)));
         session.detach(ConnId(0));
@@ -800,12 +815,12 @@ mod tests {
 
     #[test]
     fn kept_session_is_checked_again() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        sessions.track(SessionId(7), 2000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        sessions.track(SessionId(7), millis(2000), at(0));
         let mut out = Vec::new();
-        sessions.expired(3000, &mut out);
+        sessions.expired(at(3000), &mut out);
         for session in out {
-            sessions.keep(session, 3000);
+            sessions.keep(session, at(3000));
         }
         assert_eq!(expired(&sessions, 5000), [0i64; 0]);
         assert_eq!(expired(&sessions, 6000), [7]);
@@ -813,14 +828,14 @@ mod tests {
 
     #[test]
     fn a_local_session_becomes_global_or_ends_and_never_both() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        let upgraded = sessions.track_local(SessionId(7), 2000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        let upgraded = sessions.track_local(SessionId(7), millis(2000), at(0));
         assert!(upgraded.is_local());
         assert_eq!(sessions.local_len(), 1);
         assert!(upgraded.upgrade());
         assert!(!upgraded.upgrade() && !upgraded.end_local() && !upgraded.is_closing());
 
-        let ended = sessions.track_local(SessionId(8), 2000, 0);
+        let ended = sessions.track_local(SessionId(8), millis(2000), at(0));
         assert!(ended.end_local());
         assert!(ended.is_closing() && ended.has_ended_locally());
         assert!(!ended.upgrade() && !ended.end_local());
@@ -829,10 +844,10 @@ mod tests {
 
     #[test]
     fn global_session_is_not_local() {
-        let sessions = Sessions::new(1000, 1, WallTime::ZERO);
-        assert!(!sessions.track(SessionId(7), 2000, 0).is_local());
-        sessions.track_local(SessionId(8), 2000, 0);
-        let committed = sessions.track(SessionId(8), 2000, 0);
+        let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+        assert!(!sessions.track(SessionId(7), millis(2000), at(0)).is_local());
+        sessions.track_local(SessionId(8), millis(2000), at(0));
+        let committed = sessions.track(SessionId(8), millis(2000), at(0));
         assert!(!committed.is_local());
         assert_eq!(sessions.snapshot(false).len(), 2);
         assert!(sessions.snapshot(true).is_empty());
@@ -840,12 +855,12 @@ mod tests {
 
     #[test]
     fn ids_carry_the_server_and_rise() {
-        let sessions = Sessions::new(1000, 0x72, WallTime::from_millis(0x0102_0304_0506));
+        let sessions = Sessions::new(millis(1000), 0x72, WallTime::from_millis(0x0102_0304_0506));
         let first = sessions.new_id();
         assert_eq!(first.0 as u64, 0x7202_0304_0506_0000);
         assert_eq!(sessions.new_id().0, first.0 + 1);
         assert_ne!(
-            Sessions::new(1000, 0x80, WallTime::ZERO).new_id().0,
+            Sessions::new(millis(1000), 0x80, WallTime::ZERO).new_id().0,
             i64::MIN
         );
     }

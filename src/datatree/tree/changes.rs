@@ -268,7 +268,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::collections::BTreeMap;
 
-    use base::time::WallTime;
+    use base::time::{WallTime, millis};
     use proptest::prelude::*;
 
     use super::super::{Kind, NewNode};
@@ -359,7 +359,7 @@ mod tests {
     #[test]
     fn mark_all_includes_sessions_and_acls_and_skips_freed_chunks() {
         let mut tree = Tree::new(true);
-        tree.add_session(SessionId(7), 4000);
+        tree.add_session(SessionId(7), millis(4000));
         (0..9000).for_each(|n| create(&mut tree, &format!("/{n}"), 1));
         (0..8999).for_each(|n| tree.delete(tree.find(&format!("/{n}")).unwrap(), 2));
         ImageInProgress::begin(&mut tree).end(&tree, &mut Store::new());

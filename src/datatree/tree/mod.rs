@@ -23,12 +23,14 @@ pub(crate) mod usage;
 pub mod value;
 pub mod watch;
 
+use std::time::Duration;
+
 use acl::{AclList, AclTable};
 use base::hashing::RandomState;
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use base::memory::Reservation;
-use base::time::WallTime;
+use base::time::{WallTime, millis};
 use changes::Changes;
 use digest::{NodeDigest, TreeDigest};
 use hashbrown::{HashMap, HashSet};
@@ -76,6 +78,7 @@ pub struct Tree {
     ephemerals: Map<SessionId, SessionEphemerals>,
     containers: Set<NodeId>,
     ttls: Set<NodeId>,
+    /// The timeouts in milliseconds, as they are stored.
     sessions: Map<SessionId, i32>,
     pub(crate) quotas: QuotaIndex,
     last: Zxid,
@@ -462,16 +465,18 @@ impl Tree {
         self.ttls.iter().copied()
     }
 
-    pub fn sessions(&self) -> impl Iterator<Item = (SessionId, i32)> + '_ {
-        self.sessions.iter().map(|(id, timeout)| (*id, *timeout))
+    pub fn sessions(&self) -> impl Iterator<Item = (SessionId, Duration)> + '_ {
+        self.sessions
+            .iter()
+            .map(|(id, timeout)| (*id, millis(*timeout)))
     }
 
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
 
-    pub fn session_timeout(&self, session: SessionId) -> Option<i32> {
-        self.sessions.get(&session).copied()
+    pub fn session_timeout(&self, session: SessionId) -> Option<Duration> {
+        self.sessions.get(&session).copied().map(millis)
     }
 
     // --- writing -------------------------------------------------------------------------------------------
@@ -636,8 +641,8 @@ impl Tree {
         self.rehash(id);
     }
 
-    pub fn add_session(&mut self, session: SessionId, timeout_ms: i32) {
-        self.sessions.insert(session, timeout_ms);
+    pub fn add_session(&mut self, session: SessionId, timeout: Duration) {
+        self.restore_session(session, timeout);
         self.changes.sessions.insert(session);
     }
 

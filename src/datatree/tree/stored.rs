@@ -1,7 +1,9 @@
 //! The on-disk representation of nodes, and loading a tree from it.
 
+use std::time::Duration;
+
 use base::ids::{SessionId, Zxid};
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use proto::StatPersisted;
 
 use super::acl::AclList;
@@ -107,8 +109,8 @@ impl Tree {
         self.acls.restore(id, list);
     }
 
-    pub fn restore_session(&mut self, session: SessionId, timeout_ms: i32) {
-        self.sessions.insert(session, timeout_ms);
+    pub fn restore_session(&mut self, session: SessionId, timeout: Duration) {
+        self.sessions.insert(session, timeout.millis_i32());
     }
 
     /// Parents must be restored before their children.

@@ -88,7 +88,7 @@ impl Tree {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use base::ids::{SessionId, Zxid};
-    use base::time::WallTime;
+    use base::time::{WallTime, millis};
     use proptest::prelude::*;
 
     use super::super::cursor::Cursor;
@@ -152,7 +152,7 @@ mod tests {
         assert!(predicted > 10_000 && tree.content_bytes() == empty + predicted);
         assert_eq!(tree.new_acl_bytes(&acl), 0);
         tree.set_acl(NodeId::ROOT, tree.open_acl(), 2);
-        tree.add_session(SessionId(1), 1000);
+        tree.add_session(SessionId(1), millis(1000));
         assert_eq!(tree.content_bytes(), empty + SESSION_BYTES);
         tree.remove_session(SessionId(1));
         assert_eq!(tree.content_bytes(), empty);

@@ -10,7 +10,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::slow_log::Cause;
-use base::time::WallTime;
+use base::time::{AtomicTime, SessionTime, Sessions, WallTime};
 use datatree::auth::Id;
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -94,8 +94,8 @@ pub(crate) struct State {
     pub output: SendBuffer,
     /// Set while the task is waiting for something other than its socket.
     pub blocked: Option<Blocked>,
-    /// Since when the gate is known to have held the connection for lack of a lease, on the session clock.
-    pub lease_lapsed_at_ms: Option<i64>,
+    /// Since when the gate is known to have held the connection for lack of a lease.
+    pub lease_lapsed_at: Option<SessionTime>,
     pub waits: Waits,
     /// Set while memory is reserved for a large request.
     transfer: Option<Transfer>,
@@ -110,8 +110,8 @@ pub struct Client {
     pub remote: SocketAddr,
     /// When the client connected.
     pub since: WallTime,
-    /// When the client last sent something, on the session clock.
-    heard_at_ms: AtomicI64,
+    /// When the client last sent something.
+    heard_at: AtomicTime<Sessions>,
     pub stats: ClientStats,
     /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's format.
     pub is_extended: AtomicBool,
@@ -169,7 +169,7 @@ impl Client {
             lifecycle: Lifecycle::Open,
             end_reason: None,
             blocked: None,
-            lease_lapsed_at_ms: None,
+            lease_lapsed_at: None,
             waits: Waits::default(),
             transfer: None,
             waker: None,
@@ -178,7 +178,7 @@ impl Client {
             id,
             remote,
             since: WallTime::now(),
-            heard_at_ms: AtomicI64::new(0),
+            heard_at: AtomicTime::default(),
             stats,
             is_extended: AtomicBool::new(false),
             sink,
@@ -213,8 +213,8 @@ impl Client {
 
     /// Records that input was read.
     #[inline]
-    pub(crate) fn mark_heard(&self, now_ms: i64) {
-        self.heard_at_ms.store(now_ms, Ordering::Relaxed);
+    pub(crate) fn mark_heard(&self, now: SessionTime) {
+        self.heard_at.store(now, Ordering::Relaxed);
     }
 
     /// The outbox of the connection's I/O thread.
@@ -290,10 +290,10 @@ impl Client {
         }
         let is_released = state.blocked == Some(Blocked::Quorum)
             && state
-                .timeout_ms()
+                .timeout()
                 .is_none_or(|ms| self.gate.poll_open(self.id, ms, waker).is_ready());
         if is_released {
-            state.lease_lapsed_at_ms = None;
+            state.lease_lapsed_at = None;
             state.blocked = None;
         }
         let (next, blocked) = match (state.lifecycle, state.output.status()) {
@@ -367,7 +367,7 @@ impl Client {
     }
 
     /// Whether the client holds input memory and makes no progress, through its own fault. Called periodically.
-    pub(crate) fn is_transfer_stalled(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_transfer_stalled(&self, now: SessionTime) -> bool {
         let state = &mut *self.state.lock();
         let is_excused = state.is_closed()
             || state.output.status() != SendStatus::Full
@@ -378,8 +378,8 @@ impl Client {
         if is_excused {
             *transfer = Transfer::default();
         }
-        let polled_until_ms = self.outbox.watermark.polled_until_ms().unwrap_or(now_ms);
-        transfer.is_stalled(state.output.sent_bytes(), now_ms, polled_until_ms)
+        let polled_until = self.outbox.watermark.polled_until().unwrap_or(now);
+        transfer.is_stalled(state.output.sent_bytes(), now, polled_until)
     }
 
     /// Why the connection's next request is waiting.
@@ -412,8 +412,8 @@ impl Client {
         while !state.is_closed() {
             if state.output.is_sendable()
                 && state
-                    .timeout_ms()
-                    .is_some_and(|ms| !self.gate.has_lease(ms))
+                    .timeout()
+                    .is_some_and(|timeout| !self.gate.has_lease(timeout))
             {
                 return hold_output(state);
             }
@@ -469,8 +469,8 @@ impl liveness::Connection for Client {
         &self.outbox.watermark
     }
 
-    fn heard_at_ms(&self) -> i64 {
-        self.heard_at_ms.load(Ordering::Relaxed)
+    fn heard_at(&self) -> SessionTime {
+        self.heard_at.load(Ordering::Relaxed)
     }
 
     fn is_kept_waiting(&self) -> bool {
@@ -495,8 +495,8 @@ impl State {
 
     /// The session's timeout. `None` before the handshake is complete.
     #[inline]
-    pub(crate) fn timeout_ms(&self) -> Option<i32> {
-        self.session.as_ref().map(|session| session.timeout_ms())
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        self.session.as_ref().map(|session| session.timeout())
     }
 
     /// The handshake, unless it has a response or is with the quorum.

@@ -2,14 +2,16 @@
 
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
 
-#[derive(Debug, Default)]
+use base::time::{AtomicTime, SessionTime, Sessions};
+
+#[derive(Default)]
 pub struct ClientStats {
     pub received: AtomicU64,
     pub sent: AtomicU64,
     pub last_op: AtomicI32,
     pub last_xid: AtomicI32,
     pub last_zxid: AtomicI64,
-    pub last_response_ms: AtomicI64,
+    pub last_response_at: AtomicTime<Sessions>,
     pub last_latency_ms: AtomicI64,
     pub min_latency_ms: AtomicI64,
     pub max_latency_ms: AtomicI64,
@@ -18,11 +20,11 @@ pub struct ClientStats {
 }
 
 impl ClientStats {
-    pub(crate) fn answered(&self, count: u64, latency_ms: i64, zxid: i64, now_ms: i64) {
+    pub(crate) fn answered(&self, count: u64, latency_ms: i64, zxid: i64, now: SessionTime) {
         self.sent.fetch_add(count, Ordering::Relaxed);
         self.answered.fetch_add(count, Ordering::Relaxed);
         self.last_zxid.store(zxid, Ordering::Relaxed);
-        self.last_response_ms.store(now_ms, Ordering::Relaxed);
+        self.last_response_at.store(now, Ordering::Relaxed);
         self.last_latency_ms.store(latency_ms, Ordering::Relaxed);
         // Most responses take under a millisecond and can skip these atomic operations.
         if latency_ms > 0 {
@@ -50,6 +52,7 @@ impl ClientStats {
         self.last_op.store(0, Ordering::Relaxed);
         self.last_xid.store(-1, Ordering::Relaxed);
         self.last_zxid.store(-1, Ordering::Relaxed);
-        self.last_response_ms.store(0, Ordering::Relaxed);
+        self.last_response_at
+            .store(SessionTime::ZERO, Ordering::Relaxed);
     }
 }

@@ -83,7 +83,6 @@ mod tests {
     use base::memory::Account;
 
     use super::*;
-    use crate::clock::SessionClock;
     use crate::connection::client::Sink;
     use crate::flow::buffer_budget::BufferBudget;
     use crate::flow::gate::Gate;
@@ -114,7 +113,7 @@ mod tests {
             let outbox = outbox.clone();
             let budget = BufferBudget::new(Account::with_limit(usize::MAX));
             let charge = budget.charge_for(ConnId(n));
-            let gate = Arc::new(Gate::new(SessionClock::start()));
+            let gate = Arc::new(Gate::new(base::time::Clock::start()));
             let client = Client::new(ConnId(n), remote, Arc::from([]), sink, outbox, gate, charge);
             client.state().out().push(1);
             Arc::new(client)

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::hooks;
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -93,7 +93,7 @@ pub(crate) enum Waiting {
 /// What a handshake has negotiated.
 #[derive(Clone, Copy)]
 pub(crate) struct SessionTerms {
-    pub timeout_ms: i32,
+    pub timeout: Duration,
     /// The client is too old to know the field `read_only`.
     pub legacy: bool,
 }

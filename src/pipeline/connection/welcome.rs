@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use base::client_log::Event;
 use base::ids::SessionId;
+use base::time::AsMillis;
 use datatree::ops::put_frame;
 use datatree::session::{Owner, Session, password};
 use proto::client::ConnectResponse;
@@ -45,7 +46,7 @@ pub(crate) fn welcome(
         tracing::debug!("Authenticated Id '{}' for session {id}", user.id);
     }
     put_response(context, state, Some(id), terms);
-    client.mark_heard(context.now_ms());
+    client.mark_heard(context.now());
     let entry = client_entry(id, Event::Connected, client, state);
     context.events.client_log.push(entry);
     // The connect response counts as a packet like any other.
@@ -73,7 +74,7 @@ fn put_response(
     let password = session.map_or([0; 16], password::password);
     let response = ConnectResponse {
         protocol_version: 0,
-        time_out: session.map_or(0, |_| terms.timeout_ms),
+        time_out: session.map_or(0, |_| terms.timeout.millis_i32()),
         session_id: session.map_or(0, |id| id.0),
         passwd: (&password).into(),
         read_only: Trailing((!terms.legacy).then_some(context.role() == Role::ReadOnly)),

@@ -190,10 +190,10 @@ impl FinalProcessor {
         }
         if header.op == OpCode::CREATE_SESSION {
             // The client may be gone already, in which case the session expires normally.
-            let timeout_ms = chunk.tree.session_timeout(session).unwrap_or(0);
+            let timeout = chunk.tree.session_timeout(session).unwrap_or_default();
             if !is_enabled(InjectedBug::UnappliedSessionNotRelayed) || self.context.owns_sessions()
             {
-                sessions.track_created(session, timeout_ms, chunk.metrics.now_ms);
+                sessions.track_created(session, timeout, chunk.metrics.session_time);
             }
         }
         // Release before responding, so that the client's next request finds the freed capacity.
@@ -277,7 +277,7 @@ impl FinalProcessor {
         if !is_enabled(InjectedBug::FenceIsNoTouch) {
             self.context
                 .sessions
-                .touch_late(&session, self.context.now_ms());
+                .touch_late(&session, self.context.now());
         }
         // If this member submits no fences, the leader may submit one for a new connection here. That fence must not
         // close the connection.

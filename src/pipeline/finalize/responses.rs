@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::{SessionId, Zxid};
+use base::time::SessionTime;
 use datatree::auth::Id;
 use datatree::ops::{self, Applied, Read, WatchTable, Write};
 use datatree::tree::Tree;
@@ -97,8 +98,8 @@ impl FinalProcessor {
             }
             Some(Waiting::Connect(terms)) => {
                 let id = SessionId(header.client_id);
-                let now_ms = self.context.now_ms();
-                let session = self.context.sessions.track(id, terms.timeout_ms, now_ms);
+                let now = self.context.now();
+                let session = self.context.sessions.track(id, terms.timeout, now);
                 welcome::session_opened(&self.context, client, state, session, terms);
             }
             Some(Waiting::Fence { .. }) => {
@@ -272,7 +273,7 @@ pub(super) struct ResponseMetrics<'a> {
     context: &'a Context,
     /// The clock is read once for a whole group.
     now: Instant,
-    pub now_ms: i64,
+    pub session_time: SessionTime,
     unrecorded: Option<Unrecorded>,
 }
 
@@ -290,7 +291,7 @@ impl ResponseMetrics<'_> {
         ResponseMetrics {
             context,
             now,
-            now_ms: context.ms_at(now),
+            session_time: context.clock.at(now),
             unrecorded: None,
         }
     }
@@ -339,7 +340,7 @@ impl ResponseMetrics<'_> {
         stats.answered(batch.responses, took_ms);
         stats.metrics.updatelatency.record_many(took_ms, batch.txns);
         let of_client = &batch.client.stats;
-        of_client.answered(batch.responses, took_ms, batch.last.0, self.now_ms);
+        of_client.answered(batch.responses, took_ms, batch.last.0, self.session_time);
     }
 }
 

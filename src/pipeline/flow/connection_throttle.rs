@@ -2,14 +2,18 @@
 //! is empty. Without the early drop, clients that always arrive slightly later than the rest would never get a token.
 //! Time and randomness are passed in as arguments. Corresponds to Java's `BlueThrottle`.
 
+use std::time::Duration;
+
+use base::time::{AsMillis, SessionTime};
+
 /// Token counts are in units of the cheapest kind of session.
 #[derive(Clone, Debug)]
 pub struct ConnectionThrottleSettings {
     pub tokens_max: i64,
-    pub fill_interval_ms: i64,
+    pub fill_interval: Duration,
     pub fill_tokens: i64,
     /// Time between adjustments of the drop probability. `None`: the probability stays 0.
-    pub freeze_ms: Option<i64>,
+    pub freeze: Option<Duration>,
     pub drop_increase: f64,
     pub drop_decrease: f64,
     /// The drop probability decreases while at most this fraction of the tokens is missing.
@@ -21,27 +25,27 @@ pub struct ConnectionThrottleSettings {
 pub struct ConnectionThrottle {
     settings: ConnectionThrottleSettings,
     tokens: i64,
-    filled_at_ms: i64,
+    filled_at: SessionTime,
     drop_chance: f64,
-    changed_at_ms: i64,
+    changed_at: SessionTime,
 }
 
 impl ConnectionThrottle {
-    pub fn new(settings: ConnectionThrottleSettings, now_ms: i64) -> ConnectionThrottle {
+    pub fn new(settings: ConnectionThrottleSettings, now: SessionTime) -> ConnectionThrottle {
         ConnectionThrottle {
             tokens: settings.tokens_max,
-            filled_at_ms: now_ms,
+            filled_at: now,
             drop_chance: 0.0,
-            changed_at_ms: now_ms,
+            changed_at: now,
             settings,
         }
     }
 
     /// Takes the tokens for a session, if the session is admitted. `random` is in `0.0..1.0`.
-    pub fn admit(&mut self, is_new: bool, now_ms: i64, random: f64) -> bool {
-        self.fill(now_ms);
-        if let Some(freeze_ms) = self.settings.freeze_ms {
-            self.change_chance(freeze_ms, now_ms);
+    pub fn admit(&mut self, is_new: bool, now: SessionTime, random: f64) -> bool {
+        self.fill(now);
+        if let Some(freeze) = self.settings.freeze {
+            self.change_chance(freeze, now);
             if random < self.drop_chance {
                 return false;
             }
@@ -67,21 +71,22 @@ impl ConnectionThrottle {
     }
 
     /// As in Java, a refill in the middle of an interval loses the elapsed part of that interval.
-    fn fill(&mut self, now_ms: i64) {
+    fn fill(&mut self, now: SessionTime) {
         let settings = &self.settings;
-        let passed_ms = now_ms - self.filled_at_ms;
-        if passed_ms > settings.fill_interval_ms {
-            let new = passed_ms.saturating_mul(settings.fill_tokens) / settings.fill_interval_ms;
+        let passed = now - self.filled_at;
+        if passed > settings.fill_interval {
+            let new = passed.millis_i64().saturating_mul(settings.fill_tokens)
+                / settings.fill_interval.millis_i64();
             self.tokens = self.tokens.saturating_add(new).min(settings.tokens_max);
-            self.filled_at_ms = now_ms;
+            self.filled_at = now;
         }
     }
 
-    fn change_chance(&mut self, freeze_ms: i64, now_ms: i64) {
-        if now_ms - self.changed_at_ms <= freeze_ms {
+    fn change_chance(&mut self, freeze: Duration, now: SessionTime) {
+        if now - self.changed_at <= freeze {
             return;
         }
-        self.changed_at_ms = now_ms;
+        self.changed_at = now;
         let settings = &self.settings;
         let few = (settings.tokens_max as f64 * settings.decrease_ratio).round();
         if self.tokens == 0 {
@@ -94,14 +99,20 @@ impl ConnectionThrottle {
 
 #[cfg(test)]
 mod tests {
+    use base::time::millis;
+
     use super::*;
+
+    fn at(ms: i64) -> SessionTime {
+        SessionTime::from_millis(ms)
+    }
 
     fn settings() -> ConnectionThrottleSettings {
         ConnectionThrottleSettings {
             tokens_max: 4,
-            fill_interval_ms: 100,
+            fill_interval: millis(100),
             fill_tokens: 1,
-            freeze_ms: None,
+            freeze: None,
             drop_increase: 0.25,
             drop_decrease: 0.125,
             decrease_ratio: 0.5,
@@ -110,22 +121,22 @@ mod tests {
         }
     }
 
-    fn admitted(throttle: &mut ConnectionThrottle, times: usize, now_ms: i64) -> usize {
+    fn admitted(throttle: &mut ConnectionThrottle, times: usize, now: i64) -> usize {
         (0..times)
-            .filter(|_| throttle.admit(true, now_ms, 0.999))
+            .filter(|_| throttle.admit(true, at(now), 0.999))
             .count()
     }
 
     #[test]
     fn full_bucket_admits_its_capacity() {
-        let mut throttle = ConnectionThrottle::new(settings(), 0);
+        let mut throttle = ConnectionThrottle::new(settings(), at(0));
         assert_eq!(admitted(&mut throttle, 10, 50), 4);
         assert_eq!(throttle.deficit(), 4);
     }
 
     #[test]
     fn tokens_refill_up_to_capacity() {
-        let mut throttle = ConnectionThrottle::new(settings(), 0);
+        let mut throttle = ConnectionThrottle::new(settings(), at(0));
         admitted(&mut throttle, 4, 0);
         // The interval must be exceeded, not just reached.
         assert_eq!(admitted(&mut throttle, 4, 100), 0);
@@ -142,31 +153,31 @@ mod tests {
             renewed_session_tokens: 2,
             ..settings()
         };
-        let mut throttle = ConnectionThrottle::new(weighed.clone(), 0);
-        assert!(throttle.admit(true, 0, 0.5));
-        assert!(!throttle.admit(true, 0, 0.5));
-        assert!(!throttle.admit(false, 0, 0.5));
-        let mut throttle = ConnectionThrottle::new(weighed, 0);
-        assert!(throttle.admit(false, 0, 0.5));
-        assert!(throttle.admit(false, 0, 0.5));
-        assert!(!throttle.admit(false, 0, 0.5));
+        let mut throttle = ConnectionThrottle::new(weighed.clone(), at(0));
+        assert!(throttle.admit(true, at(0), 0.5));
+        assert!(!throttle.admit(true, at(0), 0.5));
+        assert!(!throttle.admit(false, at(0), 0.5));
+        let mut throttle = ConnectionThrottle::new(weighed, at(0));
+        assert!(throttle.admit(false, at(0), 0.5));
+        assert!(throttle.admit(false, at(0), 0.5));
+        assert!(!throttle.admit(false, at(0), 0.5));
     }
 
     #[test]
     fn empty_bucket_raises_drop_probability_once_per_period() {
         let blue = ConnectionThrottleSettings {
-            freeze_ms: Some(10),
-            fill_interval_ms: 1000,
+            freeze: Some(millis(10)),
+            fill_interval: millis(1000),
             ..settings()
         };
-        let mut throttle = ConnectionThrottle::new(blue, 0);
+        let mut throttle = ConnectionThrottle::new(blue, at(0));
         assert_eq!(admitted(&mut throttle, 4, 0), 4);
-        for (now_ms, chance) in [(10, 0.0), (11, 0.25), (21, 0.25), (22, 0.5), (33, 0.75)] {
-            throttle.admit(true, now_ms, 0.999);
-            assert_eq!(throttle.drop_chance(), chance, "at {now_ms}");
+        for (now, chance) in [(10, 0.0), (11, 0.25), (21, 0.25), (22, 0.5), (33, 0.75)] {
+            throttle.admit(true, at(now), 0.999);
+            assert_eq!(throttle.drop_chance(), chance, "at {now}");
         }
         for step in 1..=3 {
-            throttle.admit(true, 33 + 11 * step, 0.999);
+            throttle.admit(true, at(33 + 11 * step), 0.999);
         }
         assert_eq!(throttle.drop_chance(), 1.0);
     }
@@ -174,30 +185,30 @@ mod tests {
     #[test]
     fn drop_probability_rejects_clients_and_decays_with_spare_tokens() {
         let blue = ConnectionThrottleSettings {
-            freeze_ms: Some(10),
+            freeze: Some(millis(10)),
             ..settings()
         };
-        let mut throttle = ConnectionThrottle::new(blue, 0);
+        let mut throttle = ConnectionThrottle::new(blue, at(0));
         admitted(&mut throttle, 4, 0);
-        throttle.admit(true, 11, 0.999);
-        throttle.admit(true, 22, 0.999);
+        throttle.admit(true, at(11), 0.999);
+        throttle.admit(true, at(22), 0.999);
         assert_eq!(throttle.drop_chance(), 0.5);
         // The bucket is full again: the probability drops one step, and is checked before the tokens.
-        assert!(!throttle.admit(true, 1000, 0.3));
+        assert!(!throttle.admit(true, at(1000), 0.3));
         assert_eq!((throttle.drop_chance(), throttle.deficit()), (0.375, 0));
-        assert!(throttle.admit(true, 1000, 0.375));
+        assert!(throttle.admit(true, at(1000), 0.375));
         // With more than half of the tokens missing, the probability stays the same.
         admitted(&mut throttle, 2, 1000);
-        throttle.admit(true, 1011, 0.0);
+        throttle.admit(true, at(1011), 0.0);
         assert_eq!(throttle.drop_chance(), 0.375);
     }
 
     #[test]
     fn no_early_drop_without_freeze_time() {
-        let mut throttle = ConnectionThrottle::new(settings(), 0);
+        let mut throttle = ConnectionThrottle::new(settings(), at(0));
         admitted(&mut throttle, 10, 0);
-        throttle.admit(true, 50, 0.0);
+        throttle.admit(true, at(50), 0.0);
         assert_eq!(throttle.drop_chance(), 0.0);
-        assert!(throttle.admit(true, 500, 0.0));
+        assert!(throttle.admit(true, at(500), 0.0));
     }
 }

@@ -19,130 +19,125 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::ids::{ConnId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
-use leases::lease_ms;
-
-use crate::clock::SessionClock;
+use base::time::{AtomicDuration, AtomicTime, Clock, SessionTime, Sessions};
+use leases::lease;
 
 /// Each renewal raises the estimate of the contact's age by at most this, so that a single stall counts for little.
-const AGE_STEP_MS: i64 = 100;
+const AGE_STEP: Duration = Duration::from_millis(100);
 /// Half of ClickHouse's timeout for an operation.
-const HOLD_MS_MAX: i64 = 5000;
-const NEVER: i64 = i64::MAX;
+const HOLD_MAX: Duration = Duration::from_secs(5);
+const NEVER: SessionTime = SessionTime::MAX;
 
-/// All times are on the session clock.
 pub struct Gate {
-    clock: SessionClock,
+    clock: Clock<Sessions>,
     /// The last contact with the quorum. [`NEVER`] in a role without leases.
-    contact_ms: AtomicI64,
+    contact: AtomicTime<Sessions>,
     /// When leases last began to apply. The contact is then still that of a much earlier role.
-    leased_at_ms: AtomicI64,
+    leased_at: AtomicTime<Sessions>,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
-    leaderless_since_ms: AtomicI64,
-    /// When the gate was shut, which may be later than `leaderless_since_ms`. [`NEVER`] while the gate is open.
-    shut_at_ms: AtomicI64,
-    /// The lowest zxid that a handshake waits for, or [`NEVER`].
+    leaderless_since: AtomicTime<Sessions>,
+    /// When the gate was shut, which may be later than `leaderless_since`. [`NEVER`] while the gate is open.
+    shut_at: AtomicTime<Sessions>,
+    /// The lowest zxid that a handshake waits for, or `i64::MAX`.
     awaited_zxid: AtomicI64,
     /// When the member last got a leader.
-    opened_at_ms: AtomicI64,
-    /// For how long connections are held because the other members are silent. Otherwise 0.
-    silence_hold_ms: AtomicI64,
+    opened_at: AtomicTime<Sessions>,
+    /// For how long connections are held because the other members are silent. Otherwise zero.
+    silence_hold: AtomicDuration,
     /// How old the contact usually is when it is renewed.
-    contact_age_ms: AtomicI64,
+    contact_age: AtomicDuration,
     waiters: Mutex<BTreeMap<ConnId, Waker>>,
 }
 
 impl Gate {
     /// Starts open and without a lease, as on a standalone server.
-    pub(crate) fn new(clock: SessionClock) -> Gate {
+    pub(crate) fn new(clock: Clock<Sessions>) -> Gate {
         Gate {
             clock,
-            contact_ms: AtomicI64::new(NEVER),
-            leased_at_ms: AtomicI64::new(0),
-            leaderless_since_ms: AtomicI64::new(NEVER),
-            shut_at_ms: AtomicI64::new(NEVER),
-            awaited_zxid: AtomicI64::new(NEVER),
-            opened_at_ms: AtomicI64::new(0),
-            silence_hold_ms: AtomicI64::new(0),
-            contact_age_ms: AtomicI64::new(0),
+            contact: AtomicTime::new(NEVER),
+            leased_at: AtomicTime::default(),
+            leaderless_since: AtomicTime::new(NEVER),
+            shut_at: AtomicTime::new(NEVER),
+            awaited_zxid: AtomicI64::new(i64::MAX),
+            opened_at: AtomicTime::default(),
+            silence_hold: AtomicDuration::default(),
+            contact_age: AtomicDuration::default(),
             waiters: Mutex::default(),
         }
     }
 
     /// Renews the lease: the quorum is known to have supported the leader, and the leader this member, at `contact`.
     /// `None` if that cannot be known in the current role, as under a Java leader. Then no lease applies.
-    pub fn set_quorum_contact(&self, contact: Option<Instant>) {
+    pub fn set_quorum_contact(&self, contact: Option<SessionTime>) {
         if !is_enabled(InjectedBug::LeaseIgnored) {
-            let contact_ms = contact.map_or(NEVER, |at| self.clock.at(at).as_millis() as i64);
+            let contact = contact.unwrap_or(NEVER);
             if !self.is_leased() {
-                self.leased_at_ms.store(self.now_ms(), Ordering::Release);
+                self.leased_at.store(self.clock.now(), Ordering::Release);
             }
-            self.contact_ms.store(contact_ms, Ordering::Release);
-            let age_ms_max = self.contact_age_ms.load(Ordering::Relaxed) + AGE_STEP_MS;
-            let age_ms = (self.now_ms() - contact_ms).clamp(0, age_ms_max);
-            self.contact_age_ms.store(age_ms, Ordering::Relaxed);
+            self.contact.store(contact, Ordering::Release);
+            let age_max = self.contact_age.load(Ordering::Relaxed) + AGE_STEP;
+            let age = (self.clock.now() - contact).min(age_max);
+            self.contact_age.store(age, Ordering::Relaxed);
             self.wake_all();
         }
     }
 
-    /// `i64::MAX` in a role without leases.
-    pub(crate) fn contact_ms(&self) -> i64 {
-        self.contact_ms.load(Ordering::Acquire)
+    /// [`SessionTime::MAX`] in a role without leases.
+    pub(crate) fn contact(&self) -> SessionTime {
+        self.contact.load(Ordering::Acquire)
     }
 
     /// The shortest session that this member can serve at its distance from the quorum.
-    pub(crate) fn timeout_ms_min(&self) -> i32 {
-        let timeout_ms = leases::timeout_ms_min(self.contact_age_ms.load(Ordering::Relaxed));
-        timeout_ms.try_into().unwrap_or(i32::MAX)
+    pub(crate) fn timeout_min(&self) -> Duration {
+        leases::timeout_min(self.contact_age.load(Ordering::Relaxed))
     }
 
     /// Call when a role ends because the other members are silent. Nothing suggests that one of them serves, and a Java
     /// server would keep its clients for `sync_limit`.
     pub fn extend_hold(&self, sync_limit: Duration) {
-        self.silence_hold_ms
-            .store(sync_limit.as_millis() as i64, Ordering::Release);
+        self.silence_hold.store(sync_limit, Ordering::Release);
     }
 
     /// Whether reads and pings run although the gate is shut.
-    pub(crate) fn passes_reads(&self, timeout_ms: i32) -> bool {
-        self.is_leased() && self.has_lease(timeout_ms)
+    pub(crate) fn passes_reads(&self, timeout: Duration) -> bool {
+        self.is_leased() && self.has_lease(timeout)
     }
 
     /// Whether the current or the last role has had a lease.
     pub fn is_leased(&self) -> bool {
-        self.contact_ms() != NEVER
+        self.contact() != NEVER
     }
 
     /// Makes requests wait. The earliest time counts if the gate is already shut.
-    pub(crate) fn shut(&self, since_ms: i64) {
-        self.leaderless_since_ms
-            .fetch_min(since_ms, Ordering::AcqRel);
-        self.shut_at_ms.fetch_min(self.now_ms(), Ordering::AcqRel);
+    pub(crate) fn shut(&self, since: SessionTime) {
+        self.leaderless_since.fetch_min(since, Ordering::AcqRel);
+        self.shut_at.fetch_min(self.clock.now(), Ordering::AcqRel);
     }
 
     /// For how long the gate has been shut. `None` if it is open.
     pub(crate) fn shut_for(&self) -> Option<Duration> {
-        let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
-        let ms = u64::try_from(self.now_ms() - shut_at_ms).ok()?;
-        Some(Duration::from_millis(ms))
+        let shut_at = self.shut_at.load(Ordering::Acquire);
+        let now = self.clock.now();
+        (shut_at <= now).then(|| now - shut_at)
     }
 
     /// Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub(crate) fn open(&self) {
-        self.opened_at_ms.store(self.now_ms(), Ordering::Release);
-        self.leaderless_since_ms.store(NEVER, Ordering::Release);
-        self.shut_at_ms.store(NEVER, Ordering::Release);
-        self.silence_hold_ms.store(0, Ordering::Release);
+        self.opened_at.store(self.clock.now(), Ordering::Release);
+        self.leaderless_since.store(NEVER, Ordering::Release);
+        self.shut_at.store(NEVER, Ordering::Release);
+        self.silence_hold.store(Duration::ZERO, Ordering::Release);
     }
 
-    /// Whether the member was without a leader, or was handing over, at any time after `since_ms`.
-    pub(crate) fn was_shut_since(&self, since_ms: i64) -> bool {
-        self.leaderless_since_ms.load(Ordering::Acquire) != NEVER
-            || self.opened_at_ms.load(Ordering::Acquire) > since_ms
+    /// Whether the member was without a leader, or was handing over, at any time after `since`.
+    pub(crate) fn was_shut_since(&self, since: SessionTime) -> bool {
+        self.leaderless_since.load(Ordering::Acquire) != NEVER
+            || self.opened_at.load(Ordering::Acquire) > since
     }
 
     /// Has all held connections check the gate again.
@@ -153,21 +148,20 @@ impl Gate {
 
     /// Whether the requests of a session with this timeout may run.
     #[inline]
-    pub(crate) fn is_open(&self, timeout_ms: i32, now_ms: i64) -> bool {
-        now_ms < self.leaderless_since_ms.load(Ordering::Acquire)
-            && now_ms < self.lease_end_ms(timeout_ms)
+    pub(crate) fn is_open(&self, timeout: Duration, now: SessionTime) -> bool {
+        now < self.leaderless_since.load(Ordering::Acquire) && now < self.lease_end(timeout)
     }
 
     /// Whether output may be sent to a session with this timeout. Reads the clock only if a lease applies.
     #[inline]
-    pub(crate) fn has_lease(&self, timeout_ms: i32) -> bool {
-        let end_ms = self.lease_end_ms(timeout_ms);
-        end_ms == NEVER || self.now_ms() < end_ms
+    pub(crate) fn has_lease(&self, timeout: Duration) -> bool {
+        let end = self.lease_end(timeout);
+        end == NEVER || self.clock.now() < end
     }
 
-    pub(crate) fn poll_open(&self, conn: ConnId, timeout_ms: i32, waker: &Waker) -> Poll<()> {
+    pub(crate) fn poll_open(&self, conn: ConnId, timeout: Duration, waker: &Waker) -> Poll<()> {
         let mut waiters = self.waiters.lock();
-        if self.is_open(timeout_ms, self.now_ms()) {
+        if self.is_open(timeout, self.clock.now()) {
             return Poll::Ready(());
         }
         waiters.insert(conn, waker.clone());
@@ -186,7 +180,7 @@ impl Gate {
     #[inline]
     pub(crate) fn applied(&self, zxid: Zxid) {
         if zxid.0 >= self.awaited_zxid.load(Ordering::Acquire) {
-            self.awaited_zxid.swap(NEVER, Ordering::AcqRel);
+            self.awaited_zxid.swap(i64::MAX, Ordering::AcqRel);
             self.wake_all();
         }
     }
@@ -197,8 +191,8 @@ impl Gate {
     }
 
     /// Whether some session may be held.
-    pub(crate) fn may_hold(&self, now_ms: i64) -> bool {
-        !self.is_open(0, now_ms)
+    pub(crate) fn may_hold(&self, now: SessionTime) -> bool {
+        !self.is_open(Duration::ZERO, now)
     }
 
     /// When the connection of a session with this timeout is closed, unless the gate opens before. The client then has
@@ -207,95 +201,93 @@ impl Gate {
     /// A member that still has a leader waits longer, because under overload the contact can be seconds old: for three
     /// leases, which is still before the session can expire. Silence is not enough, because Kazoo restarts its timer
     /// with each request that it sends.
-    pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
-        let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
-        let hold_ms = hold_ms.max(self.silence_hold_ms.load(Ordering::Acquire));
-        let leaderless_since_ms = self.leaderless_since_ms.load(Ordering::Acquire);
-        let lease_end_ms = self.lease_end_ms(timeout_ms);
-        let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));
-        let without_lease_ms = lapsed_at_ms.saturating_add(2 * lease_ms(timeout_ms));
-        leaderless_since_ms
-            .saturating_add(hold_ms)
-            .min(without_lease_ms)
+    pub(crate) fn deadline(&self, timeout: Duration) -> SessionTime {
+        let hold = (timeout / 3).min(HOLD_MAX);
+        let hold = hold.max(self.silence_hold.load(Ordering::Acquire));
+        let leaderless_since = self.leaderless_since.load(Ordering::Acquire);
+        let lease_end = self.lease_end(timeout);
+        let lapsed_at = lease_end.max(self.leased_at.load(Ordering::Acquire));
+        let without_lease = lapsed_at + 2 * lease(timeout);
+        without_lease.min(leaderless_since + hold)
     }
 
     #[inline]
-    fn lease_end_ms(&self, timeout_ms: i32) -> i64 {
-        let contact_ms = self.contact_ms.load(Ordering::Acquire);
-        contact_ms.saturating_add(lease_ms(timeout_ms))
-    }
-
-    #[inline]
-    fn now_ms(&self) -> i64 {
-        self.clock.now().as_millis() as i64
+    fn lease_end(&self, timeout: Duration) -> SessionTime {
+        let contact = self.contact.load(Ordering::Acquire);
+        contact + lease(timeout)
     }
 }
 
 #[cfg(test)]
 impl Gate {
     /// Moves the last contact into the past, even to before the server's start.
-    pub(crate) fn set_contact_age(&self, age_ms: i64) {
-        let contact_ms = self.now_ms() - age_ms;
-        self.contact_ms.store(contact_ms, Ordering::Release);
+    pub(crate) fn set_contact_age(&self, age: Duration) {
+        let contact = self.clock.now() - age;
+        self.contact.store(contact, Ordering::Release);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use base::time::millis;
+
     use super::*;
 
+    fn at(ms: i64) -> SessionTime {
+        SessionTime::from_millis(ms)
+    }
+
     fn with_contact_at_zero() -> Gate {
-        let before = Instant::now();
-        let gate = Gate::new(SessionClock::start());
-        gate.set_quorum_contact(Some(before));
-        gate.leased_at_ms.store(0, Ordering::Release);
+        let gate = Gate::new(Clock::start());
+        gate.set_quorum_contact(Some(at(0)));
+        gate.leased_at.store(at(0), Ordering::Release);
         gate
     }
 
     #[test]
     fn clients_give_up_before_their_sessions_can_expire() {
         let gate = with_contact_at_zero();
-        for timeout_ms in [4000, 6000, 30_000, i32::MAX] {
-            let third_ms = i64::from(timeout_ms) / 3;
-            assert!(gate.is_open(timeout_ms, third_ms / 2));
-            assert!(!gate.is_open(timeout_ms, third_ms - 300));
+        for timeout in [4000, 6000, 30_000, i32::MAX].map(millis) {
+            let third = timeout / 3;
+            assert!(gate.is_open(timeout, at(0) + third / 2));
+            assert!(!gate.is_open(timeout, at(-300) + third));
         }
     }
 
     #[test]
     fn hold_counts_from_the_first_loss_of_a_leader() {
         let gate = with_contact_at_zero();
-        gate.shut(100);
-        gate.shut(900);
-        assert!(!gate.is_open(30_000, 100));
-        assert_eq!(gate.deadline_ms(6000), 100 + 2000);
-        assert_eq!(gate.deadline_ms(30_000), 100 + HOLD_MS_MAX);
+        gate.shut(at(100));
+        gate.shut(at(900));
+        assert!(!gate.is_open(millis(30_000), at(100)));
+        assert_eq!(gate.deadline(millis(6000)), at(100 + 2000));
+        assert_eq!(gate.deadline(millis(30_000)), at(100) + HOLD_MAX);
         gate.open();
-        assert!(gate.is_open(30_000, 900));
+        assert!(gate.is_open(millis(30_000), at(900)));
     }
 
     #[test]
     fn connection_without_a_lease_is_closed_before_its_session_can_expire() {
         let gate = with_contact_at_zero();
-        assert!(gate.may_hold(1000));
-        assert_eq!(gate.deadline_ms(4000), 3000);
-        assert_eq!(gate.deadline_ms(40_000), 30_000);
+        assert!(gate.may_hold(at(1000)));
+        assert_eq!(gate.deadline(millis(4000)), at(3000));
+        assert_eq!(gate.deadline(millis(40_000)), at(30_000));
     }
 
     /// A Ferrokeeper leader follows a Java leader, and the first round trip is not complete yet.
     #[test]
     fn old_contact_at_the_start_of_leases_holds_and_does_not_close() {
-        let gate = Gate::new(SessionClock::start());
-        gate.set_quorum_contact(Some(Instant::now()));
-        gate.set_contact_age(3_600_000);
-        assert!(!gate.has_lease(4000));
-        assert!(gate.deadline_ms(4000) >= 2000);
+        let gate = Gate::new(Clock::start());
+        gate.set_quorum_contact(Some(gate.clock.now()));
+        gate.set_contact_age(millis(3_600_000));
+        assert!(!gate.has_lease(millis(4000)));
+        assert!(gate.deadline(millis(4000)) >= at(2000));
     }
 
     #[test]
     fn no_lease_applies_under_a_java_leader() {
         let gate = with_contact_at_zero();
         gate.set_quorum_contact(None);
-        assert!(gate.is_open(4000, 1 << 40));
+        assert!(gate.is_open(millis(4000), at(1 << 40)));
     }
 }

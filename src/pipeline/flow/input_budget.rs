@@ -7,9 +7,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use base::locks::Mutex;
 use base::memory::{Account, Reservation};
+use base::time::SessionTime;
 
 use super::wait_queue::{Position, WaitQueue, wake};
 
@@ -17,9 +19,9 @@ use super::wait_queue::{Position, WaitQueue, wake};
 pub const READ_AHEAD_BYTES: usize = 64 << 10;
 /// The read-ahead while the account is exhausted, when thousands of connections may be waiting.
 const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
-/// A client has stalled if it transfers less than `PROGRESS_BYTES_MIN` in `STALL_MS`. A trickle is no progress.
+/// A client has stalled if it transfers less than `PROGRESS_BYTES_MIN` in `STALL_TIMEOUT`. A trickle is no progress.
 const PROGRESS_BYTES_MIN: u64 = 16 << 10;
-const STALL_MS: i64 = 3000;
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct InputBudget {
     account: Account,
@@ -133,25 +135,25 @@ impl Drop for Permit {
 pub(crate) struct Transfer {
     pub received_bytes: u64,
     /// The time and the transferred bytes at the last check that found progress.
-    last_progress: Option<(i64, u64)>,
+    last_progress: Option<(SessionTime, u64)>,
 }
 
 impl Transfer {
     /// Call periodically. Sent bytes count too, because a client may have to read responses before its request is read.
-    /// The time after `polled_until_ms` does not count, because input may be waiting for a busy thread.
+    /// The time after `polled_until` does not count, because input may be waiting for a busy thread.
     pub(crate) fn is_stalled(
         &mut self,
         sent_bytes: u64,
-        now_ms: i64,
-        polled_until_ms: i64,
+        now: SessionTime,
+        polled_until: SessionTime,
     ) -> bool {
         let bytes = self.received_bytes + sent_bytes;
         match self.last_progress {
-            Some((at_ms, before)) if bytes - before < PROGRESS_BYTES_MIN => {
-                polled_until_ms - at_ms >= STALL_MS
+            Some((at, before)) if bytes - before < PROGRESS_BYTES_MIN => {
+                polled_until - at >= STALL_TIMEOUT
             }
             _ => {
-                self.last_progress = Some((now_ms, bytes));
+                self.last_progress = Some((now, bytes));
                 false
             }
         }
@@ -184,12 +186,13 @@ mod tests {
 
     #[test]
     fn trickle_is_a_stall_but_a_busy_thread_is_not() {
+        let at = |timeouts: u32| SessionTime::ZERO + timeouts * STALL_TIMEOUT;
         let mut transfer = Transfer::default();
-        assert!(!transfer.is_stalled(0, 0, 0));
+        assert!(!transfer.is_stalled(0, at(0), at(0)));
         transfer.received_bytes += PROGRESS_BYTES_MIN;
-        assert!(!transfer.is_stalled(0, STALL_MS, STALL_MS));
+        assert!(!transfer.is_stalled(0, at(1), at(1)));
         transfer.received_bytes += 1;
-        assert!(!transfer.is_stalled(0, 9 * STALL_MS, STALL_MS));
-        assert!(transfer.is_stalled(0, 9 * STALL_MS, 2 * STALL_MS));
+        assert!(!transfer.is_stalled(0, at(9), at(1)));
+        assert!(transfer.is_stalled(0, at(9), at(2)));
     }
 }

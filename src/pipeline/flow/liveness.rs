@@ -15,17 +15,18 @@
 //!
 //! Global sessions expire on the leader, which knows nothing of a learner's backpressure or threads. In the first two
 //! cases every server therefore also touches the session on behalf of the client: see [`Liveness::must_touch`]. And the
-//! leader waits for the reports of members that may still respond to the client: see [`leases::Leases::expiry_ms`].
+//! leader waits for the reports of members that may still respond to the client: see [`leases::Leases::expiry`].
 //!
-//! This module only decides, and `session_tracker` acts. All times are on the session clock. Java has no equivalent: a
-//! Java server that does not read expires its sessions.
+//! This module only decides, and `session_tracker` acts. Java has no equivalent: a Java server that does not read
+//! expires its sessions.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use base::locks::Mutex;
+use base::time::{AtomicTime, SessionTime, Sessions};
 use datatree::session::Session;
 
 use crate::role::Role;
@@ -33,23 +34,26 @@ use crate::role::Role;
 /// More pauses than the disk causes during the lifetime of almost any session.
 const PAUSES_MAX: usize = 1024;
 /// Sessions are checked every second. A gap this long between two checks means that the whole process was paused.
-const PROCESS_PAUSE_MS: i64 = 2000;
+const PROCESS_PAUSE: Duration = Duration::from_secs(2);
 /// A new watermark is requested every second. A thread whose watermark is this old is busy.
-const BUSY_THREAD_MS: i64 = 2000;
+const BUSY_THREAD: Duration = Duration::from_secs(2);
+
+/// Zero stands for no time at all, so the clock's first millisecond counts as this one.
+const EARLIEST: SessionTime = SessionTime::from_millis(1);
 
 /// Decides whether a client's silence counts against its session.
 pub struct Liveness {
-    tick_ms: i32,
+    tick: Duration,
     /// Newest last.
     pauses: Mutex<VecDeque<Pause>>,
-    /// Time of the last check for a process pause; 0 before the first.
-    checked_at_ms: AtomicI64,
+    /// Time of the last check for a process pause; zero before the first.
+    checked_at: AtomicTime<Sessions>,
     is_expiry_suspended: AtomicBool,
 }
 
 struct Pause {
-    until_ms: i64,
-    length_ms: i64,
+    since: SessionTime,
+    until: SessionTime,
     /// False for a disk stall, which affects only the sessions that are connected to this server.
     is_whole_process: bool,
 }
@@ -59,7 +63,7 @@ pub(crate) trait Connection {
     /// The watermark of the connection's I/O thread.
     fn watermark(&self) -> &PollWatermark;
     /// When input was last read.
-    fn heard_at_ms(&self) -> i64;
+    fn heard_at(&self) -> SessionTime;
     /// Whether the server is not reading the connection, through no fault of the client.
     fn is_kept_waiting(&self) -> bool;
     /// Whether the connection is kept waiting, or has a full socket from which the client has read since the last call.
@@ -82,11 +86,11 @@ pub enum Expiry {
 }
 
 impl Liveness {
-    pub fn new(tick_ms: i32) -> Liveness {
+    pub fn new(tick: Duration) -> Liveness {
         Liveness {
-            tick_ms,
+            tick,
             pauses: Mutex::default(),
-            checked_at_ms: AtomicI64::new(0),
+            checked_at: AtomicTime::default(),
             is_expiry_suspended: AtomicBool::new(false),
         }
     }
@@ -94,26 +98,26 @@ impl Liveness {
     /// For a session that has reached its deadline: a later deadline, if the server may have missed heartbeats. The
     /// session gets at least one tick, in which pending input can be read. `disk_stall` is the length so far of a stall
     /// that has not ended yet.
-    pub(crate) fn extended_deadline_ms(
+    pub(crate) fn extended_deadline(
         &self,
         session: &Session,
         connection: Option<&impl Connection>,
         is_attached: bool,
         disk_stall: impl FnOnce() -> Duration,
-        now_ms: i64,
-    ) -> Option<i64> {
-        let next_tick_ms = now_ms + i64::from(self.tick_ms);
+        now: SessionTime,
+    ) -> Option<SessionTime> {
+        let next_tick = now + self.tick;
         if connection.is_some_and(|connection| {
-            connection.is_kept_waiting() || may_have_unread_ping(connection, session, now_ms)
+            connection.is_kept_waiting() || may_have_unread_ping(connection, session, now)
         }) {
-            return Some(next_tick_ms);
+            return Some(next_tick);
         }
-        let mut lost_ms = self.paused_ms_since(session.silent_since_ms(), is_attached);
+        let mut lost = self.paused_since(session.silent_since(), is_attached);
         if is_attached {
-            lost_ms += disk_stall().as_millis() as i64;
+            lost += disk_stall();
         }
-        let owed_ms = lost_ms - session.given_ms();
-        (owed_ms > 0).then(|| next_tick_ms.max(session.expires_at_ms() + owed_ms))
+        let owed = lost.saturating_sub(session.given());
+        (owed.as_millis() > 0).then(|| next_tick.max(session.expires_at() + owed))
     }
 
     /// Expires a session whose deadline is not extended. Only the owner may do that: the leader, or this server for a
@@ -135,8 +139,12 @@ impl Liveness {
 
     /// Whether the server must touch the session on behalf of the client, whose heartbeats may be unread because of
     /// backpressure or a busy thread. Call every second.
-    pub(crate) fn must_touch(connection: &impl Connection, session: &Session, now_ms: i64) -> bool {
-        connection.is_waiting_or_reading() || may_have_unread_ping(connection, session, now_ms)
+    pub(crate) fn must_touch(
+        connection: &impl Connection,
+        session: &Session,
+        now: SessionTime,
+    ) -> bool {
+        connection.is_waiting_or_reading() || may_have_unread_ping(connection, session, now)
     }
 
     /// Stops expiring global sessions, because this server is shutting down and no longer receives heartbeats.
@@ -145,21 +153,21 @@ impl Liveness {
     }
 
     /// Records that an inline log write kept an I/O thread from its sockets.
-    pub(crate) fn record_disk_stall(&self, until_ms: i64, length_ms: i64) {
+    pub(crate) fn record_disk_stall(&self, until: SessionTime, length: Duration) {
         self.record(Pause {
-            until_ms,
-            length_ms,
+            since: until - length,
+            until,
             is_whole_process: false,
         });
     }
 
     /// Call before each check of the sessions, and at least every second. A check that was blocked counts as a pause too.
-    pub(crate) fn detect_process_pause(&self, now_ms: i64) {
-        let before_ms = self.checked_at_ms.swap(now_ms.max(1), Ordering::Relaxed);
-        if before_ms != 0 && now_ms - before_ms >= PROCESS_PAUSE_MS {
+    pub(crate) fn detect_process_pause(&self, now: SessionTime) {
+        let before = self.checked_at.swap(now.max(EARLIEST), Ordering::Relaxed);
+        if before != SessionTime::ZERO && now - before >= PROCESS_PAUSE {
             self.record(Pause {
-                until_ms: now_ms,
-                length_ms: now_ms - before_ms,
+                since: before,
+                until: now,
                 is_whole_process: true,
             });
         }
@@ -173,44 +181,40 @@ impl Liveness {
         pauses.push_back(pause);
     }
 
-    fn paused_ms_since(&self, since_ms: i64, is_attached: bool) -> i64 {
+    fn paused_since(&self, since: SessionTime, is_attached: bool) -> Duration {
         let pauses = self.pauses.lock();
         let newest_first = pauses.iter().rev();
         newest_first
-            .take_while(|pause| pause.until_ms > since_ms)
+            .take_while(|pause| pause.until > since)
             .filter(|pause| pause.is_whole_process || is_attached)
-            .map(|pause| pause.length_ms.min(pause.until_ms - since_ms))
+            .map(|pause| pause.until - pause.since.max(since))
             .sum()
     }
 }
 
 /// Whether the client may have sent a heartbeat that its busy thread has not read yet. Silence before the watermark
 /// still counts, so a busy thread also detects dead clients, only later.
-fn may_have_unread_ping(connection: &impl Connection, session: &Session, now_ms: i64) -> bool {
-    let until_ms = connection.watermark().polled_until_ms();
-    until_ms.is_some_and(|until_ms| {
-        let silent_ms = until_ms - connection.heard_at_ms();
-        now_ms - until_ms >= BUSY_THREAD_MS && silent_ms < i64::from(session.timeout_ms())
+fn may_have_unread_ping(connection: &impl Connection, session: &Session, now: SessionTime) -> bool {
+    let until = connection.watermark().polled_until();
+    until.is_some_and(|until| {
+        now - until >= BUSY_THREAD && until < connection.heard_at() + session.timeout()
     })
 }
 
 /// The time up to which one I/O thread has drained its sockets. The session tracker requests an update every second,
-/// and the thread responds after its next poll. A time of 0 means none.
+/// and the thread responds after its next poll. A time of zero means none.
 #[derive(Default)]
 pub struct PollWatermark {
-    asked_at_ms: AtomicI64,
-    polled_until_ms: AtomicI64,
+    asked_at: AtomicTime<Sessions>,
+    polled_until: AtomicTime<Sessions>,
     waker: Mutex<Option<Waker>>,
 }
 
 impl PollWatermark {
-    pub fn ask(&self, now_ms: i64) {
-        let none = 0;
-        let now_ms = now_ms.max(1);
-        let done = Ordering::AcqRel;
-        let seen = Ordering::Relaxed;
-        let asked = &self.asked_at_ms;
-        let is_first = asked.compare_exchange(none, now_ms, done, seen).is_ok();
+    pub fn ask(&self, now: SessionTime) {
+        let now = now.max(EARLIEST);
+        let asked_at = &self.asked_at;
+        let is_first = asked_at.compare_and_set(SessionTime::ZERO, now, Ordering::AcqRel);
         let waker = is_first.then(|| self.waker.lock().take()).flatten();
         if let Some(waker) = waker {
             waker.wake();
@@ -220,21 +224,21 @@ impl PollWatermark {
     /// Ready when an update has been requested.
     pub fn poll_asked(&self, cx: &mut Context<'_>) -> Poll<()> {
         *self.waker.lock() = Some(cx.waker().clone());
-        match self.asked_at_ms.load(Ordering::Acquire) {
-            0 => Poll::Pending,
+        match self.asked_at.load(Ordering::Acquire) {
+            SessionTime::ZERO => Poll::Pending,
             _ => Poll::Ready(()),
         }
     }
 
     /// Advances the watermark: all input that had arrived by the time of the request has been read.
     pub fn mark_polled(&self) {
-        let asked_at_ms = self.asked_at_ms.swap(0, Ordering::AcqRel);
-        self.polled_until_ms.store(asked_at_ms, Ordering::Release);
+        let asked_at = self.asked_at.swap(SessionTime::ZERO, Ordering::AcqRel);
+        self.polled_until.store(asked_at, Ordering::Release);
     }
 
     /// `None` if no thread has reported yet.
-    pub fn polled_until_ms(&self) -> Option<i64> {
-        let until_ms = self.polled_until_ms.load(Ordering::Acquire);
-        (until_ms != 0).then_some(until_ms)
+    pub fn polled_until(&self) -> Option<SessionTime> {
+        let until = self.polled_until.load(Ordering::Acquire);
+        (until != SessionTime::ZERO).then_some(until)
     }
 }

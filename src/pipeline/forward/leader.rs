@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId, Zxid};
-use base::time::WallTime;
+use base::time::{WallTime, millis};
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
@@ -188,11 +188,9 @@ impl LearnerRequests<'_> {
     /// report the session long before the follower has logged the transaction.
     pub(crate) fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
         let record = request.record.first_chunk();
-        let timeout_ms = record.map_or(0, |bytes| i32::from_be_bytes(*bytes));
+        let timeout = millis(record.map_or(0, |bytes| i32::from_be_bytes(*bytes)));
         let id = SessionId(request.session_id);
-        self.context
-            .sessions
-            .track(id, timeout_ms, self.context.now_ms())
+        self.context.sessions.track(id, timeout, self.context.now())
     }
 
     /// Whether another server may have resumed the session after this handshake reached the learner. The client may then
@@ -214,18 +212,16 @@ impl LearnerRequests<'_> {
     pub(crate) fn revalidate(
         &self,
         link: LinkId,
-        (id, timeout_ms): (SessionId, i32),
+        (id, timeout): (SessionId, Duration),
         server_byte: Option<u8>,
     ) -> bool {
         let known = self.context.sessions.get(id);
         let Some(session) = known.filter(|s| s.is_resumable() && !s.is_local()) else {
             return false;
         };
-        let now_ms = self.context.now_ms();
-        self.context
-            .sessions
-            .touch_with(&session, timeout_ms, now_ms);
-        self.forwarder.touched(&session, now_ms);
+        let now = self.context.now();
+        self.context.sessions.touch_with(&session, timeout, now);
+        self.forwarder.touched(&session, now);
         session.move_to(link, server_byte, self.prep.prepared().unwrap_or_default());
         if server_byte.is_none() && self.forwarder.fences() {
             self.sync.schedule_flush(self.submit_fence(link, id));

@@ -13,12 +13,13 @@ pub(crate) mod resend;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use base::hashing::RandomState;
 use base::ids::{LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
-use base::time::WallTime;
+use base::time::{AsMillis, SessionTime, WallTime};
 use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
@@ -115,7 +116,7 @@ pub(crate) enum Synced {
 /// A pending session revalidation.
 pub(crate) struct Revalidation {
     pub requester: Requester,
-    pub timeout_ms: i32,
+    pub timeout: Duration,
     /// The session's close was applied here in the meantime, which overrides the leader's response.
     pub has_ended: bool,
 }
@@ -288,27 +289,27 @@ impl Forwarder {
         }
     }
 
-    pub(crate) fn open_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
+    pub(crate) fn open_session(&self, client: &Arc<Client>, session: SessionId, timeout: Duration) {
         let mut waiting = self.waiting.lock();
         waiting.opening.insert(session, client.clone());
         drop(waiting);
-        let body = timeout_ms.to_be_bytes();
+        let body = timeout.millis_i32().to_be_bytes();
         self.request(session, 0, OpCode::CREATE_SESSION, &body, &[]);
     }
 
     pub(crate) fn resume_session(&self, client: &Arc<Client>, handshake: &PendingHandshake) {
-        let timeout_ms = handshake.terms.timeout_ms;
+        let timeout = handshake.terms.timeout;
         let server_byte = self.fences().then(|| self.context.sessions.server());
         let request = Revalidate {
             touch: Touch {
                 session_id: handshake.session.0,
-                timeout_ms,
+                timeout_ms: timeout.millis_i32(),
             },
             server_byte,
             applied: server_byte.and(handshake.applied),
         };
         let requester = Requester::Client(client.clone());
-        self.revalidate(requester, handshake.session, timeout_ms, || {
+        self.revalidate(requester, handshake.session, timeout, || {
             if let Some(forward) = self.forward.get() {
                 forward.revalidate(request);
             }
@@ -320,10 +321,10 @@ impl Forwarder {
         &self,
         link: LinkId,
         id: SessionId,
-        timeout_ms: i32,
+        timeout: Duration,
         pass_on: impl FnOnce(),
     ) {
-        self.revalidate(Requester::Observer(link), id, timeout_ms, pass_on);
+        self.revalidate(Requester::Observer(link), id, timeout, pass_on);
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
@@ -331,12 +332,12 @@ impl Forwarder {
         &self,
         requester: Requester,
         id: SessionId,
-        timeout_ms: i32,
+        timeout: Duration,
         send: impl FnOnce(),
     ) {
         let revalidation = Revalidation {
             requester,
-            timeout_ms,
+            timeout,
             has_ended: false,
         };
         let mut waiting = self.waiting.lock();
@@ -431,8 +432,8 @@ impl Forwarder {
     }
 
     /// In an ensemble: queues a global session for a learner's next ping response, or a leader's next ping.
-    pub(crate) fn touched(&self, session: &Arc<Session>, at_ms: i64) {
-        if self.forward.get().is_some() && !session.is_local() && session.mark_touched(at_ms) {
+    pub(crate) fn touched(&self, session: &Arc<Session>, at: SessionTime) {
+        if self.forward.get().is_some() && !session.is_local() && session.mark_touched(at) {
             self.touched.lock().push(session.clone());
         }
     }

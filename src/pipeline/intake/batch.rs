@@ -163,8 +163,8 @@ impl<'a> Batch<'a> {
                 .record_many(took.as_micros() as i64, count);
             stats.answered(count, took_ms);
             stats.metrics.readlatency.record_many(took_ms, count);
-            let now_ms = context.ms_at(self.now + took);
-            client.stats.answered(count, took_ms, last_zxid.0, now_ms);
+            let now = context.clock.at(self.now + took);
+            client.stats.answered(count, took_ms, last_zxid.0, now);
         }
         if let Some(wake) = wake {
             sync.schedule_flush(wake);

@@ -178,9 +178,9 @@ impl<'b> FrameReader<'_, 'b> {
     #[inline]
     fn is_held(&self) -> bool {
         let state = &*self.router.state;
-        let now_ms = self.context.ms_at(self.router.batch.now);
-        let is_shut = |timeout_ms| !self.context.gate.is_open(timeout_ms, now_ms);
-        state.timeout_ms().is_some_and(is_shut) && state.takes_requests()
+        let now = self.context.clock.at(self.router.batch.now);
+        let is_shut = |timeout| !self.context.gate.is_open(timeout, now);
+        state.timeout().is_some_and(is_shut) && state.takes_requests()
     }
 
     /// Lets a read or a ping pass the shut gate, unless an earlier request of the connection waits. The tree is exact,
@@ -199,7 +199,9 @@ impl<'b> FrameReader<'_, 'b> {
             && state.queue.is_empty()
             && state.oversized.is_none()
             && !self.router.batch.tree.is_placeholder()
-            && state.timeout_ms().is_some_and(|ms| gate.passes_reads(ms));
+            && state
+                .timeout()
+                .is_some_and(|timeout| gate.passes_reads(timeout));
         passes.then_some(()).ok_or(Blocked::Quorum)
     }
 
@@ -374,11 +376,10 @@ impl<'b> FrameReader<'_, 'b> {
             Phase::New => OpCode::CREATE_SESSION,
             _ => jute::from_slice::<RequestHeader>(frame).map_or(OpCode(0), |header| header.op),
         };
-        let timeout_ms = state.session.as_ref().map_or(i32::MAX, |s| s.timeout_ms());
         let mut request = Arrival {
             op,
             age: Duration::ZERO,
-            session_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
+            session_timeout: state.timeout().unwrap_or(Duration::MAX),
             is_peer_gone: false,
         };
         // Reuse the permit of the previous request, if that request was served immediately.
@@ -453,8 +454,8 @@ impl<'b> FrameReader<'_, 'b> {
     fn touch_session(&mut self) -> bool {
         let session = self.router.state.session.as_ref();
         if let Some(session) = session.filter(|session| !session.is_closing()) {
-            let now_ms = self.context.ms_at(self.router.batch.now);
-            SessionTracker(self.router.batch.stages).touch(self.router.client, session, now_ms);
+            let now = self.context.clock.at(self.router.batch.now);
+            SessionTracker(self.router.batch.stages).touch(self.router.client, session, now);
             self.is_touched = true;
         }
         self.is_touched

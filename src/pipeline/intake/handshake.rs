@@ -9,6 +9,7 @@ use std::task::{Poll, Waker};
 
 use base::client_log::{ConnectionState, Event};
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
+use base::time::{AsMillis, millis};
 use datatree::ops::Write;
 use datatree::session::{Session, password};
 use proto::OpCode;
@@ -52,7 +53,7 @@ pub(crate) fn connect(
         state.finish();
         return None;
     }
-    let Some(drain_class) = context.drain.admit(&request, context.now_ms()) else {
+    let Some(drain_class) = context.drain.admit(&request, context.now()) else {
         tracing::debug!(remote = %client.remote, "refusing a session: this server is drained");
         state.finish();
         return None;
@@ -60,10 +61,9 @@ pub(crate) fn connect(
     state.drain_class = drain_class;
     let settings = &context.settings;
     let terms = SessionTerms {
-        timeout_ms: request.time_out.max(context.gate.timeout_ms_min()).clamp(
-            settings.session_timeout_ms_min,
-            settings.session_timeout_ms_max,
-        ),
+        timeout: millis(request.time_out)
+            .max(context.gate.timeout_min())
+            .clamp(settings.session_timeout_min, settings.session_timeout_max),
         legacy: request.read_only.0.is_none(),
     };
     let pending = PendingHandshake {
@@ -140,7 +140,7 @@ fn admits(context: &Context, client: &Client, is_new: bool) -> bool {
     };
     let metrics = &context.stats.metrics;
     let mut throttle = throttle.lock();
-    if throttle.admit(is_new, context.now_ms(), random()) {
+    if throttle.admit(is_new, context.now(), random()) {
         metrics.connection_token_deficit.record(throttle.deficit());
         return true;
     }
@@ -207,9 +207,9 @@ impl Handshake<'_> {
 
     fn open_local(self) {
         let context = self.context;
-        let timeout_ms = self.terms.timeout_ms;
+        let timeout = self.terms.timeout;
         let sessions = &context.sessions;
-        let session = sessions.track_local(sessions.new_id(), timeout_ms, context.now_ms());
+        let session = sessions.track_local(sessions.new_id(), timeout, context.now());
         session_opened(context, self.client, self.state, session, self.terms);
     }
 
@@ -220,10 +220,10 @@ impl Handshake<'_> {
         if self.context.role() == Role::Learner {
             batch.forwarded = true;
             let forwarder = batch.stages.forwarder;
-            return forwarder.open_session(self.client, id, self.terms.timeout_ms);
+            return forwarder.open_session(self.client, id, self.terms.timeout);
         }
         let completion = Completion::new(self.client.clone(), batch.take_held(None));
-        let body = self.terms.timeout_ms.to_be_bytes();
+        let body = self.terms.timeout.millis_i32().to_be_bytes();
         batch.submit(Request {
             completion,
             ..Request::internal(id, Write::CreateSession, &body)
@@ -271,11 +271,11 @@ impl Handshake<'_> {
             }
             None if context.role() == Role::ReadOnly && !context.settings.local_sessions => {
                 // Without a leader there is no way to tell whether the session is still valid.
-                let session = sessions.track(id, self.terms.timeout_ms, context.now_ms());
+                let session = sessions.track(id, self.terms.timeout, context.now());
                 Some(self.attach(&session))
             }
             // A leader that may have been replaced cannot tell a client that its session has expired.
-            None if !context.gate.has_lease(self.terms.timeout_ms) => {
+            None if !context.gate.has_lease(self.terms.timeout) => {
                 self.state.finish();
                 None
             }
@@ -295,9 +295,9 @@ impl Handshake<'_> {
     /// Attaches a live session to this connection, and sends the response.
     fn attach(&mut self, session: &Arc<Session>) -> Resumed {
         let context = self.context;
-        let timeout_ms = self.terms.timeout_ms;
+        let timeout = self.terms.timeout;
         let sessions = &context.sessions;
-        sessions.touch_with(session, timeout_ms, context.now_ms());
+        sessions.touch_with(session, timeout, context.now());
         let before = session.attach(self.client.id);
         self.state.replaces = before;
         self.state.session = Some(session.clone());
@@ -314,11 +314,7 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
     let question = stages.forwarder.revalidated(id)?;
     let is_alive = is_valid && !question.has_ended;
     // The session's createSession may not be applied here yet.
-    let track = || {
-        context
-            .sessions
-            .track(id, question.timeout_ms, context.now_ms())
-    };
+    let track = || context.sessions.track(id, question.timeout, context.now());
     let session = is_alive.then(track);
     if let Some(session) = &session {
         if let Requester::Observer(link) = question.requester {
@@ -326,7 +322,7 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
             session.move_to(link, None, Zxid::ZERO);
         }
         // A ping response with the old timeout may have been sent after the revalidation request.
-        stages.forwarder.touched(session, context.now_ms());
+        stages.forwarder.touched(session, context.now());
     }
     let client = match question.requester {
         Requester::Client(client) => client,
@@ -428,7 +424,7 @@ fn submit_fence(
     session: &Arc<Session>,
 ) -> Option<i32> {
     let forwarder = batch.stages.forwarder;
-    forwarder.touched(session, session.heard_ms());
+    forwarder.touched(session, session.heard_at());
     let may_have_moved = !session.is_local() && forwarder.fences();
     let applied = batch.tree.last_zxid();
     // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this

@@ -7,7 +7,7 @@
 
 use base::client_log::SessionState;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -53,16 +53,12 @@ pub(crate) fn upgrade_for(
         };
     }
     tracing::info!("Upgrading session {}", session.id);
-    let timeout_ms = session.timeout_ms().to_be_bytes();
+    let body = session.timeout().millis_i32().to_be_bytes();
     if context.role() == Role::Learner {
-        forwarder.request(session.id, 0, OpCode::CREATE_SESSION, &timeout_ms, &[]);
+        forwarder.request(session.id, 0, OpCode::CREATE_SESSION, &body, &[]);
         batch.forwarded = true;
     } else {
-        batch.submit(Request::internal(
-            session.id,
-            Write::CreateSession,
-            &timeout_ms,
-        ));
+        batch.submit(Request::internal(session.id, Write::CreateSession, &body));
     }
     Ok(())
 }

@@ -60,14 +60,10 @@ impl PendingHandshake {
     }
 
     pub(crate) fn deadline(&self, wait_max: Duration) -> Instant {
-        self.arrived_at + wait_max.min(self.timeout() / WAIT_DIVISOR)
+        self.arrived_at + wait_max.min(self.terms.timeout / WAIT_DIVISOR)
     }
 
     pub(crate) fn may_be_abandoned(&self) -> bool {
-        self.arrived_at.elapsed() >= self.timeout() / CONNECT_TIMEOUT_DIVISOR
-    }
-
-    fn timeout(&self) -> Duration {
-        Duration::from_millis(self.terms.timeout_ms.max(0) as u64)
+        self.arrived_at.elapsed() >= self.terms.timeout / CONNECT_TIMEOUT_DIVISOR
     }
 }

@@ -136,7 +136,7 @@ impl SyncProcessor {
 
     /// How long the current write has taken so far.
     pub fn is_busy_for(&self) -> Duration {
-        let elapsed = |since| self.context.clock.now().saturating_sub(since);
+        let elapsed = |since| self.context.started_at().elapsed().saturating_sub(since);
         self.disk.writing_since().map_or(Duration::ZERO, elapsed)
     }
 
@@ -337,7 +337,7 @@ impl SyncProcessor {
     /// Runs disk I/O and publishes its start time, so that other threads can detect a stall.
     fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         let began = Instant::now();
-        self.disk.begin_write(self.context.clock.at(began));
+        self.disk.begin_write(began - self.context.started_at());
         let done = work();
         self.disk.end_write();
         let took = began.elapsed();
@@ -345,9 +345,9 @@ impl SyncProcessor {
             self.context.slow_log.add_disk_stall(began..began + took);
         }
         if took >= PAUSE_MIN && self.disk.is_inline() {
-            let now_ms = self.context.now_ms();
-            let took_ms = took.as_millis() as i64;
-            self.context.liveness.record_disk_stall(now_ms, took_ms);
+            self.context
+                .liveness
+                .record_disk_stall(self.context.now(), took);
         }
         if took >= OUTAGE_MIN {
             let events = &self.context.events;
@@ -360,7 +360,7 @@ impl SyncProcessor {
     }
 
     fn now_us(&self) -> u64 {
-        self.context.clock.now().as_micros() as u64
+        self.context.started_at().elapsed().as_micros() as u64
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, Zxid};
+use base::time::millis;
 
 use super::hold::Wakes;
 use super::member::*;
@@ -17,8 +18,8 @@ fn server(session_id_byte: u8, handshake_wait: Duration) -> Server {
     let server = Server::of(Settings {
         session_id_byte,
         handshake_wait,
-        session_timeout_ms_min: 1,
-        session_timeout_ms_max: HOUR_MS,
+        session_timeout_min: millis(1),
+        session_timeout_max: millis(HOUR_MS),
         ..settings()
     });
     server.pipeline().forwarder.set_period(ServingPeriod {
@@ -192,7 +193,7 @@ fn client_that_moves_twice_in_quick_succession_is_served() {
     assert!(
         leader
             .pipeline()
-            .revalidate_remote(LinkId(8), session, HOUR_MS, Some(3))
+            .revalidate_remote(LinkId(8), session, millis(HOUR_MS), Some(3))
     );
     let peer = greet(&learner, session, HOUR_MS, Zxid::ZERO);
     assert!(is_contested(&leader, &learner));

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base::ids::Epoch;
+use base::time::{SessionTime, millis};
 use datatree::ops::keeper::Reach;
 
 use super::member::{LINK, Server, client_of, has_ended};
@@ -13,7 +14,7 @@ use crate::flow::Blocked;
 const EVENT: i32 = -1;
 const PING: i32 = -2;
 /// More than the lease of any session in these tests.
-const STALE_MS: i64 = 1100;
+const STALE: Duration = Duration::from_millis(1100);
 
 #[derive(Default)]
 pub(super) struct Wakes(pub AtomicUsize);
@@ -61,7 +62,7 @@ fn created(leader: &mut Server, path: &'static str) -> Vec<proto::Txn> {
 
 /// A contact that no delay of the test can outdate.
 fn renew(server: &Server) {
-    let contact = Instant::now() + Duration::from_secs(3600);
+    let contact = server.pipeline().now() + Duration::from_secs(3600);
     server
         .pipeline()
         .context
@@ -132,7 +133,7 @@ fn held_session_writes_and_expires_at_the_new_leader() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
 
     let tracker = learner.pipeline().session_tracker();
-    tracker.check_sessions(i64::MAX / 2);
+    tracker.check_sessions(FAR_FUTURE);
     learner.commit();
     assert!(has_ended(&peer));
     assert!(learner.pipeline().tree().find("/e").is_none());
@@ -160,12 +161,12 @@ fn change_of_role_is_no_sign_of_life() {
     pipeline.forwarder.take_touched();
     pipeline.hold_clients(None);
     pipeline.learn(Epoch(2));
-    member::rejoin_after_contact(pipeline, session.touched_ms());
+    member::rejoin_after_contact(pipeline, session.touched_at());
     assert_eq!(
         pipeline.forwarder.take_touched_timeouts(),
         [(session.id, 4000)]
     );
-    member::rejoin_after_contact(pipeline, session.touched_ms() + 1);
+    member::rejoin_after_contact(pipeline, session.touched_at() + millis(1));
     assert_eq!(pipeline.forwarder.take_touched_timeouts(), []);
 }
 
@@ -176,11 +177,11 @@ fn member_that_rides_out_a_silence_reads_while_its_lease_lasts() {
     renew(&learner);
     pipeline.context.gate.extend_hold(Duration::from_secs(600));
     pipeline.hold_clients(None);
-    pipeline.close_overdue_at(pipeline.now_ms() + 9000);
+    pipeline.close_overdue_at(pipeline.now() + millis(9000));
     assert!(responds(&learner, &peer));
     learner.rig.send(&peer, &[ping(), get(1, "/")].concat());
     assert_eq!(learner.rig.answers(&peer), [(PING, OK), (1, OK)]);
-    pipeline.context.gate.set_contact_age(STALE_MS);
+    pipeline.context.gate.set_contact_age(STALE);
     assert!(is_held(&learner, &peer));
 }
 
@@ -205,26 +206,28 @@ fn read_during_a_hold_overtakes_nothing() {
 fn connection_whose_leases_all_arrive_too_late_is_closed() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
-    pipeline.context.gate.set_contact_age(STALE_MS);
+    pipeline.context.gate.set_contact_age(STALE);
     assert!(is_held(&learner, &peer));
-    let now_ms = pipeline.context.gate.contact_ms() + STALE_MS;
-    pipeline.close_overdue_at(now_ms);
+    let now = pipeline.context.gate.contact() + STALE;
+    pipeline.close_overdue_at(now);
     assert!(!has_ended(&peer));
     // Three leases later, the contact is just as old.
-    *peer.client.state().lease_lapsed_at_ms.as_mut().unwrap() -= 3000;
-    pipeline.close_overdue_at(now_ms);
+    let mut state = peer.client.state();
+    state.lease_lapsed_at = Some(state.lease_lapsed_at.unwrap() - millis(3000));
+    drop(state);
+    pipeline.close_overdue_at(now);
     assert!(has_ended(&peer));
 }
 
 #[test]
 fn distant_member_grants_a_timeout_that_its_lease_can_cover() {
-    let gate = crate::flow::gate::Gate::new(crate::clock::SessionClock::start());
-    let contact = Instant::now();
+    let gate = crate::flow::gate::Gate::new(base::time::Clock::start());
+    let contact = SessionTime::ZERO;
     std::thread::sleep(Duration::from_millis(700));
     gate.set_quorum_contact(Some(contact));
-    assert_eq!(gate.timeout_ms_min(), 0, "one late renewal");
+    assert_eq!(gate.timeout_min(), Duration::ZERO, "one late renewal");
     (0..6).for_each(|_| gate.set_quorum_contact(Some(contact)));
-    assert_eq!(gate.timeout_ms_min(), 4200);
+    assert_eq!(gate.timeout_min(), millis(4200));
 }
 
 #[test]
@@ -232,7 +235,7 @@ fn session_that_expired_meanwhile_loses_its_connection() {
     let (mut leader, mut learner, peer) = learner_with_client();
     learner.pipeline().hold_clients(None);
     let tracker = leader.pipeline().session_tracker();
-    tracker.check_sessions(i64::MAX / 2);
+    tracker.check_sessions(FAR_FUTURE);
     learner.follow(&leader.commit());
     assert!(has_ended(&peer));
 }
@@ -244,16 +247,20 @@ fn expiry_that_was_lost_with_the_role_is_repeated() {
     leader.rig.send(&peer, &connect());
     leader.commit();
     let session = peer.client.session().unwrap();
-    session.set_heard(|_| -1000);
+    session.set_heard(|_| SessionTime::from_millis(-1000));
     for epoch in [2, 3] {
         let tracker = leader.pipeline().session_tracker();
-        tracker.check_sessions(i64::MAX / 2);
+        tracker.check_sessions(FAR_FUTURE);
         assert_eq!(leader.pipeline().outstanding(), 1);
         leader.pipeline().hold_clients(None);
         leader.pipeline().lead(Epoch(epoch));
         assert!(has_ended(&peer));
         let tracked = leader.pipeline().sessions().get(session.id).unwrap();
-        assert_eq!(tracked.heard_ms(), -1000, "an election is no sign of life");
+        assert_eq!(
+            tracked.heard_at().as_millis(),
+            -1000,
+            "an election is no sign of life"
+        );
     }
 }
 
@@ -284,13 +291,13 @@ fn undecided_write_closes_its_connection_under_a_java_leader() {
 fn connection_is_closed_after_a_third_of_its_timeout() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
-    assert_eq!(pipeline.close_overdue_at(i64::MAX / 2), None);
-    let before_ms = pipeline.now_ms();
+    assert_eq!(pipeline.close_overdue_at(FAR_FUTURE), None);
+    let before = pipeline.now();
     pipeline.hold_clients(None);
-    let after_ms = pipeline.now_ms();
-    pipeline.close_overdue_at(before_ms + 1300);
+    let after = pipeline.now();
+    pipeline.close_overdue_at(before + millis(1300));
     assert!(!has_ended(&peer));
-    assert_eq!(pipeline.close_overdue_at(after_ms + 1334), None);
+    assert_eq!(pipeline.close_overdue_at(after + millis(1334)), None);
     assert!(has_ended(&peer));
 }
 
@@ -302,8 +309,8 @@ fn hold_without_a_lease_counts_from_the_last_ping() {
     std::thread::sleep(Duration::from_millis(2));
     pipeline.hold_clients(Some(heard_at));
     assert_eq!(
-        pipeline.context.gate.deadline_ms(6000),
-        pipeline.context.ms_at(heard_at) + 2000
+        pipeline.context.gate.deadline(millis(6000)),
+        pipeline.context.clock.at(heard_at) + millis(2000)
     );
 }
 
@@ -314,7 +321,7 @@ fn lease_holds_requests_events_and_queued_responses() {
     let requests = [create(2, "/a", 0), get(3, "/a")].concat();
     learner.rig.send(&peer, &requests);
     learner.pass_on(LINK, &leader);
-    learner.pipeline().context.gate.set_contact_age(STALE_MS);
+    learner.pipeline().context.gate.set_contact_age(STALE);
     learner.follow(&leader.commit());
     assert_eq!(learner.rig.answers(&peer), []);
     assert_eq!(peer.client.next(Waker::noop(), false), Next::Hold);
@@ -328,7 +335,7 @@ fn lease_holds_requests_events_and_queued_responses() {
 #[test]
 fn leader_without_a_lease_responds_to_no_handshake() {
     let (leader, _, peer) = learner_with_client();
-    leader.pipeline().context.gate.set_contact_age(STALE_MS);
+    leader.pipeline().context.gate.set_contact_age(STALE);
     for session in [peer.client.session().unwrap().id, SessionId(77)] {
         let other = leader.rig.peer();
         leader.rig.send(&other, &greeting(session, 4000, false));
@@ -341,7 +348,7 @@ fn leader_without_a_lease_responds_to_no_handshake() {
 fn read_only_mode_closes_connections_at_both_ends() {
     let (_, learner) = local::leader_and_learner(true);
     let (held, _) = local::client_of(&learner);
-    learner.pipeline().context.gate.set_contact_age(STALE_MS);
+    learner.pipeline().context.gate.set_contact_age(STALE);
     learner.pipeline().hold_clients(None);
     learner.pipeline().serve_read_only();
     assert!(has_ended(&held));

@@ -2,6 +2,7 @@
 
 use base::injected_bug::{self, InjectedBug};
 use base::interleave::interleave;
+use base::time::AsMillis;
 
 use super::member::LINK;
 use super::*;
@@ -43,7 +44,7 @@ fn no_ephemeral_outlives_its_session() {
                     expiring
                         .pipeline
                         .session_tracker()
-                        .check_sessions(i64::MAX / 2)
+                        .check_sessions(FAR_FUTURE)
                 }),
                 Box::new(move || {
                     applying.disk();
@@ -85,7 +86,7 @@ fn local_session_either_expires_or_is_upgraded() {
                 Box::new(move || {
                     pipeline.receive(&client.client, &create(1, "/e", EPHEMERAL), None);
                 }),
-                Box::new(move || expiring.session_tracker().check_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.session_tracker().check_sessions(FAR_FUTURE)),
             ],
         );
         learner.pass_on(LINK, &leader);
@@ -145,14 +146,14 @@ fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
         let pipeline = learner.rig.pipeline.clone();
         let client = peer.clone();
         let expiring = pipeline.clone();
-        let shorter = greeting(session.id, session.timeout_ms() - 1, false);
+        let shorter = greeting(session.id, session.timeout().millis_i32() - 1, false);
         interleave(
             seed,
             vec![
                 Box::new(move || {
                     pipeline.receive(&client.client, &shorter, None);
                 }),
-                Box::new(move || expiring.session_tracker().check_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.session_tracker().check_sessions(FAR_FUTURE)),
             ],
         );
         let is_served = peer.client.session().is_some() && peer.client.state().is_open();
@@ -173,7 +174,7 @@ fn a_local_session_that_is_closed_while_it_is_resumed_leaves_no_connection() {
                 pipeline.receive(&client, &frame, None);
             })
         };
-        let resume = greeting(session.id, session.timeout_ms(), false);
+        let resume = greeting(session.id, session.timeout().millis_i32(), false);
         interleave(seed, vec![says(&new, resume), says(&old, close(1))]);
         learner.rig.pipeline.disconnect(&old.client);
         let is_served = new.client.session().is_some() && new.client.state().is_open();
@@ -187,7 +188,10 @@ fn replaced_connection_does_not_kill_the_closing_one() {
     let (old, session) = super::local::client_of(&learner);
     let rig = &learner.rig;
     let new = learner.rig.peer();
-    rig.send(&new, &greeting(session.id, session.timeout_ms(), false));
+    rig.send(
+        &new,
+        &greeting(session.id, session.timeout().millis_i32(), false),
+    );
     rig.send(&new, &[create(1, "/a", 0), close(2)].concat());
     rig.pipeline.disconnect(&old.client);
     assert!(session.has_ended_locally() && new.client.state().is_open());

@@ -1,6 +1,9 @@
 //! A leader and its clients: when responses are sent, which requests are rejected, and when the leader steps down.
 
+use std::time::Duration;
+
 use base::ids::{Epoch, LinkId, Zxid};
+use base::time::millis;
 
 use super::member::*;
 use super::*;
@@ -102,7 +105,7 @@ fn moved_session_cannot_write_on_old_server() {
     assert!(
         leader
             .pipeline()
-            .revalidate_remote(elsewhere, session, 4000, None)
+            .revalidate_remote(elsewhere, session, millis(4000), None)
     );
     create_as(&leader, elsewhere, session, 5, "/new");
     learner.rig.send(&peer, &create(1, "/old", 0));
@@ -126,8 +129,8 @@ fn late_touch_from_old_server_keeps_new_timeout() {
     leader
         .pipeline()
         .session_tracker()
-        .touch_remote(LINK, id, 4000, 0);
-    assert_eq!(peer.client.session().unwrap().timeout_ms(), 20_000);
+        .touch_remote(LINK, id, millis(4000), Duration::ZERO);
+    assert_eq!(peer.client.session().unwrap().timeout(), millis(20_000));
 }
 
 #[test]
@@ -141,8 +144,8 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
         .id;
     let pipeline = leader.pipeline();
     let session = pipeline.sessions().get(id).unwrap();
-    let heard_ms = pipeline.now_ms();
-    pipeline.sessions().touch(&session, heard_ms);
+    let heard_at = pipeline.now();
+    pipeline.sessions().touch(&session, heard_at);
     let greeting = leases::Greeting {
         server: base::ids::ServerId(2),
         is_follower: true,
@@ -158,12 +161,12 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
         (1000, leases::Input::Ping(LINK)),
         (1500, responded),
     ] {
-        member::step_leases(pipeline, heard_ms + after_ms, input);
+        member::step_leases(pipeline, heard_at + millis(after_ms), input);
     }
     for (after_ms, has_expired) in [(5400, false), (5900, true)] {
         pipeline
             .session_tracker()
-            .check_sessions(heard_ms + after_ms);
+            .check_sessions(heard_at + millis(after_ms));
         assert_eq!(session.is_closing(), has_expired);
     }
 }
@@ -182,7 +185,7 @@ fn moved_session_cannot_read_on_leader() {
     assert!(
         leader
             .pipeline()
-            .revalidate_remote(LINK, session, 4000, None)
+            .revalidate_remote(LINK, session, millis(4000), None)
     );
     leader.rig.send(&peer, &get(2, "/a"));
     assert!(leader.rig.answers(&peer).is_empty());

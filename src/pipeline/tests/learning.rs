@@ -1,6 +1,9 @@
 //! A learner and its clients: what is forwarded to the leader, and how transactions are matched to requests.
 
+use std::time::Duration;
+
 use base::ids::{Epoch, Zxid};
+use base::time::{SessionTime, millis};
 
 use super::member::*;
 use super::*;
@@ -222,7 +225,7 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
     learner.rig.send(&peer, &greeting(id, 20_000, false));
     pipeline.revalidated(id, true);
     pipeline.forwarder.take_touched();
-    member::rejoin_after_contact(pipeline, pipeline.now_ms() + 1);
+    member::rejoin_after_contact(pipeline, pipeline.now() + millis(1));
     assert_eq!(pipeline.forwarder.take_touched_timeouts(), [(id, 20_000)]);
 }
 
@@ -231,12 +234,16 @@ fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
     let learner = Server::learner();
     let pipeline = learner.pipeline();
     let id = SessionId(7);
-    pipeline.sessions().track_created(id, 4000, 0);
+    pipeline
+        .sessions()
+        .track_created(id, millis(4000), SessionTime::ZERO);
     let forwarder = &pipeline.forwarder;
     let observer = base::ids::LinkId(99);
-    forwarder.revalidate_for_observer(observer, id, 20_000, || {});
+    forwarder.revalidate_for_observer(observer, id, millis(20_000), || {});
     pipeline.revalidated(id, true);
-    pipeline.session_tracker().touch_remote(LINK, id, 4000, 0);
+    pipeline
+        .session_tracker()
+        .touch_remote(LINK, id, millis(4000), Duration::ZERO);
     assert_eq!(forwarder.take_touched_timeouts(), [(id, 20_000)]);
 }
 
@@ -253,7 +260,7 @@ fn session_closed_during_revalidation_is_not_resumed() {
     learner.rig.send(&late, &greeting(id, 4000, false));
     learner.rig.send(&valid, &greeting(other_id, 4000, false));
     let upstream = &learner.pipeline().forwarder;
-    upstream.revalidate_for_observer(LINK, id, 4000, || {});
+    upstream.revalidate_for_observer(LINK, id, millis(4000), || {});
     learner.rig.send(&old, &close(1));
     learner.pass_on(LINK, &leader);
     learner.follow(&leader.commit());
@@ -283,7 +290,7 @@ fn a_learner_forgets_sessions_that_ended() {
     learner
         .pipeline()
         .session_tracker()
-        .check_sessions(i64::MAX / 2);
+        .check_sessions(FAR_FUTURE);
     assert!(session.upgrade().is_none());
 }
 

@@ -1,6 +1,7 @@
 //! Local sessions.
 
 use base::ids::Epoch;
+use base::time::millis;
 use datatree::session::Session;
 use proto::client::MultiHeader;
 
@@ -133,7 +134,7 @@ fn ephemeral_upgrades_session_on_learner() {
     assert_eq!(learner.rig.answers(&peer), [(7, OK)]);
     for server in [&leader, &learner] {
         let tree = server.pipeline().tree();
-        assert_eq!(tree.session_timeout(session.id), Some(4000));
+        assert_eq!(tree.session_timeout(session.id), Some(millis(4000)));
         assert_eq!(tree.ephemerals_of(session.id).count(), 1);
     }
     // The upgrade happens only once, and the session is now reported to the leader.
@@ -251,7 +252,7 @@ fn local_session_expires_without_txn() {
     learner
         .pipeline()
         .session_tracker()
-        .check_sessions(i64::MAX / 2);
+        .check_sessions(FAR_FUTURE);
     assert!(has_ended(&silent));
     assert!(sent_up(&learner).is_empty());
     assert_eq!(learner.pipeline().local_session_count(), 0);
@@ -267,11 +268,15 @@ fn local_session_resumes_only_on_its_own_server() {
     learner.rig.send(&again, &greeting(session.id, 5000, false));
     assert_eq!(again.client.phase(), Phase::Established);
     assert_eq!(old.client.next(Waker::noop(), false), Next::Close);
-    assert_eq!(session.timeout_ms(), 5000);
+    assert_eq!(session.timeout(), millis(5000));
     assert!(session.is_local());
     assert!(learner.upstream.revalidations.lock().is_empty());
 
-    let knows = |leader: &Server, id| leader.pipeline().revalidate_remote(LINK, id, 4000, None);
+    let knows = |leader: &Server, id| {
+        leader
+            .pipeline()
+            .revalidate_remote(LINK, id, millis(4000), None)
+    };
     assert!(!knows(&leader, session.id));
     let (_own, of_leader) = client_of(&leader);
     assert!(!knows(&leader, of_leader.id), "it is not the learner's");

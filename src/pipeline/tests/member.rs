@@ -4,6 +4,7 @@ use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::time::{SessionTime, millis};
 use proto::Txn;
 use proto::additions::piggyback::Revalidate;
 use proto::client::SyncRequest;
@@ -35,17 +36,17 @@ const LEASED: leases::Terms = leases::Terms {
 };
 
 /// Steps the machine, as the ensemble's driver does.
-pub(super) fn step_leases(pipeline: &Pipeline, now_ms: i64, input: leases::Input) {
+pub(super) fn step_leases(pipeline: &Pipeline, now: SessionTime, input: leases::Input) {
     let settings = leases::Settings {
         id: ServerId(1),
-        interval_ms: Some(125),
-        tick_ms: 2000,
-        sync_limit_ms: 10_000,
-        timeout_ms_max: 40_000,
+        interval: Some(millis(125)),
+        tick: millis(2000),
+        sync_limit: millis(10_000),
+        timeout_max: millis(40_000),
         entries_max: 100,
     };
     let mut ctx = leases::Context {
-        now_ms,
+        now,
         settings: &settings,
         voters: &MockQuorum::default(),
         sessions: &mut pipeline.session_tracker(),
@@ -55,7 +56,7 @@ pub(super) fn step_leases(pipeline: &Pipeline, now_ms: i64, input: leases::Input
 }
 
 /// A learner reports its touches at that time, gets a lease for the report, and rejoins.
-pub(super) fn rejoin_after_contact(pipeline: &Pipeline, contact_ms: i64) {
+pub(super) fn rejoin_after_contact(pipeline: &Pipeline, contact: SessionTime) {
     use leases::Input::{Learn, Lease, Report, RoleEnded};
     let lease = proto::additions::lease::Lease {
         interval_ms: 125,
@@ -68,7 +69,7 @@ pub(super) fn rejoin_after_contact(pipeline: &Pipeline, contact_ms: i64) {
         RoleEnded,
         Learn(LINK, LEASED),
     ] {
-        step_leases(pipeline, contact_ms, input);
+        step_leases(pipeline, contact, input);
     }
 }
 

@@ -34,6 +34,7 @@ use std::task::Waker;
 
 use base::ids::SessionId;
 use base::locks::Mutex;
+use base::time::SessionTime;
 use datatree::ops::put;
 use datatree::tree::Tree;
 use proto::client::{
@@ -46,6 +47,9 @@ use crate::connection::client::{Client, Next, Phase, Sink};
 use crate::settings::GroupCommitSettings;
 use crate::testing::*;
 use crate::{Pipeline, Settings};
+
+/// After every deadline.
+const FAR_FUTURE: SessionTime = SessionTime::from_millis(i64::MAX / 2);
 
 thread_local! {
     static BEFORE_OPEN_GROUP: RefCell<Option<Box<dyn FnOnce()>>> = const { RefCell::new(None) };

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use base::time::SessionTime;
+
 use super::*;
 
 #[test]
@@ -119,7 +121,9 @@ fn a_session_whose_client_left_before_it_began_can_expire() {
     rig.pipeline.disconnect(&peer.client);
     rig.disk();
     let mut expired = Vec::new();
-    rig.pipeline.sessions().expired(i64::MAX, &mut expired);
+    rig.pipeline
+        .sessions()
+        .expired(SessionTime::MAX, &mut expired);
     assert_eq!(expired.len(), 1);
     assert_eq!(rig.pipeline.tree().sessions().count(), 1);
 }

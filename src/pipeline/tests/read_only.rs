@@ -100,7 +100,7 @@ fn read_only_server_writes_nothing() {
     server
         .pipeline()
         .session_tracker()
-        .check_sessions(i64::MAX / 2);
+        .check_sessions(FAR_FUTURE);
     server.write();
     assert!(server.told.proposed.lock().is_empty());
     assert_eq!(server.pipeline().tree().last_zxid(), zxid);
@@ -160,7 +160,7 @@ fn timed_out_sessions_are_forgotten() {
     server
         .pipeline()
         .session_tracker()
-        .check_sessions(i64::MAX / 2);
+        .check_sessions(FAR_FUTURE);
     assert_eq!(server.pipeline().sessions().len(), 0);
     server.write();
     assert!(server.told.proposed.lock().is_empty());

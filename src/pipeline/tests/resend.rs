@@ -1,6 +1,7 @@
 //! Requests that are in flight when a role ends, and the fence for sessions that move.
 
 use base::ids::{Epoch, LinkId};
+use base::time::{SessionTime, millis};
 use proto::Txn;
 
 use super::member::*;
@@ -113,7 +114,7 @@ impl Members {
         let peer = self.learner.rig.peer();
         self.send(&peer, &[greeting(session, 4000, false)]);
         let leader = self.leader.pipeline();
-        assert!(leader.revalidate_remote(LINK, session, 4000, Some(1)));
+        assert!(leader.revalidate_remote(LINK, session, millis(4000), Some(1)));
         self.learner.pipeline().revalidated(session, true);
         self.learner.rig.connect_responses(&peer);
         peer
@@ -122,7 +123,7 @@ impl Members {
     /// Resumes the session at a Java follower. Returns the fence.
     fn move_to_java(&mut self, session: SessionId) -> Vec<Txn> {
         let leader = self.leader.pipeline();
-        assert!(leader.revalidate_remote(OTHER_LINK, session, 4000, None));
+        assert!(leader.revalidate_remote(OTHER_LINK, session, millis(4000), None));
         self.leader.commit()
     }
 }
@@ -285,10 +286,10 @@ fn new_connection_waits_for_its_fence_and_survives_older_ones() {
 fn fence_tells_every_member_that_the_client_was_heard() {
     let (mut members, old) = Members::with_client();
     let session = old.client.session().unwrap();
-    session.set_heard(|_| -1000);
+    session.set_heard(|_| SessionTime::from_millis(-1000));
     let fence = members.move_to_java(session.id);
     members.learner.follow(&fence);
-    assert!(session.heard_ms() >= 0);
+    assert!(session.heard_at() >= SessionTime::ZERO);
 }
 
 #[test]
@@ -328,7 +329,7 @@ fn write_is_rejected_if_the_session_moved_within_a_link() {
     let (mut members, peer) = Members::with_client();
     members.send(&peer, &[create(1, "/a", 0)]);
     let leader = members.leader.pipeline();
-    assert!(leader.revalidate_remote(LINK, session_of(&peer), 4000, Some(9)));
+    assert!(leader.revalidate_remote(LINK, session_of(&peer), millis(4000), Some(9)));
     let codes: Vec<i32> = members.commit_all().iter().map(error_of).collect();
     assert_eq!(codes, [ErrorCode::SESSION_MOVED.0]);
 }

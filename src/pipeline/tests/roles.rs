@@ -4,7 +4,7 @@ use std::sync::mpsc::channel;
 
 use base::child_process::in_mount_namespace;
 use base::ids::{Epoch, LinkId, Zxid};
-use base::time::WallTime;
+use base::time::{WallTime, millis};
 use datatree::tree::stored::StoredNode;
 use datatree::tree::{Kind, NewNode};
 use storage::testing::SmallDisk;
@@ -35,9 +35,7 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     for txn in &sent {
         old.pipeline().sync.append(std::slice::from_ref(txn));
         assert!(!old.pipeline().remove_outdated("/container"));
-        old.pipeline()
-            .session_tracker()
-            .check_sessions(i64::MAX / 2);
+        old.pipeline().session_tracker().check_sessions(FAR_FUTURE);
     }
     old.write();
     old.deliver(&sent[1]);
@@ -95,7 +93,7 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
     let rig = Rig::new();
     let mut earlier = Tree::new(true);
     let at = Zxid(1);
-    earlier.add_session(SessionId(7), 4000);
+    earlier.add_session(SessionId(7), millis(4000));
     earlier.set_last_zxid(at);
     std::thread::scope(|scope| {
         scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
@@ -214,7 +212,7 @@ fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
     learner.rig.send(&peer, &greeting(session, 4000, false));
     let is_valid = leader
         .pipeline()
-        .revalidate_remote(LINK, session, 4000, None);
+        .revalidate_remote(LINK, session, millis(4000), None);
     learner.pipeline().revalidated(session, is_valid);
     learner.rig.connect_responses(&peer);
     assert_eq!(peer.client.phase(), Phase::Established);
@@ -233,7 +231,7 @@ fn txn_from_earlier_connection_completes_no_request() {
         if is_elsewhere {
             leader
                 .pipeline()
-                .revalidate_remote(elsewhere, session, 4000, None);
+                .revalidate_remote(elsewhere, session, millis(4000), None);
             create_as(&leader, elsewhere, session, 1, "/a");
         } else {
             let before = resumed(&learner, &leader, session);
@@ -293,35 +291,40 @@ fn server_pause_does_not_expire_sessions() {
     let gone = rig.connected();
     rig.pipeline.disconnect(&gone.client);
     let session = |peer: &Peer| peer.client.session().unwrap();
-    let later = rig.pipeline.now_ms() + 10_000;
+    let later = rig.pipeline.now() + millis(10_000);
     rig.pipeline
         .context
         .liveness
-        .record_disk_stall(later, 10_000);
+        .record_disk_stall(later, millis(10_000));
     rig.pipeline.session_tracker().check_sessions(later);
     assert!(!session(&peer).is_closing());
     assert!(session(&gone).is_closing(), "nobody spoke for it");
     rig.pipeline
         .session_tracker()
-        .check_sessions(later + 10_000);
+        .check_sessions(later + millis(10_000));
     assert!(session(&peer).is_closing(), "once for each time");
 
     // While the whole process is paused, heartbeats from other servers' clients are missed too.
     let other = SessionId(7);
-    let last = later + 20_000;
-    let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
+    let last = later + millis(20_000);
+    let other = rig
+        .pipeline
+        .sessions()
+        .track(other, millis(4000), later + millis(10_000));
     rig.pipeline
         .context
         .liveness
-        .detect_process_pause(last - 5000);
+        .detect_process_pause(last - millis(5000));
     rig.pipeline.context.liveness.detect_process_pause(last);
     rig.pipeline.session_tracker().check_sessions(last);
     assert!(!other.is_closing());
     rig.pipeline
         .context
         .liveness
-        .detect_process_pause(last + 1000);
-    rig.pipeline.session_tracker().check_sessions(last + 10_000);
+        .detect_process_pause(last + millis(1000));
+    rig.pipeline
+        .session_tracker()
+        .check_sessions(last + millis(10_000));
     assert!(other.is_closing());
 }
 
@@ -330,10 +333,13 @@ fn server_pause_does_not_expire_sessions() {
 fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let rig = Rig::new();
     let gone = rig.connected().client.session().unwrap();
-    let began = rig.pipeline.now_ms();
+    let began = rig.pipeline.now();
     let ended = (1..20).find(|second| {
-        let now = began + second * 1000;
-        rig.pipeline.context.liveness.record_disk_stall(now, 150);
+        let now = began + millis(second * 1000);
+        rig.pipeline
+            .context
+            .liveness
+            .record_disk_stall(now, millis(150));
         rig.pipeline.session_tracker().check_sessions(now);
         gone.is_closing()
     });

@@ -5,7 +5,7 @@ use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use base::memory::{Account, MemoryBudget};
-use base::time::WallTime;
+use base::time::{WallTime, millis};
 use proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 use super::*;
@@ -365,14 +365,16 @@ fn waiting_for_slow_disk_does_not_expire_session() {
     let burst = [create(1, "/a", 0), get(2, "/big"), get(3, "/big")].concat();
     rig.pipeline.receive(&client, &burst, None);
     assert_eq!(client.next(Waker::noop(), true), Next::Pause);
-    let long = rig.pipeline.now_ms() + 100_000;
+    let long = rig.pipeline.now() + millis(100_000);
     rig.pipeline.session_tracker().check_sessions(long);
     assert!(!session.is_closing());
     rig.disk();
     socket.makes_room(usize::MAX);
     client.flush_rest();
     assert_eq!(client.next(Waker::noop(), false), Next::Read);
-    rig.pipeline.session_tracker().check_sessions(2 * long);
+    rig.pipeline
+        .session_tracker()
+        .check_sessions(long + millis(100_000));
     assert!(session.is_closing());
 }
 
@@ -396,10 +398,12 @@ fn reading_large_response_keeps_session_alive() {
     client.flush();
     let session = client.session().unwrap();
     let is_heard = || {
-        let long_ago = rig.pipeline.now_ms() - 100_000;
-        rig.pipeline.sessions().touch_with(&session, 4000, long_ago);
+        let long_ago = rig.pipeline.now() - millis(100_000);
+        rig.pipeline
+            .sessions()
+            .touch_with(&session, millis(4000), long_ago);
         rig.pipeline.session_tracker().check_connections(PATIENCE);
-        session.expires_at_ms() > rig.pipeline.now_ms()
+        session.expires_at() > rig.pipeline.now()
     };
     is_heard();
     assert!(!is_heard(), "nothing moves");
@@ -418,27 +422,27 @@ fn busy_io_thread_does_not_expire_session() {
     let client = rig.connected().client;
     let session = client.session().unwrap();
     let watermark = &client.outbox().watermark;
-    let listens = |at_ms| {
-        watermark.ask(at_ms);
+    let listens = |at| {
+        watermark.ask(at);
         watermark.mark_polled();
     };
-    let began = rig.pipeline.now_ms();
+    let began = rig.pipeline.now();
     listens(began);
-    let later = began + 10_000;
+    let later = began + millis(10_000);
     rig.pipeline.session_tracker().check_sessions(later);
     assert!(!session.is_closing());
     rig.pipeline
         .session_tracker()
         .touch_if_unread(&client, later);
-    assert!(session.expires_at_ms() > later, "its leader is told so");
+    assert!(session.expires_at() > later, "its leader is told so");
 
     // The thread is still busy, but has polled since, and nothing had arrived.
     listens(later);
-    let last = later + 10_000;
+    let last = later + millis(10_000);
     rig.pipeline
         .session_tracker()
         .touch_if_unread(&client, last);
-    assert!(session.expires_at_ms() < last);
+    assert!(session.expires_at() < last);
     rig.pipeline.session_tracker().check_sessions(last);
     assert!(session.is_closing());
 }

@@ -111,10 +111,10 @@ impl Quorum for QuorumPeer {
         if is_enabled(InjectedBug::UnappliedSessionNotRelayed)
             && self.pipeline.role() == pipeline::Role::Learner
         {
-            for (id, timeout_ms) in self.pipeline.tree().sessions() {
+            for (id, timeout) in self.pipeline.tree().sessions() {
                 self.pipeline
                     .sessions()
-                    .track_created(id, timeout_ms, self.pipeline.now_ms());
+                    .track_created(id, timeout, self.pipeline.now());
             }
         }
         self.input(Input::Persisted(Mark::Log(zxid)));

@@ -337,7 +337,7 @@ impl QuorumPeer {
     }
 
     fn finish_with(&self, mut core: MutexGuard<'_, Core>, run_deferred: fn(&Self)) {
-        core.sessions.update_gate(self.clock);
+        core.sessions.update_gate();
         core.outbox.submit_appends();
         let proposal_bytes = core.peer.proposal_bytes();
         core.proposals_charge.resize_in_steps(proposal_bytes);

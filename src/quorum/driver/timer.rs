@@ -89,7 +89,7 @@ impl QuorumPeer {
     /// If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
     /// and its sessions alive. A Java leader's pings may be stuck behind other traffic.
     pub fn send_heartbeat_if_due(&self) {
-        let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
+        let tick = self.pipeline.settings().tick;
         let upstream = self.forwarding.upstream_id();
         let mut guard = self.core.lock();
         let core = &mut *guard;

@@ -12,6 +12,7 @@ pub(crate) use backlog::learner_window;
 use base::hooks;
 use base::ids::{LinkId, SessionId};
 use base::locks::{Mutex, Rank, RwLock};
+use base::time::millis;
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use net::quorum::Link;
@@ -283,7 +284,8 @@ impl Forwarding {
             return Ok(Contested { session_id }.to_packet());
         }
         let session = SessionId(session_id);
-        let is_valid = pipeline.revalidate_remote(link, session, timeout_ms, request.server_byte);
+        let is_valid =
+            pipeline.revalidate_remote(link, session, millis(timeout_ms), request.server_byte);
         let response = Revalidated {
             session_id,
             is_valid,
@@ -309,7 +311,12 @@ impl Forwarding {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
                 let session = SessionId(touch.session_id);
-                forwarder.revalidate_for_observer(observer.id, session, touch.timeout_ms, up);
+                forwarder.revalidate_for_observer(
+                    observer.id,
+                    session,
+                    millis(touch.timeout_ms),
+                    up,
+                );
             }
             PacketKind::REQUEST => {
                 let request = ForwardedRequest::decode(packet)?;

@@ -108,8 +108,7 @@ impl Records {
     /// to their ephemeral znodes. Returns the sessions if this member is the restored one.
     pub(crate) fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
         let is_restored = self.epochs.read(Epochs::is_restored);
-        let is_over =
-            |timeout_ms| is_restored || timeout_ms == datatree::session::RESTORED_TIMEOUT_MS;
+        let is_over = |timeout| is_restored || timeout == datatree::session::RESTORED_TIMEOUT;
         let ending = self.pipeline.session_tracker().end_sessions(is_over);
         is_restored.then_some(ending)
     }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use base::ids::LinkId;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::time::{self, Clock, PeerTime};
+use base::time::{PeerTime, SessionTime};
 use leases::{Input, Output};
 use pipeline::Pipeline;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
@@ -30,7 +30,7 @@ pub(crate) struct Sessions {
     /// When this server last responded to a ping from a leader.
     pub pinged_at: Option<Instant>,
     /// The machine's contact after the last step.
-    contact: Option<PeerTime>,
+    contact: Option<SessionTime>,
     is_gate_outdated: bool,
 }
 
@@ -39,7 +39,7 @@ impl Sessions {
         let packet_bytes = PACKET_BYTES_MAX.min(settings.link_limits.packet_bytes_max);
         let entries_max = (packet_bytes - HEADER_BYTES) / ENTRY_BYTES_MAX;
         Sessions {
-            settings: peer.lease_settings(pipeline.settings().session_timeout_ms_max, entries_max),
+            settings: peer.lease_settings(pipeline.settings().session_timeout_max, entries_max),
             pipeline: pipeline.clone(),
             pinged_at: None,
             contact: None,
@@ -48,7 +48,7 @@ impl Sessions {
     }
 
     pub(crate) fn contact(&self) -> Option<PeerTime> {
-        self.contact
+        self.contact.map(|at| PeerTime::from_millis(at.as_millis()))
     }
 
     /// Returns the touches of an [`Input::Report`].
@@ -65,7 +65,7 @@ impl Sessions {
             matches!(input, Input::Lead | Input::Learn(..)) && !context.gate.is_leased();
         let mut outputs = Vec::new();
         let mut ctx = leases::Context {
-            now_ms: now.as_millis(),
+            now: SessionTime::from_millis(now.as_millis()),
             settings: &self.settings,
             voters: peer,
             sessions: &mut self.pipeline.session_tracker(),
@@ -73,7 +73,7 @@ impl Sessions {
         };
         let mut leases = context.leases.lock();
         leases.step(input, &mut ctx);
-        let contact = leases.contact_ms().map(PeerTime::from_millis);
+        let contact = leases.contact();
         drop(leases);
         self.is_gate_outdated |= contact != self.contact;
         self.contact = contact;
@@ -99,10 +99,9 @@ impl Sessions {
     }
 
     /// Call before the core lock is released.
-    pub(crate) fn update_gate(&mut self, clock: Clock<time::Peer>) {
+    pub(crate) fn update_gate(&mut self) {
         if std::mem::take(&mut self.is_gate_outdated) {
-            let contact = self.contact.map(|at| clock.instant(at));
-            self.pipeline.context.gate.set_quorum_contact(contact);
+            self.pipeline.context.gate.set_quorum_contact(self.contact);
         }
     }
 

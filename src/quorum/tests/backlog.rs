@@ -1,5 +1,8 @@
 //! Tests with learners that overload a member, or fall behind it.
 
+use std::time::Duration;
+
+use base::time::{SessionTime, millis};
 use datatree::auth::perm;
 use datatree::ops;
 use pipeline::commit::Quorum;
@@ -104,7 +107,10 @@ impl Learner {
 
     /// Sends large writes and a ping, and waits until the member has handled the ping.
     async fn flood(&mut self, member: &QuorumPeer, writes: i32, is_heard: impl Fn() -> bool) {
-        member.pipeline.sessions().track(SESSION, 4000, 0);
+        member
+            .pipeline
+            .sessions()
+            .track(SESSION, millis(4000), SessionTime::ZERO);
         for cxid in 0..writes {
             assert!(self.say(long_write(cxid)).await);
         }
@@ -196,7 +202,10 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
-    member.pipeline.sessions().track(SESSION, 4000, 0);
+    member
+        .pipeline
+        .sessions()
+        .track(SESSION, millis(4000), SessionTime::ZERO);
     let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
     let not_applied_yet = SessionId(8);
     let expired = SessionId(9);
@@ -215,7 +224,10 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
         };
         follower.say(&[revalidate(answer.encode())]).await;
         observer.hears(PacketKind::REVALIDATE).await;
-        member.pipeline.session_tracker().queue(session, 0);
+        member
+            .pipeline
+            .session_tracker()
+            .queue(session, SessionTime::ZERO);
     }
     let reported = member.pipeline.forwarder.take_touched_timeouts();
     member.leave();
@@ -239,7 +251,10 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     let request = QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode());
     observer.say(request).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
-    member.pipeline.session_tracker().queue(SESSION, 0);
+    member
+        .pipeline
+        .session_tracker()
+        .queue(SESSION, SessionTime::ZERO);
     let reported = member.pipeline.forwarder.take_touched_timeouts();
     member.leave();
     member.pipeline.sync.stop();
@@ -277,15 +292,7 @@ async fn leader(
 async fn leader_handles_pings_while_requests_are_backlogged() {
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path(), "").await;
-    let is_heard = || {
-        member
-            .pipeline
-            .sessions()
-            .get(SESSION)
-            .unwrap()
-            .timeout_ms()
-            == 5000
-    };
+    let is_heard = || member.pipeline.sessions().get(SESSION).unwrap().timeout() == millis(5000);
     follower.flood(&member, 100, is_heard).await;
     assert!(member.pipeline.outstanding() < 90);
     for cxid in 0..100 {
@@ -308,7 +315,10 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     const REMOVALS: i32 = 40;
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path(), "").await;
-    let session = member.pipeline.sessions().track(SESSION, 4000, 0);
+    let session = member
+        .pipeline
+        .sessions()
+        .track(SESSION, millis(4000), SessionTime::ZERO);
     let anyone = Acl {
         perms: perm::ALL,
         id: Id {
@@ -349,7 +359,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     }
     ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
     follower.stream.write_all(&bytes).await.unwrap();
-    until(|| session.timeout_ms() == 5000).await;
+    until(|| session.timeout() == millis(5000)).await;
     let prepared = member.pipeline.prep.prepared().unwrap();
     assert!(prepared.counter() < REMOVALS as u32);
     for cxid in 1..=REMOVALS {
@@ -369,7 +379,10 @@ async fn lagging_learner_gets_everything_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path(), "memory.limit=64m").await;
     let mut observer = Learner::join(&member, 9888, PacketKind::OBSERVERINFO, 9).await;
-    member.pipeline.sessions().track(SESSION, 4000, 0);
+    member
+        .pipeline
+        .sessions()
+        .track(SESSION, millis(4000), SessionTime::ZERO);
     let account = &member.pipeline.settings().memory.links;
     let proposals = follower.commit((0..60).map(long_write).collect()).await;
     until(|| account.used() < 8 << 20).await;
@@ -394,7 +407,10 @@ async fn frozen_learner_is_closed_when_its_stubs_exhaust_the_account() {
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path(), "memory.limit=64m").await;
     let _frozen = Learner::join(&member, 9888, PacketKind::OBSERVERINFO, 9).await;
-    member.pipeline.sessions().track(SESSION, 4000, 0);
+    member
+        .pipeline
+        .sessions()
+        .track(SESSION, millis(4000), SessionTime::ZERO);
     let account = &member.pipeline.settings().memory.links;
     // Fill the observer's socket.
     follower.commit((0..20).map(long_write).collect()).await;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::{Epoch, ServerId, SessionId, Zxid};
 use base::memory::{Account, MemoryBudget};
+use base::time::{SessionTime, millis};
 use bytes::BytesMut;
 use config::{Config, SystemProperties};
 use leases::SessionTable;
@@ -367,9 +368,11 @@ async fn follower_sends_touches_when_pings_are_late() {
         tokio::task::yield_now().await;
     }
     let session = SessionId(7);
-    pipeline.sessions().track(session, 4000, 0);
+    pipeline
+        .sessions()
+        .track(session, millis(4000), SessionTime::ZERO);
     let tells = |follower: &Follower| {
-        pipeline.session_tracker().queue(session, 0);
+        pipeline.session_tracker().queue(session, SessionTime::ZERO);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);
@@ -490,7 +493,12 @@ async fn stopping_leader_expires_no_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (member, disk) = only_voter(dir.path()).await;
     let pipeline = &member.pipeline;
-    let overdue = |id| pipeline.sessions().track(SessionId(id), 4000, -3_600_000);
+    let long_ago = SessionTime::from_millis(-3_600_000);
+    let overdue = |id| {
+        pipeline
+            .sessions()
+            .track(SessionId(id), millis(4000), long_ago)
+    };
     // Otherwise every session has a timeout from the election on.
     *pipeline.context.leases.lock() = leases::Leases::default();
     let before = overdue(7);
@@ -677,8 +685,8 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     let live = SessionId(2);
     let mut tree = datatree::tree::Tree::new(true);
     tree.set_last_zxid(Zxid(2));
-    tree.add_session(restored, datatree::session::RESTORED_TIMEOUT_MS);
-    tree.add_session(live, 4000);
+    tree.add_session(restored, datatree::session::RESTORED_TIMEOUT);
+    tree.add_session(live, millis(4000));
     {
         let config = StorageConfig::new(dir.path());
         let mut store = storage::open(&config).unwrap().0;
@@ -686,7 +694,12 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
         install.switch(&mut store.log, &store.state).unwrap();
     }
     let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
-    let sessions = [restored, live].map(|id| member.pipeline.sessions().track(id, 4000, 0));
+    let sessions = [restored, live].map(|id| {
+        member
+            .pipeline
+            .sessions()
+            .track(id, millis(4000), SessionTime::ZERO)
+    });
     member.records.end_restored_sessions();
     assert_eq!(sessions.map(|session| session.is_closing()), [true, false]);
     member.leave();

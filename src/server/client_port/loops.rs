@@ -105,6 +105,7 @@ mod tests {
     use std::sync::atomic::AtomicBool;
     use std::sync::mpsc::channel;
 
+    use base::time::SessionTime;
     use tokio::io::AsyncReadExt;
 
     use super::*;
@@ -167,10 +168,11 @@ mod tests {
         began.recv().unwrap();
         near.write_all(&[1]).unwrap();
         let watermark = &loops.loops[0].1.watermark;
-        watermark.ask(5);
-        assert_eq!(watermark.polled_until_ms(), None, "it is busy");
+        let asked_at = SessionTime::from_millis(5);
+        watermark.ask(asked_at);
+        assert_eq!(watermark.polled_until(), None, "it is busy");
         end.send(()).unwrap();
-        while watermark.polled_until_ms() != Some(5) {
+        while watermark.polled_until() != Some(asked_at) {
             std::thread::yield_now();
         }
         assert!(is_handled.load(Ordering::Relaxed));

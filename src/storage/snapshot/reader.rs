@@ -5,6 +5,7 @@
 
 use base::hashing::RandomState;
 use base::ids::{SessionId, Zxid};
+use base::time::millis;
 use datatree::auth::AclEntry;
 use datatree::ops;
 use datatree::tree::acl::{self, AclList};
@@ -226,7 +227,7 @@ impl SnapshotReader {
             Stage::Sessions(left) => {
                 let session: SessionRecord = self.read(rest)?;
                 self.tree
-                    .restore_session(SessionId(session.id), session.timeout_ms);
+                    .restore_session(SessionId(session.id), millis(session.timeout_ms));
                 match left - 1 {
                     0 => Stage::AclCount,
                     left => Stage::Sessions(left),

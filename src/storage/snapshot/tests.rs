@@ -3,9 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::ids::{SessionId, Zxid};
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use datatree::ops;
 use datatree::tree::acl::AclList;
 use datatree::tree::{Kind, NewNode, Tree};
@@ -64,7 +65,7 @@ fn read(file: bool, bytes: &[u8], step: usize) -> Result<Snapshot, SnapshotError
 /// Everything in a tree that a snapshot must preserve.
 type Content = (
     BTreeMap<String, (Option<Vec<u8>>, Stat, i64, AclList)>,
-    BTreeMap<SessionId, i32>,
+    BTreeMap<SessionId, Duration>,
 );
 
 fn content(tree: &Tree) -> Content {
@@ -171,8 +172,8 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
         ops::put(&mut bytes, &list);
         writer.acl(id, &bytes).unwrap();
     }
-    for (session, timeout_ms) in tree.sessions() {
-        writer.session(session.0, timeout_ms);
+    for (session, timeout) in tree.sessions() {
+        writer.session(session.0, timeout.millis_i32());
     }
     let nodes: BTreeMap<_, _> = tree
         .all()

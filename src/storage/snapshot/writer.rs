@@ -5,6 +5,7 @@
 
 use base::hashing::RandomState;
 use base::ids::Zxid;
+use base::time::AsMillis;
 use datatree::auth::AclEntry;
 use datatree::ops::put;
 use datatree::tree::acl::{self, AclList};
@@ -71,9 +72,9 @@ impl SnapshotWriter {
     }
 
     fn new(tree: &Tree, form: Form) -> SnapshotWriter {
-        let sessions = tree.sessions().map(|(id, timeout_ms)| SessionRecord {
+        let sessions = tree.sessions().map(|(id, timeout)| SessionRecord {
             id: id.0,
-            timeout_ms,
+            timeout_ms: timeout.millis_i32(),
         });
         let mut acls: Vec<(u32, AclList)> =
             tree.acl_lists().map(|(id, l)| (id, l.clone())).collect();

@@ -1,6 +1,7 @@
 //! Checkpoint tests. A checkpoint plus a replay of the log after it must reproduce the tree.
 
 use base::ids::SessionId;
+use base::time::millis;
 use proptest::prelude::*;
 
 use super::*;
@@ -52,7 +53,10 @@ fn start_loads_the_last_change_to_each_key() {
         ["/a/b/c", "/a-b", "/gone"].map(|path| tree.get(path).is_some()),
         [true, true, false]
     );
-    assert_eq!(Vec::from_iter(tree.sessions()), [(SessionId(-1), 4000)]);
+    assert_eq!(
+        Vec::from_iter(tree.sessions()),
+        [(SessionId(-1), millis(4000))]
+    );
 }
 
 #[test]

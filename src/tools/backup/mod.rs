@@ -588,8 +588,12 @@ mod tests {
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
         (config.data_dir, config.data_log_dir) = (new.path().into(), new.path().into());
         restore(&config, to.path(), Target::End).unwrap();
-        let longest = start(&config).1.sessions().map(|(_, ms)| ms).max();
-        assert_eq!(longest, Some(datatree::session::RESTORED_TIMEOUT_MS));
+        let longest = start(&config)
+            .1
+            .sessions()
+            .map(|(_, timeout)| timeout)
+            .max();
+        assert_eq!(longest, Some(datatree::session::RESTORED_TIMEOUT));
     }
 
     /// Old clients have seen later zxids and data that no longer exists.

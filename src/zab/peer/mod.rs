@@ -16,7 +16,7 @@ use std::time::Duration;
 use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
-use base::time::{AsMillis, PeerTime};
+use base::time::PeerTime;
 use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, ServerLine};
@@ -632,14 +632,14 @@ impl Peer {
     }
 
     /// The settings of this server's [`leases`] machine.
-    pub fn lease_settings(&self, timeout_ms_max: i32, entries_max: usize) -> leases::Settings {
+    pub fn lease_settings(&self, timeout_max: Duration, entries_max: usize) -> leases::Settings {
         let config = &self.config;
         leases::Settings {
             id: config.id,
-            interval_ms: config.heartbeat.map(|own| own.interval.millis_i64()),
-            tick_ms: config.tick.millis_i64(),
-            sync_limit_ms: config.sync_limit.millis_i64(),
-            timeout_ms_max: timeout_ms_max.into(),
+            interval: config.heartbeat.map(|own| own.interval),
+            tick: config.tick,
+            sync_limit: config.sync_limit,
+            timeout_max,
             entries_max,
         }
     }

@@ -6,18 +6,19 @@ use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::{SessionTime, millis};
 use leases::{Context, Greeting, Input, Leases, Output, PlainTable, Settings, Terms, Voters};
 use proto::additions::lease::{Lease, Lessee, SessionUpdate};
 use proto::quorum::Touch;
 
-use super::{A, B, C, Client, Event, OBSERVER, Scenario, TICK_MS, TIMEOUT_MS};
+use super::{A, B, C, Client, Event, OBSERVER, Scenario, TICK, TIMEOUT};
 
 const SESSION: SessionId = SessionId(1);
 const VOTERS: [usize; 3] = [A, B, C];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Ensemble {
-    pub now_ms: i64,
+    pub now: SessionTime,
     pub client: Client,
     pub had_two_holders: bool,
     /// Only the newest leader can commit an expiry.
@@ -73,10 +74,10 @@ impl Ensemble {
     /// An ensemble that has been healthy for long enough that every member has a lease.
     pub(super) fn new(scenario: &Scenario) -> Ensemble {
         let mut ensemble = Ensemble {
-            now_ms: 0,
+            now: SessionTime::ZERO,
             client: Client::Connected {
                 member: scenario.client_at,
-                sent_ms: 0,
+                sent_at: SessionTime::ZERO,
             },
             had_two_holders: false,
             leader: A,
@@ -97,45 +98,45 @@ impl Ensemble {
         }
         ensemble.touch();
         if scenario.is_client_dead {
-            let since_ms = ensemble.now_ms;
-            ensemble.client = Client::Dead { since_ms };
+            let since = ensemble.now;
+            ensemble.client = Client::Dead { since };
         }
         ensemble
     }
 
-    pub(super) fn expiry_ms(&self) -> Option<i64> {
+    pub(super) fn expiry(&self) -> Option<SessionTime> {
         let leader = &self.members[self.leader];
-        leader.leases.expiry_ms(leader.sessions.get(SESSION)?)
+        leader.leases.expiry(leader.sessions.get(SESSION)?)
     }
 
     pub(super) fn has_expired(&self) -> bool {
-        self.expiry_ms().is_some_and(|at_ms| at_ms <= self.now_ms)
+        self.expiry().is_some_and(|at| at <= self.now)
     }
 
     /// The client gets a byte at the very end of the lease, as late as A1 allows, and gives up as late as A2 allows.
     fn check_holders(&mut self) {
-        if let Some(contact_ms) = self.clients_contact_ms()
-            && let Some(expiry_ms) = self.expiry_ms()
+        if let Some(contact) = self.clients_contact()
+            && let Some(expiry) = self.expiry()
         {
-            let received_ms = contact_ms + leases::lease_ms(TIMEOUT_MS as i32) + TIMEOUT_MS / 12;
-            self.had_two_holders |= expiry_ms.max(self.now_ms) < received_ms + TIMEOUT_MS * 2 / 3;
+            let received_at = contact + leases::lease(TIMEOUT) + TIMEOUT / 12;
+            self.had_two_holders |= expiry.max(self.now) < received_at + TIMEOUT * 2 / 3;
         }
     }
 
-    fn clients_contact_ms(&self) -> Option<i64> {
+    fn clients_contact(&self) -> Option<SessionTime> {
         match self.client {
-            Client::Connected { member, .. } => self.members[member].leases.contact_ms(),
-            Client::Orphaned { contact_ms } => Some(contact_ms),
+            Client::Connected { member, .. } => self.members[member].leases.contact(),
+            Client::Orphaned { contact } => Some(contact),
             _ => None,
         }
     }
 
     /// The heartbeats come last, so that a touch just misses them. `None` if the client has to send first.
     pub(super) fn tick(&mut self, heartbeats: i64) -> Option<()> {
-        if let Client::Connected { sent_ms, .. } = self.client {
-            (self.now_ms < sent_ms + TIMEOUT_MS / 2).then_some(())?;
+        if let Client::Connected { sent_at, .. } = self.client {
+            (self.now < sent_at + TIMEOUT / 2).then_some(())?;
         }
-        self.now_ms += TICK_MS - 2 * heartbeats;
+        self.now += TICK - millis(2 * heartbeats);
         for learners in (0..heartbeats).flat_map(|_| [&[OBSERVER][..], &VOTERS]) {
             for learner in learners {
                 if let Some(upstream) = self.links[*learner].upstream {
@@ -145,19 +146,19 @@ impl Ensemble {
                 }
             }
             self.deliver();
-            self.now_ms += 1;
+            self.now += millis(1);
         }
         Some(())
     }
 
     pub(super) fn touch(&mut self) -> Option<()> {
-        let Client::Connected { member, sent_ms } = &mut self.client else {
+        let Client::Connected { member, sent_at } = &mut self.client else {
             return None;
         };
-        (*sent_ms < self.now_ms).then_some(())?;
-        *sent_ms = self.now_ms;
+        (*sent_at < self.now).then_some(())?;
+        *sent_at = self.now;
         let member = Arc::make_mut(&mut self.members[*member]);
-        member.sessions.touch(SESSION, self.now_ms);
+        member.sessions.touch(SESSION, self.now);
         Some(())
     }
 
@@ -177,8 +178,8 @@ impl Ensemble {
             Event::Restart(follower) => {
                 self.end_role(follower);
                 if matches!(self.client, Client::Connected { member, .. } if member == follower) {
-                    let contact_ms = self.clients_contact_ms()?;
-                    self.client = Client::Orphaned { contact_ms };
+                    let contact = self.clients_contact()?;
+                    self.client = Client::Orphaned { contact };
                 }
                 self.members[follower] = Arc::new(Member {
                     has_restarted: true,
@@ -192,11 +193,9 @@ impl Ensemble {
             }
             Event::Elect(leader, follower) => self.elect(leader, follower),
             Event::Outage(leader, follower) => {
-                self.now_ms += TIMEOUT_MS;
+                self.now += TIMEOUT;
                 self.client = match self.client {
-                    Client::Connected { .. } => Client::Reconnecting {
-                        since_ms: self.now_ms,
-                    },
+                    Client::Connected { .. } => Client::Reconnecting { since: self.now },
                     _ => Client::Disconnected,
                 };
                 self.elect(leader, follower);
@@ -212,12 +211,12 @@ impl Ensemble {
     fn resume(&mut self, member: usize) -> Option<()> {
         let mut route = std::iter::successors(Some(member), |at| self.links[*at].upstream);
         route.find(|at| *at == self.leader)?;
-        let sent_ms = self.now_ms;
-        self.client = Client::Connected { member, sent_ms };
+        let sent_at = self.now;
+        self.client = Client::Connected { member, sent_at };
         for at in [member, self.leader] {
             Arc::make_mut(&mut self.members[at])
                 .sessions
-                .touch(SESSION, sent_ms);
+                .touch(SESSION, sent_at);
         }
         // Every later leader has applied the fence, and the earliest time is the worst.
         if !is_enabled(InjectedBug::FenceIsNoTouch) {
@@ -228,14 +227,12 @@ impl Ensemble {
 
     fn apply(&mut self, member: usize) {
         let member = Arc::make_mut(&mut self.members[member]);
-        member
-            .sessions
-            .apply(SESSION, TIMEOUT_MS as i32, self.now_ms);
+        member.sessions.apply(SESSION, TIMEOUT, self.now);
     }
 
     fn elect(&mut self, leader: usize, follower: usize) {
-        if let Client::Dead { since_ms } = &mut self.client {
-            *since_ms += self.now_ms - self.members[leader].leases.contact_ms().unwrap_or(0);
+        if let Client::Dead { since } = &mut self.client {
+            *since += self.now - self.members[leader].leases.contact().unwrap_or_default();
         }
         self.end_role(leader);
         self.leader = leader;
@@ -319,16 +316,16 @@ impl Ensemble {
     fn step(&mut self, at: usize, input: Input) {
         let settings = Settings {
             id: ServerId(at as i64),
-            interval_ms: Some(TICK_MS),
-            tick_ms: TICK_MS,
-            sync_limit_ms: TIMEOUT_MS,
-            timeout_ms_max: TIMEOUT_MS,
+            interval: Some(TICK),
+            tick: TICK,
+            sync_limit: TIMEOUT,
+            timeout_max: TIMEOUT,
             entries_max: usize::MAX,
         };
         let member = Arc::make_mut(&mut self.members[at]);
         let mut out = Vec::new();
         let mut ctx = Context {
-            now_ms: self.now_ms,
+            now: self.now,
             settings: &settings,
             voters: &Majority,
             sessions: &mut member.sessions,

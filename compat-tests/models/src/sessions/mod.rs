@@ -6,12 +6,16 @@
 
 mod ensemble;
 
+use std::time::Duration;
+
 use base::injected_bug::{InjectedBug, inject};
+use base::time::SessionTime;
 use ensemble::{Ensemble, Way};
 use stateright::{Model, Property};
 
-const TIMEOUT_MS: i64 = 12_000;
-const TICK_MS: i64 = TIMEOUT_MS / 6;
+const TIMEOUT: Duration = Duration::from_secs(12);
+/// A sixth of the timeout.
+const TICK: Duration = Duration::from_secs(2);
 
 /// At first A leads, and B is the observer's master.
 const A: usize = 0;
@@ -49,20 +53,20 @@ enum Event {
 enum Client {
     Connected {
         member: usize,
-        sent_ms: i64,
+        sent_at: SessionTime,
     },
     Disconnected,
     /// Has not noticed the crash of its member, which had that contact.
     Orphaned {
-        contact_ms: i64,
+        contact: SessionTime,
     },
     /// Was connected when an outage began, which ended at that time.
     Reconnecting {
-        since_ms: i64,
+        since: SessionTime,
     },
     /// The time of the last touch, plus the time for which new leaders were without a quorum.
     Dead {
-        since_ms: i64,
+        since: SessionTime,
     },
 }
 
@@ -280,19 +284,17 @@ impl Model for Sessions {
         vec![
             Property::<Self>::always(ONE_HOLDER, |_, state| !state.ensemble.had_two_holders),
             Property::<Self>::always(FULL_TIMEOUT, |_, State { ensemble, .. }| {
-                let Client::Reconnecting { since_ms } = ensemble.client else {
+                let Client::Reconnecting { since } = ensemble.client else {
                     return true;
                 };
-                ensemble
-                    .expiry_ms()
-                    .is_none_or(|at_ms| at_ms >= since_ms + TIMEOUT_MS)
+                ensemble.expiry().is_none_or(|at| at >= since + TIMEOUT)
             }),
             Property::<Self>::always(DEAD_SESSION_ENDS, |_, State { ensemble, .. }| {
-                let Client::Dead { since_ms } = ensemble.client else {
+                let Client::Dead { since } = ensemble.client else {
                     return true;
                 };
                 // A new leader needs a heartbeat to expire anything.
-                ensemble.has_expired() || ensemble.now_ms <= since_ms + TIMEOUT_MS * 3 / 2 + TICK_MS
+                ensemble.has_expired() || ensemble.now <= since + TIMEOUT * 3 / 2 + TICK
             }),
             Property::<Self>::sometimes("all events happen", |model, state| {
                 state.happened.count_ones() as usize == model.0.events.len()

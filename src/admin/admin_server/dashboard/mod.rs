@@ -225,7 +225,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         "serving": role.is_some(),
         "zxid": summary.zxid.to_string(),
         "unix_ms": WallTime::now(),
-        "uptime_ms": pipeline.now_ms(),
+        "uptime_ms": pipeline.now().as_millis(),
         "connections": summary.connections,
         "nodes": summary.nodes,
         "data_bytes": data_bytes,

@@ -7,6 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 
 use base::memory::{Account, MemoryBudget};
+use base::time::millis;
 use net::fair_semaphore::FairSemaphore;
 use pipeline::Settings;
 use pipeline::flow::Blocked;
@@ -114,12 +115,12 @@ async fn established_at(
 async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8]; 2]) {
     let session = client.session().unwrap();
     let sessions = rig.pipeline.sessions();
-    let now = rig.pipeline.now_ms();
+    let now = rig.pipeline.now();
     for some in says {
-        sessions.touch_with(&session, 4000, now - 100_000);
-        let before = session.expires_at_ms();
+        sessions.touch_with(&session, millis(4000), now - millis(100_000));
+        let before = session.expires_at();
         other.write_all(some).unwrap();
-        until(|| session.expires_at_ms() > before).await;
+        until(|| session.expires_at() > before).await;
     }
 }
 
