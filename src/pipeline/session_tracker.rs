@@ -85,9 +85,9 @@ impl SessionTracker<'_> {
     /// stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
         let instant = Instant::now();
-        let now = self.0.context.now();
         let context = self.0.context;
-        let input = &self.0.context.limits.input;
+        let now = context.now();
+        let input = &context.limits.input;
         self.0.connections.output.check();
         for client in self.0.connections.all() {
             context
@@ -197,14 +197,19 @@ impl SessionTracker<'_> {
         let client = conn.and_then(|conn| self.0.connections.get(conn));
         let disk_stall = || self.0.sync.keeps_from_clients_for();
         let context = self.0.context;
-        let liveness = &self.0.context.liveness;
         if context.role() == Role::Leading
             && !session.is_local()
             && self.may_hold_locks(session, now)
         {
             return Some(now + REPORT_POLL);
         }
-        liveness.extended_deadline(session, client.as_deref(), conn.is_some(), disk_stall, now)
+        context.liveness.extended_deadline(
+            session,
+            client.as_deref(),
+            conn.is_some(),
+            disk_stall,
+            now,
+        )
     }
 
     fn may_hold_locks(self, session: &Session, now: SessionTime) -> bool {

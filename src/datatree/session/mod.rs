@@ -26,6 +26,7 @@ use hashbrown::HashMap;
 /// whichever member leads expires these sessions.
 pub const RESTORED_TIMEOUT: Duration = Duration::ZERO;
 
+#[derive(Default)]
 pub struct Session {
     pub id: SessionId,
     /// As on the wire, which takes half the memory of an [`AtomicDuration`].
@@ -479,21 +480,14 @@ impl Sessions {
         let session = Arc::new(Session {
             id,
             timeout_ms: AtomicI32::new(timeout.millis_i32()),
-            is_renegotiated: AtomicBool::new(false),
             expires_at: AtomicTime::new(expires),
-            given: AtomicDuration::default(),
             check_at: AtomicTime::new(expires),
-            closing: AtomicBool::new(false),
-            conn: AtomicU32::new(0),
-            owner: AtomicU64::new(0),
             resumed_at: AtomicI64::new(NOT_RESUMED),
             server_byte: AtomicU16::new(u16::MAX),
             heard_at: AtomicTime::new(now),
             touched_at: AtomicTime::new(SessionTime::MIN),
-            touched: AtomicBool::new(false),
-            orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),
-            last_connection: Mutex::default(),
+            ..Session::default()
         });
         table.by_id.insert(id, session.clone());
         table.schedule_check(expires, session.clone());

@@ -88,6 +88,7 @@ impl Gate {
     }
 
     /// [`SessionTime::MAX`] in a role without leases.
+    #[inline]
     pub(crate) fn contact(&self) -> SessionTime {
         self.contact.load(Ordering::Acquire)
     }
@@ -213,8 +214,7 @@ impl Gate {
 
     #[inline]
     fn lease_end(&self, timeout: Duration) -> SessionTime {
-        let contact = self.contact.load(Ordering::Acquire);
-        contact + lease(timeout)
+        self.contact() + lease(timeout)
     }
 }
 
