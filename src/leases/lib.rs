@@ -18,6 +18,8 @@ mod contact;
 mod elections;
 mod reports;
 mod table;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
 #[cfg(test)]
 mod tests;
 
@@ -34,7 +36,9 @@ use elections::Knowledge;
 use proto::additions::lease::{Lease, Lessee, ReportAge, SessionUpdate};
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
 use reports::AgedTouch;
-pub use table::{PlainTable, SessionTable, SessionTimes};
+pub use table::{SessionTable, SessionTimes};
+#[cfg(any(test, feature = "testing"))]
+pub use testing::PlainTable;
 
 /// One member's part in the rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

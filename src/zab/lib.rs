@@ -27,12 +27,13 @@ mod log_shape;
 mod observer;
 mod observer_master;
 mod peer;
-mod plain_leases;
 mod proposals;
 pub mod quorum;
 pub mod recovery;
 mod role;
 pub mod sync_plan;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
 pub mod vote;
 
 use std::collections::VecDeque;
@@ -43,7 +44,6 @@ use base::time::{AsMillis, millis};
 pub use heartbeat::Heartbeat;
 pub use log_shape::LogShape;
 pub use peer::{Peer, TreeVerdict};
-pub use plain_leases::PlainLeases;
 pub use proto::Txn;
 use proto::additions::hand_over::Refusal;
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
@@ -51,6 +51,8 @@ use proto::election::Notification;
 use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
 pub use role::RoleEnd;
+#[cfg(any(test, feature = "testing"))]
+pub use testing::PlainLeases;
 
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
