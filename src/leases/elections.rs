@@ -73,7 +73,7 @@ impl Leases {
         self.unleased = self.all_unleased().collect();
         self.role = Role::Looking;
         self.learners.clear();
-        self.relayed.clear();
+        self.relayed = Vec::new();
         // An observer's report must not reach the next leader without its touches, which may be lost with this role.
         if !is_enabled(InjectedBug::ReportsOutliveRole)
             && !is_enabled(InjectedBug::ReportsOutliveReadOnlyMode)

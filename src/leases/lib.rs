@@ -264,6 +264,12 @@ impl Leases {
         Some(bounds::expiry(heard_at, session.timeout, reports))
     }
 
+    /// The memory of the learners' touches that wait for the next ping or report. The driver charges that memory, because
+    /// dropping a touch could expire a live session.
+    pub fn relayed_bytes(&self) -> usize {
+        self.relayed.capacity() * size_of::<AgedTouch>()
+    }
+
     /// Whether this member grants leases on the link.
     pub fn grants(&self, link: LinkId) -> bool {
         let learner = self.learners.get(&link);

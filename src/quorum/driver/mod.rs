@@ -88,7 +88,7 @@ impl Core {
         }
     }
 
-    fn step_leases(&mut self, input: leases::Input) -> Vec<Touch> {
+    pub(crate) fn step_leases(&mut self, input: leases::Input) -> Vec<Touch> {
         self.sessions
             .step(self.now, input, &self.peer, &mut self.outbox)
     }

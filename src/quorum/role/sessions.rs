@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use base::ids::LinkId;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::memory::Reservation;
 use base::time::{PeerTime, SessionTime};
 use leases::{Input, Output};
 use pipeline::Pipeline;
@@ -32,6 +33,8 @@ pub(crate) struct Sessions {
     /// The machine's contact after the last step.
     contact: Option<SessionTime>,
     is_gate_outdated: bool,
+    /// Pays for [`leases::Leases::relayed_bytes`] from the account of the links.
+    relayed_charge: Reservation,
 }
 
 impl Sessions {
@@ -44,6 +47,7 @@ impl Sessions {
             pinged_at: None,
             contact: None,
             is_gate_outdated: false,
+            relayed_charge: pipeline.settings().memory.links.reserve(0),
         }
     }
 
@@ -74,6 +78,7 @@ impl Sessions {
         let mut leases = context.leases.lock();
         leases.step(input, &mut ctx);
         let contact = leases.contact();
+        self.relayed_charge.resize_in_steps(leases.relayed_bytes());
         drop(leases);
         self.is_gate_outdated |= contact != self.contact;
         self.contact = contact;

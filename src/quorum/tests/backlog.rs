@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::ids::LinkId;
 use base::time::{SessionTime, millis};
 use datatree::auth::perm;
 use datatree::ops;
@@ -489,6 +490,29 @@ async fn windows_of_all_learners_fit_in_the_backlogs_of_the_leader() {
     }
     let mut java = Learner::join(&member, 9888, kind, 20).await;
     assert_eq!(java.hears(PacketKind::PING).await.data_or_empty(), [0; 0]);
+    stop(&member, disk);
+}
+
+#[tokio::test]
+async fn reported_touches_are_charged_until_they_are_passed_on() {
+    const TOUCHES: usize = 65_000;
+    let dir = tempfile::tempdir().unwrap();
+    let (member, _follower, disk) = leader(dir.path(), "").await;
+    let account = &member.pipeline.settings().memory.links;
+    let of_unknown_session = Touch {
+        session_id: SESSION.0,
+        timeout_ms: 4000,
+    };
+    for last in [leases::Input::Sweep, leases::Input::RoleEnded] {
+        // The lock keeps the next ping from passing the touches on.
+        let mut core = member.core.lock();
+        let report = vec![of_unknown_session; TOUCHES];
+        core.step_leases(leases::Input::Touches(LinkId(u64::MAX), report));
+        let charged_bytes = TOUCHES * size_of::<Touch>();
+        assert!(account.used() >= charged_bytes);
+        core.step_leases(last);
+        assert!(account.used() < charged_bytes);
+    }
     stop(&member, disk);
 }
 
