@@ -267,6 +267,7 @@ impl From<Millis> for i64 {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]
