@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 use crate::Server;
 use crate::client::Client;
@@ -10,41 +12,16 @@ use crate::engine::Workload;
 use crate::tree_shape::FillTree;
 use crate::wire::{self, KEY_DIGITS, Reply, Template, body, op};
 
-/// A small, fast random generator (splitmix64). Every run has the same sequence.
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Random {
-        Random(seed)
-    }
-
-    #[inline]
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    #[inline]
-    pub(crate) fn below(&mut self, n: u64) -> u64 {
-        ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
-    }
-
-    /// Fills with random bytes, which cannot be compressed.
-    pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
-        let mut words = bytes.chunks_exact_mut(8);
-        for word in &mut words {
-            word.copy_from_slice(&self.next().to_le_bytes());
-        }
-        let rest = words.into_remainder();
-        rest.copy_from_slice(&self.next().to_le_bytes()[..rest.len()]);
-    }
+/// A uniform number in `0..end`. All generators have fixed seeds, so every run has the same sequence.
+#[inline]
+fn below(random: &mut SplitMix64, end: u64) -> u64 {
+    ((u128::from(random.next_u64()) * u128::from(end)) >> 64) as u64
 }
 
+/// Bytes that cannot be compressed.
 pub fn random_data(size: usize) -> Vec<u8> {
     let mut data = vec![0; size];
-    Random::new(1).fill(&mut data);
+    SplitMix64::seed_from_u64(1).fill_bytes(&mut data);
     data
 }
 
@@ -56,7 +33,7 @@ pub(crate) struct ReadWrite {
     value_bytes: usize,
     reads_percent: u64,
     nodes: u64,
-    random: Random,
+    random: SplitMix64,
 }
 
 impl ReadWrite {
@@ -74,7 +51,7 @@ impl ReadWrite {
             value_bytes: data.len(),
             reads_percent,
             nodes,
-            random: Random::new(2),
+            random: SplitMix64::seed_from_u64(2),
         }
     }
 
@@ -89,14 +66,15 @@ impl ReadWrite {
 
 impl Workload for ReadWrite {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        let key = self.random.below(self.nodes);
-        let reads = self.reads_percent >= 100 || self.random.below(100) < self.reads_percent;
+        let key = below(&mut self.random, self.nodes);
+        let reads = self.reads_percent >= 100 || below(&mut self.random, 100) < self.reads_percent;
         let template = if reads { &self.read } else { &self.write };
         template.put(out, xid, key);
         if !reads {
             // A log of equal values could be compressed. Only the version follows the value.
             let end = out.len() - size_of::<i32>();
-            self.random.fill(&mut out[end - self.value_bytes..end]);
+            self.random
+                .fill_bytes(&mut out[end - self.value_bytes..end]);
         }
         Some(0)
     }
@@ -233,7 +211,7 @@ pub(crate) struct Multi {
     request: Vec<u8>,
     key_positions: Vec<usize>,
     nodes: u64,
-    random: Random,
+    random: SplitMix64,
 }
 
 impl Multi {
@@ -252,7 +230,7 @@ impl Multi {
             request,
             key_positions,
             nodes,
-            random: Random::new(3),
+            random: SplitMix64::seed_from_u64(3),
         }
     }
 }
@@ -264,7 +242,7 @@ impl Workload for Multi {
         let frame = &mut out[start..];
         frame[4..8].copy_from_slice(&xid.to_be_bytes());
         // Consecutive znodes from a random start, so that every operation has a different one.
-        let first = self.random.below(self.nodes);
+        let first = below(&mut self.random, self.nodes);
         for (n, &at) in self.key_positions.iter().enumerate() {
             wire::put_key(
                 &mut frame[at..at + KEY_DIGITS],
@@ -285,7 +263,7 @@ pub(crate) struct Fill {
     next: u64,
     batch: u64,
     data: Vec<u8>,
-    random: Random,
+    random: SplitMix64,
 }
 
 impl Fill {
@@ -307,7 +285,7 @@ impl Fill {
             next: 0,
             batch: batch.max(1),
             data: vec![0; size],
-            random: Random::new(4),
+            random: SplitMix64::seed_from_u64(4),
         })
     }
 }
@@ -321,12 +299,12 @@ impl Workload for Fill {
         let first = self.next;
         self.next += n;
         if self.batch == 1 {
-            self.random.fill(&mut self.data);
+            self.random.fill_bytes(&mut self.data);
             wire::create(out, xid, &self.tree.leaf(first), &self.data, 0);
         } else {
             wire::multi(out, xid, |o| {
                 for leaf in first..first + n {
-                    self.random.fill(&mut self.data);
+                    self.random.fill_bytes(&mut self.data);
                     wire::multi_part(o, op::CREATE);
                     body::create(o, &self.tree.leaf(leaf), &self.data, 0);
                 }
@@ -352,7 +330,7 @@ impl Workload for Fill {
 pub(crate) struct SetFilled {
     tree: FillTree,
     data: Vec<u8>,
-    random: Random,
+    random: SplitMix64,
 }
 
 impl SetFilled {
@@ -360,14 +338,14 @@ impl SetFilled {
         SetFilled {
             tree: FillTree::new(leaves),
             data: random_data(size),
-            random: Random::new(5),
+            random: SplitMix64::seed_from_u64(5),
         }
     }
 }
 
 impl Workload for SetFilled {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        let leaf = self.random.below(self.tree.leaves());
+        let leaf = below(&mut self.random, self.tree.leaves());
         wire::set(out, xid, &self.tree.leaf(leaf), &self.data);
         Some(0)
     }

@@ -5,7 +5,7 @@
 //! Memory is bounded by the samples of an interval, and by the paths and intervals that are kept: about 2 MiB with the
 //! longest paths. Java has no equivalent except a log line.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -15,6 +15,8 @@ use base::metrics::Counter;
 use datatree::ops::{self, Route};
 use proto::OpCode;
 use proto::client::{MultiHeader, RequestHeader};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 /// Older requests are forgotten.
 pub const WINDOW_MAX: Duration = Duration::from_secs(60);
@@ -76,17 +78,7 @@ impl Requests {
 }
 
 thread_local! {
-    static RANDOM: Cell<u32> = const { Cell::new(0x9e37_79b9) };
-}
-
-/// Marsaglia's xorshift. Not cryptographically secure.
-fn random() -> u32 {
-    let mut x = RANDOM.get();
-    x ^= x << 13;
-    x ^= x >> 17;
-    x ^= x << 5;
-    RANDOM.set(x);
-    x
+    static RANDOM: RefCell<SplitMix64> = RefCell::new(SplitMix64::seed_from_u64(0));
 }
 
 impl HotPaths {
@@ -98,7 +90,7 @@ impl HotPaths {
     #[cold]
     pub(crate) fn note(&self, frame: &[u8]) {
         let every = self.every.load(Ordering::Relaxed);
-        if random() & every.saturating_sub(1) != 0 {
+        if RANDOM.with_borrow_mut(SplitMix64::next_u32) & every.saturating_sub(1) != 0 {
             return;
         }
         let Some(mut samples) = self.samples.try_lock() else {

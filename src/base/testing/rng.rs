@@ -1,23 +1,22 @@
 //! The only source of randomness in a simulated world: SplitMix64. The same seed gives the same run on every machine
 //! and with every compiler version.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
+
 #[derive(Clone, Debug)]
-pub struct Rng(u64);
+pub struct Rng(SplitMix64);
 
 impl Rng {
     pub fn new(seed: u64) -> Rng {
         // Keeps adjacent seeds from starting with similar output.
-        let mut rng = Rng(seed ^ 0x5851_f42d_4c95_7f2d);
+        let mut rng = Rng(SplitMix64::seed_from_u64(seed ^ 0x5851_f42d_4c95_7f2d));
         rng.next_u64();
         rng
     }
 
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// A number in `0..n`, or 0 if `n` is 0.

@@ -7,51 +7,32 @@
 
 use std::collections::BTreeSet;
 
+use base::rng::Rng;
+
 use super::cluster::Cluster;
 use super::*;
 
-/// A deterministic pseudo-random generator (SplitMix64).
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
-    }
-
-    fn one_in(&mut self, chances: u64) -> bool {
-        self.below(chances) == 0
-    }
-}
-
 fn run_with_faults(seed: u64, voters: i64) -> Cluster {
-    let mut rng = Rng(seed);
+    let mut rng = Rng::new(seed);
     let mut cluster = Cluster::new(&members(voters, 0));
     let trouble = 20 + rng.below(200);
     cluster.start_all();
     for _ in 0..6000 {
-        let turn = rng.next() as usize;
-        if !cluster.happen(turn) || rng.one_in(60) {
+        let turn = rng.next_u64() as usize;
+        if !cluster.happen(turn) || rng.below(60) == 0 {
             cluster.now += Duration::from_millis(1 + rng.below(150));
             cluster.tick_all();
         }
-        if rng.one_in(8) && cluster.leader().is_some() {
+        if rng.below(8) == 0 && cluster.leader().is_some() {
             cluster.propose(1 + rng.below(3) as u32);
         }
-        if !rng.one_in(trouble) {
+        if rng.below(trouble) != 0 {
             continue;
         }
         let id = 1 + rng.below(voters as u64) as i64;
         match rng.below(4) {
             0 => cluster.crash(id),
-            1 => cluster.break_any(rng.next() as usize),
+            1 => cluster.break_any(rng.next_u64() as usize),
             2 => cluster.purge(id),
             _ if cluster.nodes[&id].peer.is_none() => cluster.start(id),
             _ => {}

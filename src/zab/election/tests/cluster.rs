@@ -1,5 +1,7 @@
 //! Whole elections on a seeded network that drops, delays and reorders messages.
 
+use base::rng::Rng;
+
 use super::*;
 
 /// The network loses messages until this time. Afterwards all servers have to agree on a leader.
@@ -7,19 +9,6 @@ const FAULTS_END: PeerTime = PeerTime::from_millis(15_000);
 const END: PeerTime = PeerTime::from_millis(200_000);
 /// How long a server waits for its leader to lead, or a leader for a quorum to follow.
 const PATIENCE: Duration = Duration::from_secs(2);
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        // SplitMix64.
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-}
 
 struct Elector {
     election: Election,
@@ -29,7 +18,7 @@ struct Elector {
 }
 
 struct Cluster {
-    random: Random,
+    random: Rng,
     now: PeerTime,
     members: BTreeMap<i64, Elector>,
     voters: i64,
@@ -40,7 +29,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(seed: u64, voters: i64, observers: i64) -> Cluster {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         let mut text = "version=0\n".to_owned();
         for id in 1..=voters + observers {
             let role = if id > voters {
