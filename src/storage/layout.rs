@@ -22,7 +22,7 @@ use crate::StorageConfig;
 use crate::error::{DirectoryKind, StorageError};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
-use crate::lock::DirectoryLock;
+use crate::lock::{self, DirectoryLock};
 
 /// The format of the directory `ferrokeeper`. Format 1 had the log in RocksDB.
 const FORMAT: u32 = 2;
@@ -166,6 +166,11 @@ impl Locks {
         let existing = [log.own, data.own].into_iter().filter(|dir| dir.is_dir());
         let locks = existing.map(|dir| DirectoryLock::take(&dir));
         Ok(Locks(Mutex::new(locks.collect::<Result<_, _>>()?)))
+    }
+
+    /// The PID of the last process that took the locks, in the namespace of that process.
+    pub fn holder(data_dir: &Path) -> Option<i32> {
+        lock::holder(&Directory::for_data(data_dir).own)
     }
 
     /// Locks a directory that was deleted and created again.

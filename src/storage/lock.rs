@@ -4,7 +4,7 @@
 //! process exits, so a stale file is harmless. Java takes no lock, and two servers on one directory destroy the data.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use crate::error::StorageError;
@@ -34,12 +34,9 @@ impl DirectoryLock {
         let is_taken = |lock: &_| matches!(lock, Err(TryLockError::WouldBlock));
         // Some network file systems cannot lock directories: only `WouldBlock` is an error.
         if is_taken(&locked) || is_taken(&directory.try_lock()) {
-            let mut text = String::new();
-            // The holder may not have written its PID yet.
-            let read = file.take(64).read_to_string(&mut text);
-            let holder = match read {
-                Ok(_) if !text.trim().is_empty() => format!("pid {}", text.trim()),
-                _ => "pid unknown".to_owned(),
+            let holder = match holder(dir) {
+                Some(pid) => format!("pid {pid}"),
+                None => "pid unknown".to_owned(),
             };
             let dir = dir.to_path_buf();
             return Err(StorageError::InUse { dir, holder });
@@ -47,13 +44,19 @@ impl DirectoryLock {
         if let Err(TryLockError::Error(source)) = locked {
             return Err(failed(source));
         }
-        // The PID is only for the message above, so ignore errors: a full disk must not prevent startup.
+        // The PID is only a hint, so ignore errors: a full disk must not prevent startup.
         let _ = file
             .set_len(0)
             .and_then(|()| file.seek(SeekFrom::Start(0)))
             .and_then(|_| writeln!(file, "{}", std::process::id()));
         Ok(Self { file, directory })
     }
+}
+
+/// The PID of the last process that locked `dir`. `None` if the holder has not written its PID yet.
+pub(crate) fn holder(dir: &Path) -> Option<i32> {
+    let file = File::open(dir.join("LOCK")).ok()?;
+    io::read_to_string(file.take(64)).ok()?.trim().parse().ok()
 }
 
 impl Drop for DirectoryLock {
