@@ -20,6 +20,7 @@ use base::time::WallTime;
 use bytes::{Buf, Bytes, BytesMut};
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 use rustls::pki_types::CertificateDer;
+use security::tls::PeerError;
 use security::tls::context::Context;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -250,7 +251,7 @@ impl HttpPort {
         };
         let check = move || users.check_client(&chain).map(|()| chain);
         let checked = self.checks.run(remote.ip(), check).await?;
-        let untrusted = |why: &String| tracing::info!(%remote, "client certificate not accepted as a user identity: {why}");
+        let untrusted = |why: &PeerError| tracing::info!(%remote, "client certificate not accepted as a user identity: {why}");
         Ok(checked.inspect_err(untrusted).unwrap_or_default())
     }
 

@@ -59,6 +59,24 @@ enum Piece {
     Number(usize),
 }
 
+/// A mistake in `security.auth_to_local`.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleError {
+    /// With the text from the invalid rule onwards.
+    #[error("Invalid rule: {0:?}; rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g")]
+    Syntax(String),
+    #[error("invalid pattern {0:?}: {1}")]
+    Pattern(String, regex_lite::Error),
+    #[error("a $ in {0:?} is not followed by a number")]
+    NoNumber(String),
+    #[error("${number} in {text:?}: out of range, the maximum is ${most}")]
+    OutOfRange {
+        number: usize,
+        text: String,
+        most: usize,
+    },
+}
+
 /// A client asked to act as another principal, which is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{client} may not act as {asserted:?}")]
@@ -80,7 +98,7 @@ impl LocalNames {
         default_realm: &str,
         removes_host: bool,
         removes_realm: bool,
-    ) -> Result<LocalNames, String> {
+    ) -> Result<LocalNames, RuleError> {
         Ok(LocalNames {
             rules: parse(rules)?,
             default_realm: default_realm.to_owned(),
@@ -129,10 +147,10 @@ impl LocalNames {
 }
 
 impl Pattern {
-    fn new(components: usize, rule: &Captures<'_>) -> Result<Pattern, String> {
+    fn new(components: usize, rule: &Captures<'_>) -> Result<Pattern, RuleError> {
         let part = |name| rule.name(name).map(|found| found.as_str());
         let regex = |pattern: &str, whole: &str| {
-            Regex::new(whole).map_err(|why| format!("invalid pattern {pattern:?}: {why}"))
+            Regex::new(whole).map_err(|why| RuleError::Pattern(pattern.to_owned(), why))
         };
         let substitution = part("from").map(|from| {
             let from = regex(from, from)?;
@@ -174,13 +192,12 @@ fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> 
     pieces.iter().map(piece).collect()
 }
 
-fn parse(text: &str) -> Result<Vec<Rule>, String> {
-    const EXPECTED: &str = "rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g";
+fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
     let syntax = Regex::new(RULE).expect("the pattern is valid");
     let mut rules = Vec::new();
     let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
-        let invalid = || format!("Invalid rule: {rest:?}; {EXPECTED}");
+        let invalid = || RuleError::Syntax(rest.to_owned());
         let rule = syntax.captures(rest).ok_or_else(invalid)?;
         rules.push(match rule.name("components").map(|n| n.as_str().parse()) {
             None => Rule::Default,
@@ -194,8 +211,8 @@ fn parse(text: &str) -> Result<Vec<Rule>, String> {
 
 /// In a format, all digits after a `$` belong to the number. A replacement follows Java's `Matcher.appendReplacement`:
 /// `\` escapes the next character, and `$n` consumes further digits only while they form a valid group number.
-fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, String> {
-    let no_number = || format!("a $ in {text:?} is not followed by a number");
+fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, RuleError> {
+    let no_number = || RuleError::NoNumber(text.to_owned());
     let digit = |c: char| Some(c.to_digit(10)? as usize);
     let mut pieces = Vec::new();
     let mut rest = text.chars().peekable();
@@ -211,9 +228,8 @@ fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, S
                     rest.next();
                 }
                 if number > most {
-                    return Err(format!(
-                        "${number} in {text:?}: out of range, the maximum is ${most}"
-                    ));
+                    let text = text.to_owned();
+                    return Err(RuleError::OutOfRange { number, text, most });
                 }
                 Piece::Number(number)
             }
@@ -335,7 +351,9 @@ mod tests {
             ),
             ("RULE:[1:$1](a(?=b)", "invalid pattern \"a(?=b\""),
         ] {
-            let error = LocalNames::new(rules, "R", false, false).unwrap_err();
+            let error = LocalNames::new(rules, "R", false, false)
+                .unwrap_err()
+                .to_string();
             assert!(error.starts_with(expected), "{rules}: {error}");
         }
     }

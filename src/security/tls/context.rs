@@ -22,7 +22,7 @@ use super::session_cache::Resumable;
 use super::store::{self, KeyEntry, StoreError};
 use super::trust::{ClientVerifier, Purpose, Trust};
 use super::x509::Certificate;
-use super::{ciphers, names};
+use super::{PeerError, ciphers, names};
 use crate::dns::reverse_lookup;
 
 pub struct Context {
@@ -49,7 +49,7 @@ pub struct Current {
 impl Current {
     /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
     /// certificate, which may have expired since.
-    pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), String> {
+    pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
         let (true, Some(trust)) = (session.is_resumed(), &self.trust) else {
             return Ok(());
         };
@@ -62,7 +62,7 @@ impl Current {
             // Otherwise the client would resume again. A full handshake reports the reason to the client, or gets a new
             // certificate.
             self.resumable.forget_all();
-            why.to_string()
+            why.into()
         })
     }
 }
@@ -114,7 +114,7 @@ impl Context {
         address: IpAddr,
         host: Option<&str>,
         trust: &Current,
-    ) -> Result<(), String> {
+    ) -> Result<(), PeerError> {
         let (trust, verifies) = match host {
             Some(_) => (&trust.trust_in_servers, self.settings.verify_server_host),
             None => (&trust.trust, self.settings.verify_client_host),
@@ -133,12 +133,11 @@ impl Context {
     }
 
     /// Checks a client certificate that was accepted in a handshake with other settings. Blocks.
-    pub fn check_client(&self, chain: &[CertificateDer<'static>]) -> Result<(), String> {
+    pub fn check_client(&self, chain: &[CertificateDer<'static>]) -> Result<(), PeerError> {
         let current = self.current();
-        let trust = current.trust.as_ref().ok_or("there is no trust store")?;
-        let (own, others) = chain.split_first().ok_or("there is no certificate")?;
-        let checked = trust.check(own, others, Purpose::Client, UnixTime::now());
-        checked.map_err(|why| why.to_string())?;
+        let trust = current.trust.as_ref().ok_or(PeerError::NoTrustStore)?;
+        let (own, others) = chain.split_first().ok_or(PeerError::NoCertificate)?;
+        trust.check(own, others, Purpose::Client, UnixTime::now())?;
         if self.settings.crl {
             self.lists.check(chain, trust)
         } else {
@@ -154,7 +153,7 @@ impl Context {
 
     /// Checks the IP address first, then the name: the host that was dialled, or else the reverse DNS name of the
     /// address.
-    fn check_host(&self, own: &[u8], address: IpAddr, host: Option<&str>) -> Result<(), String> {
+    fn check_host(&self, own: &[u8], address: IpAddr, host: Option<&str>) -> Result<(), PeerError> {
         let by_address = names::check_host(own, &address.to_string());
         let name = host.filter(|host| host.parse::<IpAddr>().is_err());
         match (by_address, name) {
@@ -162,8 +161,9 @@ impl Context {
             (Err(_), Some(name)) => names::check_host(own, name),
             (Err(why), None) if !self.settings.reverse_lookup => Err(why),
             (Err(why), None) => match reverse_lookup(address) {
-                Some(name) => names::check_host(own, &name).map_err(|e| format!("{why}; {e}")),
-                None => Err(format!("{why}, which has no verified reverse DNS name")),
+                Some(name) => names::check_host(own, &name)
+                    .map_err(|e| PeerError::OtherAddressAndName(why.into(), e.into())),
+                None => Err(PeerError::OtherAddress(why.into())),
             },
         }
     }

@@ -11,6 +11,7 @@ mod constraints;
 mod contents;
 pub mod context;
 mod der;
+mod error;
 mod jks;
 pub mod names;
 mod pbes2;
@@ -22,6 +23,8 @@ mod session_cache;
 pub mod store;
 mod trust;
 mod x509;
+
+pub use error::PeerError;
 
 #[cfg(test)]
 mod tests;

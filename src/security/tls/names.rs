@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use super::PeerError;
 use super::der::Element;
 use super::x509::{self, Attribute, Certificate, GeneralName, Name};
 
@@ -30,14 +31,14 @@ const GENERAL: u8 = 27;
 const BMP: u8 = 30;
 
 /// The certificate's subject in RFC 2253 form, with the most specific RDN first.
-pub fn subject_of(certificate: &[u8]) -> Result<String, String> {
+pub fn subject_of(certificate: &[u8]) -> Result<String, PeerError> {
     let parts = parse(certificate)?.subject.parts.into_iter().rev();
     let parts = parts.map(|part| Vec::from_iter(part.iter().map(rfc2253)).join("+"));
     Ok(Vec::from_iter(parts.skip_while(String::is_empty)).join(","))
 }
 
-fn parse(certificate: &[u8]) -> Result<Certificate<'_>, String> {
-    Certificate::parse(certificate).ok_or_else(|| "the certificate cannot be read".to_owned())
+fn parse(certificate: &[u8]) -> Result<Certificate<'_>, PeerError> {
+    Certificate::parse(certificate).ok_or(PeerError::Malformed)
 }
 
 fn rfc2253(Attribute { kind, value }: &Attribute<'_>) -> String {
@@ -71,7 +72,7 @@ fn escaped(value: &str) -> String {
 }
 
 /// Checks that a certificate is valid for a host: by the alternative names or, if there are none, by the common name.
-pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
+pub fn check_host(certificate: &[u8], host: &str) -> Result<(), PeerError> {
     let certificate = parse(certificate)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let names = certificate.extensions.alternative_names.iter();
@@ -81,12 +82,13 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
     if names.is_empty() {
         return match common_name(&certificate.subject) {
             Some(common) if matches(host, &common) => Ok(()),
-            Some(common) => Err(format!(
-                "the certificate is for {common}, not for <{host}>, and has no subject alternative names"
-            )),
-            None => Err(format!(
-                "the certificate has no name to match against <{host}>"
-            )),
+            Some(name) => Err(PeerError::OtherCommonName {
+                name,
+                host: host.to_owned(),
+            }),
+            None => Err(PeerError::NoName {
+                host: host.to_owned(),
+            }),
         };
     }
     let address: Option<IpAddr> = host.parse().ok();
@@ -99,11 +101,10 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
     if fits {
         return Ok(());
     }
-    let listed: Vec<String> = names.iter().map(|name| printed(name)).collect();
-    Err(format!(
-        "the certificate is for {}, not for <{host}>",
-        listed.join(", ")
-    ))
+    Err(PeerError::OtherHost {
+        names: names.into_iter().map(printed).collect(),
+        host: host.to_owned(),
+    })
 }
 
 /// The most specific common name.

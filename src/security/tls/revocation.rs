@@ -12,6 +12,7 @@ use base::locks::Mutex;
 use hashbrown::HashMap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
+use super::PeerError;
 use super::aws_lc::{self, Crl, X509};
 use super::trust::Trust;
 use super::x509::Certificate;
@@ -35,7 +36,6 @@ const REDIRECTS_MAX: usize = 8;
 /// How many distribution points are cached. At the limit, the least recently used is evicted.
 const LISTS_MAX: usize = 32;
 
-const REVOKED: &str = "the certificate, or a CA in its chain, is revoked";
 const NO_LIST: &str = "not a valid CRL";
 
 /// A CRL, or the reason why there is none.
@@ -71,15 +71,14 @@ impl CrlCache {
         &self,
         shown: &[CertificateDer<'static>],
         trust: &Trust,
-    ) -> Result<(), String> {
-        let chain = trust.chain(shown).map_err(|e| e.to_string())?;
+    ) -> Result<(), PeerError> {
+        let chain = trust.chain(shown)?;
         let began = Instant::now();
         let now = UnixTime::now().as_secs().cast_signed();
         // Check top down, so that no URL named below a revoked CA is fetched: such a URL could be any host or file.
         // The trust anchor is not checked.
         for (depth, link) in chain.iter().enumerate().rev().skip(1) {
-            let certificate =
-                Certificate::parse(link.der()).ok_or("a certificate cannot be read")?;
+            let certificate = Certificate::parse(link.der()).ok_or(PeerError::Malformed)?;
             let places = &certificate.extensions.revocation_lists;
             self.judge(places, began, |list| is_listed(&chain[depth..], list, now))?;
         }
@@ -92,10 +91,12 @@ impl CrlCache {
         places: &[&str],
         began: Instant,
         is_listed: impl Fn(&Crl) -> Result<bool, String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PeerError> {
         let places = &places[..places.len().min(DISTRIBUTION_POINTS_MAX)];
         if places.is_empty() {
-            return Err(unknown("it has no CRL distribution point"));
+            return Err(PeerError::RevocationUnknown(
+                "it has no CRL distribution point".to_owned(),
+            ));
         }
         let mut why = Vec::new();
         // A host that failed recently is retried only if no other host gives a verdict.
@@ -103,7 +104,7 @@ impl CrlCache {
             why.clear();
             for (place, list) in places.iter().zip(self.get_all(places, began, retries)) {
                 match list.and_then(|list| self.ask(place, list, &is_listed)) {
-                    Ok(true) => return Err(REVOKED.to_owned()),
+                    Ok(true) => return Err(PeerError::Revoked),
                     Ok(false) => {}
                     Err(e) => why.push(format!("{place}: {e}")),
                 }
@@ -112,7 +113,7 @@ impl CrlCache {
                 return Ok(());
             }
         }
-        Err(unknown(&why.join("; ")))
+        Err(PeerError::RevocationUnknown(why.join("; ")))
     }
 
     /// Checks the fetched CRL and the cached ones. An on-path attacker can send any CRL, including an old one with a
@@ -220,10 +221,6 @@ fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
         return Err("the CRL has expired".to_owned());
     }
     aws_lc::is_revoked(chain, list).map_err(|e| e.to_string())
-}
-
-fn unknown(why: &str) -> String {
-    format!("the certificate's revocation status is not known: {why}")
 }
 
 fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
@@ -422,7 +419,7 @@ mod tests {
         let named = Certificate::parse(&shown[1]).unwrap().extensions;
         assert_eq!(named.revocation_lists.len(), 1);
         let lists = CrlCache::default();
-        let told = lists.check(&shown, &trust).unwrap_err();
+        let told = lists.check(&shown, &trust).unwrap_err().to_string();
         assert!(told.ends_with("it has no CRL distribution point"), "{told}");
         assert!(lists.cached.lock().is_empty());
     }
@@ -442,8 +439,8 @@ mod tests {
             lists.check(&certificates("chains/by-stolen.pem"), &trust)
         };
         assert_eq!(judge(Some("before")), Ok(()));
-        assert!(judge(Some("revoking")).unwrap_err().ends_with("is revoked"));
-        assert!(judge(None).unwrap_err().contains("is not known"));
+        assert_eq!(judge(Some("revoking")), Err(PeerError::Revoked));
+        assert!(matches!(judge(None), Err(PeerError::RevocationUnknown(_))));
     }
 
     #[test]
@@ -453,7 +450,7 @@ mod tests {
         let list = crl("revoking");
         lists.place("test:revoking", Instant::now()).lock().list = Some(list);
         let told = lists.check(&certificates("chains/by-stolen.pem"), &trust);
-        assert_eq!(told, Err(REVOKED.to_owned()));
+        assert_eq!(told, Err(PeerError::Revoked));
         assert_eq!(lists.cached.lock().len(), 1);
     }
 
@@ -470,7 +467,7 @@ mod tests {
     }
 
     /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror` and `below`.
-    fn judged(name: &str, files: &[&str]) -> Result<(), String> {
+    fn judged(name: &str, files: &[&str]) -> Result<(), PeerError> {
         let trust = trusting(&["listing"]);
         let lists = CrlCache::default();
         for (place, file) in ["first", "mirror", "below"].into_iter().zip(files) {
@@ -485,8 +482,8 @@ mod tests {
     fn version_1_and_scoped_crls_are_accepted() {
         for list in ["version-1", "of-this-place"] {
             assert_eq!(judged("unlisted", &[list]), Ok(()), "{list}");
-            assert_eq!(judged("listed", &[list]), Err(REVOKED.to_owned()));
-            assert_eq!(judged("listed", &["none", list]), Err(REVOKED.to_owned()));
+            assert_eq!(judged("listed", &[list]), Err(PeerError::Revoked));
+            assert_eq!(judged("listed", &["none", list]), Err(PeerError::Revoked));
         }
     }
 
@@ -537,10 +534,10 @@ mod tests {
             lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
         };
         assert_eq!(judged("listed", "none"), Ok(()));
-        assert_eq!(judged("listed", "version-1"), Err(REVOKED.to_owned()));
+        assert_eq!(judged("listed", "version-1"), Err(PeerError::Revoked));
         for list in ["forged", "expired", "delta"] {
             assert_eq!(judged("unlisted", list), Ok(()), "{list}");
-            assert_eq!(judged("listed", list), Err(REVOKED.to_owned()));
+            assert_eq!(judged("listed", list), Err(PeerError::Revoked));
         }
     }
 

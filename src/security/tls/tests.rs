@@ -270,7 +270,9 @@ fn hosts_are_matched_against_the_certificate() {
     for host in ["localhost", "LOCALHOST", "127.0.0.1", "::1", "[::1]"] {
         assert_eq!(names::check_host(&server, host), Ok(()), "{host}");
     }
-    let told = names::check_host(&server, "10.0.0.1").unwrap_err();
+    let told = names::check_host(&server, "10.0.0.1")
+        .unwrap_err()
+        .to_string();
     assert_eq!(
         told,
         "the certificate is for localhost, 127.0.0.1, ::1, not for <10.0.0.1>"
@@ -435,7 +437,7 @@ fn resumed_session_needs_an_unexpired_certificate() {
         assert_eq!(server.check_resumed(&second, now), Ok(()));
         let third = come();
         assert!(third.is_resumed());
-        let refused = server.check_resumed(&third, later).unwrap_err();
+        let refused = server.check_resumed(&third, later).unwrap_err().to_string();
         assert!(refused.contains("invalid peer certificate"), "{refused}");
         assert!(!come().is_resumed(), "it has to show one again");
     }
@@ -631,7 +633,7 @@ fn revoked_certificates_are_found_in_their_list() {
     assert_eq!(context.check_peer(&[], address, None, &current), Ok(()));
     // The certificates name a web server that does not exist.
     let told = context.check_peer(&chain("bob.pem"), address, None, &current);
-    let told = told.unwrap_err();
+    let told = told.unwrap_err().to_string();
     assert!(told.contains("revocation status is not known"), "{told}");
     let list = Crl::parse(&std::fs::read(data("revoked.crl")).unwrap()).unwrap();
     let trust = trust_of(certificates("ca.pem"));
