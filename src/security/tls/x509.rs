@@ -1,5 +1,5 @@
 //! Reads the names, dates, key and purposes of a certificate (RFC 5280). Validates nothing: that is done in `aws_lc`.
-//! Corresponds to Java's `X509CertImpl`.
+//! Corresponds to Java's `X509CertImpl`, and is as lenient: the crates for X.509 reject some certificates that Java accepts.
 
 use std::ops::RangeInclusive;
 
@@ -213,7 +213,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::tls::tests::certificates;
+    use crate::tls::names::subject_of;
+    use crate::tls::tests::{certificates, written};
 
     fn der(name: &str) -> Vec<u8> {
         certificates(&format!("{name}.pem")).remove(0).to_vec()
@@ -242,6 +243,55 @@ mod tests {
             server.validity.end() - server.validity.start(),
             hundred_years
         );
+    }
+
+    /// An unsigned certificate with the given start of its validity, RDN and extension.
+    fn unusual(not_before: &[u8], rdn: &[&[u8]], extension: &[&[u8]]) -> Vec<u8> {
+        let empty = written(SEQUENCE, &[]);
+        let validity = [
+            written(UTC_TIME, &[not_before]),
+            written(GENERALIZED_TIME, &[b"99991231235959Z"]),
+        ];
+        let extensions = written(SEQUENCE, &[&written(SEQUENCE, extension)]);
+        let fields = [
+            written(field(0), &[&[INTEGER, 1, 2]]),
+            // A serial number with a leading zero.
+            written(INTEGER, &[&[0, 1]]),
+            empty.clone(),
+            empty.clone(),
+            written(SEQUENCE, &[&validity.concat()]),
+            written(SEQUENCE, &[&written(SET, rdn)]),
+            empty,
+            written(field(3), &[&extensions]),
+        ];
+        written(SEQUENCE, &[&written(SEQUENCE, &[&fields.concat()])])
+    }
+
+    /// Java 17 accepts each of these oddities, and prints these subjects. `x509-cert` 0.3 rejects the date, the serial
+    /// number, the UniversalString and the BOOLEAN, and sorts the RDN. `x509-parser` 0.18 rejects the key usage.
+    #[test]
+    fn oddities_that_java_accepts_are_parsed() {
+        let attribute = |kind, tag, value: &[u8]| {
+            let kind = [OBJECT_IDENTIFIER, 3, 0x55, 4, kind];
+            written(SEQUENCE, &[&kind, &written(tag, &[value])])
+        };
+        let key_usage: [&[u8]; 3] = [
+            &[OBJECT_IDENTIFIER, 3, 0x55, 0x1d, 15],
+            // True, but not as 0xff.
+            &[BOOLEAN, 1, 1],
+            // One of the seven unused bits is set.
+            &[OCTET_STRING, 4, BIT_STRING, 2, 7, 0xa0],
+        ];
+        let universal = attribute(3, 28, b"\0\0\0a");
+        let der = unusual(b"691231235959Z", &[&universal], &key_usage);
+        let certificate = Certificate::parse(&der).unwrap();
+        assert_eq!(*certificate.validity.start(), -1);
+        assert!(!certificate.extensions.forbids_signing);
+        assert_eq!(subject_of(&der).unwrap(), "CN=#1c0400000061");
+
+        let unsorted = [attribute(10, 12, b"zz"), attribute(3, 12, b"a")].concat();
+        let der = unusual(b"200101000000Z", &[&unsorted], &key_usage);
+        assert_eq!(subject_of(&der).unwrap(), "O=zz+CN=a");
     }
 
     #[test]
