@@ -180,7 +180,7 @@ fn session(client: &Client, out: &mut String) -> fmt::Result {
     };
     write!(out, ",sid=0x{:x}", stats.session_id)?;
     write!(out, ",lop={}", stats.last_operation)?;
-    write!(out, ",est={}", stats.established)?;
+    write!(out, ",est={}", stats.established.as_millis())?;
     write!(out, ",to={}", stats.session_timeout)?;
     if stats.last_cxid >= 0 {
         write!(out, ",lcxid=0x{:x}", stats.last_cxid)?;
