@@ -16,7 +16,7 @@ use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use base::version;
 use config::MetricsProvider;
 use net::fair_semaphore::FairSemaphore;
-use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, StatusCode, Transport};
 use net::resolve::resolve;
 use security::tls::context::Context;
 
@@ -166,8 +166,8 @@ impl Scrapes {
     async fn scrape(&self, remote: IpAddr, wanted: Vec<String>) -> Response {
         let text = self.text.clone();
         match self.pool.run(remote, move || text(wanted)).await {
-            Ok(text) => Response::new(200, CONTENT_TYPE, text),
-            Err(_) => Response::of_status(500),
+            Ok(text) => Response::new(StatusCode::OK, CONTENT_TYPE, text),
+            Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
         }
     }
 }
@@ -177,10 +177,10 @@ impl Site for Scrapes {
         Box::pin(async move {
             let head = &request.head;
             if head.path != "/metrics" {
-                return Response::of_status(404);
+                return Response::of_status(StatusCode::NOT_FOUND);
             }
-            if !matches!(&*head.method, "GET" | "HEAD") {
-                return Response::of_status(405).with("Allow", "GET, HEAD");
+            if !head.is_get() {
+                return Response::not_allowed("GET, HEAD");
             }
             // Not streamed: even the full set of metrics is small.
             self.scrape(request.remote.ip(), wanted(&head.query)).await
@@ -221,7 +221,7 @@ mod tests {
         };
         assert_eq!(
             site.scrape([10, 0, 0, 1].into(), Vec::new()).await.status,
-            200
+            StatusCode::OK
         );
     }
 }

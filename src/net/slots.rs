@@ -118,7 +118,8 @@ impl ConnectionSlot {
     /// always has more input would keep its slot forever.
     pub async fn pause(&self) -> io::Result<()> {
         self.waits(true);
-        tokio::task::yield_now().await;
+        // In a task of its own, because any other wake-up of this task would end the yield early.
+        tokio::spawn(tokio::task::yield_now()).await?;
         if self.waits(false) {
             Ok(())
         } else {

@@ -161,7 +161,9 @@ mod tests {
     use std::net::SocketAddr;
 
     use config::{SourceFile, Sources, SystemProperties};
-    use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+    use net::http::{
+        Body, HttpPort, Request, Response, ResponseFuture, Site, StatusCode, Transport,
+    };
 
     use super::*;
 
@@ -200,9 +202,9 @@ mod tests {
     impl Site for ForUsers {
         fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
             let status = if request.certificates.is_empty() {
-                401
+                StatusCode::UNAUTHORIZED
             } else {
-                200
+                StatusCode::OK
             };
             Box::pin(async move { Response::of_status(status) })
         }

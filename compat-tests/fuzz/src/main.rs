@@ -29,7 +29,6 @@ mod certificate;
 mod digest_md5;
 mod election;
 mod frames;
-mod http;
 mod java_log;
 mod membership;
 mod quorum;
@@ -39,8 +38,7 @@ mod snapshot;
 mod transactions;
 
 targets! {
-    certificate, digest_md5, election, frames, http, java_log, membership, quorum, records, requests, snapshot,
-    transactions
+    certificate, digest_md5, election, frames, java_log, membership, quorum, records, requests, snapshot, transactions
 }
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {

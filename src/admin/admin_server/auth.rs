@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use config::ClientAuth;
 use datatree::access::{Forbidden, NEEDS_SUPER_USER};
 use datatree::auth::{AuthOutcome, Id, Providers, scheme};
-use net::http::Request;
+use net::http::{Request, StatusCode};
 use security::tls::names;
 
 use crate::access;
@@ -19,10 +19,10 @@ pub(crate) enum Denied {
 }
 
 impl Denied {
-    pub(crate) fn status(self) -> u16 {
+    pub(crate) fn status(self) -> StatusCode {
         match self {
-            Denied::Missing | Denied::NotAuthenticated => 401,
-            Denied::Forbidden(_) => 403,
+            Denied::Missing | Denied::NotAuthenticated => StatusCode::UNAUTHORIZED,
+            Denied::Forbidden(_) => StatusCode::FORBIDDEN,
         }
     }
 
@@ -86,8 +86,10 @@ fn parts(given: &str) -> Option<(&str, Option<&str>)> {
 /// The client's address. Anyone can send `X-Forwarded-For`, so the header is only trusted if configured.
 fn address(request: &Request, trusts_forwarded_for: bool) -> IpAddr {
     let remote = request.remote.ip();
-    let forwarded = request.head.last_header("x-forwarded-for");
+    let forwarded = request.head.headers.get_all("x-forwarded-for");
     forwarded
+        .iter()
+        .next_back()
         .filter(|_| trusts_forwarded_for)
         // The proxy appends an entry, either to the existing header or as a new header, so the last entry is the
         // proxy's.
@@ -98,30 +100,21 @@ fn address(request: &Request, trusts_forwarded_for: bool) -> IpAddr {
 
 #[cfg(test)]
 mod tests {
-    use net::http::head;
-
     use super::*;
+    use crate::testing::http_get;
 
     #[test]
     fn client_cannot_spoof_its_address() {
-        let of = |lines: &str| {
-            let text = format!("GET / HTTP/1.0\r\n{lines}\r\n");
-            let (head, _) = head::parse(text.as_bytes())
-                .expect("it is valid")
-                .expect("it is whole");
-            let request = Request {
-                head,
-                remote: ([10, 0, 0, 1], 1).into(),
-                is_secure: false,
-                certificates: Vec::new(),
-            };
+        let of = |lists: &[&str]| {
+            let headers = Vec::from_iter(lists.iter().map(|list| ("X-Forwarded-For", *list)));
+            let request = http_get("/", &headers);
             [true, false].map(|trusts| address(&request, trusts).to_string())
         };
-        assert_eq!(of(""), ["10.0.0.1", "10.0.0.1"]);
-        let in_one = of("X-Forwarded-For: 10.0.0.9, 192.0.2.1\r\n");
+        assert_eq!(of(&[]), ["10.0.0.1", "10.0.0.1"]);
+        let in_one = of(&["10.0.0.9, 192.0.2.1"]);
         assert_eq!(in_one, ["192.0.2.1", "10.0.0.1"]);
         // HAProxy adds a separate header.
-        let in_two = of("X-Forwarded-For: 10.0.0.9\r\nX-Forwarded-For: 192.0.2.1\r\n");
+        let in_two = of(&["10.0.0.9", "192.0.2.1"]);
         assert_eq!(in_two, ["192.0.2.1", "10.0.0.1"]);
     }
 

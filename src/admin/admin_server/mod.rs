@@ -25,11 +25,13 @@ use datatree::access::{Forbidden, Right};
 use host::Hosts;
 use limiter::Limiter;
 use net::http::head::Head;
-use net::http::{Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+use net::http::{
+    Body, Content, HttpPort, Method, Request, Response, ResponseFuture, Site, StatusCode, Transport,
+};
 use net::resolve::resolve;
 use net::slots::ConnectionSlots;
 use proto::four_letter::NOT_SERVING;
-use response::{HTML, JSON, TEXT, json, not_allowed};
+use response::{HTML, JSON, TEXT, json};
 use security::tls::context::Context;
 use serde_json::json;
 
@@ -116,24 +118,28 @@ impl AdminServer {
 
     async fn route(&self, request: &Request, body: &mut Body<'_>) -> Response {
         let head = &request.head;
-        let is_get = matches!(&*head.method, "GET" | "HEAD");
         let probe = match &*head.path {
             "/live" => Some((true, "live")),
             "/ready" => Some(self.readiness()),
             _ => None,
         };
         if let Some((good, word)) = probe {
-            return if is_get {
-                Response::new(if good { 200 } else { 503 }, TEXT, format!("{word}\n"))
+            return if head.is_get() {
+                let status = if good {
+                    StatusCode::OK
+                } else {
+                    StatusCode::SERVICE_UNAVAILABLE
+                };
+                Response::new(status, TEXT, format!("{word}\n"))
             } else {
-                not_allowed("GET, HEAD")
+                Response::not_allowed("GET, HEAD")
             };
         }
         if !self.hosts.allow(request) {
             let remote = request.remote;
             let path = &head.path;
             tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
-            return json(403, &response::error(OTHER_NAME));
+            return json(StatusCode::FORBIDDEN, &response::error(OTHER_NAME));
         }
         if let Some(response) = self.dashboard.respond(request, body).await {
             return response;
@@ -144,11 +150,11 @@ impl AdminServer {
             url => head.path.strip_prefix(url),
         };
         match behind {
-            Some("" | "/") if is_get || head.method == "POST" => {
-                Response::new(200, HTML, commands::links(command_url))
+            Some("" | "/") if head.is_get() || head.method == Method::POST => {
+                Response::new(StatusCode::OK, HTML, commands::links(command_url))
             }
             Some(rest) if rest.starts_with('/') => self.command(&rest[1..], request, body).await,
-            _ => Response::of_status(404),
+            _ => Response::of_status(StatusCode::NOT_FOUND),
         }
     }
 
@@ -170,17 +176,17 @@ impl AdminServer {
     }
 
     async fn command(&self, name: &str, request: &Request, body: &mut Body<'_>) -> Response {
-        let is_post = match &*request.head.method {
-            "GET" | "HEAD" => false,
-            "POST" => true,
-            _ => return not_allowed("GET, HEAD, POST"),
+        let is_post = match request.head.method {
+            Method::GET | Method::HEAD => false,
+            Method::POST => true,
+            _ => return Response::not_allowed("GET, HEAD, POST"),
         };
         let Some(command) = commands::find(name) else {
             let error = format!("Unknown command: {name}");
-            return bare(200, name, Some(&error));
+            return bare(StatusCode::OK, name, Some(&error));
         };
         if command.needs_server && self.status.role().is_none() {
-            return bare(200, name, Some(NOT_SERVING));
+            return bare(StatusCode::OK, name, Some(NOT_SERVING));
         }
         let right = match command.action {
             Action::Snapshot if is_streaming(request) => Some(Right::ReadTree),
@@ -196,7 +202,7 @@ impl AdminServer {
         if is_post != command.is_post() {
             let method = if command.is_post() { "POST" } else { "GET" };
             let error = format!("{} takes {method}", command.name());
-            let response = bare(405, command.name(), Some(&error));
+            let response = bare(StatusCode::METHOD_NOT_ALLOWED, command.name(), Some(&error));
             return response.with("Allow", method);
         }
         match command.action {
@@ -209,26 +215,30 @@ impl AdminServer {
                     &pools.cheap
                 };
                 match pool.run(request.remote.ip(), run).await {
-                    Ok(text) => Response::new(200, JSON, text),
-                    Err(_) => Response::of_status(500),
+                    Ok(text) => Response::new(StatusCode::OK, JSON, text),
+                    Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
                 }
             }
             Action::List(reply) => {
                 let list = self.reply(command, reply, request);
                 match self.status.pools.list(request.remote.ip(), list).await {
-                    Ok(Ok(text)) => Response::new(200, JSON, text),
-                    Ok(Err(why)) => bare(503, command.name(), Some(&why.to_string())),
-                    Err(_) => Response::of_status(500),
+                    Ok(Ok(text)) => Response::new(StatusCode::OK, JSON, text),
+                    Ok(Err(why)) => bare(
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        command.name(),
+                        Some(&why.to_string()),
+                    ),
+                    Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
                 }
             }
             Action::Snapshot => self.snapshot(command, request).await,
             Action::Restore => self.restore(command, request, body).await,
             Action::Shed => match shed::shed(&self.status.pipeline, body).await {
-                Ok(done) => json(200, &commands::finished(done, command.name())),
-                Err(why) => bare(400, command.name(), Some(why)),
+                Ok(done) => json(StatusCode::OK, &commands::finished(done, command.name())),
+                Err(why) => bare(StatusCode::BAD_REQUEST, command.name(), Some(why)),
             },
             Action::Children => match self.dashboard.children(request).await {
-                Ok(list) => json(200, &commands::finished(list, command.name())),
+                Ok(list) => json(StatusCode::OK, &commands::finished(list, command.name())),
                 Err(denied) => deny(name, request, denied),
             },
         }
@@ -265,11 +275,11 @@ impl AdminServer {
         let without_members = |status| bare(status, command.name(), None);
         if !self.status.config.admin.snapshot_enabled {
             tracing::warn!("Snapshot command is disabled");
-            return without_members(503);
+            return without_members(StatusCode::SERVICE_UNAVAILABLE);
         }
         if !self.snapshots.allow() {
             metrics.snapshot_rate_limited_count.increment();
-            return without_members(429);
+            return without_members(StatusCode::TOO_MANY_REQUESTS);
         }
         let streaming = is_streaming(request);
         // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
@@ -279,7 +289,7 @@ impl AdminServer {
             None
         };
         if streaming && slot.is_none() {
-            return without_members(503);
+            return without_members(StatusCode::SERVICE_UNAVAILABLE);
         }
         let backup = self.status.backup.clone();
         let released = || self.status.pipeline.tree().released_protected_acls();
@@ -299,11 +309,11 @@ impl AdminServer {
             Ok(taken) => {
                 let response = match taken.file.zip(slot) {
                     Some((file, slot)) => Response {
-                        status: 200,
+                        status: StatusCode::OK,
                         headers: vec![("Content-Type", "application/octet-stream".to_owned())],
                         content: Content::File(file, taken.bytes, slot),
                     },
-                    None => without_members(200),
+                    None => without_members(StatusCode::OK),
                 };
                 response
                     .with("last_zxid", format!("0x{:x}", taken.zxid.0))
@@ -312,7 +322,7 @@ impl AdminServer {
             Err(e) => {
                 metrics.snapshot_error_count.increment();
                 tracing::error!("cannot take a snapshot for the AdminServer: {e}");
-                without_members(500)
+                without_members(StatusCode::INTERNAL_SERVER_ERROR)
             }
         }
     }
@@ -322,14 +332,14 @@ impl AdminServer {
         let without_members = |status| bare(status, command.name(), None);
         if !self.status.config.admin.restore_enabled {
             tracing::warn!("Restore command is disabled");
-            return without_members(503);
+            return without_members(StatusCode::SERVICE_UNAVAILABLE);
         }
         if let Some(why) = self.status.backup.refuses() {
-            return bare(503, command.name(), Some(why));
+            return bare(StatusCode::SERVICE_UNAVAILABLE, command.name(), Some(why));
         }
         if !self.restores.allow() {
             metrics.restore_rate_limited_count.increment();
-            return without_members(429);
+            return without_members(StatusCode::TOO_MANY_REQUESTS);
         }
         let began = std::time::Instant::now();
         let authorized = self.authorize(request, Right::ReplaceTree);
@@ -339,15 +349,19 @@ impl AdminServer {
                 metrics.restore_time.record(began.elapsed().millis_i64());
                 tracing::warn!("all data was replaced by a snapshot of zxid {zxid}");
                 let members = json!({ "last_zxid": zxid.0 });
-                json(200, &commands::finished(members, command.name()))
+                json(StatusCode::OK, &commands::finished(members, command.name()))
             }
             Err(e) => {
                 metrics.restore_error_count.increment();
                 tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
                 if e.kind() == std::io::ErrorKind::OutOfMemory {
-                    return bare(500, command.name(), Some(&e.to_string()));
+                    return bare(
+                        StatusCode::INTERNAL_SERVER_ERROR,
+                        command.name(),
+                        Some(&e.to_string()),
+                    );
                 }
-                without_members(500)
+                without_members(StatusCode::INTERNAL_SERVER_ERROR)
             }
         }
     }
@@ -365,7 +379,7 @@ fn deny(command: &str, request: &Request, denied: Denied) -> Response {
 }
 
 /// A response with only the common fields.
-fn bare(status: u16, command: &str, error: Option<&str>) -> Response {
+fn bare(status: StatusCode, command: &str, error: Option<&str>) -> Response {
     json(status, &json!({ "command": command, "error": error }))
 }
 

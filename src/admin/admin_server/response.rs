@@ -1,6 +1,6 @@
 //! Building blocks for the responses of the AdminServer and the dashboard.
 
-use net::http::Response;
+use net::http::{Response, StatusCode};
 use serde_json::{Value, json};
 
 use crate::json;
@@ -9,12 +9,8 @@ pub(super) const JSON: &str = "application/json";
 pub(super) const HTML: &str = "text/html;charset=utf-8";
 pub(super) const TEXT: &str = "text/plain;charset=utf-8";
 
-pub(super) fn json(status: u16, members: &Value) -> Response {
+pub(super) fn json(status: StatusCode, members: &Value) -> Response {
     Response::new(status, JSON, json::print(members))
-}
-
-pub(super) fn not_allowed(methods: &str) -> Response {
-    Response::of_status(405).with("Allow", methods)
 }
 
 pub(super) fn error(why: &str) -> Value {

@@ -28,7 +28,7 @@ async fn get(address: SocketAddr, path: &str) {
     client.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     client.read_to_string(&mut response).await.unwrap();
-    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert!(response.starts_with("HTTP/1.0 200"), "{response}");
 }
 
 fn exhaust(pool: &FairSemaphore) -> Vec<Permit> {

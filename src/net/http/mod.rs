@@ -1,6 +1,5 @@
-//! The subset of HTTP/1.1 that operators' tools need: sequential requests, request and response bodies, optional TLS. A
-//! [`Site`] handles the requests. Connections, head sizes and all waits are bounded; the site bounds the
-//! memory of its responses.
+//! The HTTP/1 server for operators' tools, with optional TLS. Hyper speaks the protocol, and a [`Site`] handles the
+//! requests. This module bounds connections, head sizes and all waits; the site bounds the memory of its responses.
 //!
 //! Must not know what is served. Corresponds to the Jetty servers of Java's `JettyAdminServer` and
 //! `PrometheusMetricsProvider`.
@@ -16,14 +15,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::time::WallTime;
-use bytes::{Buf, Bytes, BytesMut};
-use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
+use bytes::Bytes;
+use head::Head;
+use http_body_util::BodyExt;
+use http_body_util::channel::{Channel, Sender};
+use hyper::body::{Body as _, Incoming};
+pub use hyper::{Method, StatusCode};
 use rustls::pki_types::CertificateDer;
 use security::tls::PeerError;
 use security::tls::context::Context;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::fair_semaphore::{FairSemaphore, Permit};
 use crate::handshakes::check_peer;
@@ -40,13 +43,17 @@ const CONCURRENT_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 const SPARE_PERMITS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
 const CHECKS_MAX: usize = 16;
+/// The same limit as Jetty's. Also limits the trailers of a request.
+const HEAD_BYTES_MAX: usize = 8 << 10;
+/// The unit of sending, and the limit on each of hyper's buffers.
 const PIECE_BYTES: usize = 64 << 10;
+/// How much input hyper can get without yielding.
+const PIPE_BYTES: usize = 16 << 10;
 /// How much of an unread body is discarded to keep the connection alive.
-const UNREAD_BYTES_MAX: u64 = 64 << 10;
-/// Limit on all trailer lines of a request together.
-const TRAILER_BYTES_MAX: usize = 8 << 10;
+const UNREAD_BYTES_MAX: usize = 64 << 10;
 /// Timeout for the first byte and the TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+const LINGER_LIMIT: Duration = Duration::from_secs(1);
 /// HSTS: a browser that has used TLS once keeps using it.
 const STRICT_TRANSPORT: &str = "max-age=86400; includeSubDomains";
 
@@ -84,7 +91,7 @@ pub struct Request {
 }
 
 pub struct Response {
-    pub status: u16,
+    pub status: StatusCode,
     pub headers: Vec<(&'static str, String)>,
     pub content: Content,
 }
@@ -96,7 +103,7 @@ pub enum Content {
 }
 
 impl Response {
-    pub fn new(status: u16, content_type: &str, content: impl Into<Bytes>) -> Response {
+    pub fn new(status: StatusCode, content_type: &str, content: impl Into<Bytes>) -> Response {
         Response {
             status,
             headers: vec![("Content-Type", content_type.to_owned())],
@@ -105,37 +112,18 @@ impl Response {
     }
 
     /// A response whose body is just the status and its reason phrase.
-    pub fn of_status(status: u16) -> Response {
-        let text = format!("{status} {}\n", reason(status));
-        Response::new(status, "text/plain;charset=utf-8", text)
+    pub fn of_status(status: StatusCode) -> Response {
+        Response::new(status, "text/plain;charset=utf-8", format!("{status}\n"))
+    }
+
+    /// Refuses a request's method.
+    pub fn not_allowed(methods: &str) -> Response {
+        Response::of_status(StatusCode::METHOD_NOT_ALLOWED).with("Allow", methods)
     }
 
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Response {
         self.headers.push((name, value.into()));
         self
-    }
-}
-
-fn reason(status: u16) -> &'static str {
-    match status {
-        200 => "OK",
-        204 => "No Content",
-        304 => "Not Modified",
-        400 => "Bad Request",
-        401 => "Unauthorized",
-        403 => "Forbidden",
-        404 => "Not Found",
-        405 => "Method Not Allowed",
-        408 => "Request Timeout",
-        409 => "Conflict",
-        413 => "Content Too Large",
-        429 => "Too Many Requests",
-        431 => "Request Header Fields Too Large",
-        500 => "Internal Server Error",
-        501 => "Not Implemented",
-        503 => "Service Unavailable",
-        505 => "HTTP Version Not Supported",
-        _ => "Unknown",
     }
 }
 
@@ -223,21 +211,14 @@ impl HttpPort {
             return Ok(());
         };
         let chain = stream.peer_certificates().unwrap_or_default();
-        let mut connection = Connection {
+        let connection = Connection {
+            port: self,
             certificates: slot.wait(limit, self.of_user(chain, remote)).await?,
-            is_secure: stream.tls().is_some(),
             stream,
             slot,
             remote,
-            input: BytesMut::new(),
-            idle: self.idle,
         };
-        while connection.serve_one(self).await? {
-            // The client may have pipelined more requests. Yield to this thread's other connections first.
-            connection.slot.pause().await?;
-        }
-        connection.end().await;
-        Ok(())
+        connection.run().await
     }
 
     /// Returns the chain if it identifies a user, otherwise an empty one.
@@ -287,129 +268,198 @@ impl HttpPort {
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-struct Connection {
+/// A request from hyper, and the way back for its response.
+type Exchange = (
+    hyper::Request<Incoming>,
+    oneshot::Sender<hyper::Response<Channel<Bytes>>>,
+);
+
+/// Runs hyper until the connection ends. Hyper passes on one request at a time.
+async fn run_hyper(
+    input: &mut (dyn AsyncRead + Send + Unpin),
+    output: &mut (dyn AsyncWrite + Send + Unpin),
+    exchanges: mpsc::Sender<Exchange>,
+) -> hyper::Result<()> {
+    let service = hyper::service::service_fn(move |request| {
+        let (responder, response) = oneshot::channel();
+        // A failure drops the responder, which ends the connection.
+        let _ = exchanges.try_send((request, responder));
+        response
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .half_close(true)
+        .title_case_headers(true)
+        .preserve_header_case(true)
+        .max_header_size(HEAD_BYTES_MAX)
+        .max_buf_size(PIECE_BYTES)
+        .serve_connection(
+            hyper_util::rt::TokioIo::new(tokio::io::join(input, output)),
+            service,
+        );
+    connection.await
+}
+
+/// Returns the extensions that make hyper send these header names as they are spelled: scripts search for Java's
+/// `last_zxid`. Hyper only creates such extensions while parsing a request.
+async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
+    let lines = String::from_iter(headers.iter().map(|(name, _)| format!("{name}:\n")));
+    let request = format!("GET / HTTP/1.0\n{lines}\n");
+    let (sender, mut exchanges) = mpsc::channel::<Exchange>(1);
+    let parsed = async {
+        exchanges
+            .recv()
+            .await
+            .map(|(request, _)| request.extensions().clone())
+    };
+    let mut input = request.as_bytes();
+    let mut output = tokio::io::sink();
+    let (_, extensions) = tokio::join!(run_hyper(&mut input, &mut output, sender), parsed);
+    extensions.unwrap_or_default()
+}
+
+/// Copies the client's bytes to hyper. The pipe bounds hyper's work in one poll: reading from the socket itself, hyper
+/// would not yield while an endless chunk size keeps arriving.
+async fn forward(mut stream: PeerStream, mut pipe: DuplexStream) -> io::Result<u64> {
+    let mut first = Vec::with_capacity(HEAD_BYTES_MAX);
+    stream.read_buf(&mut first).await?;
+    pipe.write_all(&head::like_jetty(&first)).await?;
+    tokio::io::copy(&mut stream, &mut pipe).await
+}
+
+/// Hyper has no timeouts here. Whenever hyper waits for the client, this side waits for hyper in its slot.
+struct Connection<'a> {
+    port: &'a HttpPort,
     stream: PeerStream,
     slot: ConnectionSlot,
     remote: SocketAddr,
     certificates: Vec<CertificateDer<'static>>,
-    is_secure: bool,
-    /// Receive buffer.
-    input: BytesMut,
-    idle: Duration,
 }
 
-impl Connection {
-    /// Serves one request. Returns whether another one may follow.
-    async fn serve_one(&mut self, port: &HttpPort) -> io::Result<bool> {
-        let head = read_head(&mut self.stream, &mut self.input);
-        let head = match self.slot.wait(self.idle, head).await {
-            Ok(None) => return Ok(false),
-            Err(e) if e.kind() == io::ErrorKind::TimedOut => return Ok(false),
-            Err(e) => return Err(e),
-            Ok(Some(Ok(head))) => head,
-            Ok(Some(Err(Refused(status)))) => {
-                self.send(Response::of_status(status), true, false).await?;
-                return Ok(false);
-            }
+impl Connection<'_> {
+    async fn run(mut self) -> io::Result<()> {
+        let (pipe, mut input) = tokio::io::duplex(PIPE_BYTES);
+        let (sender, exchanges) = mpsc::channel(1);
+        let mut output = self.stream.clone();
+        let transfer = async {
+            let forwarding = forward(self.stream.clone(), pipe);
+            // An error in the input only closes the pipe: the last response is still to be sent.
+            let _ = tokio::join!(forwarding, run_hyper(&mut input, &mut output, sender));
+            // `serve_all` notices the end, after the site's handler has finished.
+            std::future::pending().await
         };
-        let request = Request {
-            head,
-            remote: self.remote,
-            is_secure: self.is_secure,
-            certificates: self.certificates.clone(),
-        };
-        let head = &request.head;
-        let mut body = Body {
-            left: match head.framing {
-                Framing::Length(len) => BodyState::Bytes(len),
-                Framing::Chunked => BodyState::Chunk,
-            },
-            owes_continue: head.expects_continue,
-            connection: self,
-            permit: port.permits.take(request.remote.ip()),
-            permits: &port.permits,
-        };
-        let mut response = match &*head.method {
-            "TRACE" => Response::of_status(403),
-            _ if body.permit.is_none() && !port.site.is_quick(head) => Response::of_status(503),
-            _ => port.site.answer(&request, &mut body).await,
-        };
-        body.permit = None;
-        let keeps_alive = head.keeps_alive && body.skip().await;
-        if head.method == "HEAD" && matches!(response.content, Content::File(..)) {
-            response.content = Content::Bytes(Bytes::new());
+        tokio::select! {
+            biased;
+            () = transfer => {}
+            served = self.serve_all(exchanges) => served?,
         }
-        self.send(response, head.method != "HEAD", keeps_alive)
+        // Lingering close, so that the last response arrives: closing with unread input makes the client lose any data
+        // not read yet.
+        let _ = self.stream.shutdown().await;
+        let mut rest = self.stream.take(UNREAD_BYTES_MAX as u64);
+        let mut sink = tokio::io::sink();
+        self.slot
+            .wait(LINGER_LIMIT, tokio::io::copy(&mut rest, &mut sink))
             .await?;
-        Ok(keeps_alive)
-    }
-
-    /// Reads more input. EOF is an error.
-    async fn read_more(&mut self) -> io::Result<()> {
-        // Yield, because a large body may arrive as fast as this task reads.
-        self.slot.pause().await?;
-        self.input.reserve(PIECE_BYTES);
-        let read = self.stream.read_buf(&mut self.input);
-        match self.slot.wait(self.idle, read).await? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
-        }
-    }
-
-    async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        for piece in bytes.chunks(PIECE_BYTES) {
-            let written = self.stream.write_all(piece);
-            self.slot.wait(self.idle, written).await?;
-        }
         Ok(())
     }
 
-    async fn send(
-        &mut self,
-        response: Response,
-        with_content: bool,
-        keeps_alive: bool,
-    ) -> io::Result<()> {
+    /// Serves requests until hyper has ended, or the client is idle for too long.
+    async fn serve_all(&self, mut exchanges: mpsc::Receiver<Exchange>) -> io::Result<()> {
+        loop {
+            match self.wait(async { Ok(exchanges.recv().await) }).await {
+                Ok(Some(exchange)) => self.serve_one(exchange).await?,
+                Err(e) if e.kind() != io::ErrorKind::TimedOut => return Err(e),
+                _ => return Ok(()),
+            }
+            // The client may have pipelined more requests. Yield to this thread's other connections first.
+            self.slot.pause().await?;
+        }
+    }
+
+    async fn serve_one(&self, (request, responder): Exchange) -> io::Result<()> {
+        let with_content = request.method() != Method::HEAD;
+        let (response, keeps_alive) = match Head::of(&request) {
+            Ok(head) => self.answer(head, request.into_body()).await,
+            Err(status) => (Response::of_status(status), false),
+        };
         let len = match &response.content {
             Content::Bytes(bytes) => bytes.len() as u64,
             Content::File(_, len, _) => *len,
         };
-        let status = response.status;
-        let mut head = format!("HTTP/1.1 {status} {}\r\n", reason(status));
-        let mut put = |name: &str, value: &str| head.extend([name, ": ", value, "\r\n"]);
+        let mut builder = hyper::Response::builder().status(response.status);
         for (name, value) in &response.headers {
-            put(name, value);
+            builder = builder.header(*name, value);
         }
-        put("Date", &http_date(WallTime::now()));
-        put("Content-Length", &len.to_string());
-        put("X-Content-Type-Options", "nosniff");
-        if self.is_secure {
-            put("Strict-Transport-Security", STRICT_TRANSPORT);
+        builder = builder
+            .header("content-length", len)
+            .header("x-content-type-options", "nosniff");
+        if self.stream.tls().is_some() {
+            builder = builder.header("strict-transport-security", STRICT_TRANSPORT);
         }
-        put(
-            "Connection",
-            if keeps_alive { "keep-alive" } else { "close" },
-        );
-        head.push_str("\r\n");
+        if !keeps_alive {
+            builder = builder.header("connection", "close");
+        }
+        let (mut output, content) = Channel::new(1);
+        let mut message = builder.body(content).map_err(io::Error::other)?;
+        *message.extensions_mut() = spelling(&response.headers).await;
+        // If hyper has ended, the next wait notices.
+        let _ = responder.send(message);
         match response.content {
-            Content::Bytes(bytes) if with_content => {
-                // A small response goes out in one packet, and a large one is not copied.
-                let (begin, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES));
-                self.write(&[head.as_bytes(), begin].concat()).await?;
-                self.write(rest).await
-            }
-            Content::Bytes(_) => self.write(head.as_bytes()).await,
-            Content::File(file, len, slot) => {
-                self.write(head.as_bytes()).await?;
-                tokio::select! {
-                    sent = self.send_file(file, len) => sent,
-                    () = slot.lost() => Err(io::Error::other("evicted: too many concurrent file downloads")),
-                }
-            }
+            _ if !with_content => Ok(()),
+            Content::Bytes(bytes) => self.send(&mut output, bytes).await,
+            Content::File(file, len, slot) => tokio::select! {
+                sent = self.send_file(&mut output, file, len) => sent,
+                () = slot.lost() => Err(io::Error::other("evicted: too many concurrent file downloads")),
+            },
         }
     }
 
-    async fn send_file(&mut self, mut file: File, len: u64) -> io::Result<()> {
+    /// Returns the response, and whether another request may follow.
+    async fn answer(&self, head: Head, incoming: Incoming) -> (Response, bool) {
+        let HttpPort { site, permits, .. } = self.port;
+        let request = Request {
+            head,
+            remote: self.remote,
+            is_secure: self.stream.tls().is_some(),
+            certificates: self.certificates.clone(),
+        };
+        let mut body = Body {
+            connection: self,
+            owes_continue: request.head.headers.contains_key("expect") && !incoming.is_end_stream(),
+            incoming,
+            permit: permits.take(self.remote.ip()),
+        };
+        let response = if request.head.method == Method::TRACE {
+            Response::of_status(StatusCode::FORBIDDEN)
+        } else if body.permit.is_none() && !site.is_quick(&request.head) {
+            Response::of_status(StatusCode::SERVICE_UNAVAILABLE)
+        } else {
+            site.answer(&request, &mut body).await
+        };
+        body.permit = None;
+        // Without `100 Continue` the client may or may not send the body.
+        if request.head.is_last || body.owes_continue {
+            return (response, false);
+        }
+        let is_skipped = matches!(body.whole(UNREAD_BYTES_MAX).await, Ok(Some(_)));
+        (response, is_skipped)
+    }
+
+    async fn send(&self, output: &mut Sender<Bytes>, bytes: Bytes) -> io::Result<()> {
+        for piece in bytes.chunks(PIECE_BYTES) {
+            let sent = output.send_data(bytes.slice_ref(piece));
+            self.wait(async { sent.await.map_err(io::Error::other) })
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn send_file(
+        &self,
+        output: &mut Sender<Bytes>,
+        mut file: File,
+        len: u64,
+    ) -> io::Result<()> {
         let mut left = len;
         while left > 0 {
             let read = tokio::task::spawn_blocking(move || {
@@ -419,130 +469,45 @@ impl Connection {
             let piece;
             (file, piece) = read.await.map_err(io::Error::other)??;
             left -= piece.len() as u64;
-            self.write(&piece).await?;
+            self.send(output, piece.into()).await?;
         }
         Ok(())
     }
 
-    /// Lingering close, so that the last response arrives: closing with unread input makes the client lose any data not
-    /// read yet.
-    async fn end(mut self) {
-        if self.stream.shutdown().await.is_err() {
-            return;
-        }
-        let mut rest = self.stream.take(UNREAD_BYTES_MAX);
-        let mut sink = tokio::io::sink();
-        let drain = tokio::io::copy(&mut rest, &mut sink);
-        let _ = self.slot.wait(Duration::from_secs(1), drain).await;
-    }
-}
-
-/// `Sun, 06 Nov 1994 08:49:37 GMT`
-fn http_date(time: WallTime) -> String {
-    time.utc("%a, %d %b %Y %T GMT")
-}
-
-/// Returns `None` at EOF.
-async fn read_head(
-    stream: &mut PeerStream,
-    input: &mut BytesMut,
-) -> io::Result<Option<Result<Head, Refused>>> {
-    loop {
-        match head::parse(input) {
-            Ok(Some((head, len))) => {
-                input.advance(len);
-                return Ok(Some(Ok(head)));
-            }
-            Ok(None) => {}
-            Err(refused) => return Ok(Some(Err(refused))),
-        }
-        input.reserve(HEAD_BYTES_MAX);
-        if stream.read_buf(input).await? == 0 {
-            return Ok(None);
-        }
+    async fn wait<T>(&self, done: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        self.slot.wait(self.port.idle, done).await
     }
 }
 
 /// The body of a request.
 pub struct Body<'a> {
-    connection: &'a mut Connection,
-    left: BodyState,
-    /// The client waits for `100 Continue` before sending the body.
+    connection: &'a Connection<'a>,
+    incoming: Incoming,
+    /// The client waits for `100 Continue`, which hyper sends at the first read.
     owes_continue: bool,
     /// The request's permit under the concurrency limit.
     permit: Option<Permit>,
-    permits: &'a FairSemaphore,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BodyState {
-    Bytes(u64),
-    /// A chunk-size line.
-    Chunk,
-    /// The rest of a chunk, and then a CRLF.
-    ChunkBytes(u64),
-    /// Lines after the last chunk, up to an empty one. They may take this many more bytes.
-    Trailer(usize),
 }
 
 impl Body<'_> {
-    pub fn is_empty(&self) -> bool {
-        self.left == BodyState::Bytes(0)
-    }
-
     /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit while waiting for them.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        if self.incoming.is_end_stream() {
+            return Ok(None);
+        }
+        let connection = self.connection;
         let had_permit = self.permit.take().is_some();
-        let piece = self.read().await?;
+        self.owes_continue = false;
+        // Yield, because a large body may arrive as fast as this task reads.
+        connection.slot.pause().await?;
+        let invalid = |e| io::Error::new(io::ErrorKind::InvalidData, e);
+        let read = async { self.incoming.frame().await.transpose().map_err(invalid) };
+        let frame = connection.wait(read).await?;
         if had_permit {
-            let permits = self.permits;
-            let Connection { slot, idle, .. } = &*self.connection;
-            self.permit = Some(slot.wait(*idle, permits.wait()).await?);
+            self.permit = Some(connection.wait(connection.port.permits.wait()).await?);
         }
-        Ok(piece)
-    }
-
-    async fn read(&mut self) -> io::Result<Option<Bytes>> {
-        if self.owes_continue && !self.is_empty() {
-            self.owes_continue = false;
-            self.connection
-                .write(b"HTTP/1.1 100 Continue\r\n\r\n")
-                .await?;
-        }
-        let bad = |Refused(_)| io::Error::from(io::ErrorKind::InvalidData);
-        loop {
-            let input = &mut self.connection.input;
-            // The next state, and the length of the line that leads there.
-            let next = match &mut self.left {
-                BodyState::Bytes(0) => return Ok(None),
-                BodyState::ChunkBytes(0) => {
-                    let end = head::crlf_line(input, 0).map_err(bad)?;
-                    end.map(|(_, len)| (BodyState::Chunk, len))
-                }
-                BodyState::Bytes(_) | BodyState::ChunkBytes(_) if input.is_empty() => None,
-                BodyState::Bytes(left) | BodyState::ChunkBytes(left) => {
-                    let len = u64::min(*left, input.len() as u64);
-                    *left -= len;
-                    return Ok(Some(input.split_to(len as usize).freeze()));
-                }
-                BodyState::Chunk => match head::chunk_line(input).map_err(bad)? {
-                    Some((0, len)) => Some((BodyState::Trailer(TRAILER_BYTES_MAX), len)),
-                    line => line.map(|(chunk, len)| (BodyState::ChunkBytes(chunk), len)),
-                },
-                BodyState::Trailer(left) => match head::crlf_line(input, *left).map_err(bad)? {
-                    Some(([], len)) => Some((BodyState::Bytes(0), len)),
-                    line => {
-                        line.map(|(_, len)| (BodyState::Trailer(left.saturating_sub(len)), len))
-                    }
-                },
-            };
-            if let Some((state, len)) = next {
-                self.left = state;
-                input.advance(len);
-            } else {
-                self.connection.read_more().await?;
-            }
-        }
+        // The only frame without data is the last one, with the trailers.
+        Ok(frame.and_then(|frame| frame.into_data().ok()))
     }
 
     /// The whole body. `None` if it is longer than `bytes_max`.
@@ -555,14 +520,5 @@ impl Body<'_> {
             whole.extend_from_slice(&piece);
         }
         Ok(Some(whole))
-    }
-
-    /// Discards the rest of the body. Returns whether the start of the next request is known.
-    async fn skip(&mut self) -> bool {
-        // Without `100 Continue` the client may or may not send the body, so the start of the next request is unknown.
-        if self.owes_continue && !self.is_empty() {
-            return false;
-        }
-        matches!(self.whole(UNREAD_BYTES_MAX as usize).await, Ok(Some(_)))
     }
 }

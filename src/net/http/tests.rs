@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base::time::WallTime;
+use proptest::prelude::*;
 
 use super::*;
 
@@ -19,23 +19,35 @@ fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
 /// Echoes the request's method, path and body.
 struct Echo;
 
+/// More than the sockets buffer.
+const LARGE_BYTES: usize = 32 << 20;
+
 impl Site for Echo {
     fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             if request.head.path == "/ignored" {
-                return Response::of_status(404);
+                return Response::of_status(StatusCode::NOT_FOUND);
+            }
+            if request.head.path == "/head" {
+                let head = &request.head;
+                let arguments = std::collections::BTreeMap::from_iter(&head.arguments);
+                let text = format!("{arguments:?} {:?}", head.header("cookie"));
+                return Response::new(StatusCode::OK, "text/plain", text).with("last_zxid", "0x1");
+            }
+            if request.head.path == "/large" {
+                return Response::new(StatusCode::OK, "text/plain", vec![b'x'; LARGE_BYTES]);
             }
             if request.head.path == "/drained" {
                 while let Ok(Some(_)) = body.next().await {}
             }
             let text = match body.whole(100).await {
-                Ok(Some(bytes)) => String::from_utf8(bytes).unwrap(),
+                Ok(Some(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
                 Ok(None) => "too long".to_owned(),
                 Err(e) => format!("{:?}", e.kind()),
             };
             let head = &request.head;
             Response::new(
-                200,
+                StatusCode::OK,
                 "text/plain",
                 format!("{} {} {text}", head.method, head.path),
             )
@@ -44,12 +56,12 @@ impl Site for Echo {
 }
 
 /// Sends the pieces, and returns everything received until the server closes.
-async fn talk(pieces: &[&str]) -> String {
+async fn talk(pieces: &[impl AsRef<[u8]>]) -> String {
     talk_until(None, pieces).await
 }
 
 /// With `silence`, the server must close the connection after that idle timeout. With `None`, the client half-closes.
-async fn talk_until(silence: Option<Duration>, pieces: &[&str]) -> String {
+async fn talk_until(silence: Option<Duration>, pieces: &[impl AsRef<[u8]>]) -> String {
     let idle = silence.unwrap_or(Duration::from_secs(3600));
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
@@ -57,7 +69,7 @@ async fn talk_until(silence: Option<Duration>, pieces: &[&str]) -> String {
     let server = tokio::spawn(port.run());
     let mut client = TcpStream::connect(address).await.unwrap();
     for piece in pieces {
-        client.write_all(piece.as_bytes()).await.unwrap();
+        client.write_all(piece.as_ref()).await.unwrap();
         tokio::task::yield_now().await;
     }
     if silence.is_none() {
@@ -89,6 +101,219 @@ async fn contents(pieces: &[&str]) -> Vec<String> {
     }
     assert_eq!(rest, "");
     contents
+}
+
+#[tokio::test]
+async fn head_fields_are_parsed() {
+    let query =
+        "GET /head?m=1&m=2&a%20b=c+d HTTP/1.1\r\nHost: h\r\nCookie:  a b \r\nCookie: c\r\n\r\n";
+    assert_eq!(
+        contents(&[query]).await,
+        [r#"{"a b": "c d", "m": "1"} Some("a b")"#]
+    );
+    let then = "GET /then HTTP/1.0\r\n\r\n";
+    let absolute =
+        "POST http://h:1/x HTTP/1.1\nhost:h\nContent-Length: 2\nConnection: foo, Close\n\nok";
+    assert_eq!(
+        contents(&[&format!("{absolute}{then}")]).await,
+        ["POST /x ok"]
+    );
+    assert_eq!(contents(&[&then.repeat(2)]).await, ["GET /then "]);
+    let keeping = "GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
+    assert_eq!(contents(&[keeping, then]).await, ["GET / ", "GET /then "]);
+    assert_eq!(
+        contents(&["\r\nOPTIONS * HTTP/1.0\r\n\r\n"]).await,
+        ["OPTIONS / "]
+    );
+    let upgrade = "GET / HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
+    assert_eq!(contents(&[upgrade, then]).await, ["GET / ", "GET /then "]);
+}
+
+#[tokio::test]
+async fn header_values_are_utf8_or_latin1() {
+    for value in [&b"caf\xe9"[..], b"caf\xc3\xa9"] {
+        let response = talk(&[b"GET /head HTTP/1.0\r\nCookie: ", value, b"\r\n\r\n"]).await;
+        assert!(response.ends_with(r#"Some("café")"#), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn target_may_have_unescaped_characters() {
+    let odd = r#""<>`{}[]|\^'é"#;
+    let query = format!("GET /head?a={odd} HTTP/1.0\r\n\r\n");
+    assert_eq!(
+        contents(&[&query]).await,
+        [format!(r#"{{"a": {odd:?}}} None"#)]
+    );
+    let path = format!(
+        "POST /{odd} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{odd}",
+        odd.len()
+    );
+    assert_eq!(contents(&[&path]).await, [format!("POST /{odd} {odd}")]);
+}
+
+#[tokio::test]
+async fn header_names_keep_their_case() {
+    let response = talk(&["GET /head HTTP/1.0\r\nLAST_ZXID: 1\r\ncontent-length: 0\r\n\r\n"]).await;
+    for name in [
+        "last_zxid",
+        "Content-Type",
+        "Content-Length",
+        "X-Content-Type-Options",
+    ] {
+        assert!(response.contains(&format!("\r\n{name}: ")), "{response}");
+    }
+}
+
+/// Returns the status of the only response.
+async fn refusal(request: impl AsRef<[u8]>) -> String {
+    let response = talk(&[[request.as_ref(), b"GET /hidden HTTP/1.0\r\n\r\n"].concat()]).await;
+    assert_eq!(response.matches("HTTP/1.").count(), 1, "{response}");
+    response.split(' ').nth(1).unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn malformed_heads_are_rejected() {
+    for (text, status) in [
+        ("GET / HTTP/1.1\r\n\r\n", "400"),
+        ("GET / HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", "400"),
+        ("GET /\r\n\r\n", "400"),
+        ("GET  / HTTP/1.0\r\n\r\n", "400"),
+        ("G(T / HTTP/1.0\r\n\r\n", "400"),
+        ("GET x HTTP/1.0\r\n\r\n", "400"),
+        ("GET /%zz HTTP/1.0\r\n\r\n", "400"),
+        ("GET /%00 HTTP/1.0\r\n\r\n", "400"),
+        ("GET /%ff HTTP/1.0\r\n\r\n", "400"),
+        ("GET / HTTP/1.0\r\nno colon\r\n\r\n", "400"),
+        ("GET / HTTP/1.0\r\nname : x\r\n\r\n", "400"),
+        ("GET / HTTP/1.0\r\na: b\r\n c\r\n\r\n", "400"),
+        ("GET / HTTP/1.0\r\na: b\0\r\n\r\n", "400"),
+        (
+            "POST / HTTP/1.0\r\nContent-Length: 1\r\nContent-Length: 1\r\n\r\n",
+            "400",
+        ),
+        ("POST / HTTP/1.0\r\nContent-Length: +1\r\n\r\n", "400"),
+        (
+            "POST / HTTP/1.0\r\nContent-Length: 99999999999999999999\r\n\r\n",
+            "400",
+        ),
+        (
+            "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "400",
+        ),
+        (
+            "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
+            "501",
+        ),
+        (
+            "POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "400",
+        ),
+        ("GET / HTTP/1.0\r\na: b\rc: d\r\n\r\n", "400"),
+        ("GET / HTTP/1.0\r\n a: b\r\n\r\n", "400"),
+        ("GET / HTTP/2.0\r\n\r\n", "400"),
+        ("GET * HTTP/1.0\r\n\r\n", "400"),
+        ("CONNECT h:1 HTTP/1.0\r\n\r\n", "400"),
+    ] {
+        assert_eq!(refusal(text).await, status, "{text:?}");
+    }
+    let long = format!("GET / HTTP/1.0\r\na: {}", "b".repeat(HEAD_BYTES_MAX));
+    assert_eq!(refusal(long).await, "431");
+    let many = format!("GET / HTTP/1.0\r\n{}\r\n", "a: b\r\n".repeat(101));
+    assert_eq!(refusal(many).await, "431");
+    assert_eq!(refusal(b"\xff\xfe\n\n").await, "400");
+}
+
+#[tokio::test]
+async fn later_request_with_two_lengths_smuggles_nothing() {
+    let first = "GET /a HTTP/1.1\r\nHost: h\r\n\r\n";
+    for lengths in [
+        "Content-Length: 29\r\nTransfer-Encoding: chunked",
+        "Transfer-Encoding: chunked\r\nContent-Length: 29",
+    ] {
+        let all = format!(
+            "{first}POST /b HTTP/1.1\r\nHost: h\r\n{lengths}\r\n\r\n0\r\n\r\nGET /hidden HTTP/1.0\r\n\r\n"
+        );
+        assert_eq!(contents(&[&all]).await, ["GET /a ", "POST /b "]);
+    }
+}
+
+#[tokio::test]
+async fn malformed_and_truncated_bodies_are_errors() {
+    let head = "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let long = "1".repeat(300);
+    for size in [
+        "",
+        "-1",
+        "x",
+        " 1",
+        "11111111111111111",
+        "2;a\rb",
+        &long,
+        "1f",
+    ] {
+        let request = format!("{head}{size}\r\nab\r\n0\r\n\r\n");
+        assert_eq!(
+            contents(&[&request]).await,
+            ["POST /c InvalidData"],
+            "{size:?}"
+        );
+    }
+    let short = "POST /c HTTP/1.0\r\nContent-Length: 3\r\n\r\nab";
+    assert_eq!(contents(&[short]).await, ["POST /c InvalidData"]);
+    let stalled = talk_until(Some(Duration::from_millis(300)), &[short]).await;
+    assert!(stalled.ends_with("POST /c TimedOut"), "{stalled}");
+}
+
+#[tokio::test]
+async fn unwanted_body_gets_a_response_and_ends_the_connection() {
+    let head = "POST /ignored HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000\r\n";
+    for rest in [
+        "Expect: 100-continue\r\n\r\n".to_owned(),
+        "Connection: close\r\n\r\n".to_owned(),
+        format!("\r\n{}", "x".repeat(UNREAD_BYTES_MAX + 1)),
+    ] {
+        let response = talk_until(Some(Duration::MAX), &[head, &rest]).await;
+        assert!(response.starts_with("HTTP/1.1 404"), "{response}");
+        assert!(response.contains("Connection: close\r\n"), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn large_response_reaches_a_half_closed_client() {
+    let contents = contents(&["GET /large HTTP/1.0\r\n\r\n"]).await;
+    assert_eq!(contents[0].len(), LARGE_BYTES);
+}
+
+#[tokio::test]
+async fn unread_response_times_out() {
+    let idle = Duration::from_millis(100);
+    let any = ([127, 0, 0, 1], 0).into();
+    let port = HttpPort::bind(any, Transport::Plain, idle, Arc::new(Echo)).unwrap();
+    let mut client = TcpStream::connect(port.local_addr().unwrap())
+        .await
+        .unwrap();
+    let server = tokio::spawn(port.run());
+    client
+        .write_all(b"GET /large HTTP/1.0\r\n\r\n")
+        .await
+        .unwrap();
+    // Writing fails once the server has closed.
+    while client.write_all(b"\n").await.is_ok() {
+        tokio::time::sleep(idle).await;
+    }
+    server.abort();
+}
+
+proptest! {
+    #[test]
+    fn arbitrary_input_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0..80usize) {
+        let good = b"POST /a?b=%41 HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n";
+        let mixed = [&good[..cut.min(good.len())], &bytes, b"\r\n\r\n"].concat();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let response = runtime.block_on(talk(&[mixed]));
+        prop_assert!(response.starts_with("HTTP/1."), "{response}");
+    }
 }
 
 #[tokio::test]
@@ -140,8 +365,8 @@ async fn bare_lf_in_chunked_framing_is_rejected() {
 #[tokio::test]
 async fn trailers_are_bounded() {
     let head = "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
-    let line = "T: xyz\r\n";
-    let full = line.repeat(TRAILER_BYTES_MAX / line.len());
+    let line = &format!("T: {}\r\n", "x".repeat(95));
+    let full = line.repeat(HEAD_BYTES_MAX / line.len());
     assert_eq!(contents(&[head, &full, "\r\n"]).await, ["POST /c "]);
     let then = "\r\nGET /hidden HTTP/1.1\r\nHost: h\r\n\r\n";
     assert_eq!(
@@ -152,10 +377,6 @@ async fn trailers_are_bounded() {
 
 #[tokio::test]
 async fn responses_have_a_date() {
-    assert_eq!(
-        http_date(WallTime::from_millis(784_111_777_000)),
-        "Sun, 06 Nov 1994 08:49:37 GMT"
-    );
     for request in ["GET / HTTP/1.0\r\n\r\n", "nonsense\r\n\r\n"] {
         let response = talk(&[request]).await;
         let is_date = |line: &str| line.starts_with("Date: ") && line.ends_with(" GMT");
@@ -196,11 +417,11 @@ async fn refused_and_silent_connections_end() {
     assert!(
         talk(&["TRACE / HTTP/1.0\r\n\r\n"])
             .await
-            .starts_with("HTTP/1.1 403")
+            .starts_with("HTTP/1.0 403")
     );
     let silence = Some(Duration::from_millis(300));
     assert_eq!(talk_until(silence, &["GET / HTTP/1.1\r\nHost"]).await, "");
-    assert_eq!(talk_until(silence, &[]).await, "");
+    assert_eq!(talk_until(silence, &[""]).await, "");
     let head = talk(&["HEAD /x HTTP/1.0\r\n\r\n"]).await;
     assert!(
         head.contains("Content-Length: 8\r\n") && head.ends_with("\r\n\r\n"),
@@ -218,7 +439,7 @@ impl Site for Files {
         Box::pin(async move {
             let slot = self.0.enter(request.remote.ip()).unwrap();
             Response {
-                status: 200,
+                status: StatusCode::OK,
                 headers: Vec::new(),
                 content: Content::File(self.1.try_clone().unwrap(), FILE_BYTES, slot),
             }
@@ -260,7 +481,7 @@ impl Site for Worker {
                 self.0.fetch_add(1, Ordering::Relaxed);
                 std::future::pending::<()>().await;
             }
-            Response::of_status(200)
+            Response::of_status(StatusCode::OK)
         })
     }
 
@@ -334,7 +555,7 @@ impl Site for Counter {
     fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Response::of_status(200)
+            Response::of_status(StatusCode::OK)
         })
     }
 }
@@ -379,7 +600,7 @@ async fn is_answered_beside(first: &str, more: &str) -> bool {
     let mut answer = String::new();
     client.write_all(b"GET /a HTTP/1.0\r\n\r\n").await.is_ok()
         && client.read_to_string(&mut answer).await.is_ok()
-        && answer.starts_with("HTTP/1.1 ")
+        && answer.starts_with("HTTP/1.0 ")
 }
 
 #[tokio::test]
@@ -393,6 +614,13 @@ async fn endless_bodies_do_not_lock_out_others() {
         "POST /drained HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffff\r\n";
     let first = format!("GET / HTTP/1.1\r\nHost: h\r\n\r\n{head}");
     assert!(is_answered_beside(&first, "x").await);
+}
+
+#[tokio::test]
+async fn endless_chunk_sizes_do_not_lock_out_others() {
+    let head = "POST /drained HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let first = format!("GET / HTTP/1.1\r\nHost: h\r\n\r\n{head}");
+    assert!(is_answered_beside(&first, "0").await);
 }
 
 #[tokio::test]

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+use net::http::{
+    Body, HttpPort, Method, Request, Response, ResponseFuture, Site, StatusCode, Transport,
+};
 
 use super::narration::narrate;
 use super::supervisor::{Action, Supervisor};
@@ -43,19 +45,25 @@ impl Site for Control {
         Box::pin(async move {
             let head = &request.head;
             if head.path != self.secret_path || head.header("origin").is_some() {
-                return plain(403, "use the whole control URL, and no browser");
+                return plain(
+                    StatusCode::FORBIDDEN,
+                    "use the whole control URL, and no browser",
+                );
             }
-            if head.method != "POST" {
-                return Response::of_status(405).with("Allow", "POST");
+            if head.method != Method::POST {
+                return Response::not_allowed("POST");
             }
             let Ok(Some(line)) = body.whole(BODY_BYTES_MAX).await else {
-                return Response::of_status(413);
+                return Response::of_status(StatusCode::PAYLOAD_TOO_LARGE);
             };
             let line = String::from_utf8_lossy(&line);
             let line = line.trim_end_matches(['\r', '\n']);
             let (action, argument) = line.split_once(' ').unwrap_or((line, ""));
             let Ok(action) = Action::from_str(action, false) else {
-                return plain(400, "the body is no action: see `ferrokeeper dev --help`");
+                return plain(
+                    StatusCode::BAD_REQUEST,
+                    "the body is no action: see `ferrokeeper dev --help`",
+                );
             };
             let outcome = self.supervisor.execute(action, argument).await;
             match &outcome {
@@ -64,16 +72,22 @@ impl Site for Control {
                 Err(error) => narrate(format!("`{}` failed: {error}", line.trim_end())),
             }
             match outcome {
-                Ok((text, _)) if head.header("accept") == Some(TEXT) => plain(200, &text),
-                Ok((_, json)) => Response::new(200, "application/json", format!("{json}\n")),
-                Err(error) if error.exit_code() == WRONG => plain(400, &error.to_string()),
-                Err(error) => plain(409, &error.to_string()),
+                Ok((text, _)) if head.header("accept") == Some(TEXT) => {
+                    plain(StatusCode::OK, &text)
+                }
+                Ok((_, json)) => {
+                    Response::new(StatusCode::OK, "application/json", format!("{json}\n"))
+                }
+                Err(error) if error.exit_code() == WRONG => {
+                    plain(StatusCode::BAD_REQUEST, &error.to_string())
+                }
+                Err(error) => plain(StatusCode::CONFLICT, &error.to_string()),
             }
         })
     }
 }
 
-fn plain(status: u16, text: &str) -> Response {
+fn plain(status: StatusCode, text: &str) -> Response {
     Response::new(status, TEXT, format!("{text}\n"))
 }
 
@@ -92,8 +106,8 @@ pub(super) fn send(url: &str, action: Action, argument: &str, output: Output) ->
     let response = exchange(address, &request)
         .map_err(|e| format!("no `dev` responds at {address}: {e}. {expected}"))?;
     match response.trim_end().split_once("\r\n\r\n") {
-        Some((head, body)) if head.starts_with("HTTP/1.1 200") => print_line(body),
-        Some((head, body)) if head.starts_with("HTTP/1.1 400") => Err(Error::wrong(body)),
+        Some((head, body)) if head.starts_with("HTTP/1.0 200") => print_line(body),
+        Some((head, body)) if head.starts_with("HTTP/1.0 400") => Err(Error::wrong(body)),
         Some((_, body)) => bail!("{body}"),
         None => bail!("the `dev` at {address} has ended"),
     }

@@ -6,7 +6,7 @@
 //! this server never grants.
 
 use datatree::auth::{Id, perm};
-use net::http::{Body, Request};
+use net::http::{Body, Request, StatusCode};
 use proto::client::{SetAclRequest, SetDataRequest};
 use proto::{Acl, Buffer, ErrorCode, OpCode, Text};
 
@@ -33,9 +33,9 @@ base::named_enum! {
 
 /// A rejected edit: the HTTP status and the reason.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Refused(pub u16, pub String);
+pub(super) struct Refused(pub StatusCode, pub String);
 
-fn refused<T>(status: u16, why: impl Into<String>) -> Result<T, Refused> {
+fn refused<T>(status: StatusCode, why: impl Into<String>) -> Result<T, Refused> {
     Err(Refused(status, why.into()))
 }
 
@@ -53,14 +53,15 @@ pub(super) async fn edit(
     // The request must give the expected version, so that the second of two concurrent edits fails.
     let Some(version) = arguments.get("version").and_then(|text| text.parse().ok()) else {
         let why = "the argument version is missing: give the expected data version or ACL version";
-        return refused(400, why);
+        return refused(StatusCode::BAD_REQUEST, why);
     };
     let result = if field == Field::Acl {
         let text = whole(body, LIST_BYTES_MAX).await?;
-        let text = String::from_utf8(text).or_else(|_| refused(400, "the ACL is not UTF-8"))?;
+        let text = String::from_utf8(text)
+            .or_else(|_| refused(StatusCode::BAD_REQUEST, "the ACL is not UTF-8"))?;
         let record = SetAclRequest {
             path: Text::from(path),
-            acl: Some(parse_list(&text).or_else(|why| refused(400, why))?),
+            acl: Some(parse_list(&text).or_else(|why| refused(StatusCode::BAD_REQUEST, why))?),
             version,
         };
         local_client::call(pipeline, request.remote, ids, OpCode::SET_ACL, &record).await
@@ -82,24 +83,27 @@ pub(super) async fn edit(
 fn editor(status: &Status, request: &Request) -> Result<Vec<Id>, Refused> {
     if !status.config.admin.dashboard_edits {
         let why = "editing is disabled: set admin.dashboard.edit=true to enable it";
-        return refused(403, why);
+        return refused(StatusCode::FORBIDDEN, why);
     }
     let head = &request.head;
     let host = head.header("host").unwrap_or_default();
     if head.header(HEADER).is_none() {
-        return refused(403, format!("the header {HEADER} is missing"));
+        return refused(
+            StatusCode::FORBIDDEN,
+            format!("the header {HEADER} is missing"),
+        );
     }
     let is_own = |origin: &str| {
         let name = origin.split_once("://").map_or("", |(_, name)| name);
         name.eq_ignore_ascii_case(host)
     };
     if head.header("origin").is_some_and(|origin| !is_own(origin)) {
-        return refused(403, "cross-origin request refused");
+        return refused(StatusCode::FORBIDDEN, "cross-origin request refused");
     }
     let ids = auth::identities(status, request)
         .or_else(|denied| refused(denied.status(), denied.text()))?;
     if !auth::serves(status, !request.certificates.is_empty(), &ids) {
-        return refused(403, NOT_SERVED);
+        return refused(StatusCode::FORBIDDEN, NOT_SERVED);
     }
     Ok(ids)
 }
@@ -107,19 +111,24 @@ fn editor(status: &Status, request: &Request) -> Result<Vec<Id>, Refused> {
 async fn whole(body: &mut Body<'_>, bytes_max: usize) -> Result<Vec<u8>, Refused> {
     match body.whole(bytes_max).await {
         Ok(Some(bytes)) => Ok(bytes),
-        Ok(None) => refused(413, format!("more than {bytes_max} bytes")),
-        Err(_) => refused(400, "the request body is incomplete"),
+        Ok(None) => refused(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("more than {bytes_max} bytes"),
+        ),
+        Err(_) => refused(StatusCode::BAD_REQUEST, "the request body is incomplete"),
     }
 }
 
-fn http_status(failure: &Failure) -> u16 {
+fn http_status(failure: &Failure) -> StatusCode {
     match *failure {
-        Failure::Refused(ErrorCode::NO_AUTH) => 403,
-        Failure::Refused(ErrorCode::NO_NODE) => 404,
-        Failure::Refused(ErrorCode::BAD_VERSION) => 409,
-        Failure::Refused(ErrorCode::INVALID_ACL | ErrorCode::BAD_ARGUMENTS) => 400,
-        Failure::Refused(_) | Failure::NotServing => 503,
-        Failure::Lost | Failure::Late => 500,
+        Failure::Refused(ErrorCode::NO_AUTH) => StatusCode::FORBIDDEN,
+        Failure::Refused(ErrorCode::NO_NODE) => StatusCode::NOT_FOUND,
+        Failure::Refused(ErrorCode::BAD_VERSION) => StatusCode::CONFLICT,
+        Failure::Refused(ErrorCode::INVALID_ACL | ErrorCode::BAD_ARGUMENTS) => {
+            StatusCode::BAD_REQUEST
+        }
+        Failure::Refused(_) | Failure::NotServing => StatusCode::SERVICE_UNAVAILABLE,
+        Failure::Lost | Failure::Late => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 

@@ -24,7 +24,7 @@ use datatree::auth::{AclEntry, perm};
 use edit::Field;
 use history::History;
 use jute::Text;
-use net::http::{Body, Request, Response};
+use net::http::{Body, Method, Request, Response, StatusCode};
 use proto::txn::TxnHeader;
 use relay::RelayedMembers;
 use serde::Serialize;
@@ -32,7 +32,7 @@ use serde_json::{Value, json};
 use view_request::ViewRequest;
 
 use super::auth;
-use super::response::{HTML, error, hex, json, not_allowed};
+use super::response::{HTML, error, hex, json};
 use crate::ensemble::responses::{Members, NoResponse};
 use crate::events::{self, Period, Timeline};
 use crate::report::Role;
@@ -116,10 +116,10 @@ impl Dashboard {
         body: &mut Body<'_>,
     ) -> Option<Response> {
         let path = request.head.path.strip_prefix("/dashboard/api/");
-        match (&*request.head.method, path.and_then(Field::parse)) {
-            ("POST", Some(field)) => Some(self.edit(field, request, body).await),
-            (_, Some(_)) => Some(not_allowed("POST")),
-            ("GET" | "HEAD", None) => self.show(request).await,
+        match (&request.head.method, path.and_then(Field::parse)) {
+            (&Method::POST, Some(field)) => Some(self.edit(field, request, body).await),
+            (_, Some(_)) => Some(Response::not_allowed("POST")),
+            (&Method::GET | &Method::HEAD, None) => self.show(request).await,
             _ => None,
         }
     }
@@ -127,7 +127,7 @@ impl Dashboard {
     async fn show(self: &Arc<Self>, request: &Request) -> Option<Response> {
         let rest = match &*request.head.path {
             "/" | "/dashboard" | "/dashboard/" => {
-                let page = Response::new(200, HTML, PAGE);
+                let page = Response::new(StatusCode::OK, HTML, PAGE);
                 return Some(
                     page.with("Content-Security-Policy", POLICY)
                         .with("Referrer-Policy", "no-referrer"),
@@ -137,7 +137,7 @@ impl Dashboard {
         };
         if rest == "children" {
             return Some(match self.children(request).await {
-                Ok(list) => json(200, &list),
+                Ok(list) => json(StatusCode::OK, &list),
                 Err(denied) => json(denied.status(), &error(denied.text())),
             });
         }
@@ -161,9 +161,9 @@ impl Dashboard {
             members::Poll::default()
         };
         let own = self.clone();
-        let show = move || json(200, &own.render(view, &asked, &poll));
+        let show = move || json(StatusCode::OK, &own.render(view, &asked, &poll));
         let shown = pool.run(request.remote.ip(), show).await;
-        Some(shown.unwrap_or_else(|_| Response::of_status(500)))
+        Some(shown.unwrap_or_else(|_| Response::of_status(StatusCode::INTERNAL_SERVER_ERROR)))
     }
 
     fn render(&self, view: View, asked: &ViewRequest, poll: &members::Poll) -> Value {
@@ -193,7 +193,7 @@ impl Dashboard {
 
     async fn edit(&self, field: Field, request: &Request, body: &mut Body<'_>) -> Response {
         match edit::edit(&self.status, field, request, body).await {
-            Ok(()) => json(200, &json!({ "error": null })),
+            Ok(()) => json(StatusCode::OK, &json!({ "error": null })),
             Err(edit::Refused(status, why)) => {
                 let remote = request.remote;
                 let path = &request.head.path;
@@ -478,10 +478,8 @@ fn cut(mut path: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use net::http::head;
-
     use super::*;
-    use crate::testing::{MOMENT, standalone};
+    use crate::testing::{MOMENT, http_get, standalone};
 
     #[tokio::test]
     async fn every_view_waits_for_a_permit() {
@@ -493,20 +491,16 @@ mod tests {
         let of_all =
             ["events", "sessions", "session", "slow", "lock"].map(|view| (view, &pools.ensemble));
         for (view, pool) in cheap.into_iter().chain(expensive).chain(of_all) {
-            let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
-            let parsed = head::parse(text.as_bytes()).expect("it is valid");
-            let request = Request {
-                head: parsed.expect("it is whole").0,
-                remote: ([10, 0, 0, 1], 1).into(),
-                is_secure: false,
-                certificates: Vec::new(),
-            };
+            let request = http_get(&format!("/dashboard/api/{view}?path=/"), &[]);
             let taken = Vec::from_iter(std::iter::from_fn(|| pool.take(request.remote.ip())));
             let mut shown = std::pin::pin!(dashboard.show(&request));
             let early = tokio::time::timeout(MOMENT, &mut shown).await;
             assert!(early.is_err(), "{view}");
             drop(taken);
-            assert_eq!(shown.await.map(|response| response.status), Some(200));
+            assert_eq!(
+                shown.await.map(|response| response.status),
+                Some(StatusCode::OK)
+            );
         }
     }
 
