@@ -9,6 +9,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use base::time::millis;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand, ValueHint};
 use client::shell;
@@ -281,7 +282,7 @@ pub(crate) fn start(arguments: &[String]) -> Result<Start, Stop> {
     Ok(Start::Positional(Positional {
         port: port as u16,
         data_dir: data_dir.clone(),
-        tick_ms: optional(0, "tickTime", 1)?,
+        tick: optional(0, "tickTime", 1)?.map(millis),
         // In Java every negative number means "no limit".
         connections_per_ip_max: optional(1, "maxClientCnxns", -i32::MAX)?,
     }))
@@ -330,12 +331,12 @@ mod tests {
         }
     }
 
-    fn positional(tick_ms: Option<u32>, connections_per_ip_max: Option<u32>) -> Start {
+    fn positional(tick: Option<u32>, connections_per_ip_max: Option<u32>) -> Start {
         let data_dir = "/d".to_owned();
         Start::Positional(Positional {
             port: 2181,
             data_dir,
-            tick_ms,
+            tick: tick.map(millis),
             connections_per_ip_max,
         })
     }

@@ -26,6 +26,7 @@ pub mod values;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use base::ids::ServerId;
 pub use diagnostics::{ConfigError, Invalid, Level, Notice};
@@ -43,7 +44,7 @@ pub use tls::{
 pub type Loaded = (Config, Vec<Notice>);
 
 /// All settings, validated and typed. A limit of 0 means "no limit" wherever it does in Java; settings that Java
-/// disables with -1 are `None`.
+/// disables with -1, and durations that it disables with 0, are `None`.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub source: ConfigSource,
@@ -69,15 +70,15 @@ pub struct Config {
     pub listen_backlog: Option<u32>,
     pub client_tcp_keepalive: bool,
 
-    pub tick_ms: u32,
-    pub session_timeout_ms_min: u32,
-    pub session_timeout_ms_max: u32,
+    pub tick: Duration,
+    pub session_timeout_min: Duration,
+    pub session_timeout_max: Duration,
     /// Per remote address; 0: no limit.
     pub connections_per_ip_max: u32,
     /// Per listener; 0: no limit.
     pub connections_max: u32,
     /// A connection that sends no connect request is closed after this long.
-    pub sessionless_timeout_ms: u32,
+    pub sessionless_timeout: Duration,
     /// The minimum number of threads that serve clients.
     pub client_threads_min: usize,
     /// The number of in-flight requests at which the server stops reading from sockets.
@@ -88,16 +89,16 @@ pub struct Config {
     pub frame_bytes_extra: u32,
 
     pub force_sync: bool,
-    /// How long a group commit waits for more transactions; 0: not at all.
-    pub flush_delay_ms: u64,
+    /// How long a group commit waits for more transactions; `None`: not at all.
+    pub flush_delay: Option<Duration>,
     /// The wait also ends when no transaction has arrived for this long.
-    pub write_queue_poll_ms_max: u64,
+    pub write_queue_poll_max: Duration,
     /// The maximum number of transactions in one group commit.
     pub batch_txns_max: u32,
-    pub fsync_warning_threshold_ms: u64,
-    pub slow_request_threshold_ms: u32,
+    pub fsync_warning_threshold: Duration,
+    pub slow_request_threshold: Duration,
     /// `autopurge.purgeInterval`: how long older snapshots and logs are kept, while there is disk space; `None`: forever.
-    pub log_retention_ms: Option<u64>,
+    pub log_retention: Option<Duration>,
     /// The number of transactions that a log purge retains, for learners that lag only slightly.
     pub retained_txns_min: u32,
     pub files: Files,
@@ -121,7 +122,7 @@ pub struct Config {
     pub large_request: LargeRequest,
     pub multi_read: MultiRead,
     /// A request that has waited longer than this fails with THROTTLEDOP; `None`: disabled.
-    pub throttled_op_wait_time_ms: Option<u32>,
+    pub throttled_op_wait: Option<Duration>,
 
     /// Adds `isro` to the whitelist, and lets a partitioned server serve read-only clients.
     pub read_only_mode: bool,
@@ -204,18 +205,18 @@ pub struct EnforceAuth {
 
 #[derive(Debug, Clone)]
 pub struct Container {
-    pub check_interval_ms: u32,
+    pub check_interval: Duration,
     /// 0: containers are never removed.
     pub deletions_per_minute_max: u32,
-    /// 0: a container that never had a child is not deleted.
-    pub never_used_ms_max: u64,
+    /// `None`: a container that never had a child is not deleted.
+    pub never_used_max: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]
 pub struct RequestThrottle {
     /// 0: off.
     pub requests_max: u32,
-    pub stall_ms: u32,
+    pub stall: Duration,
     pub drop_stale: bool,
     /// Requests whose connection is closed count as stale.
     pub stale_connection_check: bool,
@@ -227,10 +228,10 @@ pub struct RequestThrottle {
 pub struct ConnectionThrottle {
     /// The token bucket's capacity; 0: disabled. With weights, multiplied by the weight of a global session.
     pub tokens_max: u32,
-    pub fill_interval_ms: u32,
+    pub fill_interval: Duration,
     pub fill_tokens: u32,
     /// How long the drop probability stays the same; `None`: no connection is dropped early.
-    pub freeze_ms: Option<u32>,
+    pub freeze: Option<Duration>,
     pub drop_increase: f64,
     pub drop_decrease: f64,
     pub decrease_ratio: f64,
@@ -266,7 +267,7 @@ pub struct Ensemble {
     pub init_limit_ticks: u32,
     pub sync_limit_ticks: u32,
     /// `election.failureTimeoutMs`: after this long without a response, a Ferrokeeper member counts as failed.
-    pub failure_timeout_ms: u32,
+    pub failure_timeout: Duration,
     /// `earlyCommits`: a follower that forms a quorum with the leader commits after its own fsync.
     pub early_commits: bool,
     /// `election.seamless`. If false, an election closes all client connections and only `syncLimit` detects a silent
@@ -289,7 +290,7 @@ pub struct Ensemble {
     pub diff_syncs_max: u32,
     /// A leader that has waited longer than this for epochs gives up when one of its voters starts looking again;
     /// `None`: the leader keeps waiting.
-    pub epoch_wait_ms_max: Option<u32>,
+    pub epoch_wait_max: Option<Duration>,
     /// Observers wait for the log to reach the disk, as voters must.
     pub observer_sync_enabled: bool,
     /// Acknowledgement latency is sampled for one in this many proposals; zero or negative: never.
@@ -297,27 +298,27 @@ pub struct Ensemble {
     /// Whether a server may have several addresses. If so, all of them are sent to other servers.
     pub multiple_addresses: bool,
     /// How long to wait for the first of several addresses to respond; `None`: the addresses are tried in sequence.
-    pub reachability_check_ms: Option<u32>,
+    pub reachability_check: Option<Duration>,
     pub election: ElectionPort,
     /// The delay between attempts to connect to a leader, which may not be listening yet.
-    pub leader_connect_retry_ms: u32,
+    pub leader_connect_retry: Duration,
     /// Upper bounds on the random delays before an observer looks for a leader again.
-    pub observer_reconnect_ms_max: u32,
-    pub observer_election_ms_max: u32,
+    pub observer_reconnect_max: Duration,
+    pub observer_election_max: Duration,
 }
 
 /// Settings for election connections.
 #[derive(Debug, Clone)]
 pub struct ElectionPort {
-    pub connect_timeout_ms: u32,
+    pub connect_timeout: Duration,
     /// How long a new connection may take to send its server id.
-    pub handshake_timeout_ms: u64,
+    pub handshake_timeout: Duration,
     pub tcp_keepalive: bool,
     /// The number of bind attempts, one per second; 0: no limit.
     pub bind_attempts_max: u32,
     /// An unanswered vote is resent after the minimum interval, then with backoff up to the maximum.
-    pub notification_ms_min: u32,
-    pub notification_ms_max: u32,
+    pub notification_min: Duration,
+    pub notification_max: Duration,
 }
 
 /// The snapshots and logs in `version-2`. A limit is `None` if unset or disabled.
@@ -344,7 +345,7 @@ pub struct Admin {
     pub is_address_explicit: bool,
     /// Begins with a slash and ends without one.
     pub command_url: String,
-    pub idle_ms: u32,
+    pub idle_timeout: Duration,
     /// Whether plaintext is accepted, with or without TLS on the same port.
     pub accepts_plaintext: bool,
     /// `None`: plaintext only.
@@ -358,7 +359,7 @@ pub struct Admin {
     /// Host names that requests may use in addition to this server's known names.
     pub allowed_hosts: Vec<String>,
     /// At most one snapshot and one restore are allowed per interval.
-    pub rate_interval_ms: u32,
+    pub rate_interval: Duration,
     /// Take the client address from the `X-Forwarded-For` header.
     pub trusts_forwarded_for: bool,
 }
@@ -409,7 +410,7 @@ pub struct Positional {
     /// 0: any free port.
     pub port: u16,
     pub data_dir: String,
-    pub tick_ms: Option<u32>,
+    pub tick: Option<Duration>,
     /// `None` or 0: no limit. The default of 60 applies only to configuration files.
     pub connections_per_ip_max: Option<u32>,
 }

@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use base::time::millis;
 
 use crate::diagnostics::{Diagnostics, Level, Origin};
 use crate::keys::{self, Found, Key, Verdict};
@@ -19,6 +22,7 @@ pub(crate) const KILOBYTES: &str = "a number of kilobytes";
 pub(crate) const INT: RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
 pub(crate) const NATURAL: RangeInclusive<i64> = 0..=i32::MAX as i64;
 pub(crate) const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
+pub(crate) const NATURAL_LONG: RangeInclusive<i64> = 0..=i64::MAX;
 pub(crate) const LONG: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// The effective value of a key.
@@ -327,8 +331,34 @@ impl<'a> Reader<'a> {
         self.int(name, default, POSITIVE, COUNT) as u32
     }
 
-    pub(crate) fn positive_ms(&mut self, name: &str, default: i64) -> u32 {
-        self.int(name, default, POSITIVE, MILLISECONDS) as u32
+    /// Reads milliseconds. A negative number counts as 0.
+    pub(crate) fn duration(
+        &mut self,
+        name: &str,
+        default: i64,
+        range: RangeInclusive<i64>,
+    ) -> Duration {
+        millis(self.int(name, default, range, MILLISECONDS))
+    }
+
+    pub(crate) fn positive_duration(&mut self, name: &str, default: i64) -> Duration {
+        self.duration(name, default, POSITIVE)
+    }
+
+    /// `None` for 0 and for a negative number.
+    pub(crate) fn duration_unless_zero(
+        &mut self,
+        name: &str,
+        default: i64,
+        range: RangeInclusive<i64>,
+    ) -> Option<Duration> {
+        Some(self.duration(name, default, range)).filter(|length| !length.is_zero())
+    }
+
+    /// `None` by default and for a negative number.
+    pub(crate) fn duration_unless_negative(&mut self, name: &str) -> Option<Duration> {
+        let count = self.int(name, -1, INT, MILLISECONDS);
+        (count >= 0).then(|| millis(count))
     }
 
     /// A negative number counts as 0.
@@ -336,10 +366,9 @@ impl<'a> Reader<'a> {
         self.int(name, default, INT, COUNT).max(0) as u32
     }
 
-    /// `None` for 0 and for a negative number.
-    pub(crate) fn limit(&mut self, name: &str, default: i64, what: &str) -> Option<u32> {
-        let number = self.int(name, default, INT, what);
-        (number > 0).then_some(number as u32)
+    /// `None` by default, for 0 and for a negative number.
+    pub(crate) fn limit(&mut self, name: &str) -> Option<u32> {
+        Some(self.count(name, -1)).filter(|limit| *limit > 0)
     }
 
     /// Reads an integer. `what` describes the value in messages ("a number of milliseconds").

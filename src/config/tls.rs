@@ -1,6 +1,7 @@
 //! TLS settings. Corresponds to the properties of Java's `X509Util`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::Secret;
 
@@ -27,7 +28,7 @@ pub struct Tls {
     /// Certificates are checked against the CRLs that they reference.
     pub crl: bool,
     /// How long a unified port waits for the first bytes, which distinguish TLS from plaintext.
-    pub detection_ms: u32,
+    pub detection_timeout: Duration,
     /// Whether clients can resume TLS sessions without resending their certificate. Off for quorum connections, which
     /// are long-lived, so resumption would only cost time.
     pub resumes: bool,

@@ -66,7 +66,7 @@ impl PeerSecurity {
             return Ok(PeerStream::plain(tcp));
         };
         let remote = tcp.peer_addr()?;
-        if !speaks_tls(&tcp, remote, context.settings().detection_ms).await? {
+        if !speaks_tls(&tcp, remote, context.settings().detection_timeout).await? {
             if self.unified {
                 tracing::info!("Accepted plaintext connection from {remote}");
                 return Ok(PeerStream::plain(tcp));
@@ -90,7 +90,7 @@ impl fmt::Debug for PeerSecurity {
 }
 
 /// Peeks at the first bytes to detect TLS. A peer that sends nothing until the timeout is assumed to speak plaintext.
-async fn speaks_tls(tcp: &TcpStream, remote: SocketAddr, limit_ms: u32) -> io::Result<bool> {
+async fn speaks_tls(tcp: &TcpStream, remote: SocketAddr, limit: Duration) -> io::Result<bool> {
     let look = async {
         let mut first = [0; 2];
         loop {
@@ -102,10 +102,11 @@ async fn speaks_tls(tcp: &TcpStream, remote: SocketAddr, limit_ms: u32) -> io::R
             }
         }
     };
-    let found = tokio::time::timeout(Duration::from_millis(limit_ms.into()), look).await;
+    let found = tokio::time::timeout(limit, look).await;
     found.unwrap_or_else(|_| {
         tracing::warn!(
-            "Socket mode detection of {remote} timed out after {limit_ms} ms, assuming PLAINTEXT"
+            "Socket mode detection of {remote} timed out after {} ms, assuming PLAINTEXT",
+            limit.as_millis()
         );
         Ok(false)
     })

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::{self, MemoryBudget};
-use base::time::millis;
 use config::Config;
 use datatree::auth::{AuthConfigError, AuthSettings, Providers};
 use datatree::ops::Rules;
@@ -21,10 +20,10 @@ const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
 /// Group commit settings: how long a group may wait for more transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupCommitSettings {
-    /// 0 disables the wait.
-    pub flush_delay_ms: u64,
+    /// `None`: no wait.
+    pub flush_delay: Option<Duration>,
     /// The wait ends early if no transaction arrives for this long.
-    pub write_queue_poll_ms: u64,
+    pub write_queue_poll: Duration,
     pub batch_max: usize,
 }
 
@@ -99,8 +98,7 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
             config.field_bytes_max()
         },
         reconfig_enabled: config.reconfig_enabled,
-        unused_container_age_max: Some(millis(config.container.never_used_ms_max as i64))
-            .filter(|age| !age.is_zero()),
+        unused_container_age_max: config.container.never_used_max,
         quota_warnings: Default::default(),
         tree_limit: Default::default(),
         multi_read: MultiReadLimits {
@@ -117,9 +115,9 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
 pub fn settings(config: &Config) -> Settings {
     Settings {
         session_id_byte: session_id_byte(config.server_id.filter(|_| config.is_distributed())),
-        tick: millis(config.tick_ms),
-        session_timeout_min: millis(config.session_timeout_ms_min),
-        session_timeout_max: millis(config.session_timeout_ms_max),
+        tick: config.tick,
+        session_timeout_min: config.session_timeout_min,
+        session_timeout_max: config.session_timeout_max,
         frame_bytes_max: config.frame_bytes_max as usize,
         outstanding_max: config.global_outstanding_limit as usize,
         enforced_schemes: if config.enforce_auth.enabled {
@@ -129,8 +127,8 @@ pub fn settings(config: &Config) -> Settings {
         },
         sasl: None,
         group_commit: GroupCommitSettings {
-            flush_delay_ms: config.flush_delay_ms,
-            write_queue_poll_ms: config.write_queue_poll_ms_max,
+            flush_delay: config.flush_delay,
+            write_queue_poll: config.write_queue_poll_max,
             batch_max: config.batch_txns_max as usize,
         },
         large_request_threshold: config
@@ -147,7 +145,7 @@ pub fn settings(config: &Config) -> Settings {
         seamless_elections: config.is_distributed() && config.ensemble.seamless_elections,
         eager_acl_check: config.eager_acl_check,
         handshake_wait: HANDSHAKE_WAIT,
-        slow_threshold: Duration::from_millis(config.slow_request_threshold_ms.into()),
+        slow_threshold: config.slow_request_threshold,
         memory: memory_budget(config),
     }
 }
@@ -174,11 +172,11 @@ fn request_throttle(config: &Config) -> Option<RequestThrottleSettings> {
 
     (throttle.requests_max > 0).then(|| RequestThrottleSettings {
         requests_max: throttle.requests_max as usize,
-        stall: millis(throttle.stall_ms),
+        stall: throttle.stall,
         drop_stale: throttle.drop_stale,
         stale_connection_check: throttle.stale_connection_check,
         stale_latency_check: throttle.stale_latency_check,
-        op_wait: config.throttled_op_wait_time_ms.map(millis),
+        op_wait: config.throttled_op_wait,
     })
 }
 
@@ -190,9 +188,9 @@ fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
     let new_session = weights.map_or(1, |w| i64::from(w.global_session));
     (throttle.tokens_max > 0).then(|| ConnectionThrottleSettings {
         tokens_max: i64::from(throttle.tokens_max) * new_session,
-        fill_interval: millis(throttle.fill_interval_ms),
+        fill_interval: throttle.fill_interval,
         fill_tokens: i64::from(throttle.fill_tokens) * new_session,
-        freeze: throttle.freeze_ms.map(millis),
+        freeze: throttle.freeze,
         drop_increase: throttle.drop_increase,
         drop_decrease: throttle.drop_decrease,
         decrease_ratio: throttle.decrease_ratio,

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::ids::SessionId;
 use base::locks::Mutex;
@@ -87,8 +88,8 @@ pub fn settings() -> Settings {
         enforced_schemes: Vec::new(),
         sasl: None,
         group_commit: GroupCommitSettings {
-            flush_delay_ms: 0,
-            write_queue_poll_ms: 0,
+            flush_delay: None,
+            write_queue_poll: Duration::ZERO,
             batch_max: 1000,
         },
         large_request_threshold: usize::MAX,
@@ -101,8 +102,8 @@ pub fn settings() -> Settings {
         leader_serves: true,
         seamless_elections: true,
         eager_acl_check: false,
-        handshake_wait: std::time::Duration::ZERO,
-        slow_threshold: std::time::Duration::from_secs(3600),
+        handshake_wait: Duration::ZERO,
+        slow_threshold: Duration::from_secs(3600),
         memory: base::memory::MemoryBudget::unlimited(),
     }
 }
@@ -115,7 +116,7 @@ impl Rig {
     pub fn throttled(requests_max: usize) -> Rig {
         let throttle = crate::flow::throttle::RequestThrottleSettings {
             requests_max,
-            stall: std::time::Duration::from_millis(100),
+            stall: Duration::from_millis(100),
             drop_stale: false,
             stale_connection_check: false,
             stale_latency_check: false,

@@ -61,16 +61,16 @@ impl Settings {
         auth: Option<Arc<PeerAuth>>,
     ) -> Settings {
         let ensemble = &config.ensemble;
-        let tick = millis(config.tick_ms);
+        let tick = config.tick;
         Settings {
             id,
             listen_on_all_addresses: ensemble.listen_on_all_addresses,
             dialling: Dialling {
                 limit: connect_limit(config),
-                pause: millis(ensemble.leader_connect_retry_ms),
-                check: ensemble.reachability_check_ms.map(millis),
+                pause: ensemble.leader_connect_retry,
+                check: ensemble.reachability_check,
             },
-            observer_reconnect_max: millis(ensemble.observer_reconnect_ms_max),
+            observer_reconnect_max: ensemble.observer_reconnect_max,
             link_limits: LinkLimits {
                 packet_bytes_max: config.field_bytes_max(),
                 snapshot_silence: tick * ensemble.init_limit_ticks,
@@ -95,8 +95,8 @@ impl Settings {
 /// The settings of the ZAB state machine.
 pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     let ensemble = &config.ensemble;
-    let tick = millis(config.tick_ms);
-    let heartbeat = Heartbeat::with_timeout(millis(ensemble.failure_timeout_ms));
+    let tick = config.tick;
+    let heartbeat = Heartbeat::with_timeout(ensemble.failure_timeout);
     PeerConfig {
         id,
         tick,
@@ -104,11 +104,11 @@ pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         sync_limit: tick * ensemble.sync_limit_ticks,
         connect_limit: connect_limit(config),
         heartbeat: ensemble.seamless_elections.then_some(heartbeat),
-        min_notification: millis(ensemble.election.notification_ms_min),
-        max_notification: millis(ensemble.election.notification_ms_max),
+        min_notification: ensemble.election.notification_min,
+        max_notification: ensemble.election.notification_max,
         finalize_wait: FINALIZE_WAIT,
-        observer_election_delay: random_delay(millis(ensemble.observer_election_ms_max)),
-        observer_dial_delay_max: millis(ensemble.observer_reconnect_ms_max),
+        observer_election_delay: random_delay(ensemble.observer_election_max),
+        observer_dial_delay_max: ensemble.observer_reconnect_max,
         counter_end: u32::MAX,
         reconfig_enabled: config.reconfig_enabled,
         serves_observers: ensemble.observer_master_port.is_some(),
@@ -120,14 +120,14 @@ pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         always_snapshot: ensemble.always_snapshot,
         snapshot_syncs_max: u64::from(ensemble.snapshot_syncs_max),
         diff_syncs_max: u64::from(ensemble.diff_syncs_max),
-        epoch_wait_max: ensemble.epoch_wait_ms_max.map(millis),
+        epoch_wait_max: ensemble.epoch_wait_max,
         fresh_identity: fresh_identity(),
     }
 }
 
 fn connect_limit(config: &Config) -> Duration {
     let ticks = config.ensemble.connect_to_leader_limit_ticks;
-    millis(config.tick_ms) * ticks.unwrap_or(config.ensemble.init_limit_ticks)
+    config.tick * ticks.unwrap_or(config.ensemble.init_limit_ticks)
 }
 
 /// The settings of the election port.
@@ -144,19 +144,15 @@ pub fn election_config(
         last_seen: config.last_seen.clone(),
         unlisted: config.unlisted.clone(),
         listen_on_all_addresses: config.ensemble.listen_on_all_addresses,
-        connect_timeout: Duration::from_millis(port.connect_timeout_ms.into()),
-        handshake_timeout: Duration::from_millis(port.handshake_timeout_ms),
+        connect_timeout: port.connect_timeout,
+        handshake_timeout: port.handshake_timeout,
         tcp_keepalive: port.tcp_keepalive,
         bind_attempts_max: port.bind_attempts_max,
         multiple_addresses: config.ensemble.multiple_addresses,
-        reachability_check: config.ensemble.reachability_check_ms.map(millis),
+        reachability_check: config.ensemble.reachability_check,
         security,
         auth,
     }
-}
-
-fn millis(ms: u32) -> Duration {
-    Duration::from_millis(ms.into())
 }
 
 #[cfg(test)]

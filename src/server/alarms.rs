@@ -42,7 +42,7 @@ impl AlarmMonitor {
         AlarmMonitor {
             log,
             certificates,
-            fsync_threshold: Duration::from_millis(config.fsync_warning_threshold_ms),
+            fsync_threshold: config.fsync_warning_threshold,
             slow_syncs: SlowSyncs::default(),
             outage: Lasting::default(),
             no_spare_voter: Lasting::default(),

@@ -21,7 +21,7 @@ impl Containers {
         let interval = if per_minute == 0 {
             Duration::from_secs(365 * 24 * 3600)
         } else {
-            Duration::from_millis(settings.check_interval_ms.into())
+            settings.check_interval
         };
         Containers {
             interval,

@@ -97,7 +97,7 @@ pub fn storage_config(config: &Config) -> StorageConfig {
         data_log_dir: config.data_log_dir.clone(),
         force_sync: config.force_sync,
         autocreate: config.data_dir_autocreate,
-        fsync_warning_threshold_ms: config.fsync_warning_threshold_ms,
+        fsync_warning_threshold: config.fsync_warning_threshold,
         replay: if config.is_distributed() {
             Replay::None
         } else {

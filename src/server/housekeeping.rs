@@ -78,12 +78,11 @@ pub(crate) struct Housekeeper {
 impl Housekeeper {
     pub(crate) fn new(config: &Config, alarms: AlarmMonitor) -> Housekeeper {
         let now = Instant::now();
-        let tick = Duration::from_millis(config.tick_ms.into());
         Housekeeper {
             containers: Containers::new(&config.container, now),
             alarms,
-            data_dir: DataDirMonitor::new(tick * config.ensemble.sync_limit_ticks),
-            handshake_timeout: Duration::from_millis(config.sessionless_timeout_ms.into()),
+            data_dir: DataDirMonitor::new(config.tick * config.ensemble.sync_limit_ticks),
+            handshake_timeout: config.sessionless_timeout,
             next_sweep: now + SWEEP,
             settled: false,
             last_had_space: now,

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use base::hooks;
 use base::process::thread;
@@ -121,7 +120,7 @@ fn start_writers(
             snapshot_log_bytes: config.files.snapshot_log_bytes,
             retained_snapshots: config.files.retained_snapshots,
             retained_txns: hooks::scaled(config.retained_txns_min as usize) as u64,
-            retained_age: config.log_retention_ms.map(Duration::from_millis),
+            retained_age: config.log_retention,
         };
         thread("checkpoint", move || {
             let checkpointer = pipeline.checkpointer(&writers.state, &log_handle);

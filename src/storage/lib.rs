@@ -91,7 +91,7 @@ pub struct StorageConfig {
     /// `zookeeper.datadir.autocreate`.
     pub autocreate: bool,
     /// `fsync.warningthresholdms`.
-    pub fsync_warning_threshold_ms: u64,
+    pub fsync_warning_threshold: Duration,
     /// The size at which the log continues in a new file.
     pub log_file_bytes: usize,
     pub replay: Replay,
@@ -124,7 +124,7 @@ impl StorageConfig {
             data_dir,
             force_sync: true,
             autocreate: true,
-            fsync_warning_threshold_ms: 1000,
+            fsync_warning_threshold: Duration::from_secs(1),
             log_file_bytes: hooks::scaled(64 << 20),
             replay: Replay::All,
             extended_types: false,

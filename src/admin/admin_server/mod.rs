@@ -14,7 +14,6 @@ mod shed;
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use auth::Denied;
 use base::alarms::AlarmKind;
@@ -74,8 +73,8 @@ impl AdminServer {
             Some(context) if settings.accepts_plaintext => Transport::Either(context),
             Some(context) => Transport::Tls(context),
         };
-        let idle = Duration::from_millis(settings.idle_ms.into());
-        let interval = Duration::from_millis(settings.rate_interval_ms.into());
+        let idle = settings.idle_timeout;
+        let interval = settings.rate_interval;
         let asked = &settings.address;
         let url = &settings.command_url;
         let must_start = settings.is_explicit && !config.is_distributed();

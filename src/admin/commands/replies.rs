@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::ServerId;
 use base::java_text::Address;
+use base::time::AsMillis;
 use base::{metrics, process, version};
 use pipeline::connection::client::Client;
 use proto::membership::{HostText, PeerAddress};
@@ -34,10 +35,10 @@ pub(super) fn configuration(status: &Status, _: &Arguments) -> Value {
         "client_port": status.client_ports()[0],
         "data_dir": data_dir,
         "data_log_dir": log_dir,
-        "tick_time": config.tick_ms,
+        "tick_time": config.tick.millis_i64(),
         "max_client_cnxns": config.connections_per_ip_max,
-        "min_session_timeout": config.session_timeout_ms_min,
-        "max_session_timeout": config.session_timeout_ms_max,
+        "min_session_timeout": config.session_timeout_min.millis_i64(),
+        "max_session_timeout": config.session_timeout_max.millis_i64(),
         "server_id": status.server_id(),
         "client_port_listen_backlog": config.listen_backlog.map_or(-1, i64::from),
     })

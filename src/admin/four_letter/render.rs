@@ -205,10 +205,18 @@ fn config(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result 
     writeln!(out, "dataDirSize={data_bytes}")?;
     writeln!(out, "dataLogDir={log_dir}")?;
     writeln!(out, "dataLogSize={log_bytes}")?;
-    writeln!(out, "tickTime={}", config.tick_ms)?;
+    writeln!(out, "tickTime={}", config.tick.as_millis())?;
     writeln!(out, "maxClientCnxns={}", config.connections_per_ip_max)?;
-    writeln!(out, "minSessionTimeout={}", config.session_timeout_ms_min)?;
-    writeln!(out, "maxSessionTimeout={}", config.session_timeout_ms_max)?;
+    writeln!(
+        out,
+        "minSessionTimeout={}",
+        config.session_timeout_min.as_millis()
+    )?;
+    writeln!(
+        out,
+        "maxSessionTimeout={}",
+        config.session_timeout_max.as_millis()
+    )?;
     writeln!(out, "clientPortListenBacklog={backlog}")?;
     writeln!(out, "serverId={}", status.server_id())?;
     match &status.member {

@@ -4,6 +4,9 @@
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::time::Duration;
+
+use base::time::millis;
 
 use crate::diagnostics::Level;
 use crate::membership::is_membership;
@@ -112,8 +115,8 @@ pub(super) fn for_clients(
     (plain, secure)
 }
 
-pub(super) fn session_times(r: &mut Reader<'_>) -> (u32, u32, u32) {
-    let tick_ms = match r.text("tickTime").and_then(values::integer) {
+pub(super) fn session_times(r: &mut Reader<'_>) -> (Duration, Duration, Duration) {
+    let tick = match r.text("tickTime").and_then(values::integer) {
         Some(0) => {
             let message =
                 "tickTime is not set: 0 is not allowed, expected a number of milliseconds";
@@ -122,7 +125,7 @@ pub(super) fn session_times(r: &mut Reader<'_>) -> (u32, u32, u32) {
         }
         _ => r.int("tickTime", 3000, POSITIVE, MILLISECONDS),
     };
-    let from_ticks = |ticks: i64| (tick_ms * ticks).min(i64::from(i32::MAX));
+    let from_ticks = |ticks: i64| (tick * ticks).min(i64::from(i32::MAX));
     let mut bound = |key: &str, ticks| match r.int(key, -1, INT, MILLISECONDS) {
         -1 => from_ticks(ticks),
         ms => ms.max(0),
@@ -138,5 +141,5 @@ pub(super) fn session_times(r: &mut Reader<'_>) -> (u32, u32, u32) {
             None => r.error("maxSessionTimeout", message),
         }
     }
-    (tick_ms as u32, min as u32, max as u32)
+    (millis(tick), millis(min), millis(max))
 }

@@ -3,10 +3,11 @@
 //! Corresponds to Java's `QuorumPeerConfig.setupQuorumPeerConfig`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use base::ids::ServerId;
 
-use crate::settings::{COUNT, INT, MILLISECONDS, NATURAL, Reader};
+use crate::settings::{COUNT, INT, NATURAL, Reader};
 use crate::{Config, ConfigError, ElectionPort, Ensemble, Membership, Role};
 
 /// Stands for the key in the error about a missing server id.
@@ -16,7 +17,7 @@ pub(super) fn ensemble(
     server_id: Option<i64>,
     membership: &Membership,
     is_distributed: bool,
-    tick_ms: u32,
+    tick: Duration,
     r: &mut Reader<'_>,
 ) -> Ensemble {
     let init_limit_ticks = count_of("initLimit", is_distributed, r);
@@ -42,7 +43,7 @@ pub(super) fn ensemble(
     Ensemble {
         init_limit_ticks,
         sync_limit_ticks,
-        failure_timeout_ms: r.positive_ms("election.failureTimeoutMs", 500),
+        failure_timeout: r.positive_duration("election.failureTimeoutMs", 500),
         early_commits: r.boolean("earlyCommits", false),
         seamless_elections: r.boolean("election.seamless", true),
         connect_to_leader_limit_ticks: Some(connect_limit).filter(|ticks| *ticks > 0),
@@ -56,15 +57,15 @@ pub(super) fn ensemble(
         always_snapshot: r.boolean("forceSnapshotSync", false),
         snapshot_syncs_max: r.positive("leader.maxConcurrentSnapSyncs", 10),
         diff_syncs_max: r.positive("leader.maxConcurrentDiffSyncs", 100),
-        epoch_wait_ms_max: epoch_wait_ms_max(r),
+        epoch_wait_max: r.duration_unless_negative("leader.maxTimeToWaitForEpoch"),
         observer_sync_enabled: r.boolean("syncEnabled", true),
         ack_logging_frequency: r.int("leader.ackLoggingFrequency", 1000, INT, COUNT) as i32,
         multiple_addresses: r.boolean("multiAddress.enabled", false),
-        reachability_check_ms: reachability_check_ms(r),
-        election: election_port(u64::from(tick_ms) * u64::from(sync_limit_ticks), r),
-        leader_connect_retry_ms: milliseconds("leaderConnectDelayDuringRetryMs", 100, r),
-        observer_reconnect_ms_max: milliseconds("observer.reconnectDelayMs", 0, r),
-        observer_election_ms_max: milliseconds("observer.election.DelayMs", 200, r),
+        reachability_check: reachability_check(r),
+        election: election_port(tick * sync_limit_ticks, r),
+        leader_connect_retry: r.duration("leaderConnectDelayDuringRetryMs", 100, NATURAL),
+        observer_reconnect_max: r.duration("observer.reconnectDelayMs", 0, NATURAL),
+        observer_election_max: r.duration("observer.election.DelayMs", 200, NATURAL),
     }
 }
 
@@ -75,34 +76,24 @@ fn observer_master_port(r: &mut Reader<'_>) -> Option<u16> {
     u16::try_from(port).ok().filter(|port| *port > 0)
 }
 
-/// `None` if the setting is negative.
-fn epoch_wait_ms_max(r: &mut Reader<'_>) -> Option<u32> {
-    let ms = r.int("leader.maxTimeToWaitForEpoch", -1, INT, MILLISECONDS);
-    u32::try_from(ms).ok()
-}
-
-fn reachability_check_ms(r: &mut Reader<'_>) -> Option<u32> {
+fn reachability_check(r: &mut Reader<'_>) -> Option<Duration> {
     let is_enabled = r.boolean("multiAddress.reachabilityCheckEnabled", true);
-    let ms = r.positive_ms("multiAddress.reachabilityCheckTimeoutMs", 1000);
-    is_enabled.then_some(ms)
+    let timeout = r.positive_duration("multiAddress.reachabilityCheckTimeoutMs", 1000);
+    is_enabled.then_some(timeout)
 }
 
-fn election_port(sync_limit_ms: u64, r: &mut Reader<'_>) -> ElectionPort {
-    let handshake_ms = r.limit("quorumCnxnTimeoutMs", -1, MILLISECONDS);
-    let notification_ms_min = r.positive_ms("fastleader.minNotificationInterval", 200);
-    let notification_ms_max = r.positive_ms("fastleader.maxNotificationInterval", 60_000);
+fn election_port(sync_limit: Duration, r: &mut Reader<'_>) -> ElectionPort {
+    let handshake_timeout = r.duration_unless_zero("quorumCnxnTimeoutMs", -1, INT);
+    let notification_min = r.positive_duration("fastleader.minNotificationInterval", 200);
+    let notification_max = r.positive_duration("fastleader.maxNotificationInterval", 60_000);
     ElectionPort {
-        connect_timeout_ms: r.positive_ms("cnxTimeout", 5000),
-        handshake_timeout_ms: handshake_ms.map_or(sync_limit_ms, u64::from),
+        connect_timeout: r.positive_duration("cnxTimeout", 5000),
+        handshake_timeout: handshake_timeout.unwrap_or(sync_limit),
         tcp_keepalive: r.boolean("tcpKeepAlive", false),
         bind_attempts_max: r.int("electionPortBindRetry", 3, NATURAL, COUNT) as u32,
-        notification_ms_min,
-        notification_ms_max: notification_ms_max.max(notification_ms_min),
+        notification_min,
+        notification_max: notification_max.max(notification_min),
     }
-}
-
-fn milliseconds(name: &str, default: i64, r: &mut Reader<'_>) -> u32 {
-    r.int(name, default, NATURAL, MILLISECONDS) as u32
 }
 
 /// A standalone server does not use these limits, so it accepts any number that Java accepts.

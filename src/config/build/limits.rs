@@ -3,7 +3,7 @@
 //! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle` and `ContainerManager`.
 
 use crate::diagnostics::Level;
-use crate::settings::{BYTES, INT, LONG, MILLISECONDS, POSITIVE, Reader};
+use crate::settings::{BYTES, INT, LONG, POSITIVE, Reader};
 use crate::values;
 use crate::{
     ConnectionThrottle, ConnectionWeights, Container, LargeRequest, MultiRead, RequestThrottle,
@@ -12,16 +12,16 @@ use crate::{
 pub(super) fn container(r: &mut Reader<'_>) -> Container {
     const NEVER_USED: &str = "znode.container.maxNeverUsedIntervalMs";
     Container {
-        check_interval_ms: r.positive_ms("znode.container.checkIntervalMs", 60_000),
+        check_interval: r.positive_duration("znode.container.checkIntervalMs", 60_000),
         deletions_per_minute_max: r.count("znode.container.maxPerMinute", 10_000),
-        never_used_ms_max: r.int(NEVER_USED, 0, LONG, MILLISECONDS).max(0) as u64,
+        never_used_max: r.duration_unless_zero(NEVER_USED, 0, LONG),
     }
 }
 
 pub(super) fn request_throttle(r: &mut Reader<'_>) -> RequestThrottle {
     RequestThrottle {
         requests_max: r.count("request_throttle_max_requests", 0),
-        stall_ms: r.positive_ms("request_throttle_stall_time", 100),
+        stall: r.positive_duration("request_throttle_stall_time", 100),
         drop_stale: r.boolean("request_throttle_drop_stale", true),
         stale_connection_check: r.boolean("request_stale_connection_check", true),
         stale_latency_check: r.boolean("request_stale_latency_check", false),
@@ -29,14 +29,14 @@ pub(super) fn request_throttle(r: &mut Reader<'_>) -> RequestThrottle {
 }
 
 pub(super) fn connection_throttle(r: &mut Reader<'_>) -> ConnectionThrottle {
-    let freeze_ms = r.int("connection_throttle_freeze_time", -1, INT, MILLISECONDS);
+    let freeze = r.duration_unless_negative("connection_throttle_freeze_time");
     let weights = r.boolean("connection_throttle_weight_enabled", false);
     let configured = connection_weights(r);
     ConnectionThrottle {
         tokens_max: r.count("connection_throttle_tokens", 0),
-        fill_interval_ms: r.positive_ms("connection_throttle_fill_time", 1),
+        fill_interval: r.positive_duration("connection_throttle_fill_time", 1),
         fill_tokens: r.positive("connection_throttle_fill_count", 1),
-        freeze_ms: u32::try_from(freeze_ms).ok(),
+        freeze,
         drop_increase: r.decimal("connection_throttle_drop_increase", 0.02),
         drop_decrease: r.decimal("connection_throttle_drop_decrease", 0.002),
         decrease_ratio: r.decimal("connection_throttle_decrease_ratio", 0.0),

@@ -17,13 +17,14 @@ use std::sync::Arc;
 
 use base::ids::ServerId;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::AsMillis;
 use proto::membership::MembershipError;
 
 use crate::diagnostics::{Diagnostics, Invalid, Level, Origin};
 use crate::load::{self, SourceFile, Sources};
 use crate::membership::{self, is_membership};
 use crate::settings::{
-    BYTES, COUNT, INT, MILLISECONDS, NATURAL, POSITIVE, RawSetting, Reader, Settings,
+    BYTES, COUNT, INT, NATURAL, NATURAL_LONG, POSITIVE, RawSetting, Reader, Settings,
 };
 use crate::system_properties::SystemProperties;
 use crate::{
@@ -87,7 +88,13 @@ impl Config {
         let given = [
             ("dataDir", arguments.data_dir.clone()),
             ("clientPort", arguments.port.to_string()),
-            ("tickTime", arguments.tick_ms.unwrap_or(3000).to_string()),
+            (
+                "tickTime",
+                arguments
+                    .tick
+                    .map_or(3000, AsMillis::millis_i64)
+                    .to_string(),
+            ),
             ("maxClientCnxns", connections.to_string()),
         ];
         from_arguments(given, properties, Diagnostics::default())
@@ -276,11 +283,12 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         let text = format!("clientPortAddress is {address}");
         r.diagnostics.general(Level::Info, text);
     }
-    let (tick_ms, session_timeout_ms_min, session_timeout_ms_max) = addresses::session_times(r);
+    let (tick, session_timeout_min, session_timeout_max) = addresses::session_times(r);
     let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES);
     let frame_bytes_extra = r.int("jute.maxbuffer.extrasize", frame_bytes_max, NATURAL, BYTES);
     let read_only_mode = r.boolean("readonlymode.enabled", false);
-    let flush_delay_ms = long_ms("flushDelay", 0, r);
+    let flush_delay = r.duration_unless_zero("flushDelay", 0, NATURAL_LONG);
+    let poll_default = flush_delay.unwrap_or_default().millis_i64() / 3;
     let skip_acl = r.is_word("skipACL", "yes");
     if skip_acl {
         let text = "skipACL=\"yes\", ACL checks will be skipped: every client may do everything";
@@ -310,7 +318,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         let message = format!("My id {id} not in the peer list: add a line server.{id}=...");
         r.diagnostics.general_error(message);
     }
-    let ensemble = cluster::ensemble(server_id, &membership, is_distributed, tick_ms, r);
+    let ensemble = cluster::ensemble(server_id, &membership, is_distributed, tick, r);
     ignored::check_values(r);
     let config = Config {
         source: files.source,
@@ -323,26 +331,26 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         memory_limit_bytes: limits::memory_limit_bytes(r),
         client_address,
         secure_client_address,
-        listen_backlog: r.limit("clientPortListenBacklog", -1, COUNT),
+        listen_backlog: r.limit("clientPortListenBacklog"),
         client_tcp_keepalive: r.boolean("clientTcpKeepAlive", false),
-        tick_ms,
-        session_timeout_ms_min,
-        session_timeout_ms_max,
+        tick,
+        session_timeout_min,
+        session_timeout_max,
         connections_per_ip_max: r.count("maxClientCnxns", 60),
         connections_max: r.count("maxCnxns", 0),
-        sessionless_timeout_ms: r.positive_ms("nio.sessionlessCnxnTimeout", 10_000),
+        sessionless_timeout: r.positive_duration("nio.sessionlessCnxnTimeout", 10_000),
         client_threads_min: r.int("nio.numSelectorThreads", 1, POSITIVE, COUNT) as usize,
         global_outstanding_limit: r.positive("globalOutstandingLimit", 1000),
         frame_bytes_max: frame_bytes_max as u32,
         frame_bytes_extra: frame_bytes_extra as u32,
         force_sync,
-        flush_delay_ms,
-        write_queue_poll_ms_max: long_ms("maxWriteQueuePollTime", flush_delay_ms / 3, r),
+        flush_delay,
+        write_queue_poll_max: r.duration("maxWriteQueuePollTime", poll_default, NATURAL_LONG),
         batch_txns_max: r.positive("maxBatchSize", 1000),
-        fsync_warning_threshold_ms: long_ms("fsync.warningthresholdms", 1000, r),
-        slow_request_threshold_ms: r.positive_ms("slowRequest.thresholdMs", 250),
+        fsync_warning_threshold: r.duration("fsync.warningthresholdms", 1000, NATURAL_LONG),
+        slow_request_threshold: r.positive_duration("slowRequest.thresholdMs", 250),
         files: operation::files(r),
-        log_retention_ms: operation::log_retention_ms(r),
+        log_retention: operation::log_retention(r),
         retained_txns_min: r.int("commitLogCount", 500, INT, COUNT).max(500) as u32,
         tree_digest_enabled: r.boolean("digest.enabled", true),
         close_session_txn_enabled: r.boolean("closeSessionTxn.enabled", true),
@@ -358,7 +366,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         connection_throttle: limits::connection_throttle(r),
         large_request: limits::large_request(r),
         multi_read: limits::multi_read(r),
-        throttled_op_wait_time_ms: r.limit("throttled_op_wait_time", 0, MILLISECONDS),
+        throttled_op_wait: r.duration_unless_zero("throttled_op_wait_time", 0, INT),
         read_only_mode,
         reconfig_enabled,
         standalone_enabled,
@@ -380,9 +388,4 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         r.diagnostics.general(Level::Info, text);
     }
     config
-}
-
-/// Reads milliseconds that Java keeps in a `long`.
-fn long_ms(name: &str, default: u64, r: &mut Reader<'_>) -> u64 {
-    r.int(name, default as i64, 0..=i64::MAX, MILLISECONDS) as u64
 }

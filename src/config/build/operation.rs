@@ -4,7 +4,9 @@
 //! `MetricsProviderBootstrap`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use base::time::millis;
 use proto::four_letter::Command;
 
 use crate::diagnostics::Level;
@@ -60,19 +62,19 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
     }
 }
 
-pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
+pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
     let expected = "a number of hours, or a number with one of the units ms s m h d";
     let key = "autopurge.purgeInterval";
     let parse = values::hours_or_duration_ms;
-    let interval_ms = r.parsed(key, 0, expected, parse);
-    let (interval_ms, text) = match r.setting(key) {
+    let count = r.parsed(key, 0, expected, parse);
+    let (retention, text) = match r.setting(key) {
         Some(setting) => (
-            u64::try_from(interval_ms).ok().filter(|ms| *ms > 0),
+            (count > 0).then(|| millis(count)),
             format!("{key} set to {}", setting.value),
         ),
         // In Java purging is off by default, which is the most common cause of full disks.
         None => (
-            Some(0),
+            Some(Duration::ZERO),
             format!(
                 "{key} is not set: only the newest snapshots and their logs are kept; 0 keeps all files while \
                  there is disk space"
@@ -80,7 +82,7 @@ pub(super) fn log_retention_ms(r: &mut Reader<'_>) -> Option<u64> {
         ),
     };
     r.diagnostics.general(Level::Info, text);
-    interval_ms
+    retention
 }
 
 /// Java's AdminServer listens on every address by default, which many people have reported as a problem.
@@ -118,7 +120,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         address: ListenAddress::new(Some(host.as_deref().unwrap_or(ADMIN_HOST)), port),
         is_address_explicit: host.is_some(),
         command_url: format!("/{}", url.trim_matches('/')),
-        idle_ms: r.positive_ms("admin.idleTimeout", 30_000),
+        idle_timeout: r.positive_duration("admin.idleTimeout", 30_000),
         accepts_plaintext: !forced,
         tls,
         users,
@@ -128,7 +130,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         allowed_hosts: r.nonempty("admin.allowedHosts").map_or(Vec::new(), |list| {
             list.split(',').map(|name| name.trim().to_owned()).collect()
         }),
-        rate_interval_ms: r.positive_ms("admin.rateLimiterIntervalInMS", 300_000),
+        rate_interval: r.positive_duration("admin.rateLimiterIntervalInMS", 300_000),
         trusts_forwarded_for: r.boolean("IPAuthenticationProvider.usexforwardedfor", false),
     }
 }

@@ -4,9 +4,11 @@
 
 use std::path::Path;
 
+use base::time::millis;
+
 use super::auth::X509_CLASS;
 use crate::diagnostics::{Diagnostics, Level};
-use crate::settings::{COUNT, INT, MILLISECONDS, Reader};
+use crate::settings::{INT, MILLISECONDS, Reader};
 use crate::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, Secret, StoreFormat, Tls, TlsProtocols,
     TlsStore, values,
@@ -53,7 +55,7 @@ pub(super) fn client(
     r: &mut Reader<'_>,
 ) -> Option<ClientTls> {
     let unified = is_unified("client.portUnification", &CLIENT, r);
-    let handshakes_max = r.limit("netty.server.outstandingHandshake.limit", -1, COUNT);
+    let handshakes_max = r.limit("netty.server.outstandingHandshake.limit");
     let early_drop = r.boolean("netty.server.earlyDropSecureConnectionHandshakes", false);
     let reload = r.boolean("client.certReload", false);
     let user = match (has_secure_port, unified) {
@@ -207,7 +209,7 @@ pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
         verify_client_host: false,
         reverse_lookup: false,
         crl: false,
-        detection_ms: DETECTION_MS as u32,
+        detection_timeout: millis(DETECTION_MS),
         resumes: true,
         reload: true,
     })
@@ -228,7 +230,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let configured = client_auth(&key("clientAuth"), is_used, r);
     let client_auth = names.client_auth.unwrap_or(configured);
     let detection = key("handshakeDetectionTimeoutMillis");
-    let mut detection_ms = r.int(&detection, DETECTION_MS, INT, MILLISECONDS);
+    let mut detection_timeout = r.int(&detection, DETECTION_MS, INT, MILLISECONDS);
     let verify_server_host = r.boolean(&key("hostnameVerification"), true);
     let verifies_clients = r.boolean(&key("clientHostnameVerification"), is_quorum);
     // The default is that of ZooKeeper 3.9.
@@ -241,10 +243,11 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let has_supplier = r.text(&supplier).is_some();
 
     let user = user?;
-    if detection_ms < 1 {
-        let text = format!("{detection}: {detection_ms} is not allowed; {DETECTION_MS} is used");
+    if detection_timeout < 1 {
+        let text =
+            format!("{detection}: {detection_timeout} is not allowed; {DETECTION_MS} is used");
         r.warn(&detection, text);
-        detection_ms = DETECTION_MS;
+        detection_timeout = DETECTION_MS;
     }
     if wants_ocsp && crl {
         let why = "revocation is checked against the CRL that the certificate names";
@@ -293,7 +296,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
         verify_client_host: verifies_clients && verify_server_host,
         reverse_lookup,
         crl,
-        detection_ms: detection_ms as u32,
+        detection_timeout: millis(detection_timeout),
         resumes: !is_quorum,
         reload,
     })

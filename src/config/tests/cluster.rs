@@ -227,22 +227,23 @@ fn multi_address_is_enabled_by_key_or_property() {
 fn election_and_quorum_connection_settings() {
     let defaults = read("tickTime=1000\nsyncLimit=5").0.ensemble;
     let election = &defaults.election;
-    assert_eq!(election.connect_timeout_ms, 5000);
+    assert_eq!(election.connect_timeout, millis(5000));
     assert_eq!(
-        election.handshake_timeout_ms, 5000,
+        election.handshake_timeout,
+        millis(5000),
         "tickTime times syncLimit"
     );
     assert_eq!(election.bind_attempts_max, 3);
-    assert_eq!(election.notification_ms_min, 200);
-    assert_eq!(election.notification_ms_max, 60_000);
+    assert_eq!(election.notification_min, millis(200));
+    assert_eq!(election.notification_max, millis(60_000));
     assert!(!election.tcp_keepalive && !defaults.multiple_addresses);
-    assert_eq!(defaults.leader_connect_retry_ms, 100);
+    assert_eq!(defaults.leader_connect_retry, millis(100));
     assert!(defaults.observer_sync_enabled);
     assert!(!read("syncEnabled=false").0.ensemble.observer_sync_enabled);
     assert_eq!(defaults.ack_logging_frequency, 1000);
-    assert_eq!(defaults.reachability_check_ms, Some(1000));
-    assert_eq!(defaults.observer_reconnect_ms_max, 0);
-    assert_eq!(defaults.observer_election_ms_max, 200);
+    assert_eq!(defaults.reachability_check, Some(millis(1000)));
+    assert_eq!(defaults.observer_reconnect_max, millis(0));
+    assert_eq!(defaults.observer_election_max, millis(200));
 
     let text = "cnxTimeout=7\nquorumCnxnTimeoutMs=8\ntcpKeepAlive=true\nelectionPortBindRetry=0\n\
                 fastleader.minNotificationInterval=300\nfastleader.maxNotificationInterval=400\n\
@@ -251,23 +252,26 @@ fn election_and_quorum_connection_settings() {
     let set = read(text).0.ensemble;
     let election = &set.election;
     assert_eq!(
-        (election.connect_timeout_ms, election.handshake_timeout_ms),
-        (7, 8)
+        (election.connect_timeout, election.handshake_timeout),
+        (millis(7), millis(8))
     );
     assert!(election.tcp_keepalive && set.multiple_addresses && set.listen_on_all_addresses);
     assert_eq!(election.bind_attempts_max, 0);
     assert_eq!(
-        (election.notification_ms_min, election.notification_ms_max),
-        (300, 400)
+        (election.notification_min, election.notification_max),
+        (millis(300), millis(400))
     );
-    assert_eq!(set.leader_connect_retry_ms, 9);
+    assert_eq!(set.leader_connect_retry, millis(9));
     assert_eq!(set.ack_logging_frequency, -1);
-    let check = |text: &str| read(text).0.ensemble.reachability_check_ms;
-    assert_eq!(check("multiAddress.reachabilityCheckTimeoutMs=5"), Some(5));
+    let check = |text: &str| read(text).0.ensemble.reachability_check;
+    assert_eq!(
+        check("multiAddress.reachabilityCheckTimeoutMs=5"),
+        Some(millis(5))
+    );
     assert_eq!(check("multiAddress.reachabilityCheckEnabled=false"), None);
     assert_eq!(
-        (set.observer_reconnect_ms_max, set.observer_election_ms_max),
-        (10, 11)
+        (set.observer_reconnect_max, set.observer_election_max),
+        (millis(10), millis(11))
     );
 }
 

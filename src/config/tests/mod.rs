@@ -13,6 +13,8 @@ mod values;
 
 use std::collections::BTreeMap;
 
+use base::time::millis;
+
 use super::*;
 use crate::keys::Verdict;
 use crate::settings::{Reader, Settings};

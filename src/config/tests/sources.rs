@@ -18,13 +18,13 @@ fn the_file_wins_over_properties_and_properties_over_defaults() {
         8192
     );
     let slow = "-Dfsync.warningthresholdms=5";
-    assert_eq!(read_with("", slow).0.fsync_warning_threshold_ms, 5);
+    assert_eq!(read_with("", slow).0.fsync_warning_threshold, millis(5));
 }
 
 #[test]
 fn file_only_keys_ignore_system_properties() {
     let loaded = read_with("", "-Dzookeeper.tickTime=1");
-    assert_eq!(loaded.0.tick_ms, 3000);
+    assert_eq!(loaded.0.tick, millis(3000));
     assert_eq!(
         warnings(&loaded),
         ["-Dzookeeper.tickTime: no effect as a system property; put tickTime into zoo.cfg"]
@@ -67,8 +67,8 @@ fn starts_without_a_file() {
         "127.0.0.1:2181"
     );
     assert_eq!(
-        (embedded.data_dir, embedded.tick_ms),
-        ("./data".into(), 2000)
+        (embedded.data_dir, embedded.tick),
+        ("./data".into(), millis(2000))
     );
     assert!(notices.iter().all(|notice| notice.line.is_none()));
     assert!(notices[0].text.contains("./data"));
@@ -76,7 +76,7 @@ fn starts_without_a_file() {
     let arguments = Positional {
         port: 2182,
         data_dir: "/d".into(),
-        tick_ms: None,
+        tick: None,
         connections_per_ip_max: None,
     };
     let (config, _) = Config::positional(&arguments, &none).unwrap();
@@ -87,10 +87,13 @@ fn starts_without_a_file() {
             port: 2182
         })
     );
-    assert_eq!((config.tick_ms, config.connections_per_ip_max), (3000, 0));
+    assert_eq!(
+        (config.tick, config.connections_per_ip_max),
+        (millis(3000), 0)
+    );
     let arguments = Positional {
         port: 0,
-        tick_ms: Some(10),
+        tick: Some(millis(10)),
         connections_per_ip_max: Some(5),
         ..arguments
     };
@@ -105,11 +108,11 @@ fn starts_without_a_file() {
     );
     assert_eq!(
         (
-            config.tick_ms,
-            config.session_timeout_ms_max,
+            config.tick,
+            config.session_timeout_max,
             config.connections_per_ip_max
         ),
-        (10, 200, 5)
+        (millis(10), millis(200), 5)
     );
     assert_eq!(config.connections_max, 3);
 }

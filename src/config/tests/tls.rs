@@ -37,7 +37,7 @@ fn a_secure_port_has_the_defaults_of_java() {
     assert_eq!(tls.protocols, both);
     assert!(tls.cipher_suites.is_empty());
     assert!(!tls.verify_client_host && !tls.crl && !tls.reload && !all.unified);
-    assert_eq!(tls.detection_ms, 5000);
+    assert_eq!(tls.detection_timeout, millis(5000));
     assert!(!format!("{all:?}").contains("hush"), "{all:?}");
     let (config, _) = read("ssl.keyStore.location=/s/key.jks");
     assert!(config.client_tls.is_none(), "no port uses it");

@@ -17,11 +17,11 @@ fn the_sample_configuration_is_read_without_a_warning() {
     let config = loaded.0;
     assert_eq!(
         (
-            config.tick_ms,
-            config.session_timeout_ms_min,
-            config.session_timeout_ms_max
+            config.tick,
+            config.session_timeout_min,
+            config.session_timeout_max
         ),
-        (2000, 4000, 40_000)
+        (millis(2000), millis(4000), millis(40_000))
     );
     assert_eq!(config.data_dir, PathBuf::from("/tmp/zookeeper"));
     assert_eq!(config.data_log_dir, config.data_dir);
@@ -44,10 +44,10 @@ fn the_compatibility_suites_configuration_has_no_warning() {
 #[test]
 fn defaults() {
     let (config, _) = read("");
-    assert_eq!(config.tick_ms, 3000);
+    assert_eq!(config.tick, millis(3000));
     assert_eq!(
-        (config.session_timeout_ms_min, config.session_timeout_ms_max),
-        (6000, 60_000)
+        (config.session_timeout_min, config.session_timeout_max),
+        (millis(6000), millis(60_000))
     );
     assert_eq!(
         (config.connections_per_ip_max, config.connections_max),
@@ -66,38 +66,38 @@ fn defaults() {
         (1_048_575, 1_048_575)
     );
     assert_eq!(config.global_outstanding_limit, 1000);
-    assert_eq!(config.sessionless_timeout_ms, 10_000);
+    assert_eq!(config.sessionless_timeout, millis(10_000));
     assert!(config.force_sync && config.tree_digest_enabled && config.close_session_txn_enabled);
     assert_eq!(
         (
-            config.flush_delay_ms,
-            config.write_queue_poll_ms_max,
+            config.flush_delay,
+            config.write_queue_poll_max,
             config.batch_txns_max
         ),
-        (0, 0, 1000)
+        (None, millis(0), 1000)
     );
-    assert_eq!(config.fsync_warning_threshold_ms, 1000);
+    assert_eq!(config.fsync_warning_threshold, millis(1000));
     assert_eq!(config.four_letter_whitelist, [Srvr, Alrm, Rprt].into());
     assert!(!config.skip_acl && !config.enforce_quota && !config.extended_types_enabled);
     assert_eq!(config.auth.digest_algorithm, "SHA1");
     assert!(config.auth.digest_enabled && config.auth.super_digest.is_none());
-    assert_eq!(config.container.never_used_ms_max, 0);
+    assert_eq!(config.container.never_used_max, None);
     assert_eq!(config.container.deletions_per_minute_max, 10_000);
-    assert_eq!(config.throttled_op_wait_time_ms, None);
+    assert_eq!(config.throttled_op_wait, None);
     assert_eq!(config.large_request.bytes_min, None);
     assert_eq!(config.large_request.in_flight_bytes_max, 104_857_600);
     assert_eq!(
         (
             config.request_throttle.requests_max,
-            config.request_throttle.stall_ms
+            config.request_throttle.stall
         ),
-        (0, 100)
+        (0, millis(100))
     );
     assert_eq!(config.connection_throttle.weights, None);
     assert_eq!(
         (
             config.connection_throttle.tokens_max,
-            config.connection_throttle.freeze_ms
+            config.connection_throttle.freeze
         ),
         (0, None)
     );
@@ -129,24 +129,20 @@ fn values_reach_their_fields() {
     assert_eq!((c.listen_backlog, c.client_threads_min), (Some(128), 6));
     assert!(c.client_tcp_keepalive);
     assert_eq!(
-        (c.session_timeout_ms_min, c.session_timeout_ms_max),
-        (100, 200)
+        (c.session_timeout_min, c.session_timeout_max),
+        (millis(100), millis(200))
     );
     assert_eq!((c.connections_per_ip_max, c.connections_max), (0, 9));
     assert_eq!(
-        (c.sessionless_timeout_ms, c.global_outstanding_limit),
-        (7, 8)
+        (c.sessionless_timeout, c.global_outstanding_limit),
+        (millis(7), 8)
     );
     assert_eq!((c.frame_bytes_max, c.frame_bytes_extra), (256, 5));
     assert_eq!(
-        (
-            c.flush_delay_ms,
-            c.write_queue_poll_ms_max,
-            c.batch_txns_max
-        ),
-        (30, 10, 4)
+        (c.flush_delay, c.write_queue_poll_max, c.batch_txns_max),
+        (Some(millis(30)), millis(10), 4)
     );
-    assert_eq!(c.fsync_warning_threshold_ms, 20);
+    assert_eq!(c.fsync_warning_threshold, millis(20));
     assert!(!c.tree_digest_enabled && !c.close_session_txn_enabled && !c.data_dir_autocreate);
     assert_eq!(
         c.four_letter_whitelist,
@@ -161,24 +157,20 @@ fn values_reach_their_fields() {
     assert_eq!(c.auth.ensemble_names.as_deref(), Some("a,b"));
     assert!(c.enforce_quota && c.extended_types_enabled && c.reconfig_enabled && c.read_only_mode);
     let Container {
-        check_interval_ms,
+        check_interval,
         deletions_per_minute_max,
-        never_used_ms_max,
+        never_used_max,
     } = c.container;
     assert_eq!(
-        (
-            check_interval_ms,
-            deletions_per_minute_max,
-            never_used_ms_max
-        ),
-        (11, 12, 13)
+        (check_interval, deletions_per_minute_max, never_used_max),
+        (millis(11), 12, Some(millis(13)))
     );
     assert_eq!(
-        (c.request_throttle.requests_max, c.request_throttle.stall_ms),
-        (14, 15)
+        (c.request_throttle.requests_max, c.request_throttle.stall),
+        (14, millis(15))
     );
     assert!(!c.request_throttle.drop_stale && c.request_throttle.stale_latency_check);
-    assert_eq!(c.throttled_op_wait_time_ms, Some(16));
+    assert_eq!(c.throttled_op_wait, Some(millis(16)));
     assert_eq!(
         (
             c.large_request.bytes_min,
@@ -191,7 +183,7 @@ fn values_reach_their_fields() {
         (21, 0)
     );
     assert_eq!(c.data_log_dir, PathBuf::from("/l"));
-    assert_eq!(c.log_retention_ms, Some(5_400_000));
+    assert_eq!(c.log_retention, Some(millis(5_400_000)));
     assert_eq!(c.retained_txns_min, 1000);
 }
 
@@ -221,11 +213,11 @@ fn file_limits_apply_only_if_set_and_positive() {
 
 #[test]
 fn autopurge_is_on_unless_it_is_set_to_0() {
-    assert_eq!(read("").0.log_retention_ms, Some(0));
-    assert_eq!(read("autopurge.purgeInterval=0").0.log_retention_ms, None);
+    assert_eq!(read("").0.log_retention, Some(millis(0)));
+    assert_eq!(read("autopurge.purgeInterval=0").0.log_retention, None);
     assert_eq!(
-        read("autopurge.purgeInterval=2").0.log_retention_ms,
-        Some(7_200_000)
+        read("autopurge.purgeInterval=2").0.log_retention,
+        Some(millis(7_200_000))
     );
     let loaded = read("autopurge.snapRetainCount=2");
     assert_eq!(

@@ -187,8 +187,8 @@ impl SyncProcessor {
                 return true;
             }
         }
-        if self.context.settings.group_commit.flush_delay_ms > 0 {
-            self.delay_flush(&mut queue);
+        if let Some(delay) = self.context.settings.group_commit.flush_delay {
+            self.delay_flush(&mut queue, delay);
         } else if queue.sealed.is_empty() && self.is_observer() {
             drop(queue);
             std::thread::sleep(OBSERVER_FLUSH_DELAY);
@@ -198,17 +198,16 @@ impl SyncProcessor {
 
     /// Waits for more transactions to share the next fsync, until none has arrived for a while or the flush delay is
     /// over.
-    fn delay_flush(&self, queue: &mut MutexGuard<'_, Queue>) {
+    fn delay_flush(&self, queue: &mut MutexGuard<'_, Queue>, delay: Duration) {
         let settings = self.context.settings.group_commit;
-        let deadline = Instant::now() + Duration::from_millis(settings.flush_delay_ms);
-        let pause = Duration::from_millis(settings.write_queue_poll_ms);
+        let deadline = Instant::now() + delay;
         let is_full = |group: &mut Group| group.txns.len() >= settings.batch_max;
         // Do not delay a sealed group: it is complete, and clients are waiting.
         while queue.sealed.is_empty()
             && !queue.open_group().is_some_and(is_full)
             && !queue.is_stopping
         {
-            let until = deadline.min(Instant::now() + pause);
+            let until = deadline.min(Instant::now() + settings.write_queue_poll);
             if self.has_work.wait_until(queue, until).timed_out() {
                 break;
             }
@@ -226,7 +225,7 @@ impl SyncProcessor {
     }
 
     fn may_write_inline(&self) -> bool {
-        self.context.settings.group_commit.flush_delay_ms == 0 && self.disk.is_fast()
+        self.context.settings.group_commit.flush_delay.is_none() && self.disk.is_fast()
     }
 
     fn may_block_caller(&self) -> bool {

@@ -60,19 +60,19 @@ pub(super) fn wait_until(mut done: impl FnMut() -> bool) {
 }
 
 /// So long that another limit always ends the wait.
-const FOR_EVER_MS: u64 = 3_600_000;
+const FOR_EVER: Duration = Duration::from_secs(3600);
 
 #[test]
 fn group_is_flushed_on_idle_timeout_delay_or_size() {
-    for (flush_delay_ms, write_queue_poll_ms, batch_max) in [
-        (20, FOR_EVER_MS, 1000),
-        (FOR_EVER_MS, 5, 1000),
-        (FOR_EVER_MS, FOR_EVER_MS, 1),
+    for (delay, write_queue_poll, batch_max) in [
+        (Duration::from_millis(20), FOR_EVER, 1000),
+        (FOR_EVER, Duration::from_millis(5), 1000),
+        (FOR_EVER, FOR_EVER, 1),
     ] {
         let rig = Rig::of(Settings {
             group_commit: GroupCommitSettings {
-                flush_delay_ms,
-                write_queue_poll_ms,
+                flush_delay: Some(delay),
+                write_queue_poll,
                 batch_max,
             },
             ..settings()

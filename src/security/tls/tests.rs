@@ -59,7 +59,7 @@ fn settings(key: &str, trust: &str) -> Tls {
         verify_client_host: false,
         reverse_lookup: false,
         crl: false,
-        detection_ms: 5000,
+        detection_timeout: Duration::from_secs(5),
         // With resumption, a server sends tickets after the handshake. These tests do not read them, and the pipes are
         // small.
         resumes: false,

@@ -140,7 +140,7 @@ impl Log {
         if shared.appended_bytes.fetch_add(len, Ordering::Relaxed) == 0 {
             shared.budget.clear_out_of_space();
         }
-        if took > Duration::from_millis(shared.config.fsync_warning_threshold_ms) {
+        if took > shared.config.fsync_warning_threshold {
             shared.slow_syncs.fetch_add(1, Ordering::Relaxed);
             if self.slowness.should_log("", Instant::now()) {
                 self.warn_slow(took);

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use admin::report::Report;
 use base::ids::Zxid;
-use base::time::{WallTime, millis};
+use base::time::WallTime;
 use client::four_letter;
 use config::Config;
 use pipeline::checkpoint::stored_bytes;
@@ -203,5 +203,5 @@ fn served(config: &Config) -> Option<Report> {
 
 /// A member that lags by more than this is disconnected from its leader.
 fn lag_max(config: &Config) -> Duration {
-    millis(config.tick_ms) * config.ensemble.sync_limit_ticks
+    config.tick * config.ensemble.sync_limit_ticks
 }
