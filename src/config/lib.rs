@@ -89,12 +89,7 @@ pub struct Config {
     pub frame_bytes_extra: u32,
 
     pub force_sync: bool,
-    /// How long a group commit waits for more transactions; `None`: not at all.
-    pub flush_delay: Option<Duration>,
-    /// The wait also ends when no transaction has arrived for this long.
-    pub write_queue_poll_max: Duration,
-    /// The maximum number of transactions in one group commit.
-    pub batch_txns_max: u32,
+    pub group_commit: GroupCommitSettings,
     pub fsync_warning_threshold: Duration,
     pub slow_request_threshold: Duration,
     /// `autopurge.purgeInterval`: how long older snapshots and logs are kept, while there is disk space; `None`: forever.
@@ -111,21 +106,24 @@ pub struct Config {
     pub four_letter_whitelist: BTreeSet<Command>,
     pub skip_acl: bool,
     pub auth: Auth,
-    pub enforce_auth: EnforceAuth,
+    /// A connection must authenticate with one of these schemes, which are in lower case. Empty: no enforcement.
+    pub enforced_schemes: Vec<String>,
     pub sasl: Sasl,
 
     pub enforce_quota: bool,
     pub extended_types_enabled: bool,
     pub container: Container,
-    pub request_throttle: RequestThrottle,
-    pub connection_throttle: ConnectionThrottle,
-    pub large_request: LargeRequest,
+    /// `None`: disabled.
+    pub request_throttle: Option<RequestThrottleSettings>,
+    /// `None`: disabled.
+    pub connection_throttle: Option<ConnectionThrottleSettings>,
+    pub large_request: LargeRequestSettings,
     pub multi_read: MultiRead,
-    /// A request that has waited longer than this fails with THROTTLEDOP; `None`: disabled.
-    pub throttled_op_wait: Option<Duration>,
 
     /// Adds `isro` to the whitelist, and lets a partitioned server serve read-only clients.
     pub read_only_mode: bool,
+    /// Sessions start as local sessions. Never on a standalone server, which does not replicate sessions anyway.
+    pub local_sessions: bool,
     pub reconfig_enabled: bool,
     pub standalone_enabled: bool,
     /// From `myid`.
@@ -197,13 +195,6 @@ pub struct Auth {
 }
 
 #[derive(Debug, Clone)]
-pub struct EnforceAuth {
-    pub enabled: bool,
-    /// In lower case. Not empty if enforcement is enabled.
-    pub schemes: Vec<String>,
-}
-
-#[derive(Debug, Clone)]
 pub struct Container {
     pub check_interval: Duration,
     /// 0: containers are never removed.
@@ -212,46 +203,53 @@ pub struct Container {
     pub never_used_max: Option<Duration>,
 }
 
-#[derive(Debug, Clone)]
-pub struct RequestThrottle {
-    /// 0: off.
-    pub requests_max: u32,
-    pub stall: Duration,
-    pub drop_stale: bool,
-    /// Requests whose connection is closed count as stale.
-    pub stale_connection_check: bool,
-    /// Requests that waited longer than their session's timeout count as stale.
-    pub stale_latency_check: bool,
+/// How long a group of transactions may wait for more before it is written.
+#[derive(Debug, Clone, Copy)]
+pub struct GroupCommitSettings {
+    /// `None`: no wait.
+    pub flush_delay: Option<Duration>,
+    /// The wait ends early if no transaction arrives for this long.
+    pub write_queue_poll: Duration,
+    /// The wait also ends at this many transactions.
+    pub batch_max: usize,
 }
 
-#[derive(Debug, Clone)]
-pub struct ConnectionThrottle {
-    /// The token bucket's capacity; 0: disabled. With weights, multiplied by the weight of a global session.
-    pub tokens_max: u32,
+#[derive(Debug, Clone, Copy)]
+pub struct RequestThrottleSettings {
+    pub requests_max: usize,
+    /// How often a waiting request is rechecked.
+    pub stall: Duration,
+    pub drop_stale: bool,
+    /// A request is stale if its client has disconnected.
+    pub stale_connection_check: bool,
+    /// A request is stale if it has waited longer than the session timeout.
+    pub stale_latency_check: bool,
+    /// A request that has waited longer than this fails with THROTTLEDOP when it reaches the front.
+    pub op_wait: Option<Duration>,
+}
+
+/// A token bucket. Token counts are in units of the cheapest kind of session.
+#[derive(Debug, Clone, Copy)]
+pub struct ConnectionThrottleSettings {
+    pub tokens_max: i64,
     pub fill_interval: Duration,
-    pub fill_tokens: u32,
-    /// How long the drop probability stays the same; `None`: no connection is dropped early.
+    pub fill_tokens: i64,
+    /// Time between adjustments of the drop probability. `None`: the probability stays 0.
     pub freeze: Option<Duration>,
     pub drop_increase: f64,
     pub drop_decrease: f64,
+    /// The drop probability decreases while at most this fraction of the tokens is missing.
     pub decrease_ratio: f64,
-    /// `None`: every connection costs one token.
-    pub weights: Option<ConnectionWeights>,
+    pub new_session_tokens: i64,
+    pub renewed_session_tokens: i64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConnectionWeights {
-    pub global_session: u32,
-    pub local_session: u32,
-    pub renewed_session: u32,
-}
-
-#[derive(Debug, Clone)]
-pub struct LargeRequest {
-    /// Requests of at least this size count as large; `None`: off.
-    pub bytes_min: Option<u32>,
+#[derive(Debug, Clone, Copy)]
+pub struct LargeRequestSettings {
+    /// Longer requests count as large; `usize::MAX`: none does.
+    pub threshold_bytes: usize,
     /// Limit on the total size of in-flight large requests. A request that exceeds the limit closes its connection.
-    pub in_flight_bytes_max: u64,
+    pub in_flight_bytes_max: usize,
 }
 
 /// `multiRead.*`; 0: no limit.
@@ -278,7 +276,6 @@ pub struct Ensemble {
     pub role: Role,
     pub listen_on_all_addresses: bool,
     pub leader_serves: bool,
-    pub local_sessions_enabled: bool,
     pub local_sessions_upgrading_enabled: bool,
     /// The port on which followers serve observers; `None`: observers connect to the leader.
     pub observer_master_port: Option<u16>,

@@ -133,16 +133,16 @@ fn limits(settings: &Settings) -> Limits {
         settings.outstanding_max,
         settings.memory.outstanding.clone(),
     );
-    let connection_throttle = settings.connection_throttle.clone();
     Limits {
         input: InputBudget::new(settings.memory.input.clone()),
         admission: Arc::new(admission),
-        throttle: settings.request_throttle.clone().map(RequestThrottle::new),
+        throttle: settings.request_throttle.map(RequestThrottle::new),
         large_requests: LargeRequests::new(
-            settings.large_request_threshold,
-            settings.large_request_bytes_max,
+            settings.large_request.threshold_bytes,
+            settings.large_request.in_flight_bytes_max,
         ),
-        connection_throttle: connection_throttle
+        connection_throttle: settings
+            .connection_throttle
             .map(|settings| Mutex::new(ConnectionThrottle::new(settings, SessionTime::ZERO))),
     }
 }

@@ -4,28 +4,19 @@ use std::time::Duration;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::{self, MemoryBudget};
-use config::Config;
+use config::{
+    Config, ConnectionThrottleSettings, GroupCommitSettings, LargeRequestSettings,
+    RequestThrottleSettings,
+};
 use datatree::auth::{AuthConfigError, AuthSettings, Providers};
 use datatree::ops::Rules;
 use datatree::ops::keeper::Extensions;
 use datatree::ops::read::MultiReadLimits;
 
-use crate::flow::connection_throttle::ConnectionThrottleSettings;
-use crate::flow::throttle::RequestThrottleSettings;
 use crate::sasl::SaslSettings;
 
 /// Covers an election beside Java members, which takes 200 ms longer.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
-
-/// Group commit settings: how long a group may wait for more transactions.
-#[derive(Clone, Copy, Debug)]
-pub struct GroupCommitSettings {
-    /// `None`: no wait.
-    pub flush_delay: Option<Duration>,
-    /// The wait ends early if no transaction arrives for this long.
-    pub write_queue_poll: Duration,
-    pub batch_max: usize,
-}
 
 /// The settings that affect request processing.
 #[derive(Clone, Debug)]
@@ -44,8 +35,7 @@ pub struct Settings {
     /// `None`: SASL is disabled.
     pub sasl: Option<SaslSettings>,
     pub group_commit: GroupCommitSettings,
-    pub large_request_threshold: usize,
-    pub large_request_bytes_max: usize,
+    pub large_request: LargeRequestSettings,
     /// `None`: disabled.
     pub request_throttle: Option<RequestThrottleSettings>,
     /// `None`: disabled.
@@ -84,8 +74,8 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
         x509_super_user: auth.x509_super_user.clone(),
     };
     let providers = Providers::new(settings)?;
-    if config.enforce_auth.enabled {
-        providers.check_enforced_schemes(&config.enforce_auth.schemes)?;
+    if !config.enforced_schemes.is_empty() {
+        providers.check_enforced_schemes(&config.enforced_schemes)?;
     }
     Ok(Rules {
         providers,
@@ -120,25 +110,13 @@ pub fn settings(config: &Config) -> Settings {
         session_timeout_max: config.session_timeout_max,
         frame_bytes_max: config.frame_bytes_max as usize,
         outstanding_max: config.global_outstanding_limit as usize,
-        enforced_schemes: if config.enforce_auth.enabled {
-            config.enforce_auth.schemes.clone()
-        } else {
-            Vec::new()
-        },
+        enforced_schemes: config.enforced_schemes.clone(),
         sasl: None,
-        group_commit: GroupCommitSettings {
-            flush_delay: config.flush_delay,
-            write_queue_poll: config.write_queue_poll_max,
-            batch_max: config.batch_txns_max as usize,
-        },
-        large_request_threshold: config
-            .large_request
-            .bytes_min
-            .map_or(usize::MAX, |b| b as usize),
-        large_request_bytes_max: config.large_request.in_flight_bytes_max as usize,
-        request_throttle: request_throttle(config),
-        connection_throttle: connection_throttle(config),
-        local_sessions: has_local_sessions(config),
+        group_commit: config.group_commit,
+        large_request: config.large_request,
+        request_throttle: config.request_throttle,
+        connection_throttle: config.connection_throttle,
+        local_sessions: config.local_sessions,
         local_session_upgrades: config.ensemble.local_sessions_upgrading_enabled,
         audit: config.audit_enabled,
         leader_serves: config.ensemble.leader_serves,
@@ -160,46 +138,6 @@ fn memory_budget(config: &Config) -> MemoryBudget {
 /// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.
 fn session_id_byte(member: Option<i64>) -> u8 {
     member.map_or(1, |id| id as u8)
-}
-
-/// Whether sessions start as local sessions. Never on a standalone server, which does not replicate sessions anyway.
-fn has_local_sessions(config: &Config) -> bool {
-    config.is_distributed() && config.ensemble.local_sessions_enabled
-}
-
-fn request_throttle(config: &Config) -> Option<RequestThrottleSettings> {
-    let throttle = &config.request_throttle;
-
-    (throttle.requests_max > 0).then(|| RequestThrottleSettings {
-        requests_max: throttle.requests_max as usize,
-        stall: throttle.stall,
-        drop_stale: throttle.drop_stale,
-        stale_connection_check: throttle.stale_connection_check,
-        stale_latency_check: throttle.stale_latency_check,
-        op_wait: config.throttled_op_wait,
-    })
-}
-
-/// The settings count new sessions rather than tokens, so capacity and refill are multiplied by the weight of a new
-/// session.
-fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
-    let throttle = &config.connection_throttle;
-    let weights = &throttle.weights;
-    let new_session = weights.map_or(1, |w| i64::from(w.global_session));
-    (throttle.tokens_max > 0).then(|| ConnectionThrottleSettings {
-        tokens_max: i64::from(throttle.tokens_max) * new_session,
-        fill_interval: throttle.fill_interval,
-        fill_tokens: i64::from(throttle.fill_tokens) * new_session,
-        freeze: throttle.freeze,
-        drop_increase: throttle.drop_increase,
-        drop_decrease: throttle.drop_decrease,
-        decrease_ratio: throttle.decrease_ratio,
-        new_session_tokens: match weights {
-            Some(weights) if has_local_sessions(config) => i64::from(weights.local_session),
-            _ => new_session,
-        },
-        renewed_session_tokens: weights.map_or(1, |w| i64::from(w.renewed_session)),
-    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::ids::SessionId;
 use base::locks::Mutex;
 use base::time::{AsMillis, millis};
+use config::{GroupCommitSettings, LargeRequestSettings, RequestThrottleSettings};
 use datatree::auth::{AuthSettings, Providers};
 use datatree::ops::{Rules, put};
 use datatree::tree::Tree;
@@ -21,7 +22,6 @@ use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text, Trailing};
 use crate::checkpoint::Pending;
 use crate::commit::Final;
 use crate::connection::client::{Client, Phase, Sink};
-use crate::settings::GroupCommitSettings;
 use crate::{Pipeline, Settings};
 
 /// A sink that records its output.
@@ -92,8 +92,10 @@ pub fn settings() -> Settings {
             write_queue_poll: Duration::ZERO,
             batch_max: 1000,
         },
-        large_request_threshold: usize::MAX,
-        large_request_bytes_max: usize::MAX,
+        large_request: LargeRequestSettings {
+            threshold_bytes: usize::MAX,
+            in_flight_bytes_max: usize::MAX,
+        },
         request_throttle: None,
         connection_throttle: None,
         local_sessions: false,
@@ -114,7 +116,7 @@ impl Rig {
     }
 
     pub fn throttled(requests_max: usize) -> Rig {
-        let throttle = crate::flow::throttle::RequestThrottleSettings {
+        let throttle = RequestThrottleSettings {
             requests_max,
             stall: Duration::from_millis(100),
             drop_stale: false,

@@ -3,7 +3,7 @@
 //! Corresponds to Java's `ProviderRegistry` and `AuthenticationHelper`.
 
 use crate::settings::Reader;
-use crate::{Auth, EnforceAuth, values};
+use crate::{Auth, values};
 
 /// Java's names of the hashes that this server supports. `SHA-256` may also be written `SHA256`.
 const DIGESTS: &[&str] = &[
@@ -83,27 +83,25 @@ fn digest_algorithm(r: &mut Reader<'_>) -> String {
     name
 }
 
-pub(super) fn enforce_auth(has_tls: bool, r: &mut Reader<'_>) -> EnforceAuth {
+pub(super) fn enforced_schemes(has_tls: bool, r: &mut Reader<'_>) -> Vec<String> {
     // Shorthand for enforcing only the sasl scheme.
     if r.boolean("sessionRequireClientSASLAuth", false) {
         let schemes = vec!["sasl".to_owned()];
         check_schemes("sessionRequireClientSASLAuth", &schemes, has_tls, r);
-        return EnforceAuth {
-            enabled: true,
-            schemes,
-        };
+        return schemes;
     }
     let enabled = r.boolean("enforce.auth.enabled", false);
     let listed = values::list(r.text("enforce.auth.schemes").unwrap_or_default());
     let schemes: Vec<String> = listed.into_iter().map(str::to_lowercase).collect();
-    if enabled && schemes.is_empty() {
+    if !enabled {
+        return Vec::new();
+    }
+    if schemes.is_empty() {
         let message = "zookeeper.enforce.auth.enabled is true zookeeper.enforce.auth.schemes must be  configured.";
         r.error("enforce.auth.enabled", message);
     }
-    if enabled {
-        check_schemes("enforce.auth.schemes", &schemes, has_tls, r);
-    }
-    EnforceAuth { enabled, schemes }
+    check_schemes("enforce.auth.schemes", &schemes, has_tls, r);
+    schemes
 }
 
 /// Reports an error for each enforced scheme that has no provider, since no client could authenticate with it.

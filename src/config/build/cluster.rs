@@ -50,7 +50,6 @@ pub(super) fn ensemble(
         role: role(server_id, membership, r),
         listen_on_all_addresses: r.boolean("quorumListenOnAllIPs", false),
         leader_serves: !r.is_word("leaderServes", "no"),
-        local_sessions_enabled: r.boolean("localSessionsEnabled", false),
         local_sessions_upgrading_enabled: r.boolean("localSessionsUpgradingEnabled", false),
         observer_master_port: observer_master_port(r),
         dynamic_config_file: r.nonempty("dynamicConfigFile").map(PathBuf::from),

@@ -51,7 +51,7 @@ pub(super) fn warn(config: &Config, r: &mut Reader<'_>) {
         }
     }
     warn_once(JAVA_FILES, r);
-    if config.request_throttle.requests_max > 0 {
+    if config.request_throttle.is_some() {
         warn_once(THROTTLE_SHUTDOWN, r);
     }
     warn_once(RESPONSE_CACHE, r);

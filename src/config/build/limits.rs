@@ -1,13 +1,26 @@
-//! Throttles, memory and container znodes.
+//! Group commit, throttles, memory and container znodes.
 //!
 //! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle` and `ContainerManager`.
 
+use base::time::AsMillis;
+
 use crate::diagnostics::Level;
-use crate::settings::{BYTES, INT, LONG, POSITIVE, Reader};
+use crate::settings::{BYTES, INT, LONG, NATURAL_LONG, POSITIVE, Reader};
 use crate::values;
 use crate::{
-    ConnectionThrottle, ConnectionWeights, Container, LargeRequest, MultiRead, RequestThrottle,
+    ConnectionThrottleSettings, Container, GroupCommitSettings, LargeRequestSettings, MultiRead,
+    RequestThrottleSettings,
 };
+
+pub(super) fn group_commit(r: &mut Reader<'_>) -> GroupCommitSettings {
+    let flush_delay = r.duration_unless_zero("flushDelay", 0, NATURAL_LONG);
+    let poll_default = flush_delay.map_or(0, AsMillis::millis_i64) / 3;
+    GroupCommitSettings {
+        flush_delay,
+        write_queue_poll: r.duration("maxWriteQueuePollTime", poll_default, NATURAL_LONG),
+        batch_max: r.positive("maxBatchSize", 1000) as usize,
+    }
+}
 
 pub(super) fn container(r: &mut Reader<'_>) -> Container {
     const NEVER_USED: &str = "znode.container.maxNeverUsedIntervalMs";
@@ -18,33 +31,43 @@ pub(super) fn container(r: &mut Reader<'_>) -> Container {
     }
 }
 
-pub(super) fn request_throttle(r: &mut Reader<'_>) -> RequestThrottle {
-    RequestThrottle {
-        requests_max: r.count("request_throttle_max_requests", 0),
+pub(super) fn request_throttle(r: &mut Reader<'_>) -> Option<RequestThrottleSettings> {
+    let settings = RequestThrottleSettings {
+        requests_max: r.count("request_throttle_max_requests", 0) as usize,
         stall: r.positive_duration("request_throttle_stall_time", 100),
         drop_stale: r.boolean("request_throttle_drop_stale", true),
         stale_connection_check: r.boolean("request_stale_connection_check", true),
         stale_latency_check: r.boolean("request_stale_latency_check", false),
-    }
+        op_wait: r.duration_unless_zero("throttled_op_wait_time", 0, INT),
+    };
+    (settings.requests_max > 0).then_some(settings)
 }
 
-pub(super) fn connection_throttle(r: &mut Reader<'_>) -> ConnectionThrottle {
+/// The keys count global sessions rather than tokens, so capacity and refill are multiplied by the weight of a global
+/// session.
+pub(super) fn connection_throttle(
+    has_local_sessions: bool,
+    r: &mut Reader<'_>,
+) -> Option<ConnectionThrottleSettings> {
     let freeze = r.duration_unless_negative("connection_throttle_freeze_time");
-    let weights = r.boolean("connection_throttle_weight_enabled", false);
-    let configured = connection_weights(r);
-    ConnectionThrottle {
-        tokens_max: r.count("connection_throttle_tokens", 0),
+    let [local, global, renewed] = connection_weights(r).map(i64::from);
+    let settings = ConnectionThrottleSettings {
+        tokens_max: i64::from(r.count("connection_throttle_tokens", 0)) * global,
         fill_interval: r.positive_duration("connection_throttle_fill_time", 1),
-        fill_tokens: r.positive("connection_throttle_fill_count", 1),
+        fill_tokens: i64::from(r.positive("connection_throttle_fill_count", 1)) * global,
         freeze,
         drop_increase: r.decimal("connection_throttle_drop_increase", 0.02),
         drop_decrease: r.decimal("connection_throttle_drop_decrease", 0.002),
         decrease_ratio: r.decimal("connection_throttle_decrease_ratio", 0.0),
-        weights: weights.then_some(configured),
-    }
+        new_session_tokens: if has_local_sessions { local } else { global },
+        renewed_session_tokens: renewed,
+    };
+    (settings.tokens_max > 0).then_some(settings)
 }
 
-fn connection_weights(r: &mut Reader<'_>) -> ConnectionWeights {
+/// The tokens for a local, a global and a renewed session.
+fn connection_weights(r: &mut Reader<'_>) -> [u32; 3] {
+    let is_enabled = r.boolean("connection_throttle_weight_enabled", false);
     let local = r.positive("connection_throttle_local_session_weight", 1);
     let mut at_least_local = |key: &str, default| {
         let configured = r.positive(key, default);
@@ -55,24 +78,26 @@ fn connection_weights(r: &mut Reader<'_>) -> ConnectionWeights {
         }
         configured.max(local)
     };
-    ConnectionWeights {
-        global_session: at_least_local("connection_throttle_global_session_weight", 3),
-        renewed_session: at_least_local("connection_throttle_renew_session_weight", 2),
-        local_session: local,
+    let global = at_least_local("connection_throttle_global_session_weight", 3);
+    let renewed = at_least_local("connection_throttle_renew_session_weight", 2);
+    if is_enabled {
+        [local, global, renewed]
+    } else {
+        [1; 3]
     }
 }
 
-pub(super) fn large_request(r: &mut Reader<'_>) -> LargeRequest {
-    let mut bytes_min = r.int("largeRequestThreshold", -1, INT, BYTES);
-    if bytes_min == 0 || bytes_min < -1 {
+pub(super) fn large_request(r: &mut Reader<'_>) -> LargeRequestSettings {
+    let mut threshold = r.int("largeRequestThreshold", -1, INT, BYTES);
+    if threshold == 0 || threshold < -1 {
         let text =
             "largeRequestThreshold: it should be -1 (off) or positive; the default of -1 is used";
         r.warn("largeRequestThreshold", text);
-        bytes_min = -1;
+        threshold = -1;
     }
-    LargeRequest {
-        bytes_min: u32::try_from(bytes_min).ok(),
-        in_flight_bytes_max: r.int("largeRequestMaxBytes", 104_857_600, POSITIVE, BYTES) as u64,
+    LargeRequestSettings {
+        threshold_bytes: usize::try_from(threshold).unwrap_or(usize::MAX),
+        in_flight_bytes_max: r.int("largeRequestMaxBytes", 104_857_600, POSITIVE, BYTES) as usize,
     }
 }
 

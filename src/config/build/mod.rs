@@ -287,8 +287,6 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES);
     let frame_bytes_extra = r.int("jute.maxbuffer.extrasize", frame_bytes_max, NATURAL, BYTES);
     let read_only_mode = r.boolean("readonlymode.enabled", false);
-    let flush_delay = r.duration_unless_zero("flushDelay", 0, NATURAL_LONG);
-    let poll_default = flush_delay.unwrap_or_default().millis_i64() / 3;
     let skip_acl = r.is_word("skipACL", "yes");
     if skip_acl {
         let text = "skipACL=\"yes\", ACL checks will be skipped: every client may do everything";
@@ -309,9 +307,8 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
     // A leader validates the ACLs that clients of other members set, so their secure ports count too.
     let has_tls = client_tls.is_some() || membership.has_secure_ports();
-    let enforce_auth = auth::enforce_auth(has_tls, r);
-    let sasl_is_enforced =
-        enforce_auth.enabled && enforce_auth.schemes.iter().any(|scheme| scheme == "sasl");
+    let enforced_schemes = auth::enforced_schemes(has_tls, r);
+    let sasl_is_enforced = enforced_schemes.iter().any(|scheme| scheme == "sasl");
     let is_member = server_id.is_some() && is_distributed;
     let quorum_tls = tls::quorum(is_member, r);
     if let (true, None, Some(id)) = (is_member, own, server_id) {
@@ -319,6 +316,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         r.diagnostics.general_error(message);
     }
     let ensemble = cluster::ensemble(server_id, &membership, is_distributed, tick, r);
+    let local_sessions = r.boolean("localSessionsEnabled", false) && is_distributed;
     ignored::check_values(r);
     let config = Config {
         source: files.source,
@@ -344,9 +342,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         frame_bytes_max: frame_bytes_max as u32,
         frame_bytes_extra: frame_bytes_extra as u32,
         force_sync,
-        flush_delay,
-        write_queue_poll_max: r.duration("maxWriteQueuePollTime", poll_default, NATURAL_LONG),
-        batch_txns_max: r.positive("maxBatchSize", 1000),
+        group_commit: limits::group_commit(r),
         fsync_warning_threshold: r.duration("fsync.warningthresholdms", 1000, NATURAL_LONG),
         slow_request_threshold: r.positive_duration("slowRequest.thresholdMs", 250),
         files: operation::files(r),
@@ -357,17 +353,17 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         four_letter_whitelist: operation::four_letter_whitelist(read_only_mode, r),
         skip_acl,
         auth: auth::auth(has_tls, r),
-        enforce_auth,
+        enforced_schemes,
         sasl: sasl::sasl(sasl_is_enforced, is_member, r),
         enforce_quota: r.boolean("enforceQuota", false),
         extended_types_enabled: r.boolean("extendedTypesEnabled", false),
         container: limits::container(r),
         request_throttle: limits::request_throttle(r),
-        connection_throttle: limits::connection_throttle(r),
+        connection_throttle: limits::connection_throttle(local_sessions, r),
         large_request: limits::large_request(r),
         multi_read: limits::multi_read(r),
-        throttled_op_wait: r.duration_unless_zero("throttled_op_wait_time", 0, INT),
         read_only_mode,
+        local_sessions,
         reconfig_enabled,
         standalone_enabled,
         server_id,

@@ -162,12 +162,12 @@ fn spellings() {
     );
 
     let alias = read("connectionMaxTokens=5");
-    assert_eq!(alias.0.connection_throttle.tokens_max, 5);
+    assert_eq!(alias.0.connection_throttle.unwrap().tokens_max, 5);
     assert!(alias.1.iter().any(|notice| notice.to_string()
         == "./zoo.cfg:3: connectionMaxTokens: taken as connection_throttle_tokens"));
 
     let both = read("connection_throttle_tokens=1\nconnectionMaxTokens=5");
-    assert_eq!(both.0.connection_throttle.tokens_max, 1);
+    assert_eq!(both.0.connection_throttle.unwrap().tokens_max, 1);
 
     let twice = read("maxCnxns=5\nmaxCnxns=6");
     assert_eq!(twice.0.connections_max, 6);

@@ -70,9 +70,9 @@ fn defaults() {
     assert!(config.force_sync && config.tree_digest_enabled && config.close_session_txn_enabled);
     assert_eq!(
         (
-            config.flush_delay,
-            config.write_queue_poll_max,
-            config.batch_txns_max
+            config.group_commit.flush_delay,
+            config.group_commit.write_queue_poll,
+            config.group_commit.batch_max
         ),
         (None, millis(0), 1000)
     );
@@ -83,24 +83,17 @@ fn defaults() {
     assert!(config.auth.digest_enabled && config.auth.super_digest.is_none());
     assert_eq!(config.container.never_used_max, None);
     assert_eq!(config.container.deletions_per_minute_max, 10_000);
-    assert_eq!(config.throttled_op_wait, None);
-    assert_eq!(config.large_request.bytes_min, None);
+    assert_eq!(config.large_request.threshold_bytes, usize::MAX);
     assert_eq!(config.large_request.in_flight_bytes_max, 104_857_600);
-    assert_eq!(
-        (
-            config.request_throttle.requests_max,
-            config.request_throttle.stall
-        ),
-        (0, millis(100))
-    );
-    assert_eq!(config.connection_throttle.weights, None);
-    assert_eq!(
-        (
-            config.connection_throttle.tokens_max,
-            config.connection_throttle.freeze
-        ),
-        (0, None)
-    );
+    assert!(config.request_throttle.is_none() && config.connection_throttle.is_none());
+
+    let (config, _) = read("request_throttle_max_requests=1\nconnection_throttle_tokens=5");
+    let requests = config.request_throttle.unwrap();
+    assert_eq!((requests.stall, requests.op_wait), (millis(100), None));
+    let connections = config.connection_throttle.unwrap();
+    assert_eq!((connections.tokens_max, connections.freeze), (5, None));
+    assert_eq!(connections.new_session_tokens, 1);
+    assert_eq!(connections.renewed_session_tokens, 1);
 }
 
 #[test]
@@ -139,7 +132,11 @@ fn values_reach_their_fields() {
     );
     assert_eq!((c.frame_bytes_max, c.frame_bytes_extra), (256, 5));
     assert_eq!(
-        (c.flush_delay, c.write_queue_poll_max, c.batch_txns_max),
+        (
+            c.group_commit.flush_delay,
+            c.group_commit.write_queue_poll,
+            c.group_commit.batch_max
+        ),
         (Some(millis(30)), millis(10), 4)
     );
     assert_eq!(c.fsync_warning_threshold, millis(20));
@@ -165,18 +162,16 @@ fn values_reach_their_fields() {
         (check_interval, deletions_per_minute_max, never_used_max),
         (millis(11), 12, Some(millis(13)))
     );
-    assert_eq!(
-        (c.request_throttle.requests_max, c.request_throttle.stall),
-        (14, millis(15))
-    );
-    assert!(!c.request_throttle.drop_stale && c.request_throttle.stale_latency_check);
-    assert_eq!(c.throttled_op_wait, Some(millis(16)));
+    let throttle = c.request_throttle.unwrap();
+    assert_eq!((throttle.requests_max, throttle.stall), (14, millis(15)));
+    assert!(!throttle.drop_stale && throttle.stale_latency_check);
+    assert_eq!(throttle.op_wait, Some(millis(16)));
     assert_eq!(
         (
-            c.large_request.bytes_min,
+            c.large_request.threshold_bytes,
             c.large_request.in_flight_bytes_max
         ),
-        (Some(17), 18)
+        (17, 18)
     );
     assert_eq!(
         (c.multi_read.ops_max, c.multi_read.response_bytes_max),
@@ -229,14 +224,13 @@ fn autopurge_is_on_unless_it_is_set_to_0() {
 #[test]
 fn connection_weights_are_raised_to_the_local_one() {
     let text = "connection_throttle_weight_enabled=true\nconnection_throttle_local_session_weight=3\n\
-                connection_throttle_global_session_weight=1\nconnection_throttle_renew_session_weight=4";
+                connection_throttle_global_session_weight=1\nconnection_throttle_renew_session_weight=4\n\
+                connection_throttle_tokens=2";
     let loaded = read(text);
-    let expected = ConnectionWeights {
-        global_session: 3,
-        local_session: 3,
-        renewed_session: 4,
-    };
-    assert_eq!(loaded.0.connection_throttle.weights, Some(expected));
+    let throttle = loaded.0.connection_throttle.unwrap();
+    assert_eq!((throttle.tokens_max, throttle.fill_tokens), (6, 3));
+    assert_eq!(throttle.new_session_tokens, 3);
+    assert_eq!(throttle.renewed_session_tokens, 4);
     assert!(warnings(&loaded)[0].contains("global_session_weight 1 is raised to 3"));
     let zero = read("connection_throttle_global_session_weight=0");
     assert!(warnings(&zero)[0].contains("the default of 3 is used"));

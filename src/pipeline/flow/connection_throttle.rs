@@ -5,22 +5,7 @@
 use std::time::Duration;
 
 use base::time::{AsMillis, SessionTime};
-
-/// Token counts are in units of the cheapest kind of session.
-#[derive(Clone, Debug)]
-pub struct ConnectionThrottleSettings {
-    pub tokens_max: i64,
-    pub fill_interval: Duration,
-    pub fill_tokens: i64,
-    /// Time between adjustments of the drop probability. `None`: the probability stays 0.
-    pub freeze: Option<Duration>,
-    pub drop_increase: f64,
-    pub drop_decrease: f64,
-    /// The drop probability decreases while at most this fraction of the tokens is missing.
-    pub decrease_ratio: f64,
-    pub new_session_tokens: i64,
-    pub renewed_session_tokens: i64,
-}
+use config::ConnectionThrottleSettings;
 
 pub struct ConnectionThrottle {
     settings: ConnectionThrottleSettings,
@@ -153,7 +138,7 @@ mod tests {
             renewed_session_tokens: 2,
             ..settings()
         };
-        let mut throttle = ConnectionThrottle::new(weighed.clone(), at(0));
+        let mut throttle = ConnectionThrottle::new(weighed, at(0));
         assert!(throttle.admit(true, at(0), 0.5));
         assert!(!throttle.admit(true, at(0), 0.5));
         assert!(!throttle.admit(false, at(0), 0.5));

@@ -13,23 +13,10 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use base::metrics::Metrics;
+use config::RequestThrottleSettings;
 use proto::OpCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
-
-#[derive(Clone, Debug)]
-pub struct RequestThrottleSettings {
-    pub requests_max: usize,
-    /// How often a waiting request is rechecked.
-    pub stall: Duration,
-    pub drop_stale: bool,
-    /// A request is stale if its client has disconnected.
-    pub stale_connection_check: bool,
-    /// A request is stale if it has waited longer than the session timeout.
-    pub stale_latency_check: bool,
-    /// Requests that waited longer than this are rejected when they reach the front.
-    pub op_wait: Option<Duration>,
-}
 
 /// A permit for one in-flight request.
 pub struct ThrottlePermit(#[expect(dead_code)] OwnedSemaphorePermit);

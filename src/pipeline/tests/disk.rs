@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::child_process::in_mount_namespace;
 use base::ids::{Epoch, Zxid};
+use config::GroupCommitSettings;
 use proto::Txn;
 use proto::client::MultiHeader;
 use storage::testing::SmallDisk;

@@ -44,7 +44,6 @@ use proto::client::{
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text};
 
 use crate::connection::client::{Client, Next, Phase, Sink};
-use crate::settings::GroupCommitSettings;
 use crate::testing::*;
 use crate::{Pipeline, Settings};
 
