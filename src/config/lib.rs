@@ -271,8 +271,8 @@ pub struct Ensemble {
     /// `election.seamless`. If false, an election closes all client connections and only `syncLimit` detects a silent
     /// member, as in ZooKeeper.
     pub seamless_elections: bool,
-    /// `None`: same as `init_limit_ticks`.
-    pub connect_to_leader_limit_ticks: Option<u32>,
+    /// `connectToLearnerMasterLimit`, or else `initLimit`.
+    pub connect_limit: Duration,
     pub role: Role,
     pub listen_on_all_addresses: bool,
     pub leader_serves: bool,
@@ -420,6 +420,14 @@ impl Config {
         let extra = self.frame_bytes_extra.max(EXTRA_MIN);
         let all = self.frame_bytes_max.saturating_add(extra);
         all.min(i32::MAX as u32) as usize
+    }
+
+    pub fn init_limit(&self) -> Duration {
+        self.tick * self.ensemble.init_limit_ticks
+    }
+
+    pub fn sync_limit(&self) -> Duration {
+        self.tick * self.ensemble.sync_limit_ticks
     }
 
     /// Whether this server is a member of an ensemble.

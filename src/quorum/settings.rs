@@ -61,23 +61,22 @@ impl Settings {
         auth: Option<Arc<PeerAuth>>,
     ) -> Settings {
         let ensemble = &config.ensemble;
-        let tick = config.tick;
         Settings {
             id,
             listen_on_all_addresses: ensemble.listen_on_all_addresses,
             dialling: Dialling {
-                limit: connect_limit(config),
+                limit: ensemble.connect_limit,
                 pause: ensemble.leader_connect_retry,
                 check: ensemble.reachability_check,
             },
             observer_reconnect_max: ensemble.observer_reconnect_max,
             link_limits: LinkLimits {
                 packet_bytes_max: config.field_bytes_max(),
-                snapshot_silence: tick * ensemble.init_limit_ticks,
+                snapshot_silence: config.init_limit(),
             },
-            handshake_limit: tick * ensemble.init_limit_ticks,
-            sync_limit: tick * ensemble.sync_limit_ticks,
-            leaving_limit: tick / 2,
+            handshake_limit: config.init_limit(),
+            sync_limit: config.sync_limit(),
+            leaving_limit: config.tick / 2,
             auth,
             observer_master_port: ensemble.observer_master_port,
             change_limits: Limits {
@@ -86,7 +85,9 @@ impl Settings {
             },
             observes_lazily: !ensemble.observer_sync_enabled,
             ack_logging_frequency: ensemble.ack_logging_frequency,
-            read_only_after: config.read_only_mode.then(|| READ_ONLY_GRACE_MIN.max(tick)),
+            read_only_after: config
+                .read_only_mode
+                .then(|| READ_ONLY_GRACE_MIN.max(config.tick)),
             security,
         }
     }
@@ -95,14 +96,13 @@ impl Settings {
 /// The settings of the ZAB state machine.
 pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     let ensemble = &config.ensemble;
-    let tick = config.tick;
     let heartbeat = Heartbeat::with_timeout(ensemble.failure_timeout);
     PeerConfig {
         id,
-        tick,
-        init_limit: tick * ensemble.init_limit_ticks,
-        sync_limit: tick * ensemble.sync_limit_ticks,
-        connect_limit: connect_limit(config),
+        tick: config.tick,
+        init_limit: config.init_limit(),
+        sync_limit: config.sync_limit(),
+        connect_limit: ensemble.connect_limit,
         heartbeat: ensemble.seamless_elections.then_some(heartbeat),
         min_notification: ensemble.election.notification_min,
         max_notification: ensemble.election.notification_max,
@@ -123,11 +123,6 @@ pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         epoch_wait_max: ensemble.epoch_wait_max,
         fresh_identity: fresh_identity(),
     }
-}
-
-fn connect_limit(config: &Config) -> Duration {
-    let ticks = config.ensemble.connect_to_leader_limit_ticks;
-    config.tick * ticks.unwrap_or(config.ensemble.init_limit_ticks)
 }
 
 /// The settings of the election port.

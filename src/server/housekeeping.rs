@@ -81,7 +81,7 @@ impl Housekeeper {
         Housekeeper {
             containers: Containers::new(&config.container, now),
             alarms,
-            data_dir: DataDirMonitor::new(config.tick * config.ensemble.sync_limit_ticks),
+            data_dir: DataDirMonitor::new(config.sync_limit()),
             handshake_timeout: config.sessionless_timeout,
             next_sweep: now + SWEEP,
             settled: false,

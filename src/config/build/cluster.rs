@@ -22,7 +22,10 @@ pub(super) fn ensemble(
 ) -> Ensemble {
     let init_limit_ticks = count_of("initLimit", is_distributed, r);
     let sync_limit_ticks = count_of("syncLimit", is_distributed, r);
-    let connect_limit = count_of("connectToLearnerMasterLimit", is_distributed, r);
+    let connect_ticks = match count_of("connectToLearnerMasterLimit", is_distributed, r) {
+        0 => init_limit_ticks,
+        ticks => ticks,
+    };
     if is_distributed && init_limit_ticks == 0 {
         r.diagnostics.general_error("initLimit is not set");
     }
@@ -46,7 +49,7 @@ pub(super) fn ensemble(
         failure_timeout: r.positive_duration("election.failureTimeoutMs", 500),
         early_commits: r.boolean("earlyCommits", false),
         seamless_elections: r.boolean("election.seamless", true),
-        connect_to_leader_limit_ticks: Some(connect_limit).filter(|ticks| *ticks > 0),
+        connect_limit: tick * connect_ticks,
         role: role(server_id, membership, r),
         listen_on_all_addresses: r.boolean("quorumListenOnAllIPs", false),
         leader_serves: !r.is_word("leaderServes", "no"),

@@ -203,5 +203,5 @@ fn served(config: &Config) -> Option<Report> {
 
 /// A member that lags by more than this is disconnected from its leader.
 fn lag_max(config: &Config) -> Duration {
-    config.tick * config.ensemble.sync_limit_ticks
+    config.sync_limit()
 }
