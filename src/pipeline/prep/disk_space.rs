@@ -2,19 +2,21 @@
 //! more often as it shrinks. Admitting a request only compares two numbers.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::{AtomicTime, SessionTime, Sessions};
 use datatree::ops::{self, Write};
 use storage::{Headroom, LogHandle};
 
 /// Maximum age of a free-space reading, since other processes write to the disk too.
-const POLL_US: u64 = 100_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll again after 1/`POLL_PART` of the remaining space has been written.
 const POLL_PART: i64 = 16;
 /// An early warning begins below this multiple of the reserve, and ends at twice as much.
 const SCARCE_TIMES: i64 = 8;
 /// A shortage ends when the disk has twice its reserve free, or has not been below the reserve for this long.
-const RECOVERY_US: u64 = 1_000_000;
+const RECOVERY: Duration = Duration::from_secs(1);
 
 pub struct DiskSpace {
     /// Bytes of transactions that still fit. The open group is not subtracted yet.
@@ -22,7 +24,7 @@ pub struct DiskSpace {
     /// The part of `left` that is reserved for requests that free space.
     reserved: AtomicI64,
     poll_below: AtomicI64,
-    poll_at_us: AtomicU64,
+    poll_at: AtomicTime<Sessions>,
     /// The size of the tree at the last poll, and when the checkpoint thread last reserved space for a snapshot.
     tree_bytes: AtomicU64,
     reserved_tree_bytes: AtomicU64,
@@ -37,7 +39,7 @@ struct Shortage {
     is_low: AtomicBool,
     is_scarce: AtomicBool,
     /// When free space was last seen below the reserve.
-    refused_at_us: AtomicU64,
+    refused_at: AtomicTime<Sessions>,
 }
 
 impl Default for DiskSpace {
@@ -47,7 +49,7 @@ impl Default for DiskSpace {
             left: AtomicI64::new(i64::MAX),
             reserved: AtomicI64::new(0),
             poll_below: AtomicI64::new(i64::MAX),
-            poll_at_us: AtomicU64::new(0),
+            poll_at: AtomicTime::default(),
             tree_bytes: AtomicU64::new(0),
             reserved_tree_bytes: AtomicU64::new(u64::MAX),
             on_log_disk: Shortage::default(),
@@ -133,11 +135,11 @@ impl DiskSpace {
         self.left().saturating_sub_unsigned(waiting as u64) < kept
     }
 
-    pub(crate) fn is_poll_due(&self, now_us: u64) -> bool {
+    pub(crate) fn is_poll_due(&self, now: SessionTime) -> bool {
         if is_enabled(InjectedBug::SpaceCheckedRarely) {
             return false;
         }
-        now_us >= self.poll_at_us.load(Ordering::Relaxed)
+        now >= self.poll_at.load(Ordering::Relaxed)
             || self.left() < self.poll_below.load(Ordering::Relaxed)
     }
 
@@ -150,7 +152,7 @@ impl DiskSpace {
     /// its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked.
     pub(crate) fn poll(
         &self,
-        now_us: u64,
+        now: SessionTime,
         log: &LogHandle,
         tree_bytes: Option<u64>,
         backlog_bytes: usize,
@@ -161,15 +163,15 @@ impl DiskSpace {
         let mut left = log.left();
         left.bytes -= backlog_bytes as i64;
         match log.state_disk_headroom() {
-            None => self.note(now_us, left.reserving(grown), None),
+            None => self.note(now, left.reserving(grown), None),
             // Twice: see `Files::set_tree_bytes`.
-            Some(other) => self.note(now_us, left, Some(other.reserving(2 * grown))),
+            Some(other) => self.note(now, left, Some(other.reserving(2 * grown))),
         }
     }
 
     /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a separate one. A full
     /// state disk never blocks deletes: they stay in the log until a snapshot fits.
-    pub(crate) fn note(&self, now_us: u64, left: Headroom, for_state: Option<Headroom>) {
+    pub(crate) fn note(&self, now: SessionTime, left: Headroom, for_state: Option<Headroom>) {
         let mut reserved = left.reserved;
         let mut step = poll_step(left);
         if let Some(state) = for_state {
@@ -179,8 +181,8 @@ impl DiskSpace {
         self.reserved.store(reserved, Ordering::Relaxed);
         self.left.store(left.bytes, Ordering::Relaxed);
         self.poll_below.store(left.bytes - step, Ordering::Relaxed);
-        self.poll_at_us.store(now_us + POLL_US, Ordering::Relaxed);
-        if let Some(relief) = self.note_shortages(now_us, left, for_state) {
+        self.poll_at.store(now + POLL_INTERVAL, Ordering::Relaxed);
+        if let Some(relief) = self.note_shortages(now, left, for_state) {
             tracing::warn!("{relief}");
         }
     }
@@ -188,13 +190,12 @@ impl DiskSpace {
     /// Returns a message to log if a disk has recovered.
     fn note_shortages(
         &self,
-        now_us: u64,
+        now: SessionTime,
         left: Headroom,
         for_state: Option<Headroom>,
     ) -> Option<&'static str> {
-        let for_log = self.on_log_disk.note(now_us, left, "dataLogDir");
-        let for_state =
-            for_state.is_some_and(|left| self.on_state_disk.note(now_us, left, "dataDir"));
+        let for_log = self.on_log_disk.note(now, left, "dataLogDir");
+        let for_state = for_state.is_some_and(|left| self.on_state_disk.note(now, left, "dataDir"));
         let lows = (self.on_log_disk.is_low(), self.on_state_disk.is_low());
         (for_log || for_state).then_some(match lows {
             (false, false) => "there is room on the disk again: accepting writes",
@@ -225,15 +226,15 @@ impl Shortage {
     }
 
     /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
-    fn note(&self, now_us: u64, left: Headroom, dir: &str) -> bool {
+    fn note(&self, now: SessionTime, left: Headroom, dir: &str) -> bool {
         let (bytes, reserved) = without_snapshot(left);
         self.note_scarcity(bytes, reserved);
         if bytes < reserved {
-            self.refused_at_us.store(now_us, Ordering::Relaxed);
+            self.refused_at.store(now, Ordering::Relaxed);
         }
         // Hysteresis, so that the state does not flap.
         let was_low = self.is_low();
-        let lingers = was_low && now_us < self.refused_at_us.load(Ordering::Relaxed) + RECOVERY_US;
+        let lingers = was_low && now < self.refused_at.load(Ordering::Relaxed) + RECOVERY;
         let is_low = bytes < if lingers { 2 * reserved } else { reserved };
         if is_low == was_low {
             return false;
@@ -260,6 +261,10 @@ impl Shortage {
 mod tests {
     use super::*;
 
+    fn at(ms: i64) -> SessionTime {
+        SessionTime::from_millis(ms)
+    }
+
     const LEFT: Headroom = Headroom {
         bytes: 1 << 20,
         reserved: 1 << 16,
@@ -273,7 +278,7 @@ mod tests {
         let reserved = LEFT.reserved + for_snapshot;
         let is_low = |bytes| {
             space.note(
-                0,
+                at(0),
                 Headroom {
                     bytes,
                     reserved,
@@ -291,9 +296,9 @@ mod tests {
     #[test]
     fn a_shortage_ends_when_no_write_was_refused_for_a_second() {
         let space = DiskSpace::default();
-        let is_low = |(ms, beyond): (u64, i64)| {
+        let is_low = |(ms, beyond): (i64, i64)| {
             let bytes = LEFT.reserved + beyond;
-            space.note(ms * 1000, Headroom { bytes, ..LEFT }, None);
+            space.note(at(ms), Headroom { bytes, ..LEFT }, None);
             space.is_low()
         };
         let polls = [(5000, -1), (5900, 1), (5950, -1), (6900, 1), (7000, 1)];
@@ -303,11 +308,11 @@ mod tests {
     #[test]
     fn full_state_disk_allows_deletes_and_does_not_purge_log() {
         let space = DiskSpace::default();
-        space.note(0, LEFT, Some(Headroom { bytes: -1, ..LEFT }));
+        space.note(at(0), LEFT, Some(Headroom { bytes: -1, ..LEFT }));
         assert!(space.left_above_reserve() < 0 && space.is_low());
         assert!(space.left() == LEFT.bytes && !space.on_log_disk.is_low());
         let bytes = 2 * LEFT.bytes;
-        space.note(0, LEFT, Some(Headroom { bytes, ..LEFT }));
+        space.note(at(0), LEFT, Some(Headroom { bytes, ..LEFT }));
         assert!(space.left_above_reserve() == LEFT.bytes - LEFT.reserved && !space.is_low());
     }
 
@@ -317,7 +322,7 @@ mod tests {
         let full = Headroom { bytes: 0, ..LEFT };
         let logged = |log, state| {
             space
-                .note_shortages(0, log, Some(state))
+                .note_shortages(at(0), log, Some(state))
                 .unwrap_or("nothing")
         };
         assert_eq!(logged(full, full), "nothing");
@@ -333,7 +338,7 @@ mod tests {
         let space = DiskSpace::default();
         let warns = |times| {
             let bytes = times * LEFT.reserved;
-            space.note(0, Headroom { bytes, ..LEFT }, None);
+            space.note(at(0), Headroom { bytes, ..LEFT }, None);
             space.warning().is_some()
         };
         let logged = [9, 7, 9, 15, 17, 9, 7].map(warns);
@@ -344,14 +349,14 @@ mod tests {
     #[test]
     fn free_space_is_polled_by_bytes_written_and_by_time() {
         let space = DiskSpace::default();
-        assert!(space.is_poll_due(0), "never yet");
-        space.note(5, LEFT, None);
-        assert!(!space.is_poll_due(6));
+        assert!(space.is_poll_due(at(0)), "never yet");
+        space.note(at(5), LEFT, None);
+        assert!(!space.is_poll_due(at(6)));
         space.take(1 << 15);
-        assert!(!space.is_poll_due(6));
+        assert!(!space.is_poll_due(at(6)));
         space.take((1 << 15) + 1);
-        assert!(space.is_poll_due(6));
-        space.note(6, LEFT, None);
-        assert!(!space.is_poll_due(7) && space.is_poll_due(6 + POLL_US));
+        assert!(space.is_poll_due(at(6)));
+        space.note(at(6), LEFT, None);
+        assert!(!space.is_poll_due(at(7)) && space.is_poll_due(at(6) + POLL_INTERVAL));
     }
 }

@@ -151,7 +151,7 @@ impl SyncProcessor {
         let tree_bytes = self.context.tree.try_read().map(|tree| stored_bytes(&tree));
         let disk_space = &self.prep.disk_space;
         disk_space.poll(
-            self.now_us(),
+            self.context.now(),
             &log.handle(),
             tree_bytes,
             self.backlog_bytes(),
@@ -315,7 +315,7 @@ impl SyncProcessor {
         }
         self.disk.record_latency(took);
         self.context.stats.synced(group.txns.len(), took);
-        if disk_space.is_poll_due(self.now_us()) {
+        if disk_space.is_poll_due(self.context.now()) {
             self.poll_free_space(log);
         }
         Ok(())
@@ -356,10 +356,6 @@ impl SyncProcessor {
             }
         }
         (done, took)
-    }
-
-    fn now_us(&self) -> u64 {
-        self.context.started_at().elapsed().as_micros() as u64
     }
 }
 

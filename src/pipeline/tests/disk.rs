@@ -192,7 +192,7 @@ const REFUSED: i32 = ErrorCode::SYSTEM_ERROR.0;
 pub(super) fn leave(rig: &Rig, bytes: i64) {
     let reserved = 1000;
     rig.pipeline.prep.disk_space.note(
-        0,
+        base::time::SessionTime::ZERO,
         Headroom {
             bytes,
             reserved,
