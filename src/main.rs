@@ -197,7 +197,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         Ok(loaded) => loaded,
         Err(invalid) => return ExitCode::from(refuse(&invalid)),
     };
-    if let Some(id) = config.server_id.filter(|_| config.is_distributed()) {
+    if let Some(id) = config.member_id() {
         logging::set_my_id(id);
     }
     notices.iter().for_each(log);

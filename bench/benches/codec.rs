@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 
+use base::ids::Zxid;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use jute::{Buffer, Text};
 use proto::client::{
@@ -69,7 +70,7 @@ fn replies(c: &mut Criterion) {
     let data = [7u8; 100];
     let header = ReplyHeader {
         xid: 1,
-        zxid: 1 << 32,
+        zxid: Zxid(1 << 32),
         err: ErrorCode::OK,
     };
     let got = GetDataResponse {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use criterion::{Criterion, SamplingMode, criterion_group, criterion_main};
 use proto::OpCode;
 use proto::txn::TxnHeader;
@@ -66,9 +66,9 @@ impl Run {
         for _ in 0..txns {
             self.last.0 += 1;
             let header = TxnHeader {
-                client_id: 1,
+                client_id: SessionId(1),
                 cxid: 1,
-                zxid: self.last.0,
+                zxid: self.last,
                 time: 1,
                 op: OpCode::SET_DATA,
             };
@@ -77,7 +77,7 @@ impl Run {
             group::push(&mut self.group, &self.txn);
         }
         self.log
-            .append(self.last.0, &self.group)
+            .append(self.last, &self.group)
             .expect("the disk is healthy");
     }
 
@@ -91,9 +91,9 @@ impl Run {
         );
         let limits = StorageConfig::new(self.directory.path()).limits;
         let mut files =
-            java::logs_after(self.directory.path(), 0, limits).expect("the files exist");
+            java::logs_after(self.directory.path(), Zxid::ZERO, limits).expect("the files exist");
         let txns = std::iter::from_fn(|| files.next().expect("the files are valid"));
-        assert_eq!(txns.last(), Some((self.last.0, self.txn)));
+        assert_eq!(txns.last(), Some((self.last, self.txn)));
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use base::ids::{ConnId, SessionId};
+use base::ids::{ConnId, SessionId, Zxid};
 use base::time::WallTime;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use datatree::auth::{AuthSettings, Id, Providers};
@@ -73,7 +73,7 @@ impl Server {
             session_error: None,
             ephemeral_error: None,
             ids: &self.ids,
-            zxid: self.zxid,
+            zxid: Zxid(self.zxid),
             time: WallTime::from_millis(1_700_000_000_000),
             work_meter: Default::default(),
         };
@@ -91,7 +91,7 @@ impl Server {
             );
             start = end;
         }
-        self.pending.applied(self.zxid);
+        self.pending.applied(Zxid(self.zxid));
         self.log.clear();
         self.ends.clear();
         assert!(self.pending.is_empty());

@@ -4,7 +4,7 @@
 use std::hint::black_box;
 use std::path::Path;
 
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use criterion::{Criterion, criterion_group, criterion_main};
 use datatree::ops::encoded;
 use datatree::tree::acl;
@@ -29,9 +29,9 @@ fn append(log: &mut Log) {
     let mut bytes = Vec::new();
     let mut zxid = log.last_zxid();
     for _ in 0..GROUP_TXNS {
-        zxid += 1;
+        zxid = zxid.next();
         let header = TxnHeader {
-            client_id: 1,
+            client_id: SessionId(1),
             cxid: 1,
             zxid,
             time: 1,
@@ -51,7 +51,7 @@ fn log(c: &mut Criterion) {
     let handle = store.log.handle();
     c.bench_function("log/read 20,000 transactions", |b| {
         b.iter(|| {
-            let mut reader = handle.read_from(1);
+            let mut reader = handle.read_from(Zxid(1));
             while black_box(reader.next().expect("the disk is healthy")).is_some() {}
         });
     });
@@ -82,7 +82,7 @@ fn state(c: &mut Criterion) {
         store.state.discard().expect("the disk is healthy");
         tree.mark_all(0, u32::MAX);
         let mut image = tree.begin_image();
-        let mut batch = CheckpointBatch::new(image.zxid.0);
+        let mut batch = CheckpointBatch::new(image.zxid);
         for (id, list) in tree.acl_lists() {
             batch.put_acl(id, &encoded(&Vec::from_iter(list.iter().map(acl::to_wire))));
         }

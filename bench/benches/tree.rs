@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 
+use base::ids::Zxid;
 use base::time::WallTime;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use nodes::{filled, new_node};
@@ -53,7 +54,7 @@ fn benches(c: &mut Criterion) {
                 id,
                 Some(black_box(&[8; 100])),
                 version,
-                2,
+                Zxid(2),
                 WallTime::from_millis(2),
             );
         })
@@ -65,7 +66,7 @@ fn benches(c: &mut Criterion) {
             |()| {
                 let node = new_node(&tree, "/benchmark000/parent000042/another", &[7; 100]);
                 let id = tree.create(node).expect("it was deleted before");
-                tree.delete(id, 3);
+                tree.delete(id, Zxid(3));
             },
             BatchSize::SmallInput,
         )

@@ -81,6 +81,7 @@ pub(crate) fn who(request: &AdminRequest) -> String {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::Zxid;
     use datatree::auth::AuthSettings;
     use datatree::tree::{Kind, NewNode};
 
@@ -134,7 +135,7 @@ mod tests {
                 acl: acl.clone().into(),
                 kind: Kind::Persistent,
                 parent_cversion: 1,
-                zxid: 1,
+                zxid: Zxid(1),
                 time: WallTime::ZERO,
             };
             assert!(tree.create(node).is_ok());

@@ -68,7 +68,7 @@ impl Backup {
         let wanted = self.pipeline.tree().applied_zxid();
         if streaming {
             self.pipeline.checkpoints.request_checkpoint();
-            let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted.0;
+            let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted;
             wait_for(|| (is_current() || !self.state.fits()).then_some(()))?;
             return if is_current() {
                 self.write_file()

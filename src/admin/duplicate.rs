@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::alarms::{Alarm, AlarmKind};
-use base::ids::ServerId;
 
 use crate::report::Report;
 use crate::status::Status;
@@ -20,7 +19,7 @@ pub(crate) async fn watch(status: Arc<Status>) {
     let Some(member) = &status.member else {
         return;
     };
-    let id = ServerId(status.server_id());
+    let id = status.server_id();
     loop {
         let response = tokio::time::timeout(INTERVAL, member.ask(id)).await;
         let response = response.ok().and_then(Result::ok).unwrap_or_default();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::ids::ConnId;
+use base::ids::{ConnId, SessionId, Zxid};
 use base::time::{AsMillis, SessionTime, WallTime};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
@@ -17,13 +17,13 @@ use serde::Serialize;
 /// What `cons` shows of a connection that has a session.
 #[derive(Default, Serialize)]
 pub(crate) struct SessionStats {
-    pub session_id: i64,
+    pub session_id: SessionId,
     pub last_operation: &'static str,
     pub established: WallTime,
     pub session_timeout: i32,
     /// -1 before the first request, like `last_zxid`. Pings and similar requests do not count.
     pub last_cxid: i32,
-    pub last_zxid: i64,
+    pub last_zxid: Zxid,
     /// By the monotonic clock.
     pub last_response_time: i64,
     pub last_latency: i64,
@@ -37,7 +37,7 @@ pub(crate) fn session_stats(client: &Client) -> Option<SessionStats> {
     let stats = &client.stats;
     let answered = stats.answered.load(Relaxed).max(1) as i64;
     Some(SessionStats {
-        session_id: session.id.0,
+        session_id: session.id,
         last_operation: last_operation(OpCode(stats.last_op.load(Relaxed))),
         established: client.since,
         session_timeout: session.timeout().millis_i32(),
@@ -122,11 +122,11 @@ pub(crate) fn buckets<T>(
 }
 
 /// The global and the local sessions, each only if this server tracks their expiry.
-pub(crate) fn expiring_sessions(pipeline: &Pipeline) -> [Option<Buckets<i64>>; 2] {
+pub(crate) fn expiring_sessions(pipeline: &Pipeline) -> [Option<Buckets<SessionId>>; 2] {
     let sessions = |is_local| {
         let mut sessions = pipeline.sessions().snapshot(is_local);
         sessions.sort_unstable();
-        buckets(pipeline, sessions.into_iter().map(|(id, at)| (id.0, at)))
+        buckets(pipeline, sessions.into_iter())
     };
     [
         matches!(pipeline.role(), Role::Standalone | Role::Leading).then(|| sessions(false)),
@@ -136,7 +136,7 @@ pub(crate) fn expiring_sessions(pipeline: &Pipeline) -> [Option<Buckets<i64>>; 2
 
 /// Each session's ephemeral paths, up to `bytes_max` in total. Reads in chunks, so that no write waits for the whole
 /// scan.
-pub(crate) fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec<String>)> {
+pub(crate) fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(SessionId, Vec<String>)> {
     const PIECE: usize = 4096;
     let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
     let owners = owners(&pipeline.tree());
@@ -160,7 +160,7 @@ pub(crate) fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec
             }
         }
         if !paths.is_empty() {
-            all.push((owner.0, paths));
+            all.push((owner, paths));
         }
     }
     if bytes >= bytes_max {
@@ -197,7 +197,7 @@ pub(crate) fn watch_summary(pipeline: &Pipeline) -> WatchSummary {
 pub(crate) fn watches_by_session(
     pipeline: &Pipeline,
     bytes_max: usize,
-) -> impl Iterator<Item = (i64, Vec<String>)> {
+) -> impl Iterator<Item = (SessionId, Vec<String>)> {
     let mut by_conn = BTreeMap::<ConnId, Vec<String>>::new();
     let mut bytes = 0;
     pipeline.connections.each_data_watch(|path, conns| {
@@ -216,7 +216,7 @@ pub(crate) fn watches_by_session(
 pub(crate) fn watches_by_path(
     pipeline: &Pipeline,
     bytes_max: usize,
-) -> impl Iterator<Item = (String, Vec<i64>)> {
+) -> impl Iterator<Item = (String, Vec<SessionId>)> {
     let mut by_path = Vec::new();
     let mut bytes = 0;
     pipeline.connections.each_data_watch(|path, conns| {
@@ -241,9 +241,9 @@ fn check_length(bytes: usize, bytes_max: usize) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
-fn session_of(pipeline: &Pipeline, conn: ConnId) -> i64 {
+fn session_of(pipeline: &Pipeline, conn: ConnId) -> SessionId {
     let session = pipeline.connections.get(conn).and_then(|c| c.session());
-    session.map_or(0, |session| session.id.0)
+    session.map_or(SessionId::NONE, |session| session.id)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use base::ids::{ConnId, SessionId};
+use base::ids::{ConnId, SessionId, Zxid};
 use base::time::{Millis, WallTime};
 use datatree::auth::{Id, perm};
 use datatree::tree::watch::Modes;
@@ -97,14 +97,14 @@ pub struct Connection {
 #[derive(Default, Serialize, Deserialize)]
 struct LockReport {
     /// The last transaction that the queue reflects.
-    zxid: i64,
+    zxid: Zxid,
     exists: bool,
     summary: String,
     /// The front of the queue, in order.
     contenders: Vec<Participant>,
     locks_below: Vec<LockBelow>,
     /// The sessions of the contenders and of the holders below, if the user may know them.
-    owners: Vec<i64>,
+    owners: Vec<SessionId>,
     /// Without the contenders, who watch each other.
     watchers: Vec<Participant>,
     watcher_count: usize,
@@ -122,7 +122,7 @@ struct Entry<'a> {
 
 /// Joins the newest queue that a member has with the clients and watchers of all members.
 pub fn gather(members: &dyn Members, path: &str) -> Result<Lock, NoResponse> {
-    let ask = |owners: &[i64]| {
+    let ask = |owners: &[SessionId]| {
         Responses::<LockReport>::collect(members, AdminCommand::LOCK, &(path, owners))
     };
     let queues = ask(&[])?.reports.into_iter().map(|(_, queue)| queue);
@@ -163,7 +163,7 @@ pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Ve
 fn report(
     pipeline: &Pipeline,
     path: &str,
-    mut sessions: Vec<i64>,
+    mut sessions: Vec<SessionId>,
     ids: &[Id],
 ) -> Result<LockReport, String> {
     if !path::is_valid(path) {
@@ -185,7 +185,7 @@ fn report(
     let holders = holders(&queue);
     let waiters = queue.len() - holders;
     let mut report = LockReport {
-        zxid: tree.applied_zxid().0,
+        zxid: tree.applied_zxid(),
         exists: id.is_some(),
         summary: match queue.first() {
             Some(first) => format!("{}: {holders} holding, {waiters} waiting", first.kind()),
@@ -214,10 +214,10 @@ fn report(
     if let Some(id) = id.filter(|_| !is_lock(&queue)) {
         report.add_locks_below(&tree, id, may_read);
     }
-    let contenders = Vec::from_iter(queue.iter().map(|entry| entry.node.owner));
+    let contenders = Vec::from_iter(queue.iter().map(|entry| SessionId(entry.node.owner)));
     drop(tree);
 
-    let conn_of = |id| pipeline.sessions().get(SessionId(id))?.conn();
+    let conn_of = |id| pipeline.sessions().get(id)?.conn();
     let contenders = BTreeSet::from_iter(contenders.into_iter().filter_map(conn_of));
     let direct = watched.iter().map(|path| (&**path, Modes::ANY));
     for (path, wanted) in direct.chain(ancestors(path).map(|path| (path, Modes::RECURSIVE))) {
@@ -246,7 +246,8 @@ impl LockReport {
     ) -> Participant {
         let readable = Some(entry.node).filter(|_| is_readable);
         let ephemeral = readable.filter(|node| is_ephemeral(tree, node));
-        self.owners.extend(ephemeral.map(|node| node.owner));
+        self.owners
+            .extend(ephemeral.map(|node| SessionId(node.owner)));
         Participant {
             state,
             mode: if entry.shares { "shared" } else { "exclusive" }.to_owned(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use base::alarms::AlarmKind;
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use base::metrics::Metrics;
 use base::time::{Millis, WallTime};
 use config::{Config, MetricsProvider};
@@ -244,16 +244,13 @@ impl Status {
     }
 
     /// 0 on a standalone server.
-    pub(crate) fn server_id(&self) -> i64 {
-        self.member_id().unwrap_or_default().0
+    pub(crate) fn server_id(&self) -> ServerId {
+        self.member_id().unwrap_or_default()
     }
 
     /// `None` for a standalone server.
     pub(crate) fn member_id(&self) -> Option<ServerId> {
-        self.member
-            .as_ref()
-            .and(self.config.server_id)
-            .map(ServerId)
+        self.member.as_ref().and(self.config.server_id)
     }
 
     /// The plaintext and TLS client ports; -1 for none. A reconfiguration may have changed them.
@@ -289,7 +286,7 @@ impl Status {
     }
 
     /// Recorded digests of the tree: zxid and digest, oldest first.
-    pub(crate) fn digests(&self) -> Vec<(i64, u64)> {
+    pub(crate) fn digests(&self) -> Vec<(Zxid, u64)> {
         let tree = self.pipeline.tree();
         tree.digest().map_or(Vec::new(), |d| d.records().collect())
     }

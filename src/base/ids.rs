@@ -1,6 +1,7 @@
-//! Newtypes for numbers that must not be mixed up. Only `proto` uses raw integers.
+//! Newtypes for numbers that must not be mixed up. On the wire and in JSON, each is its plain number.
 
 use std::fmt;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,15 +9,26 @@ use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
 /// layout.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct Zxid(pub i64);
 
 impl Zxid {
     pub const ZERO: Zxid = Zxid(0);
+    /// Java's -1, in packets and responses that refer to no transaction.
+    pub const NONE: Zxid = Zxid(-1);
+    pub const MAX: Zxid = Zxid(i64::MAX);
     const COUNTER_BITS: u32 = 32;
 
     pub const fn new(epoch: Epoch, counter: u32) -> Self {
         Zxid((epoch.0 << Self::COUNTER_BITS) | counter as i64)
+    }
+
+    /// Parses what `{:x}` prints, as in the names of files.
+    pub fn from_hex(digits: &str) -> Option<Zxid> {
+        i64::from_str_radix(digits, 16).ok().map(Zxid)
     }
 
     pub const fn epoch(self) -> Epoch {
@@ -30,6 +42,11 @@ impl Zxid {
     #[must_use]
     pub const fn next(self) -> Self {
         Zxid(self.0 + 1)
+    }
+
+    #[must_use]
+    pub const fn previous(self) -> Self {
+        Zxid(self.0 - 1)
     }
 
     /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a later epoch. When the
@@ -52,6 +69,44 @@ impl fmt::Display for Zxid {
     }
 }
 
+impl fmt::LowerHex for Zxid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A [`Zxid`] that threads share.
+#[derive(Debug, Default)]
+pub struct AtomicZxid(AtomicI64);
+
+impl AtomicZxid {
+    pub const fn new(zxid: Zxid) -> Self {
+        AtomicZxid(AtomicI64::new(zxid.0))
+    }
+
+    #[inline]
+    pub fn load(&self, order: Ordering) -> Zxid {
+        Zxid(self.0.load(order))
+    }
+
+    #[inline]
+    pub fn store(&self, zxid: Zxid, order: Ordering) {
+        self.0.store(zxid.0, order);
+    }
+
+    pub fn swap(&self, zxid: Zxid, order: Ordering) -> Zxid {
+        Zxid(self.0.swap(zxid.0, order))
+    }
+
+    pub fn fetch_min(&self, zxid: Zxid, order: Ordering) -> Zxid {
+        Zxid(self.0.fetch_min(zxid.0, order))
+    }
+
+    pub fn fetch_max(&self, zxid: Zxid, order: Ordering) -> Zxid {
+        Zxid(self.0.fetch_max(zxid.0, order))
+    }
+}
+
 /// An epoch number. Each leader starts a new epoch.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -59,13 +114,36 @@ impl fmt::Display for Zxid {
 #[serde(transparent)]
 pub struct Epoch(pub i64);
 
+impl Epoch {
+    pub const ZERO: Epoch = Epoch(0);
+
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Epoch(self.0 + 1)
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// A client's session, which can outlive its connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct SessionId(pub i64);
 
 impl SessionId {
     /// For requests of the server itself, and for connections without a session.
     pub const NONE: SessionId = SessionId(0);
+
+    /// The low byte of the id of the server that created the session.
+    pub const fn server_byte(self) -> u8 {
+        (self.0 >> 56) as u8
+    }
 
     /// Kazoo and Java's AdminServer show decimal ids, which are negative or too long to be taken for hexadecimal.
     pub fn parse(text: &str) -> Option<SessionId> {
@@ -78,6 +156,12 @@ impl SessionId {
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "0x{:x}", self.0)
+    }
+}
+
+impl fmt::LowerHex for SessionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 

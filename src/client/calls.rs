@@ -1,5 +1,6 @@
 //! One method per operation. Paths are validated first, as in Java's client.
 
+use base::ids::Zxid;
 use std::time::Duration;
 
 use jute::Text;
@@ -263,7 +264,7 @@ impl Client {
     pub fn reconfigure(
         &self,
         change: Change<'_>,
-        version: i64,
+        version: Zxid,
     ) -> Result<(Vec<u8>, Stat), ErrorCode> {
         let request = ReconfigRequest {
             joining_servers: change.joining.into(),

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use base::ids::{SessionId, Zxid};
 use base::time::AsMillis;
 use bytes::{Bytes, BytesMut};
 use jute::frame::FrameCodec;
@@ -26,9 +27,9 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// The session state sent in the next connect request.
 pub(super) struct Identity {
-    pub id: i64,
+    pub id: SessionId,
     pub password: Vec<u8>,
-    pub last_zxid: i64,
+    pub last_zxid: Zxid,
     pub timeout: Duration,
     pub read_only: bool,
 }
@@ -46,7 +47,7 @@ impl Xids {
 
 /// The server's connect response. A zero timeout means that the session has expired.
 pub(super) struct Handshake {
-    pub id: i64,
+    pub id: SessionId,
     pub password: Vec<u8>,
     pub timeout: Duration,
     pub read_only: bool,
@@ -238,9 +239,9 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let server = ("127.0.0.1".to_owned(), port);
         let identity = Identity {
-            id: 0,
+            id: SessionId::NONE,
             password: vec![0; 16],
-            last_zxid: 0,
+            last_zxid: Zxid::ZERO,
             timeout: Duration::from_secs(30),
             read_only: false,
         };

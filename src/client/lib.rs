@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 pub use calls::{CallError, CreateKind};
 use connect_string::ConnectString;
@@ -57,7 +58,7 @@ pub struct Event {
     pub state: KeeperState,
     pub kind: EventType,
     pub path: Option<String>,
-    pub zxid: i64,
+    pub zxid: Zxid,
 }
 
 base::named_enum! {
@@ -93,7 +94,7 @@ pub type Listener = Arc<dyn Fn(Event) + Send + Sync>;
 /// State shared between the callers' threads and the session task.
 struct Shared {
     state: Mutex<State>,
-    session_id: Mutex<i64>,
+    session_id: Mutex<SessionId>,
     watches: Mutex<Watches>,
     listener: Listener,
     /// Why the last attempt to connect failed, for error messages.
@@ -132,7 +133,7 @@ impl Client {
         let by_tls = options.tls.is_some();
         let shared = Arc::new(Shared {
             state: Mutex::new(State::Connecting),
-            session_id: Mutex::new(0),
+            session_id: Mutex::new(SessionId::NONE),
             watches: Mutex::new(Watches::new(chroot.clone())),
             listener,
             last_failure: Mutex::new(None),
@@ -163,7 +164,7 @@ impl Client {
         *self.shared.state.lock()
     }
 
-    pub fn session_id(&self) -> i64 {
+    pub fn session_id(&self) -> SessionId {
         *self.shared.session_id.lock()
     }
 

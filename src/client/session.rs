@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::ids::{SessionId, Zxid};
 use proto::client::{ReplyHeader, SetWatches, WatcherEvent};
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use tokio::sync::mpsc;
@@ -72,9 +73,9 @@ impl Session {
         requests: mpsc::Receiver<Request>,
     ) -> Session {
         let identity = Identity {
-            id: 0,
+            id: SessionId::NONE,
             password: password.to_vec(),
-            last_zxid: 0,
+            last_zxid: Zxid::ZERO,
             timeout: options.session_timeout,
             read_only: options.read_only,
         };
@@ -157,11 +158,11 @@ impl Session {
     }
 
     fn emit_state(&self, state: KeeperState) {
-        self.emit(state, EventType::NONE, None, -1);
+        self.emit(state, EventType::NONE, None, Zxid::NONE);
     }
 
     /// `path` includes the chroot.
-    fn emit(&self, state: KeeperState, kind: EventType, path: Option<&str>, zxid: i64) {
+    fn emit(&self, state: KeeperState, kind: EventType, path: Option<&str>, zxid: Zxid) {
         let path = path.map(|path| self.shared.watches.lock().shown(path).to_owned());
         (self.shared.listener)(Event {
             state,
@@ -387,7 +388,7 @@ impl Session {
                     let why = format!("response has xid {xid}, expected {expected}");
                     return Err(End::Lost(why));
                 }
-                if header.zxid > 0 {
+                if header.zxid > Zxid::ZERO {
                     self.identity.last_zxid = header.zxid;
                 }
                 let result = match header.err {
@@ -400,7 +401,7 @@ impl Session {
         }
     }
 
-    fn notified(&mut self, zxid: i64, body: &[u8]) -> Result<(), End> {
+    fn notified(&mut self, zxid: Zxid, body: &[u8]) -> Result<(), End> {
         let event: WatcherEvent<'_> = jute::from_slice(body)?;
         let path = event.path.or_empty();
         if self.shared.watches.lock().fire(event.kind, path) {
@@ -414,7 +415,7 @@ impl Session {
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);
             let removed = self.shared.watches.lock().answered(registration, code);
             for (kind, path) in removed.iter().flatten() {
-                self.emit(KeeperState::SYNC_CONNECTED, *kind, Some(path), -1);
+                self.emit(KeeperState::SYNC_CONNECTED, *kind, Some(path), Zxid::NONE);
                 // A local removal succeeds even if the connection was lost.
                 result = Ok(Vec::new());
             }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use base::ids::Zxid;
 use proto::client::SetWatches2;
 use proto::{ErrorCode, EventType, Text};
 
@@ -122,7 +123,7 @@ impl Watches {
     }
 
     /// The packets that re-register the watches on a new connection.
-    pub(crate) fn set_watches_packets(&self, zxid: i64) -> Vec<SetWatches2<'static>> {
+    pub(crate) fn set_watches_packets(&self, zxid: Zxid) -> Vec<SetWatches2<'static>> {
         let mut packets = Vec::new();
         let mut lists: [Vec<Text<'static>>; 5] = Default::default();
         let mut bytes = 0;
@@ -220,13 +221,13 @@ mod tests {
     #[test]
     fn set_watches_packets_are_bounded() {
         let mut watches = Watches::new(None);
-        assert!(watches.set_watches_packets(7).is_empty());
+        assert!(watches.set_watches_packets(Zxid(7)).is_empty());
         let long = "x".repeat(1000);
         for i in 0..300 {
             add(&mut watches, WatchKind::Exists, &format!("/{long}{i}"));
         }
         add(&mut watches, WatchKind::Recursive, "/r");
-        let packets = watches.set_watches_packets(7);
+        let packets = watches.set_watches_packets(Zxid(7));
         assert_eq!(packets.len(), 3);
         let paths = |packet: &SetWatches2<'_>| packet.exist_watches.as_ref().unwrap().len();
         assert_eq!(packets.iter().map(paths).sum::<usize>(), 300);

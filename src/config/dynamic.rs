@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use proto::membership::{Membership, ServerLine};
 
 use crate::properties::{self, Entry};
@@ -63,11 +63,11 @@ pub fn with_members(entries: &[Entry], members: &Membership) -> String {
 }
 
 /// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have version 0.
-pub(super) fn version_of(file_name: &str) -> i64 {
+pub(super) fn version_of(file_name: &str) -> Zxid {
     let suffix = file_name.rsplit_once('.').map(|(_, suffix)| suffix);
     suffix
-        .and_then(|suffix| i64::from_str_radix(suffix, 16).ok())
-        .unwrap_or(0)
+        .and_then(|suffix| Zxid::from_hex(suffix))
+        .unwrap_or(Zxid::ZERO)
 }
 
 /// The path prefix of the membership files when zoo.cfg cannot be replaced.
@@ -76,17 +76,17 @@ pub(super) fn in_data_dir(data_dir: &Path) -> PathBuf {
 }
 
 /// The newest committed membership file in `data_dir`, and its version.
-pub fn newest_in_data_dir(data_dir: &Path) -> Option<(PathBuf, i64)> {
+pub fn newest_in_data_dir(data_dir: &Path) -> Option<(PathBuf, Zxid)> {
     all_in_data_dir(data_dir).max_by_key(|(_, version)| *version)
 }
 
 /// All committed membership files in `data_dir`, with their versions.
-pub(super) fn all_in_data_dir(data_dir: &Path) -> impl Iterator<Item = (PathBuf, i64)> {
+pub(super) fn all_in_data_dir(data_dir: &Path) -> impl Iterator<Item = (PathBuf, Zxid)> {
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| {
         let name = entry.file_name();
         let version = name.to_str()?.strip_prefix("members.dynamic.")?;
-        Some((entry.path(), i64::from_str_radix(version, 16).ok()?))
+        Some((entry.path(), Zxid::from_hex(version)?))
     })
 }
 
@@ -118,7 +118,7 @@ impl DynamicFiles {
         }
     }
 
-    fn committed_file(&self, version: i64) -> PathBuf {
+    fn committed_file(&self, version: Zxid) -> PathBuf {
         beside(&self.base, &format!(".dynamic.{version:x}"))
     }
 
@@ -156,7 +156,7 @@ impl DynamicFiles {
     pub fn write_committed(
         &self,
         members: &Membership,
-        seen_version: i64,
+        seen_version: Zxid,
         earlier: Option<ServerLine>,
     ) -> io::Result<()> {
         let file = self.committed_file(members.version);
@@ -217,7 +217,7 @@ mod tests {
     fn members(version: i64) -> Membership {
         let text = "server.10=c:1:2;2181\nserver.2=b:1:2:observer\nserver.1=a:1:2;a:2181";
         Membership {
-            version,
+            version: Zxid(version),
             ..text.parse().unwrap()
         }
     }
@@ -297,10 +297,12 @@ mod tests {
         );
         // A single voter is not an ensemble, so this is an initial configuration and the proposed one does not matter.
         let alone = Membership {
-            version: 0x1_0000_0000,
+            version: Zxid(0x1_0000_0000),
             .."server.1=a:1:2;a:2181".parse().unwrap()
         };
-        files.write_committed(&alone, 0x2_0000_0005, None).unwrap();
+        files
+            .write_committed(&alone, Zxid(0x2_0000_0005), None)
+            .unwrap();
         let name = sources(&files).dynamic.unwrap().name;
         assert!(name.ends_with("/zoo.cfg.dynamic.100000000"), "{name}");
         assert!(Path::new(&name).is_absolute());
@@ -309,7 +311,7 @@ mod tests {
         assert_eq!(config.last_seen, Some(members(0x2_0000_0005)));
 
         files
-            .write_committed(&members(0x2_0000_0005), 0x2_0000_0005, None)
+            .write_committed(&members(0x2_0000_0005), Zxid(0x2_0000_0005), None)
             .unwrap();
         assert_eq!(sources(&files).next, None);
         let text = fs::read_to_string(&files.base).unwrap();
@@ -322,10 +324,10 @@ mod tests {
     fn a_server_that_is_not_listed_finds_its_addresses() {
         let (_dir, files) = directory();
         let others = Membership {
-            version: 7,
+            version: Zxid(7),
             .."server.2=b:1:2\nserver.3=c:1:2".parse().unwrap()
         };
-        files.write_committed(&others, 7, None).unwrap();
+        files.write_committed(&others, Zxid(7), None).unwrap();
         let load = || Config::load(&files.base, &SystemProperties::default());
         let error = load().unwrap_err().to_string();
         assert!(error.contains("My id 1 not in the peer list"), "{error}");
@@ -342,10 +344,10 @@ mod tests {
         }
 
         let other = Membership {
-            version: 8,
+            version: Zxid(8),
             .."server.2=b:1:2".parse().unwrap()
         };
-        files.write_committed(&other, 8, None).unwrap();
+        files.write_committed(&other, Zxid(8), None).unwrap();
         let (config, _) = load().unwrap();
         assert!(config.is_distributed(), "it follows, and is not alone");
     }
@@ -361,7 +363,7 @@ mod tests {
             let permissions = fs::Permissions::from_mode(expected);
             fs::set_permissions(&files.base, permissions).unwrap();
             files.back_up().unwrap();
-            files.write_committed(&members(7), 7, None).unwrap();
+            files.write_committed(&members(7), Zxid(7), None).unwrap();
             assert_eq!([mode(&files.base), mode(&backup)], [expected; 2]);
         }
     }
@@ -376,15 +378,20 @@ mod tests {
         let files = DynamicFiles::in_data_dir(&data, ServerId(1));
         files.write_proposed(&members(0x1_0000_0005)).unwrap();
         let (config, _) = load().unwrap();
-        assert_eq!((config.membership.version, config.last_seen), (0, None));
+        assert_eq!(
+            (config.membership.version, config.last_seen),
+            (Zxid::ZERO, None)
+        );
 
         for (version, client) in [(0x1_0000_000f, "a:2182"), (0x1_0000_0010, "a:2183")] {
             let line = format!("server.1=a:1:2;{client}\nserver.2=b:1:2");
             let members = Membership {
-                version,
+                version: Zxid(version),
                 ..line.parse().unwrap()
             };
-            files.write_committed(&members, version, None).unwrap();
+            files
+                .write_committed(&members, Zxid(version), None)
+                .unwrap();
             files.write_proposed(&self::members(version + 1)).unwrap();
             let (config, notices) = load().unwrap();
             assert_eq!(config.membership, members);
@@ -400,7 +407,7 @@ mod tests {
         let own = "server.1=a:1:2;a:2183".parse::<Membership>().unwrap();
         files.write_own(&own.servers[&ServerId(1)]).unwrap();
         let others = Membership {
-            version: 0x1_0000_0020,
+            version: Zxid(0x1_0000_0020),
             .."server.2=b:1:2\nserver.3=c:1:2".parse().unwrap()
         };
         files
@@ -409,18 +416,18 @@ mod tests {
         assert_eq!(load().unwrap().0.membership, others);
 
         zoo_cfg
-            .write_committed(&members(0x1_0000_0021), 0, None)
+            .write_committed(&members(0x1_0000_0021), Zxid::ZERO, None)
             .unwrap();
         let newer = load().unwrap().0.membership.version;
-        assert_eq!(newer, 0x1_0000_0021, "zoo.cfg names newer ones");
+        assert_eq!(newer, Zxid(0x1_0000_0021), "zoo.cfg names newer ones");
     }
 
     #[test]
     fn superseded_proposal_file_is_deleted() {
         let (_dir, files) = directory();
         files.write_proposed(&members(5)).unwrap();
-        files.write_committed(&members(6), 5, None).unwrap();
+        files.write_committed(&members(6), Zxid(5), None).unwrap();
         assert!(!files.proposed_file().exists());
-        files.write_committed(&members(7), 7, None).unwrap();
+        files.write_committed(&members(7), Zxid(7), None).unwrap();
     }
 }

@@ -127,7 +127,7 @@ pub struct Config {
     pub reconfig_enabled: bool,
     pub standalone_enabled: bool,
     /// From `myid`.
-    pub server_id: Option<i64>,
+    pub server_id: Option<ServerId>,
     pub membership: Membership,
     /// If `membership` omits this server: the server's line from the last configuration that had one.
     pub unlisted: Option<ServerLine>,
@@ -430,6 +430,11 @@ impl Config {
         self.tick * self.ensemble.sync_limit_ticks
     }
 
+    /// The id, unless the server is standalone.
+    pub fn member_id(&self) -> Option<ServerId> {
+        self.server_id.filter(|_| self.is_distributed())
+    }
+
     /// Whether this server is a member of an ensemble.
     pub fn is_distributed(&self) -> bool {
         self.membership.is_distributed(self.standalone_enabled) || self.unlisted.is_some()
@@ -437,7 +442,7 @@ impl Config {
 
     /// This server's line, from the current membership or saved from an earlier one.
     pub fn own_line(&self) -> Option<&ServerLine> {
-        let id = ServerId(self.server_id?);
+        let id = self.server_id?;
         let listed = self.membership.servers.get(&id);
         listed.or(self.unlisted.as_ref())
     }

@@ -6,6 +6,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use base::ids::Zxid;
+
 use crate::diagnostics::ConfigError;
 use crate::{dynamic, properties};
 
@@ -56,7 +58,7 @@ pub(crate) fn read(
     };
     let data_dir = last("dataDir");
     let named = dynamic_file.as_ref();
-    let named = named.map_or(0, |file| dynamic::version_of(&file.name));
+    let named = named.map_or(Zxid::ZERO, |file| dynamic::version_of(&file.name));
     let kept = data_dir
         .and_then(dynamic::newest_in_data_dir)
         .filter(|(_, version)| *version >= named);

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::ids::{LinkId, ServerId};
+use base::ids::{LinkId, ServerId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
@@ -191,7 +191,7 @@ impl Leases {
 
     /// The ranges of the parts cover all ids. An empty list has one part.
     fn silences_in_parts(&self, ctx: &Context<'_>) -> Vec<SessionUpdate> {
-        let unleased: Vec<i64> = self.all_unleased().map(|server| server.0).collect();
+        let unleased: Vec<ServerId> = self.all_unleased().collect();
         let entries_max = ctx.settings.entries_max.saturating_sub(unleased.len());
         let part = |silences: &[Silence], ids: IdRange| {
             let is_split = ids != IdRange::ALL;
@@ -208,7 +208,7 @@ impl Leases {
         let mut ids = IdRange::ALL;
         let mut parts = Vec::new();
         while let Some((head, tail @ [next, ..])) = rest.split_at_checked(entries_max.max(1)) {
-            let last = next.session_id - 1;
+            let last = SessionId(next.session_id.0 - 1);
             parts.push(part(head, IdRange { last, ..ids }));
             ids.first = next.session_id;
             rest = tail;
@@ -227,7 +227,7 @@ impl Leases {
             .iter()
             .filter(|session| !session.is_renegotiated)
             .map(|session| Silence {
-                session_id: session.id.0,
+                session_id: session.id,
                 silent_ms: (ctx.now - session.heard_at).millis_i32(),
             })
             .collect()
@@ -262,10 +262,10 @@ fn merge_silences(
 ) {
     let now = ctx.now;
     ctx.sessions.set_heard(&|id, own| {
-        if !(ids.first..=ids.last).contains(&id.0) {
+        if !(ids.first..=ids.last).contains(&id) {
             return combine(own, own);
         }
-        let at = silences.binary_search_by_key(&id.0, |one| one.session_id);
+        let at = silences.binary_search_by_key(&id, |one| one.session_id);
         let silent_ms = at.map_or(0, |at| silences[at].silent_ms);
         combine(own, now - millis(silent_ms))
     });

@@ -277,7 +277,7 @@ impl Leases {
     }
 
     fn read_update(&mut self, link: LinkId, update: SessionUpdate, ctx: &mut Context<'_>) {
-        let unleased = update.unleased.into_iter().map(ServerId);
+        let unleased = update.unleased.into_iter();
         let ids = update.part.0.unwrap_or_default();
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;

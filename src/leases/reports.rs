@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use base::ids::{LinkId, SessionId};
+use base::ids::LinkId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
@@ -91,7 +91,7 @@ impl Leases {
             // follower may have a session that is not applied here.
             let at = ctx.now - age;
             let is_queued = !self.leads()
-                && (ctx.sessions.queue(SessionId(touch.session_id), at)
+                && (ctx.sessions.queue(touch.session_id, at)
                     || is_enabled(InjectedBug::UnappliedSessionNotRelayed));
             if !is_queued {
                 self.relayed.push((touch, age));
@@ -151,7 +151,7 @@ impl Leases {
         let mut touches = std::mem::take(&mut self.relayed);
         touches.extend(ctx.sessions.take_queued().iter().map(|session| {
             let touch = Touch {
-                session_id: session.id.0,
+                session_id: session.id,
                 timeout_ms: session.timeout.millis_i32(),
             };
             // Zero for a time that another thread has stored during this step.

@@ -49,7 +49,7 @@ impl SessionTable for PlainTable {
     }
 
     fn hear(&mut self, _: LinkId, touch: Touch, age: Duration, now: SessionTime) {
-        if let Some(session) = self.sessions.get_mut(&SessionId(touch.session_id)) {
+        if let Some(session) = self.sessions.get_mut(&touch.session_id) {
             session.heard_at = session.heard_at.max(now - age);
         }
     }

@@ -139,6 +139,6 @@ pub(crate) fn client_entry(
         address: Some(client.remote),
         users: bounded(users, NAMES_BYTES_MAX),
         is_tool: state.drain_class == DrainClass::Tool,
-        ..Entry::new(time, session.0, event)
+        ..Entry::new(time, session, event)
     }
 }

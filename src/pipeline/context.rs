@@ -123,7 +123,7 @@ impl Context {
 
     /// On a leader: whether an unknown session may be a local session of another server.
     pub(crate) fn may_be_local_elsewhere(&self, id: SessionId) -> bool {
-        let from = id.0.to_be_bytes()[0];
+        let from = id.server_byte();
         self.settings.local_sessions && from != self.sessions.server()
     }
 }

@@ -54,7 +54,7 @@ impl Drain {
         request: &ConnectRequest<'_>,
         now: SessionTime,
     ) -> Option<DrainClass> {
-        let session = SessionId(request.session_id);
+        let session = request.session_id;
         if session == SessionId::NONE && request.passwd.or_empty() == TOOL_PASSWORD {
             return Some(DrainClass::Tool);
         }
@@ -181,15 +181,17 @@ fn shed(state: &mut State) {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::Zxid;
+
     use super::*;
     use crate::testing::{Rig, connect, create};
 
     fn request(session_id: i64, password: &[u8]) -> ConnectRequest<'_> {
         ConnectRequest {
             protocol_version: 0,
-            last_zxid_seen: 0,
+            last_zxid_seen: Zxid::ZERO,
             time_out: 1000,
-            session_id,
+            session_id: SessionId(session_id),
             passwd: password.into(),
             read_only: proto::Trailing(None),
         }

@@ -128,7 +128,7 @@ impl Group {
 
     fn zxid_of(&self, txn: &Queued) -> Zxid {
         let zxid = storage::group::zxid_of(&self.bytes[txn.start..]);
-        Zxid(zxid.expect("a transaction header contains a zxid"))
+        zxid.expect("a transaction header contains a zxid")
     }
 
     /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew

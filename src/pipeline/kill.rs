@@ -79,7 +79,7 @@ impl Pipeline {
     fn record_kill(&self, id: SessionId, killer: Killer<'_>) {
         tracing::warn!("killing session {id}, on request of {}", killer.name);
         let event = Event::Killed(killer.name.to_owned());
-        let entry = Entry::new(WallTime::now(), id.0, event);
+        let entry = Entry::new(WallTime::now(), id, event);
         self.context.events.client_log.push(entry);
         if self.context.settings.audit {
             audit::of_kill(id, killer.request);

@@ -56,7 +56,7 @@ impl Pipeline {
             let seen = pipeline.await_applied(log);
             // So after a crash at any point, a restart finds either the old tree or one that accepts the old clients.
             if seen > new.applied_zxid() {
-                begin_epoch(&mut new, &pipeline.context.rules, Epoch(seen.epoch().0 + 1));
+                begin_epoch(&mut new, &pipeline.context.rules, seen.epoch().next());
             }
             let install = match state.files().stage(&new) {
                 Ok(install) => install,
@@ -81,10 +81,10 @@ impl Pipeline {
 
     /// Waits until the whole log is applied, and returns its last zxid. The new tree must not reuse these zxids.
     fn await_applied(&self, log: &Log) -> Zxid {
-        while self.tree().applied_zxid().0 < log.last_zxid() {
+        while self.tree().applied_zxid() < log.last_zxid() {
             std::thread::sleep(Duration::from_millis(1));
         }
-        Zxid(log.last_zxid())
+        log.last_zxid()
     }
 }
 
@@ -109,7 +109,7 @@ pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
             session_error: None,
             ephemeral_error: None,
             ids: &[],
-            zxid: zxid.0,
+            zxid: zxid,
             time: WallTime::now(),
             is_remote: true,
             members: None,

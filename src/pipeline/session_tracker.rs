@@ -248,12 +248,7 @@ impl SessionTable for SessionTracker<'_> {
 
     /// Reads the clock again, because the time of the step may be older than a touch by another thread.
     fn hear(&mut self, link: LinkId, touch: Touch, age: Duration, _: SessionTime) {
-        self.touch_remote(
-            link,
-            SessionId(touch.session_id),
-            millis(touch.timeout_ms),
-            age,
-        );
+        self.touch_remote(link, touch.session_id, millis(touch.timeout_ms), age);
     }
 
     fn set_heard(&mut self, change: &dyn Fn(SessionId, SessionTime) -> SessionTime) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::ids::ServerId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::{self, MemoryBudget};
 use config::{
@@ -104,7 +105,7 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
 
 pub fn settings(config: &Config) -> Settings {
     Settings {
-        session_id_byte: session_id_byte(config.server_id.filter(|_| config.is_distributed())),
+        session_id_byte: session_id_byte(config.member_id()),
         tick: config.tick,
         session_timeout_min: config.session_timeout_min,
         session_timeout_max: config.session_timeout_max,
@@ -136,8 +137,8 @@ fn memory_budget(config: &Config) -> MemoryBudget {
 }
 
 /// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.
-fn session_id_byte(member: Option<i64>) -> u8 {
-    member.map_or(1, |id| id as u8)
+fn session_id_byte(member: Option<ServerId>) -> u8 {
+    member.map_or(1, |id| id.0 as u8)
 }
 
 #[cfg(test)]
@@ -147,7 +148,7 @@ mod tests {
     #[test]
     fn session_id_byte_of_members_and_standalone() {
         for (member, byte) in [(None, 1), (Some(1), 1), (Some(2), 2), (Some(0x1fe), 0xfe)] {
-            assert_eq!(session_id_byte(member), byte, "{member:?}");
+            assert_eq!(session_id_byte(member.map(ServerId)), byte, "{member:?}");
         }
     }
 }

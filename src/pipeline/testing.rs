@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use base::time::{AsMillis, millis};
 use config::{GroupCommitSettings, LargeRequestSettings, RequestThrottleSettings};
@@ -216,9 +216,9 @@ pub fn greeting(session: SessionId, time_out: i32, read_only: bool) -> Vec<u8> {
             out,
             &ConnectRequest {
                 protocol_version: 0,
-                last_zxid_seen: 0,
+                last_zxid_seen: Zxid::ZERO,
                 time_out,
-                session_id: session.0,
+                session_id: session,
                 passwd: Buffer::from(&datatree::session::password::password(session)),
                 read_only: Trailing(Some(read_only)),
             },

@@ -3,6 +3,7 @@
 //! Records only: this file knows nothing of operations, sessions or framing. Corresponds to Java's
 //! `org.apache.zookeeper.proto`.
 
+use base::ids::{SessionId, Zxid};
 use jute::{Buffer, Text, Trailing};
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +16,9 @@ use crate::data::{Acl, ClientInfo, Stat};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectRequest<'a> {
     pub protocol_version: i32,
-    pub last_zxid_seen: i64,
+    pub last_zxid_seen: Zxid,
     pub time_out: i32,
-    pub session_id: i64,
+    pub session_id: SessionId,
     #[serde(borrow)]
     pub passwd: Buffer<'a>,
     /// Omitted by 3.3 clients and some others. The response then omits it too.
@@ -28,7 +29,7 @@ pub struct ConnectRequest<'a> {
 pub struct ConnectResponse<'a> {
     pub protocol_version: i32,
     pub time_out: i32,
-    pub session_id: i64,
+    pub session_id: SessionId,
     #[serde(borrow)]
     pub passwd: Buffer<'a>,
     pub read_only: Trailing<bool>,
@@ -45,7 +46,7 @@ pub struct RequestHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyHeader {
     pub xid: i32,
-    pub zxid: i64,
+    pub zxid: Zxid,
     pub err: ErrorCode,
 }
 
@@ -239,7 +240,7 @@ pub struct ReconfigRequest<'a> {
     pub leaving_servers: Text<'a>,
     #[serde(borrow)]
     pub new_members: Text<'a>,
-    pub cur_config_id: i64,
+    pub cur_config_id: Zxid,
 }
 
 // Reads.
@@ -305,7 +306,7 @@ pub struct GetAllChildrenNumberResponse {
 /// Watches that a client had on its previous connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetWatches<'a> {
-    pub relative_zxid: i64,
+    pub relative_zxid: Zxid,
     #[serde(borrow)]
     pub data_watches: Option<Vec<Text<'a>>>,
     #[serde(borrow)]
@@ -316,7 +317,7 @@ pub struct SetWatches<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetWatches2<'a> {
-    pub relative_zxid: i64,
+    pub relative_zxid: Zxid,
     #[serde(borrow)]
     pub data_watches: Option<Vec<Text<'a>>>,
     #[serde(borrow)]

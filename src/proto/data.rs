@@ -2,6 +2,7 @@
 //!
 //! Corresponds to Java's `org.apache.zookeeper.data`.
 
+use base::ids::Zxid;
 use jute::Text;
 use serde::{Deserialize, Serialize};
 
@@ -41,8 +42,8 @@ impl Acl<'_> {
 /// The stat of a znode as clients see it. 68 bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stat {
-    pub czxid: i64,
-    pub mzxid: i64,
+    pub czxid: Zxid,
+    pub mzxid: Zxid,
     pub ctime: i64,
     pub mtime: i64,
     pub version: i32,
@@ -51,7 +52,7 @@ pub struct Stat {
     pub ephemeral_owner: i64,
     pub data_length: i32,
     pub num_children: i32,
-    pub pzxid: i64,
+    pub pzxid: Zxid,
 }
 
 impl Stat {
@@ -61,8 +62,8 @@ impl Stat {
     #[inline]
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
-        bytes[..8].copy_from_slice(&self.czxid.to_be_bytes());
-        bytes[8..16].copy_from_slice(&self.mzxid.to_be_bytes());
+        bytes[..8].copy_from_slice(&self.czxid.0.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.mzxid.0.to_be_bytes());
         bytes[16..24].copy_from_slice(&self.ctime.to_be_bytes());
         bytes[24..32].copy_from_slice(&self.mtime.to_be_bytes());
         bytes[32..36].copy_from_slice(&self.version.to_be_bytes());
@@ -71,7 +72,7 @@ impl Stat {
         bytes[44..52].copy_from_slice(&self.ephemeral_owner.to_be_bytes());
         bytes[52..56].copy_from_slice(&self.data_length.to_be_bytes());
         bytes[56..60].copy_from_slice(&self.num_children.to_be_bytes());
-        bytes[60..].copy_from_slice(&self.pzxid.to_be_bytes());
+        bytes[60..].copy_from_slice(&self.pzxid.0.to_be_bytes());
         bytes
     }
 }
@@ -79,8 +80,8 @@ impl Stat {
 /// The stat of a znode as the server stores it. 60 bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatPersisted {
-    pub czxid: i64,
-    pub mzxid: i64,
+    pub czxid: Zxid,
+    pub mzxid: Zxid,
     pub ctime: i64,
     pub mtime: i64,
     pub version: i32,
@@ -88,7 +89,7 @@ pub struct StatPersisted {
     pub cversion: i32,
     pub aversion: i32,
     pub ephemeral_owner: i64,
-    pub pzxid: i64,
+    pub pzxid: Zxid,
 }
 
 /// One identity of a connection, for `whoAmI`.
@@ -107,8 +108,8 @@ mod tests {
     #[test]
     fn stat_to_bytes_matches_jute_encoding() {
         let stat = Stat {
-            czxid: 1,
-            mzxid: 2,
+            czxid: Zxid(1),
+            mzxid: Zxid(2),
             ctime: 3,
             mtime: 4,
             version: 5,
@@ -117,7 +118,7 @@ mod tests {
             ephemeral_owner: 8,
             data_length: 9,
             num_children: 10,
-            pzxid: -11,
+            pzxid: Zxid(-11),
         };
         assert_eq!(jute::to_vec(&stat), Ok(stat.to_bytes().to_vec()));
     }

@@ -3,6 +3,7 @@
 //! Bytes and records only. Corresponds to Java's `QuorumCnxManager.InitialMessage`, and `FastLeaderElection.buildMsg`
 //! with the parsing in its `WorkerReceiver`.
 
+use base::ids::{Epoch, ServerId, Zxid};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::additions::identity::Trailer;
@@ -11,7 +12,7 @@ use crate::additions::identity::Trailer;
 pub const FRAME_LEN_MAX: usize = 524_288;
 
 /// The id of an observer that has none of its own.
-pub const ANONYMOUS: i64 = i64::MAX;
+pub const ANONYMOUS: ServerId = ServerId(i64::MAX);
 
 /// Sent instead of the initial message to query another server's status. Servers without this extension see an unknown
 /// protocol version.
@@ -23,7 +24,7 @@ pub const FETCH: [u8; 8] = *b"\xfffetch  ";
 /// The initial message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    pub server_id: i64,
+    pub server_id: ServerId,
     /// The sender's listen addresses, as `host:port` with IPv6 hosts in brackets. Empty in the format before 3.5.
     /// Wildcard addresses such as 0.0.0.0 are left out.
     pub addresses: Vec<String>,
@@ -67,7 +68,7 @@ impl Greeting {
             0.. => {
                 src.advance(8);
                 return Ok(Some(Greeting {
-                    server_id: first,
+                    server_id: ServerId(first),
                     addresses: Vec::new(),
                     version: GreetingVersion::Legacy,
                 }));
@@ -90,7 +91,7 @@ impl Greeting {
         let addresses = addresses(text)?;
         src.advance(8 + 8 + 4 + length);
         Ok(Some(Greeting {
-            server_id,
+            server_id: ServerId(server_id),
             addresses,
             version,
         }))
@@ -99,12 +100,12 @@ impl Greeting {
     /// The message has to be sent in one write, because Java reads it with one call.
     pub fn encode(&self, out: &mut BytesMut) {
         match self.version {
-            GreetingVersion::Legacy => return out.put_i64(self.server_id),
+            GreetingVersion::Legacy => return out.put_i64(self.server_id.0),
             GreetingVersion::V1 => out.put_i64(V1),
             GreetingVersion::V2 => out.put_i64(V2),
         }
         let addresses = self.addresses.join("|");
-        out.put_i64(self.server_id);
+        out.put_i64(self.server_id.0);
         out.put_i32(
             i32::try_from(addresses.len()).expect("addresses of a configuration are short"),
         );
@@ -157,10 +158,10 @@ impl PeerState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     pub state: PeerState,
-    pub leader: i64,
-    pub zxid: i64,
+    pub leader: ServerId,
+    pub zxid: Zxid,
     pub election_epoch: i64,
-    pub peer_epoch: i64,
+    pub peer_epoch: Epoch,
     /// 2 since 3.5. Decides how votes are compared.
     pub version: i32,
     /// The sender's committed configuration as text; `None` if the sender's version does not send it.
@@ -192,15 +193,15 @@ impl Notification {
         let mut rest = payload;
         let state = rest.get_i32();
         let state = PeerState::from_number(state).ok_or(NotificationError::State(state))?;
-        let leader = rest.get_i64();
-        let zxid = rest.get_i64();
+        let leader = ServerId(rest.get_i64());
+        let zxid = Zxid(rest.get_i64());
         let election_epoch = rest.get_i64();
         let mut notification = Notification {
             state,
             leader,
             zxid,
             election_epoch,
-            peer_epoch: zxid >> 32,
+            peer_epoch: zxid.epoch(),
             version: 0,
             config: None,
             trailer: None,
@@ -209,7 +210,7 @@ impl Notification {
             return Ok(notification);
         }
         let too_short = |_| NotificationError::TooShort(length);
-        notification.peer_epoch = rest.try_get_i64().map_err(too_short)?;
+        notification.peer_epoch = Epoch(rest.try_get_i64().map_err(too_short)?);
         if length <= 40 {
             return Ok(notification);
         }
@@ -237,10 +238,10 @@ impl Notification {
     /// Appends the payload, without its frame.
     pub fn encode(&self, out: &mut BytesMut) {
         out.put_i32(self.state as i32);
-        out.put_i64(self.leader);
-        out.put_i64(self.zxid);
+        out.put_i64(self.leader.0);
+        out.put_i64(self.zxid.0);
         out.put_i64(self.election_epoch);
-        out.put_i64(self.peer_epoch);
+        out.put_i64(self.peer_epoch.0);
         out.put_i32(self.version);
         if let Some(config) = &self.config {
             out.put_i32(i32::try_from(config.len()).expect("a configuration is far below 2 GiB"));
@@ -283,7 +284,7 @@ mod tests {
         fn greetings_round_trip_byte_by_byte(server_id in any::<i64>(), hosts in vec((hosts(), any::<u16>()), 1..3)) {
             let addresses: Vec<String> = hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
             let version = if addresses.len() == 1 { GreetingVersion::V1 } else { GreetingVersion::V2 };
-            let greeting = Greeting { server_id, addresses, version };
+            let greeting = Greeting { server_id: ServerId(server_id), addresses, version };
             let mut wire = BytesMut::new();
             greeting.encode(&mut wire);
             for end in 0..wire.len() {
@@ -301,7 +302,7 @@ mod tests {
         ) {
             let state = PeerState::from_number(state).unwrap();
             let (version, config) = if legacy { (1, None) } else { (Notification::VERSION, Some(config.into())) };
-            let mut notification = Notification { state, leader, zxid, election_epoch, peer_epoch, version, config, trailer: None };
+            let mut notification = Notification { state, leader: ServerId(leader), zxid: Zxid(zxid), election_epoch, peer_epoch: Epoch(peer_epoch), version, config, trailer: None };
             let mut payload = BytesMut::new();
             notification.encode(&mut payload);
             if legacy {
@@ -378,7 +379,7 @@ mod tests {
     fn the_legacy_greeting_is_a_number() {
         let mut bytes = BytesMut::new();
         let greeting = Greeting {
-            server_id: 5,
+            server_id: ServerId(5),
             addresses: Vec::new(),
             version: GreetingVersion::Legacy,
         };
@@ -392,10 +393,10 @@ mod tests {
     fn payload(text: &str) -> BytesMut {
         let notification = Notification {
             state: PeerState::Leading,
-            leader: 3,
-            zxid: 0x2_0000_0005,
+            leader: ServerId(3),
+            zxid: Zxid(0x2_0000_0005),
             election_epoch: 9,
-            peer_epoch: 4,
+            peer_epoch: Epoch(4),
             version: Notification::VERSION,
             config: Some(Bytes::copy_from_slice(text.as_bytes())),
             trailer: None,
@@ -412,11 +413,14 @@ mod tests {
         let oldest = Notification::decode(&full[..28]).unwrap();
         assert_eq!(
             (oldest.peer_epoch, oldest.version, oldest.config),
-            (2, 0, None)
+            (Epoch(2), 0, None)
         );
         for length in [36, 40] {
             let old = Notification::decode(&full[..length]).unwrap();
-            assert_eq!((old.peer_epoch, old.version, old.config), (4, 0, None));
+            assert_eq!(
+                (old.peer_epoch, old.version, old.config),
+                (Epoch(4), 0, None)
+            );
         }
     }
 

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base::ids::{ServerId, SessionId, Zxid};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
@@ -103,13 +104,13 @@ const IDS_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumPacket {
     pub kind: PacketKind,
-    pub zxid: i64,
+    pub zxid: Zxid,
     pub data: Option<Bytes>,
     pub authinfo: Option<Arc<[Id<'static>]>>,
 }
 
 impl QuorumPacket {
-    pub fn new(kind: PacketKind, zxid: i64) -> Self {
+    pub fn new(kind: PacketKind, zxid: Zxid) -> Self {
         QuorumPacket {
             kind,
             zxid,
@@ -118,7 +119,7 @@ impl QuorumPacket {
         }
     }
 
-    pub fn with_data(kind: PacketKind, zxid: i64, data: impl Into<Bytes>) -> Self {
+    pub fn with_data(kind: PacketKind, zxid: Zxid, data: impl Into<Bytes>) -> Self {
         QuorumPacket {
             data: Some(data.into()),
             ..QuorumPacket::new(kind, zxid)
@@ -191,14 +192,19 @@ impl QuorumPacket {
     }
 
     /// As [`QuorumPacket::put`], without copying the data: appends only the head, and returns the parts that follow.
-    pub fn put_shared(out: &mut BytesMut, kind: PacketKind, zxid: i64, data: &Bytes) -> [Bytes; 2] {
+    pub fn put_shared(
+        out: &mut BytesMut,
+        kind: PacketKind,
+        zxid: Zxid,
+        data: &Bytes,
+    ) -> [Bytes; 2] {
         const NO_IDS: &[u8] = &NULL.to_be_bytes();
         put_head(out, kind, zxid, length_of(data));
         [data.clone(), Bytes::from_static(NO_IDS)]
     }
 
     /// As [`QuorumPacket::encode`], without authinfo and with borrowed data.
-    pub fn put(out: &mut BytesMut, kind: PacketKind, zxid: i64, data: &[u8]) {
+    pub fn put(out: &mut BytesMut, kind: PacketKind, zxid: Zxid, data: &[u8]) {
         out.reserve(HEAD_LEN + data.len() + NULL_LEN);
         put_head(out, kind, zxid, length_of(data));
         out.extend_from_slice(data);
@@ -222,18 +228,15 @@ fn length_of(bytes: &[u8]) -> i32 {
 }
 
 /// Avoids `BytesMut::put_i32` and similar calls: they are not inlined, and every transaction takes several packets.
-fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: i64, length: i32) {
+fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: Zxid, length: i32) {
     out.extend_from_slice(&kind.0.to_be_bytes());
-    out.extend_from_slice(&zxid.to_be_bytes());
+    out.extend_from_slice(&zxid.0.to_be_bytes());
     out.extend_from_slice(&length.to_be_bytes());
 }
 
 fn put_ids(out: &mut BytesMut, ids: &[Id<'_>]) {
     jute::write(out, ids).expect("ids decoded from the wire can be serialized");
 }
-
-/// The zxid of packets that do not refer to a transaction.
-pub const NO_ZXID: i64 = -1;
 
 type Range = std::ops::Range<usize>;
 /// Scheme and id.
@@ -242,7 +245,7 @@ type IdAt = (Option<Range>, Option<Range>);
 /// The positions of the parts of a complete packet.
 struct Shape {
     kind: PacketKind,
-    zxid: i64,
+    zxid: Zxid,
     data: Option<Range>,
     /// The offset of the identities, after their count. They extend to the end of the packet.
     ids: Option<usize>,
@@ -320,7 +323,7 @@ impl<'a> Scan<'a> {
 
     fn packet(&mut self, progress: &mut Progress) -> Result<Shape, Stop> {
         self.kind = PacketKind(self.i32()?);
-        let zxid = i64::from_be_bytes(self.array()?);
+        let zxid = Zxid(i64::from_be_bytes(self.array()?));
         let data = self.range("data")?;
         let ids = match self.i32()? {
             NULL => None,
@@ -398,9 +401,9 @@ impl<'a> Scan<'a> {
 /// Data of FOLLOWERINFO and OBSERVERINFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LearnerInfo {
-    pub serverid: i64,
+    pub serverid: ServerId,
     pub protocol_version: i32,
-    pub config_version: i64,
+    pub config_version: Zxid,
 }
 
 /// The protocol version on both sides of a quorum connection, unchanged since 3.4.
@@ -416,7 +419,7 @@ impl LearnerInfo {
         if data.is_empty() {
             return Ok(None);
         }
-        let serverid = packet.part(data.try_get_i64(), "no server id of 8 bytes")?;
+        let serverid = ServerId(packet.part(data.try_get_i64(), "no server id of 8 bytes")?);
         let protocol_version = match data.len() {
             0 => 0,
             _ => packet.part(
@@ -431,15 +434,15 @@ impl LearnerInfo {
         Ok(Some(LearnerInfo {
             serverid,
             protocol_version,
-            config_version,
+            config_version: Zxid(config_version),
         }))
     }
 
     pub fn encode(&self) -> Bytes {
         let mut data = BytesMut::with_capacity(Self::LEN);
-        data.put_i64(self.serverid);
+        data.put_i64(self.serverid.0);
         data.put_i32(self.protocol_version);
-        data.put_i64(self.config_version);
+        data.put_i64(self.config_version.0);
         data.freeze()
     }
 }
@@ -447,7 +450,7 @@ impl LearnerInfo {
 /// A client's request that a learner forwards to the leader: data of REQUEST, with the packet's authinfo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedRequest {
-    pub session_id: i64,
+    pub session_id: SessionId,
     pub cxid: i32,
     pub op: OpCode,
     /// The request record as the client sent it.
@@ -467,7 +470,7 @@ impl ForwardedRequest {
         let mut data = packet.data.clone().unwrap_or_default();
         let too_short = "a request needs a session id, a cxid and a type, 16 bytes";
         Ok(ForwardedRequest {
-            session_id: packet.part(data.try_get_i64(), too_short)?,
+            session_id: SessionId(packet.part(data.try_get_i64(), too_short)?),
             cxid: packet.part(data.try_get_i32(), too_short)?,
             op: OpCode(packet.part(data.try_get_i32(), too_short)?),
             record: data,
@@ -476,18 +479,18 @@ impl ForwardedRequest {
 
     pub fn encode(&self) -> Bytes {
         let mut data = BytesMut::with_capacity(ForwardedRequest::HEAD_LEN + self.record.len());
-        data.put_i64(self.session_id);
+        data.put_i64(self.session_id.0);
         data.put_i32(self.cxid);
         data.put_i32(self.op.0);
         data.put_slice(&self.record);
         data.freeze()
     }
 
-    /// Appends the whole packet, from borrowed parts. Java sends [`NO_ZXID`] as `joined_at`, and never reads it.
+    /// Appends the whole packet, from borrowed parts. Java sends [`Zxid::NONE`] as `joined_at`, and never reads it.
     pub fn put(
         out: &mut BytesMut,
-        joined_at: i64,
-        session_id: i64,
+        joined_at: Zxid,
+        session_id: SessionId,
         cxid: i32,
         op: OpCode,
         record: &[u8],
@@ -496,7 +499,7 @@ impl ForwardedRequest {
         out.reserve(HEAD_LEN + ForwardedRequest::HEAD_LEN + record.len() + USUAL_IDS_LEN);
         let length = length_of(record) + ForwardedRequest::HEAD_LEN as i32;
         put_head(out, PacketKind::REQUEST, joined_at, length);
-        out.extend_from_slice(&session_id.to_be_bytes());
+        out.extend_from_slice(&session_id.0.to_be_bytes());
         out.extend_from_slice(&cxid.to_be_bytes());
         out.extend_from_slice(&op.0.to_be_bytes());
         out.extend_from_slice(record);
@@ -507,7 +510,7 @@ impl ForwardedRequest {
 /// A session whose client was active on a learner, as sent in the learner's PING responses and REVALIDATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Touch {
-    pub session_id: i64,
+    pub session_id: SessionId,
     pub timeout_ms: i32,
 }
 
@@ -526,7 +529,7 @@ impl Touch {
     pub fn encode_all(touches: &[Touch]) -> Bytes {
         let mut data = BytesMut::with_capacity(touches.len() * Touch::LEN);
         for touch in touches {
-            data.put_i64(touch.session_id);
+            data.put_i64(touch.session_id.0);
             data.put_i32(touch.timeout_ms);
         }
         data.freeze()
@@ -543,7 +546,7 @@ impl Touch {
     fn read(bytes: &[u8; Touch::LEN]) -> Touch {
         let mut bytes = &bytes[..];
         Touch {
-            session_id: bytes.get_i64(),
+            session_id: SessionId(bytes.get_i64()),
             timeout_ms: bytes.get_i32(),
         }
     }
@@ -552,7 +555,7 @@ impl Touch {
 /// Data of a leader's REVALIDATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revalidated {
-    pub session_id: i64,
+    pub session_id: SessionId,
     pub is_valid: bool,
 }
 
@@ -561,14 +564,14 @@ impl Revalidated {
         let mut data = packet.data_or_empty();
         let too_short = "a revalidated session has 9 bytes";
         Ok(Revalidated {
-            session_id: packet.part(data.try_get_i64(), too_short)?,
+            session_id: SessionId(packet.part(data.try_get_i64(), too_short)?),
             is_valid: packet.part(data.try_get_u8(), too_short)? == 1,
         })
     }
 
     pub fn encode(&self) -> Bytes {
         let mut data = BytesMut::with_capacity(9);
-        data.put_i64(self.session_id);
+        data.put_i64(self.session_id.0);
         data.put_u8(u8::from(self.is_valid));
         data.freeze()
     }
@@ -577,7 +580,7 @@ impl Revalidated {
 /// Data that is a single number: LEADERINFO (a protocol version), ACKEPOCH (the current epoch, or -1 if the new epoch
 /// was already accepted).
 impl QuorumPacket {
-    pub fn with_number(kind: PacketKind, zxid: i64, number: i32) -> Self {
+    pub fn with_number(kind: PacketKind, zxid: Zxid, number: i32) -> Self {
         QuorumPacket::with_data(kind, zxid, number.to_be_bytes().to_vec())
     }
 
@@ -587,23 +590,23 @@ impl QuorumPacket {
     }
 
     /// Data of COMMITANDACTIVATE and INFORMANDACTIVATE: the id of the designated leader, then the proposal, or nothing.
-    pub fn designated_leader(&self) -> Result<(i64, Bytes), PacketError> {
+    pub fn designated_leader(&self) -> Result<(ServerId, Bytes), PacketError> {
         let mut data = self.data.clone().unwrap_or_default();
         let leader = self.part(
             data.try_get_i64(),
             "the number of the designated leader is needed",
         )?;
-        Ok((leader, data))
+        Ok((ServerId(leader), data))
     }
 
     pub fn with_designated_leader(
         kind: PacketKind,
-        zxid: i64,
-        leader: i64,
+        zxid: Zxid,
+        leader: ServerId,
         proposal: &[u8],
     ) -> Self {
         let mut data = BytesMut::with_capacity(8 + proposal.len());
-        data.put_i64(leader);
+        data.put_i64(leader.0);
         data.put_slice(proposal);
         QuorumPacket::with_data(kind, zxid, data)
     }
@@ -655,7 +658,15 @@ mod tests {
             scheme: "ip".into(),
             id: "127.0.0.1".into(),
         }];
-        ForwardedRequest::put(&mut wire, NO_ZXID, 1, 2, OpCode::SET_DATA, &record, &ids);
+        ForwardedRequest::put(
+            &mut wire,
+            Zxid::NONE,
+            SessionId(1),
+            2,
+            OpCode::SET_DATA,
+            &record,
+            &ids,
+        );
         assert!(wire.capacity() < 901_000, "{}", wire.capacity());
 
         let mut src = BytesMut::from(&wire[..100]);
@@ -685,7 +696,7 @@ mod tests {
         (any::<i32>(), any::<i64>(), data, prop::option::of(ids)).prop_map(
             |(kind, zxid, data, authinfo)| QuorumPacket {
                 kind: PacketKind(kind),
-                zxid,
+                zxid: Zxid(zxid),
                 data,
                 authinfo: authinfo.map(Arc::from),
             },
@@ -727,31 +738,31 @@ mod tests {
                 let mut src = BytesMut::from(&bytes[..]);
                 let _ = QuorumPacket::decode(&mut src, LENGTH_MAX);
                 prop_assert!(src.capacity() < 80 + 2 * LENGTH_MAX + 64, "{} reserved", src.capacity());
-                let packet = QuorumPacket::with_data(PacketKind(kind), 0, bytes);
+                let packet = QuorumPacket::with_data(PacketKind(kind), Zxid::ZERO, bytes);
                 let _ = (LearnerInfo::decode(&packet), ForwardedRequest::decode(&packet), Touch::decode_all(&packet));
                 let _ = (Touch::decode_one(&packet), Revalidated::decode(&packet), packet.number(), packet.designated_leader());
             }
 
             #[test]
             fn packet_data_round_trips(session_id: i64, number: i32, flag: bool, record in vec(any::<u8>(), 0..30)) {
-                let of = |data: Bytes| QuorumPacket::with_data(PacketKind::REQUEST, -1, data);
-                let request = ForwardedRequest { session_id, cxid: number, op: OpCode(number), record: record.clone().into() };
+                let of = |data: Bytes| QuorumPacket::with_data(PacketKind::REQUEST, Zxid(-1), data);
+                let request = ForwardedRequest { session_id: SessionId(session_id), cxid: number, op: OpCode(number), record: record.clone().into() };
                 let mut whole = BytesMut::new();
-                ForwardedRequest::put(&mut whole, NO_ZXID, session_id, number, OpCode(number), &record, &[]);
+                ForwardedRequest::put(&mut whole, Zxid::NONE, SessionId(session_id), number, OpCode(number), &record, &[]);
                 let whole = QuorumPacket::decode(&mut whole, usize::MAX).unwrap().unwrap();
                 let encoded = QuorumPacket { authinfo: Some(Arc::default()), ..of(request.encode()) };
                 prop_assert_eq!(whole, encoded);
                 prop_assert_eq!(ForwardedRequest::decode(&of(request.encode())).unwrap(), request);
-                let touches: Vec<Touch> = (0..3).map(|n| Touch { session_id, timeout_ms: n }).collect();
+                let touches: Vec<Touch> = (0..3).map(|n| Touch { session_id: SessionId(session_id), timeout_ms: n }).collect();
                 let packet = of(Touch::encode_all(&touches));
                 prop_assert_eq!(Touch::decode_all(&packet).unwrap(), touches.clone());
                 prop_assert_eq!(Touch::decode_one(&packet).unwrap(), touches[0]);
-                let revalidated = Revalidated { session_id, is_valid: flag };
+                let revalidated = Revalidated { session_id: SessionId(session_id), is_valid: flag };
                 prop_assert_eq!(Revalidated::decode(&of(revalidated.encode())).unwrap(), revalidated);
-                let info = LearnerInfo { serverid: session_id, protocol_version: number, config_version: 7 };
+                let info = LearnerInfo { serverid: ServerId(session_id), protocol_version: number, config_version: Zxid(7) };
                 prop_assert_eq!(LearnerInfo::decode(&of(info.encode())).unwrap(), Some(info));
-                let packet = QuorumPacket::with_designated_leader(PacketKind::INFORMANDACTIVATE, 1, session_id, &record);
-                prop_assert_eq!(packet.designated_leader().unwrap(), (session_id, Bytes::from(record)));
+                let packet = QuorumPacket::with_designated_leader(PacketKind::INFORMANDACTIVATE, Zxid(1), ServerId(session_id), &record);
+                prop_assert_eq!(packet.designated_leader().unwrap(), (ServerId(session_id), Bytes::from(record)));
             }
         }
 
@@ -790,7 +801,7 @@ mod tests {
         };
         let mut src = encoded(&QuorumPacket {
             authinfo: Some(vec![id; 3].into()),
-            ..QuorumPacket::new(PacketKind::REQUEST, NO_ZXID)
+            ..QuorumPacket::new(PacketKind::REQUEST, Zxid::NONE)
         });
         src.truncate(src.len() - 1);
         let mut progress = Progress::default();
@@ -813,7 +824,15 @@ mod tests {
                 id: Text::from(name.to_string()),
             };
             let ids: Vec<_> = names.iter().map(id).collect();
-            ForwardedRequest::put(&mut src, NO_ZXID, 1, 2, OpCode::CREATE, b"", &ids);
+            ForwardedRequest::put(
+                &mut src,
+                Zxid::NONE,
+                SessionId(1),
+                2,
+                OpCode::CREATE,
+                b"",
+                &ids,
+            );
             let packet = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress);
             let decoded = packet.unwrap().unwrap().authinfo.unwrap();
             assert_eq!(*decoded, ids);
@@ -828,13 +847,14 @@ mod tests {
     #[test]
     fn short_learner_info_is_accepted() {
         let info = |data: &[u8]| {
-            let packet = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, data.to_vec());
+            let packet =
+                QuorumPacket::with_data(PacketKind::FOLLOWERINFO, Zxid::ZERO, data.to_vec());
             LearnerInfo::decode(&packet)
         };
         let full = LearnerInfo {
-            serverid: 3,
+            serverid: ServerId(3),
             protocol_version: PROTOCOL_VERSION,
-            config_version: 9,
+            config_version: Zxid(9),
         };
         let bytes = full.encode();
         assert_eq!(info(&bytes), Ok(Some(full)));
@@ -842,15 +862,15 @@ mod tests {
         assert_eq!(
             info(&bytes[..12]),
             Ok(Some(LearnerInfo {
-                config_version,
+                config_version: Zxid(config_version),
                 ..full
             }))
         );
         let protocol_version = 0;
         let oldest = LearnerInfo {
-            serverid: 3,
+            serverid: ServerId(3),
             protocol_version,
-            config_version,
+            config_version: Zxid(config_version),
         };
         assert_eq!(info(&bytes[..8]), Ok(Some(oldest)));
         assert_eq!(info(&[]), Ok(None));

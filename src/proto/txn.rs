@@ -2,6 +2,7 @@
 //!
 //! Records only. Corresponds to Java's `org.apache.zookeeper.txn`.
 
+use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
@@ -14,9 +15,9 @@ use crate::data::Acl;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnHeader {
     /// The session that made the request.
-    pub client_id: i64,
+    pub client_id: SessionId,
     pub cxid: i32,
-    pub zxid: i64,
+    pub zxid: Zxid,
     /// Milliseconds since 1970 by the leader's clock.
     pub time: i64,
     pub op: OpCode,

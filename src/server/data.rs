@@ -143,5 +143,5 @@ pub(crate) fn open_store(
 /// Whether another voter can replace damaged data.
 pub(crate) fn has_other_voter(config: &Config) -> bool {
     let mut voters = config.membership.voters();
-    config.is_distributed() && voters.any(|voter| Some(voter.id.0) != config.server_id)
+    config.is_distributed() && voters.any(|voter| Some(voter.id) != config.server_id)
 }

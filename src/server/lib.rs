@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::hooks;
-use base::ids::ServerId;
 use base::process::end_process;
 use config::Config;
 use net::descriptors;
@@ -173,14 +172,14 @@ async fn join(
     tls: &TlsContexts,
     auth: Option<Arc<PeerAuth>>,
 ) -> Result<Option<(Arc<QuorumPeer>, ElectionInbox)>, JoinError> {
-    let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
+    let Some(id) = config.member_id() else {
         quorum::forget_initialize(&config.data_log_dir)?;
         quorum::start_standalone(&mut stores)?;
         return Ok(None);
     };
     let pipeline = pipeline.clone();
     let security = tls.peers.clone();
-    let member = QuorumPeer::new(config, ServerId(id), pipeline, stores, security, auth);
+    let member = QuorumPeer::new(config, id, pipeline, stores, security, auth);
     member.await.map(Some)
 }
 

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use base::ids::Zxid;
 use base::{child_process, process};
 use storage::StorageError;
 
@@ -51,15 +52,15 @@ fn fuzzy_snapshot_stays_fuzzy_across_a_restart() {
     let config = standalone(dir.path());
     let open = || open_store(&config, &storage_config(&config)).unwrap();
     // A tree that comes from a snapshot instead of the state is never confirmed.
-    let mut batch = storage::CheckpointBatch::new(0);
+    let mut batch = storage::CheckpointBatch::new(Zxid::ZERO);
     batch.put_node("/", &Default::default());
     open().0.state.write(batch).unwrap();
     assert!(open().1.is_digest_confirmed());
     open().0.epochs.set_fuzzy(true).unwrap();
     assert!(!open().1.is_digest_confirmed());
-    open().0.epochs.set_exact_from(7).unwrap();
+    open().0.epochs.set_exact_from(Zxid(7)).unwrap();
     assert!(!open().1.is_digest_confirmed());
-    open().0.epochs.set_exact_from(0).unwrap();
+    open().0.epochs.set_exact_from(Zxid::ZERO).unwrap();
     assert!(open().1.is_digest_confirmed());
 }
 

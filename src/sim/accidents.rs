@@ -263,7 +263,7 @@ impl World {
         self.oracle.note(outcome.violation.map_or(Ok(()), Err));
         let mut foreign = self.rng.pick(&other.servers).disk.stable.clone();
         if self.scenario.reconfigures {
-            other.membership.version = foreign.last().0;
+            other.membership.version = foreign.last();
             foreign.committed_config = Some(other.membership);
         }
         self.crash(node);
@@ -339,7 +339,7 @@ fn recover_disk(stable: &mut Stable, fresh: EnsembleId, epoch: Epoch) {
 /// bound of the accepted epoch.
 fn without_data(old: &Stable) -> Stable {
     let configs = old.committed_config.iter().chain(&old.seen_config);
-    let epochs = configs.map(|config| Zxid(config.version).epoch());
+    let epochs = configs.map(|config| config.version.epoch());
     Stable {
         accepted: epochs.max().unwrap_or(Epoch(0)),
         seen_config: old.seen_config.clone(),

@@ -119,9 +119,9 @@ fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
     let stored = node.stat_fields();
     node.data().unwrap_or_default().hash(&mut hasher);
     let numbers = [
-        stored.czxid,
-        stored.mzxid,
-        stored.pzxid,
+        stored.czxid.0,
+        stored.mzxid.0,
+        stored.pzxid.0,
         stored.ctime,
         stored.mtime,
         stored.ephemeral_owner,

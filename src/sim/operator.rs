@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use datatree::ops;
 use datatree::ops::members::Members;
 use proto::client::ReconfigRequest;
@@ -155,7 +155,7 @@ impl World {
             joining_servers: wanted.joining.as_deref().into(),
             leaving_servers: wanted.leaving.as_deref().into(),
             new_members: wanted.all.as_deref().into(),
-            cur_config_id: -1,
+            cur_config_id: Zxid::NONE,
         };
         let body = jute::to_vec(&request).expect("it is a record of the protocol");
         self.write(leader, ops::Write::Reconfig, &body);

@@ -165,7 +165,7 @@ impl Oracle {
         stable: &Stable,
         packet: &QuorumPacket,
     ) {
-        let zxid = Zxid(packet.zxid);
+        let zxid = packet.zxid;
         if packet.kind == PacketKind::ACKEPOCH
             && let Some(epoch) = asked
         {
@@ -196,10 +196,16 @@ impl Oracle {
     }
 
     /// Checks a notification from one voter to another. Non-voters are sent the vote of the last election instead.
-    pub(crate) fn notifies(&mut self, node: NodeIx, id: i64, stable: &Stable, vote: &Notification) {
-        let counts = Zxid(vote.zxid) != Vote::LOST_DATA;
+    pub(crate) fn notifies(
+        &mut self,
+        node: NodeIx,
+        id: ServerId,
+        stable: &Stable,
+        vote: &Notification,
+    ) {
+        let counts = vote.zxid != Vote::LOST_DATA;
         if vote.state == PeerState::Looking && vote.leader == id && counts {
-            let output = (Zxid(vote.zxid), Epoch(vote.peer_epoch));
+            let output = (vote.zxid, vote.peer_epoch);
             let verdict = votes::for_itself(node, output, stable.last(), stable.current);
             self.note(verdict);
         }

@@ -1,5 +1,6 @@
 //! Encodes the requests of simulated clients, and decodes the responses.
 
+use base::ids::Zxid;
 use jute::{Buffer, Text};
 use proto::client::{
     CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetChildrenResponse,
@@ -56,7 +57,7 @@ pub(crate) fn reconfig(joining: Option<&str>, leaving: Option<&str>, all: Option
         joining_servers: joining.into(),
         leaving_servers: leaving.into(),
         new_members: all.into(),
-        cur_config_id: -1,
+        cur_config_id: Zxid::NONE,
     })
 }
 
@@ -152,7 +153,7 @@ pub(crate) fn first_part(mut body: &[u8]) -> Option<&[u8]> {
 }
 
 pub(crate) fn set_watches(
-    last_zxid: i64,
+    last_zxid: Zxid,
     data: &[String],
     exist: &[String],
     child: &[String],

@@ -173,10 +173,10 @@ impl Truth {
         let mut changes = Changes::default();
         let (header, applied) =
             ops::apply(&mut self.tree, bytes, &mut changes).map_err(|e| e.to_string())?;
-        if header.zxid != zxid.0 {
-            return Err(format!("{zxid} carries {}", Zxid(header.zxid)));
+        if header.zxid != zxid {
+            return Err(format!("{zxid} carries {}", header.zxid));
         }
-        let session = SessionId(header.client_id);
+        let session = header.client_id;
         let (error, path) = outcome(&applied);
         self.committed.push(Committed {
             zxid,
@@ -230,7 +230,7 @@ impl Truth {
             version: node.version,
             data: node.data().unwrap_or_default().to_vec(),
             ephemeral: match self.tree.kind(node) {
-                Kind::Ephemeral(owner) => Some(SessionId(owner)),
+                Kind::Ephemeral(owner) => Some(owner),
                 _ => None,
             },
         })
@@ -261,7 +261,7 @@ impl ChangeListener for Changes {
         true
     }
 
-    fn changed(&mut self, _zxid: i64, change: Change<'_>) {
+    fn changed(&mut self, _zxid: Zxid, change: Change<'_>) {
         match change {
             Change::Created { path, parent, .. } => {
                 self.0.push((path.to_owned(), EventType::NODE_CREATED));

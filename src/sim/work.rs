@@ -53,7 +53,7 @@ impl Serving {
 
     pub(crate) fn applied(&mut self, zxid: Zxid) {
         if let Some(leader) = &mut self.leader {
-            leader.pending.applied(zxid.0);
+            leader.pending.applied(zxid);
         }
     }
 }
@@ -95,7 +95,7 @@ impl Leader {
                 session_error: None,
                 ephemeral_error: None,
                 ids: &[Id::new("super", "")],
-                zxid: zxid.0,
+                zxid: zxid,
                 time,
                 work_meter: Default::default(),
             };
@@ -182,12 +182,12 @@ impl World {
         if let (Some(serving), Some(upstream)) = (&mut process.serving, process.upstream) {
             serving.syncs.push_back(committed);
             let request = ForwardedRequest {
-                session_id: 0,
+                session_id: SessionId::NONE,
                 cxid: 0,
                 op: OpCode::SYNC,
                 record: Bytes::from(requests::sync("/")),
             };
-            let packet = QuorumPacket::with_data(PacketKind::REQUEST, -1, request.encode());
+            let packet = QuorumPacket::with_data(PacketKind::REQUEST, Zxid::NONE, request.encode());
             self.send(upstream, &packet);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use base::ids::{SessionId, Zxid};
 use datatree::tree::stored::StoredNode;
 
 use crate::record;
@@ -19,7 +20,7 @@ const PAGE_BYTES: usize = 4 << 10;
 /// A subset of the changes up to one zxid.
 #[derive(Default)]
 pub struct CheckpointBatch {
-    zxid: i64,
+    zxid: Zxid,
     installs: u64,
     /// Keys and values, concatenated.
     bytes: Vec<u8>,
@@ -39,7 +40,7 @@ struct Change {
 
 impl CheckpointBatch {
     /// Creates a batch for the checkpoint that advances the state to `zxid`.
-    pub fn new(zxid: i64) -> Self {
+    pub fn new(zxid: Zxid) -> Self {
         Self {
             zxid,
             ..Self::default()
@@ -54,7 +55,7 @@ impl CheckpointBatch {
     }
 
     /// Clears the batch for reuse by another checkpoint, keeping the allocations.
-    pub fn renew(&mut self, zxid: i64) {
+    pub fn renew(&mut self, zxid: Zxid) {
         self.clear();
         self.zxid = zxid;
     }
@@ -83,7 +84,7 @@ impl CheckpointBatch {
         (self.bytes.capacity(), self.changes.capacity())
     }
 
-    pub fn zxid(&self) -> i64 {
+    pub fn zxid(&self) -> Zxid {
         self.zxid
     }
 
@@ -115,13 +116,15 @@ impl CheckpointBatch {
         self.delete(NODE, path.as_bytes());
     }
 
-    pub fn put_session(&mut self, id: i64, timeout_ms: i32) {
+    pub fn put_session(&mut self, id: SessionId, timeout_ms: i32) {
         let value = timeout_ms.to_be_bytes();
-        self.put(SESSION, &id.to_be_bytes(), |v| v.extend_from_slice(&value));
+        self.put(SESSION, &id.0.to_be_bytes(), |v| {
+            v.extend_from_slice(&value)
+        });
     }
 
-    pub fn delete_session(&mut self, id: i64) {
-        self.delete(SESSION, &id.to_be_bytes());
+    pub fn delete_session(&mut self, id: SessionId) {
+        self.delete(SESSION, &id.0.to_be_bytes());
     }
 
     pub fn put_acl(&mut self, id: u32, bytes: &[u8]) {
@@ -238,7 +241,7 @@ mod tests {
         fn sort_keeps_last_change_per_key(
             changes in proptest::collection::vec((key(), any::<Option<u8>>()), 0..300)
         ) {
-            let mut batch = CheckpointBatch::new(1);
+            let mut batch = CheckpointBatch::new(Zxid(1));
             let mut expected = BTreeMap::new();
             for (key, value) in &changes {
                 match value {
@@ -258,7 +261,7 @@ mod tests {
     #[test]
     fn sort_handles_prefixes_longer_than_depth_max() {
         let long = "x".repeat(2 * DEPTH_MAX);
-        let mut batch = CheckpointBatch::new(1);
+        let mut batch = CheckpointBatch::new(Zxid(1));
         for n in (0..100).rev() {
             batch.delete_node(&format!("{long}{n:02}"));
         }

@@ -32,10 +32,10 @@ const COMMITTED: &str = "commit-mark";
 #[derive(Clone, Debug, Default)]
 pub struct Epochs {
     files: SmallFiles,
-    accepted: Option<i64>,
-    current: Option<i64>,
-    committed: Option<i64>,
-    exact_from: Option<i64>,
+    accepted: Option<Epoch>,
+    current: Option<Epoch>,
+    committed: Option<Zxid>,
+    exact_from: Option<Zxid>,
     is_restored: bool,
     is_fuzzy: bool,
     record: MemberRecord,
@@ -53,8 +53,8 @@ impl Epochs {
             current: files.read(CURRENT, decode)?,
             accepted: files.read(ACCEPTED, decode)?,
             is_fuzzy: flag(FUZZY)?,
-            exact_from: files.read(EXACT, mark::decode)?.map(|[zxid]| zxid),
-            committed: mark::read(&files.dir.own.join(COMMITTED)).map(|[zxid]| zxid),
+            exact_from: files.read(EXACT, mark::decode)?.map(|[zxid]| Zxid(zxid)),
+            committed: mark::read(&files.dir.own.join(COMMITTED)).map(|[zxid]| Zxid(zxid)),
             is_restored: flag(RESTORED)?,
             record: files.read(RECORD, identity::decode)?.unwrap_or_default(),
             is_interim: false,
@@ -95,8 +95,8 @@ impl Epochs {
     pub(super) fn salvage(data_dir: &Path) -> Result<Self, StorageError> {
         let dir = Directory::for_data(data_dir);
         Ok(Self {
-            committed: mark::read(&dir.own.join(COMMITTED)).map(|[zxid]| zxid),
-            exact_from: mark::read(&dir.files.join(EXACT)).map(|[zxid]| zxid),
+            committed: mark::read(&dir.own.join(COMMITTED)).map(|[zxid]| Zxid(zxid)),
+            exact_from: mark::read(&dir.files.join(EXACT)).map(|[zxid]| Zxid(zxid)),
             is_fuzzy: dir.files.join(FUZZY).exists(),
             ..Self::interim(data_dir)?
         })
@@ -106,7 +106,7 @@ impl Epochs {
     pub(super) fn end_interim(&mut self) -> Result<(), StorageError> {
         self.is_interim = false;
         self.set_record(self.record.clone())?;
-        self.set_accepted(self.accepted.unwrap_or(0))?;
+        self.set_accepted(self.accepted.unwrap_or(Epoch::ZERO))?;
         self.set_fuzzy(self.is_fuzzy)?;
         self.set_flag(CURRENT, false)?;
         self.set_restored(false)?;
@@ -134,7 +134,7 @@ impl Epochs {
     /// Updates the record after Java has used the files. A member that Java has synchronised has its whole history, and
     /// so keeps its vote. Its identity is tentative, as after any time under a Java leader.
     pub(super) fn take_over(&mut self, last: Zxid) -> Result<(), StorageError> {
-        if self.committed() > Some(last.0) {
+        if self.committed() > Some(last) {
             self.forget_marks()?;
         }
         if let Some(current) = self.current.filter(|_| self.is_from_java(CURRENT)) {
@@ -171,11 +171,11 @@ impl Epochs {
         atomic_file::remove(&path).map_err(|e| StorageError::io("removing", &path, e))
     }
 
-    pub fn accepted(&self) -> Option<i64> {
+    pub fn accepted(&self) -> Option<Epoch> {
         self.accepted
     }
 
-    pub fn current(&self) -> Option<i64> {
+    pub fn current(&self) -> Option<Epoch> {
         self.current
     }
 
@@ -195,13 +195,13 @@ impl Epochs {
     }
 
     /// The last zxid known to be committed, if any was recorded. Later zxids may be committed too.
-    pub fn committed(&self) -> Option<i64> {
+    pub fn committed(&self) -> Option<Zxid> {
         self.committed.max(self.exact_from)
     }
 
     /// Records the commit mark without an fsync. If the write is lost, a restarted server merely sees an older mark.
-    pub fn note_committed(&mut self, zxid: i64) {
-        if self.committed.unwrap_or(0) >= zxid {
+    pub fn note_committed(&mut self, zxid: Zxid) {
+        if self.committed.unwrap_or(Zxid::ZERO) >= zxid {
             return;
         }
         self.committed = Some(zxid);
@@ -228,7 +228,7 @@ impl Epochs {
     }
 
     /// Whether a tree that is loaded at this zxid is fuzzy, because the tree came from a leader's snapshot.
-    pub fn is_fuzzy_at(&self, marker: i64) -> bool {
+    pub fn is_fuzzy_at(&self, marker: Zxid) -> bool {
         self.is_fuzzy || self.exact_from > Some(marker)
     }
 
@@ -241,18 +241,18 @@ impl Epochs {
 
     /// The zxid at which the last snapshot from a leader became consistent. A state with an earlier zxid is still
     /// fuzzy.
-    pub fn exact_from(&self) -> Option<i64> {
+    pub fn exact_from(&self) -> Option<Zxid> {
         self.exact_from
     }
 
     /// Records that the tree is consistent from `zxid` on. Durable on return, because the snapshot on disk stays fuzzy.
-    pub fn set_exact_from(&mut self, zxid: i64) -> Result<(), StorageError> {
+    pub fn set_exact_from(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         // A later commit mark belongs to the history that the snapshot replaced. The leader may reuse that zxid for a
         // proposal.
         if self.committed > Some(zxid) {
             self.forget_committed()?;
         }
-        self.files.set(EXACT, Some(mark::encode([zxid])))?;
+        self.files.set(EXACT, Some(mark::encode([zxid.0])))?;
         self.exact_from = Some(zxid);
         self.set_fuzzy(false)
     }
@@ -265,14 +265,14 @@ impl Epochs {
     }
 
     /// Durable on return.
-    pub fn set_accepted(&mut self, epoch: i64) -> Result<(), StorageError> {
+    pub fn set_accepted(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         self.files.set(ACCEPTED, Some(encode(epoch)))?;
         self.accepted = Some(epoch);
         Ok(())
     }
 
     /// Durable on return.
-    pub fn set_current(&mut self, epoch: i64) -> Result<(), StorageError> {
+    pub fn set_current(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         if !self.is_interim {
             self.files.set(CURRENT, Some(encode(epoch)))?;
             self.files.set(ANNOUNCED, None)?;
@@ -297,26 +297,26 @@ pub(super) fn was_member(dir: &Directory) -> bool {
 /// with a transaction of an epoch has all earlier history of that epoch's leader.
 pub(super) fn announce(dir: &Directory, epoch: Epoch) -> io::Result<()> {
     match atomic_file::read(&dir.files.join(CURRENT))?.and_then(|content| decode(&content)) {
-        Some(current) if current < epoch.0 => dir.replace(ANNOUNCED, &encode(epoch.0)),
+        Some(current) if current < epoch => dir.replace(ANNOUNCED, &encode(epoch)),
         _ => Ok(()),
     }
 }
 
-fn encode(epoch: i64) -> Vec<u8> {
+fn encode(epoch: Epoch) -> Vec<u8> {
     format!("{epoch}\n{}", "\t".repeat(check_tabs(epoch))).into()
 }
 
-fn decode(content: &[u8]) -> Option<i64> {
+fn decode(content: &[u8]) -> Option<Epoch> {
     let text = std::str::from_utf8(content).ok()?;
     let tabs = text.matches('\t').count();
-    let epoch = text.trim().parse().ok()?;
-    (epoch >= 0 && (tabs == 0 || tabs == check_tabs(epoch))).then_some(epoch)
+    let epoch = Epoch(text.trim().parse().ok()?);
+    (epoch >= Epoch::ZERO && (tabs == 0 || tabs == check_tabs(epoch))).then_some(epoch)
 }
 
 /// Any one changed digit changes the remainder modulo 11. Undetected, a higher current epoch would let an outdated history
 /// win an election.
-fn check_tabs(epoch: i64) -> usize {
-    2 + epoch.rem_euclid(11) as usize
+fn check_tabs(epoch: Epoch) -> usize {
+    2 + epoch.0.rem_euclid(11) as usize
 }
 
 #[cfg(test)]
@@ -329,10 +329,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = Epochs::open(dir.path()).unwrap();
         assert_eq!((epochs.accepted(), epochs.current()), (None, None));
-        epochs.set_accepted(7).unwrap();
-        epochs.set_current(6).unwrap();
+        epochs.set_accepted(Epoch(7)).unwrap();
+        epochs.set_current(Epoch(6)).unwrap();
         let again = Epochs::open(dir.path()).unwrap();
-        assert_eq!((again.accepted(), again.current()), (Some(7), Some(6)));
+        assert_eq!(
+            (again.accepted(), again.current()),
+            (Some(Epoch(7)), Some(Epoch(6)))
+        );
     }
 
     #[test]
@@ -356,12 +359,12 @@ mod tests {
         let mut epochs = Epochs::open(dir.path()).unwrap();
         epochs.files.dir.create().unwrap();
         assert_eq!(epochs.committed(), None);
-        epochs.note_committed(5);
-        epochs.note_committed(7);
+        epochs.note_committed(Zxid(5));
+        epochs.note_committed(Zxid(7));
         let mut again = Epochs::open(dir.path()).unwrap();
-        again.note_committed(6);
-        assert_eq!(again.committed(), Some(7));
-        assert_eq!(Epochs::open(dir.path()).unwrap().committed(), Some(7));
+        again.note_committed(Zxid(6));
+        assert_eq!(again.committed(), Some(Zxid(7)));
+        assert_eq!(Epochs::open(dir.path()).unwrap().committed(), Some(Zxid(7)));
         std::fs::write(Directory::for_data(dir.path()).own.join(COMMITTED), b"torn").unwrap();
         assert_eq!(Epochs::open(dir.path()).unwrap().committed(), None);
     }
@@ -371,9 +374,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
         open().set_fuzzy(true).unwrap();
-        open().set_exact_from(7).unwrap();
+        open().set_exact_from(Zxid(7)).unwrap();
         std::fs::write(Directory::for_data(dir.path()).own.join(COMMITTED), b"torn").unwrap();
-        assert_eq!((open().is_fuzzy(), open().committed()), (false, Some(7)));
+        assert_eq!(
+            (open().is_fuzzy(), open().committed()),
+            (false, Some(Zxid(7)))
+        );
     }
 
     /// A member that ran standalone has used zxids that its leader has yet to propose.
@@ -383,20 +389,23 @@ mod tests {
         let open = || Epochs::open(dir.path()).unwrap();
         let mut epochs = open();
         epochs.set_fuzzy(true).unwrap();
-        epochs.note_committed(200);
-        assert_eq!(open().committed(), Some(200));
-        epochs.set_exact_from(7).unwrap();
-        assert_eq!((epochs.committed(), open().committed()), (Some(7), Some(7)));
-        epochs.note_committed(8);
-        assert_eq!(open().committed(), Some(8));
+        epochs.note_committed(Zxid(200));
+        assert_eq!(open().committed(), Some(Zxid(200)));
+        epochs.set_exact_from(Zxid(7)).unwrap();
+        assert_eq!(
+            (epochs.committed(), open().committed()),
+            (Some(Zxid(7)), Some(Zxid(7)))
+        );
+        epochs.note_committed(Zxid(8));
+        assert_eq!(open().committed(), Some(Zxid(8)));
     }
 
     #[test]
     fn a_current_epoch_above_the_accepted_one_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = Epochs::open(dir.path()).unwrap();
-        epochs.set_accepted(1).unwrap();
-        epochs.set_current(2).unwrap();
+        epochs.set_accepted(Epoch(1)).unwrap();
+        epochs.set_current(Epoch(2)).unwrap();
         let error = Epochs::open(dir.path()).unwrap_err().to_string();
         assert!(
             error.contains("The accepted epoch, 1 is less than the current epoch, 2"),
@@ -407,15 +416,19 @@ mod tests {
     #[test]
     fn flipped_bit_never_yields_another_epoch() {
         for epoch in [0, 2, 11, 407] {
-            let good = encode(epoch);
-            assert_eq!(decode(&good), Some(epoch));
+            let good = encode(Epoch(epoch));
+            assert_eq!(decode(&good), Some(Epoch(epoch)));
             for bit in 0..good.len() * 8 {
                 let mut bad = good.clone();
                 bad[bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(decode(&bad).unwrap_or(epoch), epoch, "bit {bit}");
+                assert_eq!(
+                    decode(&bad).unwrap_or(Epoch(epoch)),
+                    Epoch(epoch),
+                    "bit {bit}"
+                );
             }
         }
-        assert_eq!(decode(b"12"), Some(12), "Java's file");
+        assert_eq!(decode(b"12"), Some(Epoch(12)), "Java's file");
         assert_eq!(decode(b"\xffabc"), None);
     }
 }

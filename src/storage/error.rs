@@ -7,7 +7,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use base::ids::Zxid;
+use base::ids::{Epoch, Zxid};
 use datatree::tree::stored::InvalidNode;
 
 use crate::java::JavaError;
@@ -122,12 +122,12 @@ pub enum StorageError {
     Restore { place: PathBuf, why: String },
 
     #[error(
-        "The accepted epoch, {accepted:x} is less than the current epoch, {current:x} in {dir}"
+        "The accepted epoch, {:x} is less than the current epoch, {:x} in {dir}", accepted.0, current.0
     )]
     EpochsCrossed {
         dir: PathBuf,
-        accepted: i64,
-        current: i64,
+        accepted: Epoch,
+        current: Epoch,
     },
 }
 
@@ -254,7 +254,7 @@ impl From<JavaError> for StorageError {
                 format!("there is no valid entry at byte {offset}"),
             ),
             JavaError::Gap { path, after, next } => {
-                let why = format!("transactions are missing between 0x{after:x} and 0x{next:x}");
+                let why = format!("transactions are missing between {after} and {next}");
                 Self::damaged("the log", &path, why)
             }
             JavaError::Nothing { ref dir } | JavaError::NotEmpty { ref dir, .. } => {

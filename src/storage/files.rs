@@ -180,7 +180,7 @@ impl Files {
             })?;
             return Ok(false);
         }
-        let mut files = java::logs_after(&config.data_log_dir, last.0, config.limits)?;
+        let mut files = java::logs_after(&config.data_log_dir, last, config.limits)?;
         while last < up_to && goes_on() {
             let next = files.next_entry();
             if matches!(&next, Err(java::JavaError::Io { source, .. }) if source.raw_os_error() == Some(libc::EMFILE))
@@ -219,7 +219,7 @@ impl Files {
             .layout
             .data
             .files
-            .join(format!("snapshot.{:x}", zxid.0))
+            .join(format!("snapshot.{:x}", zxid))
     }
 
     fn change(

@@ -18,9 +18,9 @@ pub fn push(group: &mut Vec<u8>, txn: &[u8]) {
 
 /// The zxid in the header of a transaction.
 #[inline]
-pub fn zxid_of(txn: &[u8]) -> Option<i64> {
+pub fn zxid_of(txn: &[u8]) -> Option<Zxid> {
     let bytes = txn.get(..HEADER_LEN)?[ZXID_AT..].first_chunk::<8>()?;
-    Some(i64::from_be_bytes(*bytes))
+    Some(Zxid(i64::from_be_bytes(*bytes)))
 }
 
 /// Iterates over the transactions of a group.
@@ -39,7 +39,7 @@ impl<'a> Txns<'a> {
         clippy::should_implement_trait,
         reason = "a malformed group is an error, once"
     )]
-    pub fn next(&mut self) -> Result<Option<(i64, &'a [u8])>, Malformed> {
+    pub fn next(&mut self) -> Result<Option<(Zxid, &'a [u8])>, Malformed> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -57,12 +57,12 @@ impl<'a> Txns<'a> {
 pub struct Malformed;
 
 /// Whether `group` is well formed, follows `after` without a gap, and ends with `last`.
-pub(super) fn is_valid(group: &[u8], after: i64, last: i64) -> bool {
+pub(super) fn is_valid(group: &[u8], after: Zxid, last: Zxid) -> bool {
     let mut txns = Txns::new(group);
     let mut previous = after;
     loop {
         match txns.next() {
-            Ok(Some((zxid, _))) if Zxid(zxid).follows(Zxid(previous)) => previous = zxid,
+            Ok(Some((zxid, _))) if zxid.follows(previous) => previous = zxid,
             Ok(None) => return previous == last && last > after,
             _ => return false,
         }
@@ -88,14 +88,17 @@ mod tests {
         push(&mut group, &txn(5, 0));
         push(&mut group, &txn(6, 3));
         let mut txns = Txns::new(&group);
-        assert_eq!(txns.next(), Ok(Some((5, &txn(5, 0)[..]))));
-        assert_eq!(txns.next(), Ok(Some((6, &txn(6, 3)[..]))));
+        assert_eq!(txns.next(), Ok(Some((Zxid(5), &txn(5, 0)[..]))));
+        assert_eq!(txns.next(), Ok(Some((Zxid(6), &txn(6, 3)[..]))));
         assert_eq!(txns.next(), Ok(None));
-        assert!(is_valid(&group, 4, 6));
-        assert!(!is_valid(&group, 5, 6), "5 does not follow 5");
-        assert!(!is_valid(&group, 3, 6), "4 is missing");
-        assert!(!is_valid(&group, 4, 5), "does not end with 5");
-        assert!(!is_valid(&[], 4, 4), "an empty group acknowledges nothing");
+        assert!(is_valid(&group, Zxid(4), Zxid(6)));
+        assert!(!is_valid(&group, Zxid(5), Zxid(6)), "5 does not follow 5");
+        assert!(!is_valid(&group, Zxid(3), Zxid(6)), "4 is missing");
+        assert!(!is_valid(&group, Zxid(4), Zxid(5)), "does not end with 5");
+        assert!(
+            !is_valid(&[], Zxid(4), Zxid(4)),
+            "an empty group acknowledges nothing"
+        );
     }
 
     #[test]

@@ -47,8 +47,8 @@ impl Files {
 }
 
 impl Install {
-    pub fn zxid(&self) -> i64 {
-        self.zxid.0
+    pub fn zxid(&self) -> Zxid {
+        self.zxid
     }
 
     /// Keeps the old files in the quarantine. `why` follows the word "because".
@@ -92,7 +92,7 @@ impl Install {
         .concat();
         let acknowledged = Acknowledged::read(&layout.log).map(|mark| mark.zxid);
         let known = old.iter().map(|(zxid, _)| *zxid).chain(acknowledged);
-        let reached = known.fold(Zxid(log.last_zxid()), Zxid::max);
+        let reached = known.fold(log.last_zxid(), Zxid::max);
         log.restart_after(zxid, layout, || {
             if zxid < reached {
                 AckMark::create(&layout.log, Zxid::ZERO, FileId::NONE).map_err(failed)?;

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::hooks;
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use datatree::tree::Tree;
 use datatree::tree::stored::StoredNode;
 use proto::additions::identity::MemberRecord;
@@ -150,9 +150,9 @@ impl StorageConfig {
 /// Receives the state, in this order: ACLs, sessions, nodes (sorted by path), the marker.
 pub trait Restore {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError>;
-    fn session(&mut self, id: i64, timeout_ms: i32);
+    fn session(&mut self, id: SessionId, timeout_ms: i32);
     fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError>;
-    fn marker(&mut self, zxid: i64);
+    fn marker(&mut self, zxid: Zxid);
 }
 
 /// The opened stores. The log and the state move to separate threads. The directories stay locked until all are dropped.
@@ -192,8 +192,8 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         );
     }
     let (mut tree, is_stored) = view.load()?;
-    let marker = Zxid(view.marker());
-    let last = Zxid(view.log.last_zxid());
+    let marker = view.marker();
+    let last = view.log.last_zxid();
     if !is_stored && tree.exact_from() > marker {
         hooks::reached("start from a fuzzy snapshot");
     }
@@ -215,7 +215,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     if !is_stored {
         state::remove(&layout.data)?;
     }
-    view.log.state_reached(marker.0);
+    view.log.state_reached(marker);
     let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
     let mut storage = Storage {
         log: Log::open(view.log, &layout, Arc::clone(&locks))?,
@@ -270,7 +270,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
 
 /// Records that somebody else has worked on the files. Data of unknown age counts as imported: see `zab::peer::voters`.
 fn update_record(view: &mut View) -> Result<(), StorageError> {
-    let last = Zxid(view.log.last_zxid());
+    let last = view.log.last_zxid();
     if let Some(reached) = view.rolled_back_from {
         let why = format!("version-2 was set back from zxid {reached}, and ended at {last}");
         tracing::warn!("{why}");

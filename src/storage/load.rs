@@ -39,8 +39,8 @@ impl Restore for Restoring {
         Ok(())
     }
 
-    fn session(&mut self, id: i64, timeout_ms: i32) {
-        self.tree.restore_session(SessionId(id), millis(timeout_ms));
+    fn session(&mut self, id: SessionId, timeout_ms: i32) {
+        self.tree.restore_session(id, millis(timeout_ms));
     }
 
     fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {
@@ -48,11 +48,11 @@ impl Restore for Restoring {
         Ok(nodes.node(&mut self.tree, path, node)?)
     }
 
-    fn marker(&mut self, zxid: i64) {
+    fn marker(&mut self, zxid: Zxid) {
         if let Some(nodes) = self.nodes.take() {
             nodes.finish(&mut self.tree);
         }
-        self.tree.restored(Zxid(zxid));
+        self.tree.restored(zxid);
         ops::rebuild_quota_index(&mut self.tree);
     }
 }
@@ -60,26 +60,22 @@ impl Restore for Restoring {
 /// Applies the log after the tree, up to `up_to` or the log's end. Returns the number of transactions.
 pub fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<u64, StorageError> {
     let first = tree.applied_zxid();
-    let mut reader = log
-        .read_after(first.0)
-        .ok_or_else(|| StorageError::Restore {
-            place: "the log".into(),
-            why: format!("the transactions after {first} are missing"),
-        })?;
+    let mut reader = log.read_after(first).ok_or_else(|| StorageError::Restore {
+        place: "the log".into(),
+        why: format!("the transactions after {first} are missing"),
+    })?;
     let mut replayed = 0;
     let mut reported = Instant::now();
     while tree.applied_zxid() < up_to
         && let Some((zxid, txn)) = reader.next()?
-        && zxid <= up_to.0
+        && zxid <= up_to
     {
         apply(tree, txn)?;
         replayed += 1;
         if reported.elapsed() >= PROGRESS_INTERVAL {
             reported = Instant::now();
             let end = log.last_zxid();
-            tracing::info!(
-                "replaying the log: {replayed} transactions, at zxid 0x{zxid:x} of 0x{end:x}"
-            );
+            tracing::info!("replaying the log: {replayed} transactions, at zxid {zxid} of {end}");
         }
     }
     Ok(replayed)
@@ -97,7 +93,7 @@ fn apply(tree: &mut Tree, txn: &[u8]) -> Result<(), StorageError> {
 
 /// The tree as of exactly `zxid`, from the snapshots and logs that are retained. The server may be running.
 pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
-    let is_fuzzy = crate::Epochs::salvage(&config.data_dir)?.is_fuzzy_at(zxid.0);
+    let is_fuzzy = crate::Epochs::salvage(&config.data_dir)?.is_fuzzy_at(zxid);
     let why = match from_files(config, zxid, |tree| tree.exact_from() <= zxid)? {
         Some(_) if is_fuzzy => "the snapshot from the leader shows later changes".to_owned(),
         Some(tree) if tree.applied_zxid() == zxid => return Ok(tree),
@@ -150,7 +146,7 @@ fn from_files(
             Err(error) => return Err(error.into()),
         }
     };
-    let mut log = java::logs_after(&config.data_log_dir, tree.applied_zxid().0, config.limits)?
+    let mut log = java::logs_after(&config.data_log_dir, tree.applied_zxid(), config.limits)?
         .passing_snapshots(&config.data_dir)?;
     while tree.applied_zxid() < zxid
         && let Some((file, entry)) = log.next_entry()?

@@ -5,6 +5,7 @@
 //! with 100 B of data takes about 112 B. This file must not know where records are stored. Corresponds to Java's
 //! `DataNode` and `StatPersisted`.
 
+use base::ids::Zxid;
 use datatree::tree::stored::StoredNode;
 use proto::StatPersisted;
 
@@ -22,7 +23,7 @@ pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
     let stat = &node.stat;
     let flags_at = out.len();
     out.push(0);
-    put_signed(out, stat.czxid);
+    put_signed(out, stat.czxid.0);
     put_signed(out, stat.ctime);
     put_varint(out, u64::from(node.acl));
     if stat.ephemeral_owner != 0 {
@@ -31,8 +32,8 @@ pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(&stat.ephemeral_owner.to_be_bytes());
     }
     for (flag, value) in [
-        (HAS_MZXID, stat.mzxid.wrapping_sub(stat.czxid)),
-        (HAS_PZXID, stat.pzxid.wrapping_sub(stat.czxid)),
+        (HAS_MZXID, stat.mzxid.0.wrapping_sub(stat.czxid.0)),
+        (HAS_PZXID, stat.pzxid.0.wrapping_sub(stat.czxid.0)),
         (HAS_MTIME, stat.mtime.wrapping_sub(stat.ctime)),
         (HAS_VERSION, stat.version.into()),
         (HAS_CVERSION, stat.cversion.into()),
@@ -65,11 +66,11 @@ pub(super) fn decode(bytes: &[u8]) -> Option<StoredNode<'_>> {
     };
     // The fields are read in this order.
     let stat = StatPersisted {
-        czxid,
+        czxid: Zxid(czxid),
         ctime,
         ephemeral_owner,
-        mzxid: czxid.wrapping_add(next(HAS_MZXID)?),
-        pzxid: czxid.wrapping_add(next(HAS_PZXID)?),
+        mzxid: Zxid(czxid.wrapping_add(next(HAS_MZXID)?)),
+        pzxid: Zxid(czxid.wrapping_add(next(HAS_PZXID)?)),
         mtime: ctime.wrapping_add(next(HAS_MTIME)?),
         version: next(HAS_VERSION)?.try_into().ok()?,
         cversion: next(HAS_CVERSION)?.try_into().ok()?,
@@ -128,9 +129,9 @@ mod tests {
             same in any::<u8>(), data in any::<Option<Vec<u8>>>(),
         ) {
             let stat = StatPersisted {
-                czxid: z[0],
-                mzxid: if same & 1 == 0 { z[0] } else { z[1] },
-                pzxid: if same & 2 == 0 { z[0] } else { z[2] },
+                czxid: Zxid(z[0]),
+                mzxid: if same & 1 == 0 { Zxid(z[0]) } else { Zxid(z[1]) },
+                pzxid: if same & 2 == 0 { Zxid(z[0]) } else { Zxid(z[2]) },
                 ctime: z[3],
                 mtime: if same & 4 == 0 { z[3] } else { z[4] },
                 ephemeral_owner: if same & 8 == 0 { 0 } else { z[5] },
@@ -153,9 +154,9 @@ mod tests {
         let data = [7; 100];
         let node = StoredNode {
             stat: StatPersisted {
-                czxid: 1 << 32 | 1_000_000,
-                mzxid: 1 << 32 | 1_000_000,
-                pzxid: 1 << 32 | 1_000_000,
+                czxid: Zxid(1 << 32 | 1_000_000),
+                mzxid: Zxid(1 << 32 | 1_000_000),
+                pzxid: Zxid(1 << 32 | 1_000_000),
                 ctime: 1_700_000_000_000,
                 mtime: 1_700_000_000_000,
                 ..Default::default()
@@ -184,11 +185,11 @@ mod tests {
     #[test]
     fn the_format_on_disk_is_fixed() {
         let stat = StatPersisted {
-            czxid: 1,
+            czxid: Zxid(1),
             ctime: 2,
             ephemeral_owner: 4,
-            mzxid: 6,
-            pzxid: 7,
+            mzxid: Zxid(6),
+            pzxid: Zxid(7),
             mtime: 9,
             version: 8,
             cversion: 9,

@@ -77,9 +77,7 @@ impl View {
         };
         let epochs = Epochs::salvage(&config.data_dir)?;
         let acknowledged = Acknowledged::read(&Layout::of(config).log).map(|mark| mark.zxid);
-        let marked = acknowledged
-            .max(epochs.committed().map(Zxid))
-            .unwrap_or_default();
+        let marked = acknowledged.max(epochs.committed()).unwrap_or_default();
         for (origin, table) in histories(config)?.into_iter().rev() {
             let last = table.last();
             let mut view = View {
@@ -96,7 +94,7 @@ impl View {
             };
             let logged_at = view
                 .log
-                .read_from(last.0)
+                .read_from(last)
                 .next()?
                 .and_then(|(_, txn)| TxnHeader::time_of(txn));
             let modified_at = || tree.all().map(|(_, node)| node.mtime).max();
@@ -107,7 +105,7 @@ impl View {
                     .or_else(modified_at)
                     .filter(|time| *time > WallTime::ZERO),
                 marked,
-                is_fuzzy: epochs.is_fuzzy_at(last.0) || tree.exact_from() > last,
+                is_fuzzy: epochs.is_fuzzy_at(last) || tree.exact_from() > last,
             });
             return Ok(view);
         }
@@ -117,7 +115,7 @@ impl View {
 
 /// Each tree that may be readable, with the log that continues the tree. The best comes last.
 fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageError> {
-    let after = |zxid: Zxid| java::logs_after(&config.data_log_dir, zxid.0, config.limits);
+    let after = |zxid: Zxid| java::logs_after(&config.data_log_dir, zxid, config.limits);
     let continued = |origin: Origin, files: Option<LogFiles>| {
         let mut table = Table::after(origin.zxid());
         let scanned = files.map_or(Ok(()), |files| {
@@ -134,7 +132,7 @@ fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageErro
     if let Ok(state) = StateView::open(config) {
         let marker = state.marker();
         // An entry that differs belongs to another history. An entry that is lost says nothing.
-        let mut own = after(Zxid(marker.zxid.0 - 1))?;
+        let mut own = after(marker.zxid.previous())?;
         let is_other =
             matches!(own.next_entry(), Ok(Some((_, entry))) if entry.zxid == marker.zxid);
         let files = match view::log_from(config, marker)? {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use base::child_process;
+use base::ids::Zxid;
 
 use crate::java::{self, JavaError, VERSION_DIR};
 use crate::{Log, State, Storage, StorageConfig, disk_budget};
@@ -76,7 +77,7 @@ pub(crate) fn directory(files: &[(&str, &[u8])]) -> tempfile::TempDir {
     dir
 }
 
-pub(crate) fn log_after(dir: &Path, zxid: i64) -> Result<Vec<(i64, Vec<u8>)>, JavaError> {
+pub(crate) fn log_after(dir: &Path, zxid: Zxid) -> Result<Vec<(Zxid, Vec<u8>)>, JavaError> {
     let mut files = java::logs_after(dir, zxid, StorageConfig::new(dir).limits)?;
     let mut txns = Vec::new();
     while let Some(txn) = files.next()? {
@@ -86,9 +87,9 @@ pub(crate) fn log_after(dir: &Path, zxid: i64) -> Result<Vec<(i64, Vec<u8>)>, Ja
 }
 
 /// The golden log's transactions.
-pub fn golden_txns() -> Vec<(i64, Vec<u8>)> {
+pub fn golden_txns() -> Vec<(Zxid, Vec<u8>)> {
     let dir = directory(&[("log.500000001", &golden("log "))]);
-    log_after(dir.path(), 0x5_0000_0000).unwrap()
+    log_after(dir.path(), Zxid(0x5_0000_0000)).unwrap()
 }
 
 impl Storage {

@@ -89,7 +89,7 @@ impl View {
             }
             None => (
                 Origin::Files(begun),
-                java::logs_after(&config.data_log_dir, begun.0, config.limits)?,
+                java::logs_after(&config.data_log_dir, begun, config.limits)?,
             ),
         };
         let mut table = Table::after(origin.zxid());
@@ -115,7 +115,7 @@ impl View {
         acknowledged: Option<Acknowledged>,
     ) -> Result<(), StorageError> {
         let layout = Layout::of(&self.config);
-        let last = Zxid(self.log.last_zxid());
+        let last = self.log.last_zxid();
         let snapshots = java::all_snapshots(&self.config.data_dir)?;
         let reached = marker
             .map(|marker| marker.zxid)
@@ -160,13 +160,13 @@ impl View {
         let is_truncated = self.config.replay == Replay::None
             && self.epochs.has_java_run()
             && self.ends.first().is_some_and(|end| end.tail == Tail::Cut);
-        let lost = acknowledged.filter(|mark| mark.zxid.0 > self.log.last_zxid() && !is_truncated);
+        let lost = acknowledged.filter(|mark| mark.zxid > self.log.last_zxid() && !is_truncated);
         Ok(reached.max(lost.map(|mark| mark.zxid)))
     }
 
     /// The zxid of the state or the snapshot that the tree comes from.
-    pub fn marker(&self) -> i64 {
-        self.origin.zxid().0
+    pub fn marker(&self) -> Zxid {
+        self.origin.zxid()
     }
 
     /// The earliest tree that is not fuzzy, as far as the log allows. The caller replays the rest of the log.
@@ -192,7 +192,7 @@ impl View {
         // These transactions had been applied when the snapshot was complete, and so are committed.
         let exact = tree
             .exact_from()
-            .max(Zxid(self.epochs.exact_from().unwrap_or(0)));
+            .max(self.epochs.exact_from().unwrap_or(Zxid::ZERO));
         load::replay(&mut tree, &self.log, exact)?;
         Ok((tree, is_stored))
     }
@@ -207,7 +207,7 @@ impl View {
             let tables = layout::list(&data.own.join("db")).unwrap_or_default();
             let stored = disk_budget::bytes_of(newest.map(|(_, path)| path))
                 .max(disk_budget::bytes_of(tables));
-            stored + self.log.bytes_from(self.marker() + 1)
+            stored + self.log.bytes_from(self.marker().next())
         } else if disk_budget::is_same_disk(dir, &log.files) {
             0
         } else {
@@ -222,8 +222,11 @@ impl View {
     }
 
     /// The last zxid of a member's log that is known to be committed.
-    pub fn committed(&self) -> i64 {
-        self.epochs.committed().unwrap_or(0).max(self.marker())
+    pub fn committed(&self) -> Zxid {
+        self.epochs
+            .committed()
+            .unwrap_or(Zxid::ZERO)
+            .max(self.marker())
     }
 }
 
@@ -245,9 +248,9 @@ pub(crate) fn log_from(
     let after = |zxid| java::logs_after(&config.data_log_dir, zxid, config.limits);
     let Some(offset) = marker.offset else {
         let is_there = Marker::of_snapshot(config, marker.zxid) == Some(marker);
-        return Ok(is_there.then(|| after(marker.zxid.0)).transpose()?);
+        return Ok(is_there.then(|| after(marker.zxid)).transpose()?);
     };
-    let mut files = after(marker.zxid.0 - 1)?;
+    let mut files = after(marker.zxid.previous())?;
     let is_there = files
         .seek(offset)?
         .is_some_and(|entry| entry.checksum == marker.checksum);

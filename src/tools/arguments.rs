@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use client::path::{self, PathError};
 use client::tls::Properties;
 use config::{Config, SystemProperties};
@@ -26,13 +26,15 @@ pub(crate) fn hex(text: &str) -> Option<i64> {
     u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
 }
 
-pub(crate) fn zxid(text: &str) -> Result<i64, String> {
-    hex(text).ok_or_else(|| "a zxid is hexadecimal, as 0x100000007".to_owned())
+pub(crate) fn zxid(text: &str) -> Result<Zxid, String> {
+    hex(text)
+        .map(Zxid)
+        .ok_or_else(|| "a zxid is hexadecimal, as 0x100000007".to_owned())
 }
 
-pub(crate) fn session(text: &str) -> Result<i64, String> {
-    let id = SessionId::parse(text).map(|id| id.0);
-    id.ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
+pub(crate) fn session(text: &str) -> Result<SessionId, String> {
+    SessionId::parse(text)
+        .ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
 }
 
 /// Validates a path filter. An invalid path matches no znode, so the output would suggest that nothing had changed.
@@ -40,11 +42,11 @@ pub(crate) fn path(text: &str) -> Result<String, PathError> {
     path::validate(text).map(|()| text.to_owned())
 }
 
-pub(crate) fn zxids(text: &str) -> Result<(i64, i64), String> {
+pub(crate) fn zxids(text: &str) -> Result<(Zxid, Zxid), String> {
     match text.split_once("..") {
         None => zxid(text).map(|one| (one, one)),
-        Some((first, "")) => Ok((zxid(first)?, i64::MAX)),
-        Some(("", last)) => Ok((0, zxid(last)?)),
+        Some((first, "")) => Ok((zxid(first)?, Zxid::MAX)),
+        Some(("", last)) => Ok((Zxid::ZERO, zxid(last)?)),
         Some((first, last)) => Ok((zxid(first)?, zxid(last)?)),
     }
 }

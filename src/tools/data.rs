@@ -78,7 +78,7 @@ pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
     if let Some(salvaged) = &view.salvaged {
         let _ = writeln!(io::stderr(), "warning: {salvaged}");
     }
-    if view.log.last_zxid() == 0 && view.epochs.record().has_lost_data {
+    if view.log.last_zxid() == Zxid::ZERO && view.epochs.record().has_lost_data {
         return Err(no_data(&config.data_dir));
     }
     Ok(())
@@ -108,6 +108,6 @@ pub(crate) fn first_tree(view: &View) -> Result<Tree> {
 pub(crate) fn last_tree(view: &View) -> Result<Tree> {
     let mut tree = first_tree(view)?;
     let _progress = Progress::new("replaying transactions", 0);
-    storage::replay(&mut tree, &view.log, Zxid(view.log.last_zxid()))?;
+    storage::replay(&mut tree, &view.log, view.log.last_zxid())?;
     Ok(tree)
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::ids::Zxid;
+use base::ids::Epoch;
 use clap::Args;
 use config::Config;
 use storage::java::{self, LogWriter};
@@ -55,20 +55,20 @@ pub(crate) fn export(config: &Config, to: &Path) -> Result<Summary> {
     let mut log = None;
     // Include the snapshot's last transaction. Java can only truncate its log at a transaction that the log contains,
     // and a leader may truncate back to the snapshot.
-    let mut reader = view.log.read_from(summary.snapshot.0);
+    let mut reader = view.log.read_from(summary.snapshot);
     while let Some((zxid, txn)) = reader.next()? {
         let log = match &mut log {
             Some(log) => log,
             None => log.insert(LogWriter::create(staging.dir(), zxid)?),
         };
         log.append(txn)?;
-        summary.last = Zxid(zxid);
+        summary.last = zxid;
         summary.txns += u64::from(summary.last > summary.snapshot);
     }
     log.map_or(Ok(()), LogWriter::finish)?;
     // Java refuses to start with an epoch older than that of its last transaction. Raising the epoch is safe: a member
     // with that transaction has the whole history of that epoch's leader.
-    let raised = |epoch: Option<i64>| epoch.map(|epoch| epoch.max(summary.last.epoch().0));
+    let raised = |epoch: Option<Epoch>| epoch.map(|epoch| epoch.max(summary.last.epoch()));
     let [accepted, current] = [view.epochs.accepted(), view.epochs.current()].map(raised);
     java::write_epochs(staging.dir(), accepted, current)?;
     java::remove_current_epoch(to)?;
@@ -82,7 +82,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::fs;
 
-    use base::ids::Epoch;
+    use base::ids::{Epoch, Zxid};
     use storage::testing::golden_txns;
 
     use super::*;
@@ -102,7 +102,7 @@ mod tests {
             let (_dir, own, to) = server();
             open(&own).epochs.set_exact_from(txns[at].0).unwrap();
             let summary = export(&own, &to).unwrap();
-            assert_eq!(summary.snapshot, Zxid(txns[at].0));
+            assert_eq!(summary.snapshot, txns[at].0);
             assert_eq!(summary.txns, (txns.len() - 1 - at) as u64);
             let (_, mut log) = java::all_logs(&to, data::FOREIGN_LIMITS).unwrap();
             assert_eq!(log.next().unwrap().unwrap(), txns[at]);
@@ -117,15 +117,18 @@ mod tests {
     #[test]
     fn no_exported_epoch_is_older_than_the_last_transaction() {
         let (_dir, config, to) = server();
-        open(&config).epochs.set_accepted(7).unwrap();
-        open(&config).epochs.set_current(5).unwrap();
+        open(&config).epochs.set_accepted(Epoch(7)).unwrap();
+        open(&config).epochs.set_current(Epoch(5)).unwrap();
         append(
             &config,
             &[renumbered(&golden_txns()[0].1, Zxid::new(Epoch(6), 1))],
         );
         export(&config, &to).unwrap();
         let epochs = storage::Epochs::open(&to).unwrap();
-        assert_eq!((epochs.accepted(), epochs.current()), (Some(7), Some(6)));
+        assert_eq!(
+            (epochs.accepted(), epochs.current()),
+            (Some(Epoch(7)), Some(Epoch(6)))
+        );
     }
 
     #[test]

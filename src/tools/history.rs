@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use base::client_log::{self, Event, SessionState};
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use clap::Args;
 use config::Config;
@@ -45,7 +45,7 @@ struct Filter {
     below: Option<String>,
     /// Only changes by this session: 0x100000abcdef0000
     #[arg(long, value_parser = arguments::session)]
-    session: Option<i64>,
+    session: Option<SessionId>,
     /// Only changes since this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
     #[arg(long, value_parser = time::parse)]
     since: Option<WallTime>,
@@ -54,7 +54,7 @@ struct Filter {
     until: Option<WallTime>,
     /// Only this transaction, or a range: first..last
     #[arg(long, value_parser = arguments::zxids)]
-    zxid: Option<(i64, i64)>,
+    zxid: Option<(Zxid, Zxid)>,
 }
 
 pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
@@ -73,8 +73,8 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
             Some(client) => SessionOrigin::Known(client),
             // Each member only knows its own clients. The top byte of the session id identifies the member that created
             // the session.
-            None if is_member && header.client_id != 0 => {
-                SessionOrigin::AtServer((header.client_id >> 56) as u8)
+            None if is_member && header.client_id != SessionId::NONE => {
+                SessionOrigin::AtServer(header.client_id.server_byte())
             }
             None => SessionOrigin::Unknown,
         };
@@ -84,12 +84,12 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
     let after = match (of_files(dir, wanted, &mut print), &config) {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
-            Zxid(data::open(config)?.log.last_zxid())
+            data::open(config)?.log.last_zxid()
         }
         (after, _) => after?,
     };
     out.flush()?;
-    if !json && after.0 > 0 && wanted.zxids().0 <= after.0 {
+    if !json && after > Zxid::ZERO && wanted.zxids().0 <= after {
         note(format!(
             "the log begins after zxid {after}: earlier transactions are not retained"
         ));
@@ -106,8 +106,8 @@ struct KnownClient {
 }
 
 /// The clients by session id. For a client that reconnected, the latest connection.
-fn read_clients(data_dir: &Path) -> HashMap<i64, KnownClient> {
-    let mut clients = HashMap::<i64, KnownClient>::new();
+fn read_clients(data_dir: &Path) -> HashMap<SessionId, KnownClient> {
+    let mut clients = HashMap::<SessionId, KnownClient>::new();
     for entry in client_log::read(data_dir) {
         if let Some(address) = entry.address.filter(|_| entry.event != Event::Refused) {
             let client = clients.entry(entry.session).or_default();
@@ -149,8 +149,8 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
         };
         return json!({
             "time": time,
-            "zxid": format!("0x{:x}", header.zxid),
-            "session": format!("0x{:x}", header.client_id),
+            "zxid": header.zxid.to_string(),
+            "session": header.client_id.to_string(),
             "cxid": header.cxid,
             "op": op,
             "path": change.path,
@@ -162,7 +162,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
         .to_string();
     }
     let mut text = format!(
-        "{time} session 0x{:x} cxid 0x{:x} zxid 0x{:x} {}",
+        "{time} session {} cxid 0x{:x} zxid {} {}",
         header.client_id, header.cxid, header.zxid, op
     );
     if let Some(path) = &change.path {
@@ -195,8 +195,8 @@ type OnChange<'a> = &'a mut dyn FnMut(&TxnHeader, &Change) -> io::Result<()>;
 
 impl Filter {
     /// The first and the last.
-    fn zxids(&self) -> (i64, i64) {
-        self.zxid.unwrap_or((i64::MIN, i64::MAX))
+    fn zxids(&self) -> (Zxid, Zxid) {
+        self.zxid.unwrap_or((Zxid(i64::MIN), Zxid::MAX))
     }
 
     fn has(&self, header: &TxnHeader) -> bool {
@@ -234,7 +234,7 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
         match entry {
             Logged::Txn(txn) => {
                 let header: TxnHeader = from_slice(txn)?;
-                previous = Some(Zxid(header.zxid));
+                previous = Some(header.zxid);
                 if header.time() <= time {
                     found = previous;
                     is_before_log = false;
@@ -277,7 +277,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
                 visit(Logged::Txn(&txn))?;
                 continue;
             }
-            Ok(None) => return Ok(Zxid(first)),
+            Ok(None) => return Ok(first),
             Err(error) => error,
         };
         let next = match &error {
@@ -288,17 +288,17 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
         };
         tracing::warn!("{error}");
         visit(Logged::Gap)?;
-        let Some(next) = next.filter(|next| next - 1 > resumed) else {
-            return Ok(Zxid(first));
+        let Some(next) = next.filter(|next| next.previous() > resumed) else {
+            return Ok(first);
         };
-        resumed = next - 1;
+        resumed = next.previous();
         log = java::logs_after(dir, resumed, FOREIGN_LIMITS)?;
     }
 }
 
 /// The first zxid of the log file that follows `path`.
-fn next_log(dir: &Path, path: &Path) -> Option<i64> {
-    let first_zxid = |name: &str| arguments::hex(name.rsplit_once("/log.")?.1);
+fn next_log(dir: &Path, path: &Path) -> Option<Zxid> {
+    let first_zxid = |name: &str| arguments::hex(name.rsplit_once("/log.")?.1).map(Zxid);
     let own = first_zxid(&path.to_string_lossy())?;
     let names = java::files(dir);
     names
@@ -315,7 +315,7 @@ fn tell_of(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Result<()> {
         return Ok(());
     }
     let changes = changes(header.op, body)
-        .map_err(|e| format!("transaction 0x{:x} cannot be read: {e}", header.zxid))?;
+        .map_err(|e| format!("transaction {} cannot be read: {e}", header.zxid))?;
     for change in changes.iter().filter(|change| wanted.has_change(change)) {
         tell(&header, change)?;
     }
@@ -454,7 +454,7 @@ mod tests {
         };
         of_files(dir.path(), &Filter::default(), &mut tell).unwrap();
         told.dedup();
-        let kept: Vec<i64> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
+        let kept: Vec<Zxid> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
         assert_eq!(told, kept);
     }
 
@@ -472,7 +472,7 @@ mod tests {
         let at = |ms| {
             zxid_at(&config, WallTime::from_millis(ms))
                 .ok()
-                .map(|zxid| zxid.0 - txns[0].0)
+                .map(|zxid| zxid.0 - txns[0].0.0)
         };
         assert_eq!([9, 10, 39, 999].map(at), [None, Some(0), Some(2), Some(5)]);
 
@@ -541,9 +541,9 @@ mod tests {
             detail: "digest:x\n2026-12-22 delete /b\u{1b}[2J:r".to_owned(),
         };
         let header = TxnHeader {
-            client_id: 1,
+            client_id: SessionId(1),
             cxid: 1,
-            zxid: 1,
+            zxid: Zxid(1),
             time: 0,
             op: proto::OpCode::SET_ACL,
         };

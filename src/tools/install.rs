@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use base::ids::{Epoch, ServerId, Zxid};
+use base::ids::{Epoch, Zxid};
 use base::time::{AsMillis, WallTime};
 use config::Config;
 use datatree::session::RESTORED_TIMEOUT;
@@ -39,7 +39,7 @@ pub(crate) fn restored(
     accept_unseen_epoch(config, epochs, seen)?;
     install.switch(&mut store.log, &store.state)?;
     // Last, because with this epoch a member with an empty tree could win an election.
-    Ok(epochs.set_current(epoch.0)?)
+    Ok(epochs.set_current(epoch)?)
 }
 
 /// Opens the server's storage. If `view` is salvaged, its data replaces the files, which go into the quarantine.
@@ -56,7 +56,7 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
     let mut tree = data::last_tree(view)?;
     let why = format!("the operator has salvaged data ({})", salvaged.why);
     let (mut store, _) = repair::open_interim(&storage, why)?;
-    let install = stage(config, &store, &mut tree, Zxid(view.log.last_zxid()))?;
+    let install = stage(config, &store, &mut tree, view.log.last_zxid())?;
     let epoch = tree.applied_zxid().epoch();
     let epochs = &mut store.epochs;
     epochs.set_record(record(config))?;
@@ -64,9 +64,9 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
     epochs.set_restored(config.is_distributed())?;
     raise_accepted(epochs, epoch)?;
     // After a crash between these steps, neither tree may stand for election with the later of the two epochs.
-    epochs.set_current(epoch.0.min(epochs.current().unwrap_or(0)))?;
+    epochs.set_current(epoch.min(epochs.current().unwrap_or(Epoch::ZERO)))?;
     install.switch(&mut store.log, &store.state)?;
-    epochs.set_current(epoch.0)?;
+    epochs.set_current(epoch)?;
     Ok(store)
 }
 
@@ -96,15 +96,15 @@ fn record(config: &Config) -> MemberRecord {
 /// Makes the next leader's epoch one that no client has seen. The history stays unchanged, because members with a
 /// newer one must win the election. An observer cannot lead, and with a raised epoch could not follow either.
 pub(crate) fn accept_unseen_epoch(config: &Config, epochs: &mut Epochs, seen: Zxid) -> Result<()> {
-    let own = config.server_id.filter(|_| config.is_distributed());
-    if own.is_some_and(|own| config.membership.is_voter(ServerId(own))) {
+    let own = config.member_id();
+    if own.is_some_and(|own| config.membership.is_voter(own)) {
         raise_accepted(epochs, unseen_epoch(seen, WallTime::now()))?;
     }
     Ok(())
 }
 
 fn raise_accepted(epochs: &mut Epochs, epoch: Epoch) -> Result<()> {
-    Ok(epochs.set_accepted(epochs.accepted().unwrap_or(0).max(epoch.0))?)
+    Ok(epochs.set_accepted(epochs.accepted().unwrap_or(Epoch::ZERO).max(epoch))?)
 }
 
 /// Picks an epoch that no client has seen. Elections and earlier restores of the same backup may have used epochs
@@ -116,7 +116,7 @@ pub(crate) fn unseen_epoch(seen: Zxid, now: WallTime) -> Epoch {
     /// Java's epochs have 31 bits. Half of the range is left for elections, whatever the clock says.
     const BY_TIME_MAX: i64 = 1 << 30;
     let by_time = (now.millis_since(YEAR_2020) / EPOCH_LENGTH.millis_i64()).min(BY_TIME_MAX);
-    Epoch(by_time.max(seen.epoch().0 + 1))
+    Epoch(by_time.max(seen.epoch().next().0))
 }
 
 #[cfg(test)]

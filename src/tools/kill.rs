@@ -33,14 +33,14 @@ const ELECTION_ALLOWANCE: Duration = Duration::from_secs(20);
 pub(crate) struct KillArgs {
     /// The session id, as `ferrokeeper lock` shows it
     #[arg(value_name = "ID", value_parser = arguments::session)]
-    session: i64,
+    session: SessionId,
     #[command(flatten)]
     remote: RemoteArgs,
 }
 
 pub(crate) fn run(arguments: &KillArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
-    let session = SessionId(arguments.session);
+    let session = arguments.session;
     if !kill(&remote, session)? {
         bail!(
             "there is no session {session}: `ferrokeeper session {session}` shows whether it has ended"
@@ -129,7 +129,7 @@ impl Kill<'_> {
             }
             return Ok(was_connected);
         }
-        leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session.0)?;
+        leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session)?;
         sync(&leader)?;
         if self.revoke(&leader)? {
             return Err(Obstacle::Transient(
@@ -141,7 +141,7 @@ impl Kill<'_> {
 
     /// Returns whether the leader has the session.
     fn revoke(&mut self, leader: &Client) -> Result<bool, AdminError> {
-        let timeout_ms: i64 = leader.ask(AdminCommand::REVOKE_SESSION, &self.session.0)?;
+        let timeout_ms: i64 = leader.ask(AdminCommand::REVOKE_SESSION, &self.session)?;
         let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
         self.timeout = timeout.or(self.timeout);
         Ok(timeout.is_some())
@@ -152,7 +152,7 @@ impl Kill<'_> {
         let client = self.remote.admin_session(member)?;
         // The sync closes a connection that the client has left for another member.
         sync(&client)?;
-        Ok(client.ask(AdminCommand::DISCONNECT_SESSION, &self.session.0)?)
+        Ok(client.ask(AdminCommand::DISCONNECT_SESSION, &self.session)?)
     }
 }
 

@@ -30,23 +30,21 @@ pub(crate) struct LeaderArgs {
 
 pub(super) fn run(arguments: &LeaderArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
-    if let Some(id) = arguments.to
-        && Survey::take(&remote)
-            .member(ServerId(id))
-            .and_then(Member::state)
-            == Some(State::Drained)
+    let to = arguments.to.map(ServerId);
+    if let Some(id) = to
+        && Survey::take(&remote).member(id).and_then(Member::state) == Some(State::Drained)
     {
         bail!(
             "server {id} is drained: choose another member, or first run `ferrokeeper ensemble drain {id} --undo`"
         );
     }
-    let leader = hand_over(&remote.session()?, arguments.to)?;
+    let leader = hand_over(&remote.session()?, to)?;
     let text = format!("server {leader} is the leader");
     remote.output.print(text, json!({ "leader": leader }))
 }
 
 /// Returns the id of the new leader.
-pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64> {
+pub(crate) fn hand_over(client: &Client, wanted: Option<ServerId>) -> Result<ServerId> {
     let to = wanted.unwrap_or(ANY_SERVER);
     let ask = |begins| client.hand_over(HandOverRequest { begins, to });
     let before = ask(true).map_err(explain)?;
@@ -70,7 +68,11 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<i64>) -> Result<i64> {
 }
 
 /// The new leader, or the error. `None` while the hand-over is in progress.
-fn result(to: Option<i64>, before: HandOverResponse, now: HandOverResponse) -> Option<Result<i64>> {
+fn result(
+    to: Option<ServerId>,
+    before: HandOverResponse,
+    now: HandOverResponse,
+) -> Option<Result<ServerId>> {
     let leader = now.leader;
     if to.map_or(leader != before.leader, |to| leader == to) {
         Some(Ok(leader))
@@ -102,6 +104,8 @@ fn explain(code: ErrorCode) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::Epoch;
+
     use super::*;
 
     #[test]
@@ -111,13 +115,23 @@ mod tests {
             epoch,
             refusal: Refusal::NONE,
         };
-        let is_ok = |to, now| result(to, under(3, 7), now).map(|result| result.is_ok());
-        assert_eq!(is_ok(Some(3), under(3, 7)), Some(true));
-        assert_eq!(is_ok(Some(1), under(3, 7)), None);
-        assert_eq!(is_ok(Some(1), under(1, 8)), Some(true));
-        assert_eq!(is_ok(Some(1), under(2, 8)), Some(false));
-        assert_eq!(is_ok(None, under(3, 7)), None);
-        assert_eq!(is_ok(None, under(2, 8)), Some(true));
-        assert_eq!(is_ok(None, under(3, 8)), Some(false));
+        let is_ok =
+            |to, now| result(to, under(ServerId(3), Epoch(7)), now).map(|result| result.is_ok());
+        assert_eq!(
+            is_ok(Some(ServerId(3)), under(ServerId(3), Epoch(7))),
+            Some(true)
+        );
+        assert_eq!(is_ok(Some(ServerId(1)), under(ServerId(3), Epoch(7))), None);
+        assert_eq!(
+            is_ok(Some(ServerId(1)), under(ServerId(1), Epoch(8))),
+            Some(true)
+        );
+        assert_eq!(
+            is_ok(Some(ServerId(1)), under(ServerId(2), Epoch(8))),
+            Some(false)
+        );
+        assert_eq!(is_ok(None, under(ServerId(3), Epoch(7))), None);
+        assert_eq!(is_ok(None, under(ServerId(2), Epoch(8))), Some(true));
+        assert_eq!(is_ok(None, under(ServerId(3), Epoch(8))), Some(false));
     }
 }

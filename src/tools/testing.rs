@@ -11,7 +11,7 @@ use datatree::ops::{self, Unwatched};
 use datatree::tree::Tree;
 use storage::{Storage, group};
 
-pub(crate) type Txns = [(i64, Vec<u8>)];
+pub(crate) type Txns = [(Zxid, Vec<u8>)];
 
 pub(crate) fn config(dir: &Path) -> Config {
     let file = dir.join("zoo.cfg");
@@ -57,9 +57,9 @@ pub(crate) fn installed(dir: &Path, txns: &Txns, installed: usize) -> Config {
     config
 }
 
-pub(crate) fn renumbered(txn: &[u8], zxid: Zxid) -> (i64, Vec<u8>) {
+pub(crate) fn renumbered(txn: &[u8], zxid: Zxid) -> (Zxid, Vec<u8>) {
     (
-        zxid.0,
+        zxid,
         [&txn[..12], &zxid.0.to_be_bytes(), &txn[20..]].concat(),
     )
 }

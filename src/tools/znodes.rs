@@ -347,7 +347,7 @@ impl Session {
             }
         }
         let id = self.client.session_id();
-        bail!("the session has ended: `ferrokeeper session {id:#x}` shows why")
+        bail!("the session has ended: `ferrokeeper session {id}` shows why")
     }
 }
 

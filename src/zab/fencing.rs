@@ -13,7 +13,7 @@ use crate::role::Ctx;
 pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> Option<Epoch> {
     // An epoch serves only once it is the current epoch of a quorum, and no voter of the new leader's quorum is ahead
     // of that leader. So no epoch has served since the leader's current one, unless voters have forgotten.
-    let after_current = Epoch(ctx.disk.current_epoch().0 + 1);
+    let after_current = ctx.disk.current_epoch().next();
     let since = match counting {
         Counting::IntactVoters => ctx.disk.fenced_since.unwrap_or(after_current),
         Counting::AllVoters | Counting::AnyQuorum => epoch,

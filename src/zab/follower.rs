@@ -75,26 +75,26 @@ impl Follower {
                 self.persisted(link, ctx);
             }
             PacketKind::COMMIT => {
-                commit(Zxid(packet.zxid), ctx)?;
+                commit(packet.zxid, ctx)?;
                 if let Some(observers) = observers {
                     observers.forward(None, ctx);
                 }
             }
-            PacketKind::EARLYCOMMIT if ctx.disk.log().contains(Zxid(packet.zxid)) => {
-                self.early_commit = Zxid(packet.zxid);
+            PacketKind::EARLYCOMMIT if ctx.disk.log().contains(packet.zxid) => {
+                self.early_commit = packet.zxid;
                 self.apply_early_commit(ctx);
             }
             PacketKind::COMMITANDACTIVATE => {
-                let zxid = Zxid(packet.zxid);
+                let zxid = packet.zxid;
                 let activated = packet.designated_leader();
                 let (designated, _) = activated.map_err(|error| End::Look(error.to_string()))?;
                 commit(zxid, ctx)?;
                 if let Some(observers) = observers {
-                    observers.forward(Some((zxid, ServerId(designated))), ctx);
+                    observers.forward(Some((zxid, designated)), ctx);
                 }
                 let config = reconfig.take().filter(|(of, _)| *of == zxid);
                 let config = config.map(|(_, config)| config);
-                return activate(ServerId(designated), leader, config, ctx);
+                return activate(designated, leader, config, ctx);
             }
             _ => return handle_control_packet(link, packet, ctx),
         }

@@ -125,7 +125,7 @@ pub(super) fn check_greeting(
     };
     ctx.out.push(Output::Foreign(server, other));
     // The trailer tells the learner why. The packet offers no epoch.
-    let response = QuorumPacket::with_number(PacketKind::LEADERINFO, 0, PROTOCOL_VERSION);
+    let response = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid::ZERO, PROTOCOL_VERSION);
     ctx.send(link, response.with_trailer(&ctx.disk.trailer()));
     Err(belongs_to(server, other))
 }

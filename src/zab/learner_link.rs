@@ -126,7 +126,7 @@ impl LearnerLink {
     pub(super) fn send_leader_info(&mut self, link: LinkId, epoch: Epoch, ctx: &mut Ctx<'_>) {
         self.phase = Phase::Promising;
         let zxid = Zxid::new(epoch, 0);
-        let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
+        let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid, PROTOCOL_VERSION);
         ctx.send(link, self.stamped(packet, ctx.disk));
     }
 
@@ -144,7 +144,7 @@ impl LearnerLink {
             };
             ctx.send(link, lease.to_packet());
         }
-        let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        let packet = QuorumPacket::new(PacketKind::UPTODATE, Zxid::NONE);
         ctx.send(link, self.stamped(packet, ctx.disk));
         if heartbeat.is_some() {
             let greeting = leases::Greeting {

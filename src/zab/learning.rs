@@ -11,7 +11,7 @@ use super::role::{Ctx, End};
 pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
     match &packet.data {
         Some(bytes) => Ok(Txn {
-            zxid: Zxid(packet.zxid),
+            zxid: packet.zxid,
             bytes: bytes.clone(),
         }),
         None => End::look(format!("{} without a transaction", packet.kind)),
@@ -26,7 +26,7 @@ pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), Stri
     let next = txn.zxid;
     if next.epoch() > epoch {
         // Logging the transaction would wrongly prove that its epoch was entered.
-        return Err(format!("a proposal {next} in epoch {}", epoch.0));
+        return Err(format!("a proposal {next} in epoch {epoch}"));
     }
     if log.continues_with(next) {
         ctx.disk.append(vec![txn], ctx.out);

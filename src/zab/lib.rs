@@ -347,8 +347,8 @@ pub enum Mark {
     Truncate(Zxid),
     Snapshot(Zxid),
     DropSnapshot(LinkId),
-    SeenConfig(i64),
-    CommittedConfig(i64),
+    SeenConfig(Zxid),
+    CommittedConfig(Zxid),
     Record,
 }
 

@@ -86,7 +86,7 @@ impl LogShape {
     ) -> Result<LogShape, Gap> {
         let mut runs = runs.into_iter().peekable();
         let base = match runs.peek() {
-            Some((first, _)) if *first <= state => Zxid(first.0 - 1),
+            Some((first, _)) if *first <= state => first.previous(),
             _ => state,
         };
         let mut shape = LogShape::starting_at(base);

@@ -2,7 +2,7 @@
 //!
 //! See `learner` for how it joins. Corresponds to Java's `Observer`.
 
-use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::ids::{Epoch, LinkId, ServerId};
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use crate::Txn;
@@ -36,11 +36,11 @@ impl Observer {
                 let activated = packet.designated_leader();
                 let (designated, bytes) =
                     activated.map_err(|error| End::Look(error.to_string()))?;
-                let zxid = Zxid(packet.zxid);
+                let zxid = packet.zxid;
                 let txn = Txn { zxid, bytes };
                 let config = ctx.see(&txn);
                 inform(txn, self.epoch, ctx)?;
-                return activate(ServerId(designated), leader, config, ctx);
+                return activate(designated, leader, config, ctx);
             }
             _ => return handle_control_packet(link, packet, ctx),
         }

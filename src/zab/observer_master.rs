@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
-use proto::quorum::{LearnerInfo, NO_ZXID, PacketKind, QuorumPacket};
+use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
 use crate::learner_link::{
     IdConflict, LearnerLink, Phase, check_versions, decided_id_conflicts, links_where, of_server,
@@ -162,11 +162,11 @@ impl ObserverMaster {
             let packet = match self.activated.filter(|(zxid, _)| *zxid == txn.zxid) {
                 Some((zxid, leader)) => QuorumPacket::with_designated_leader(
                     PacketKind::INFORMANDACTIVATE,
-                    zxid.0,
-                    leader.0,
+                    zxid,
+                    leader,
                     &bytes,
                 ),
-                None => QuorumPacket::with_data(PacketKind::INFORM, txn.zxid.0, bytes),
+                None => QuorumPacket::with_data(PacketKind::INFORM, txn.zxid, bytes),
             };
             ctx.send(link, packet);
         }
@@ -216,14 +216,14 @@ impl ObserverMaster {
                 | PacketKind::REVALIDATE
                 | PacketKind::PING
                 | PacketKind::SESSIONS => {
-                    let is_response = packet.kind == PacketKind::PING && packet.zxid != NO_ZXID;
+                    let is_response = packet.kind == PacketKind::PING && packet.zxid != Zxid::NONE;
                     ctx.out.push(Output::Forwarded(link, packet));
                     if is_response {
                         observer.responded(link, ctx);
                     }
                     Ok(())
                 }
-                PacketKind::ACK if Zxid(packet.zxid).counter() != 0 => {
+                PacketKind::ACK if packet.zxid.counter() != 0 => {
                     Err("unexpected ACK from an observer".to_owned())
                 }
                 _ => Ok(()),
@@ -249,7 +249,7 @@ impl ObserverMaster {
         let server = match info {
             Some(info) => {
                 check_versions(&info, ctx)?;
-                ServerId(info.serverid)
+                info.serverid
             }
             None => {
                 self.anonymous -= 1;
@@ -300,7 +300,7 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
-        let zxid = Zxid(packet.zxid);
+        let zxid = packet.zxid;
         let end = self.told;
         let Some(observer) = self.links.get(&link) else {
             return Ok(());
@@ -332,7 +332,7 @@ impl ObserverMaster {
         // Java observers activate this configuration. One that is only proposed follows when it is committed.
         let config = ctx.configs.committed().to_string().into_bytes();
         let zxid = Zxid::new(self.epoch, 0);
-        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid.0, config);
+        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
         if let Some(observer) = self.links.get_mut(&link) {
             ctx.send(link, observer.stamped(packet, ctx.disk));
             observer.phase = Phase::Syncing {
@@ -364,7 +364,7 @@ impl ObserverMaster {
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
-        if packet.kind != PacketKind::ACK || Zxid(packet.zxid) != Zxid::new(self.epoch, 0) {
+        if packet.kind != PacketKind::ACK || packet.zxid != Zxid::new(self.epoch, 0) {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
         if let Some(observer) = self.links.get_mut(&link) {

@@ -129,7 +129,7 @@ impl End {
             End::StepDown(why) if has_timed_out => RoleEnd::NoContact((*why).to_owned()),
             End::StepDown(why) => RoleEnd::Failure((*why).to_owned()),
             End::Outdated(epoch) => {
-                RoleEnd::Failure(format!("epoch {} was accepted elsewhere", epoch.0))
+                RoleEnd::Failure(format!("epoch {epoch} was accepted elsewhere"))
             }
             End::Designated(next) | End::HandedOver(next) => RoleEnd::Successor(*next),
         }
@@ -149,11 +149,11 @@ pub(super) fn packet_out_of_place<T>(packet: &QuorumPacket, doing: &str) -> Resu
 }
 
 pub(super) fn simple(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
-    QuorumPacket::new(kind, zxid.0)
+    QuorumPacket::new(kind, zxid)
 }
 
 pub(super) fn with_txn(kind: PacketKind, txn: &Txn) -> QuorumPacket {
-    QuorumPacket::with_data(kind, txn.zxid.0, txn.bytes.clone())
+    QuorumPacket::with_data(kind, txn.zxid, txn.bytes.clone())
 }
 
 /// The configuration that a transaction proposes. `None` if it is not a reconfiguration.
@@ -180,13 +180,13 @@ pub(super) fn handle_control_packet(
     ctx: &mut Ctx<'_>,
 ) -> Result<(), End> {
     match packet.kind {
-        PacketKind::PING => ctx.out.push(Output::AnswerPing(link, Zxid(packet.zxid))),
+        PacketKind::PING => ctx.out.push(Output::AnswerPing(link, packet.zxid)),
         PacketKind::REVALIDATE | PacketKind::SESSIONS => {
             ctx.out.push(Output::Forwarded(link, packet))
         }
         PacketKind::SYNC => {
             // The zxid is 0, except for a partner.
-            let after = ctx.disk.committed().max(Zxid(packet.zxid));
+            let after = ctx.disk.committed().max(packet.zxid);
             ctx.disk
                 .emit_after(after, Output::Forwarded(link, packet), ctx.out);
         }

@@ -1,9 +1,9 @@
 //! Drives a peer's [`leases`] machine for tests and the protocol simulator, as `quorum` does for the server.
 
-use base::ids::LinkId;
+use base::ids::{LinkId, Zxid};
 use base::time::{PeerTime, SessionTime, millis};
 use leases::{Context, Input, Leases, PlainTable};
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
+use proto::quorum::{PacketKind, QuorumPacket, Touch};
 
 use crate::{Output, Peer};
 
@@ -28,7 +28,7 @@ impl PlainLeases {
         let input = match output {
             Output::Leases(input) => input.clone(),
             Output::AnswerPing(_, zxid) => Input::Report {
-                is_response: zxid.0 != NO_ZXID,
+                is_response: *zxid != Zxid::NONE,
             },
             Output::Forwarded(link, packet)
                 if matches!(packet.kind, PacketKind::PING | PacketKind::SESSIONS) =>
@@ -53,7 +53,7 @@ impl PlainLeases {
                 let data = Touch::encode_all(&touches);
                 Some((
                     *link,
-                    QuorumPacket::with_data(PacketKind::PING, zxid.0, data),
+                    QuorumPacket::with_data(PacketKind::PING, *zxid, data),
                 ))
             }
             _ => None,

@@ -27,10 +27,10 @@ impl Vote {
 
     pub fn of(notification: &Notification) -> Vote {
         Vote {
-            leader: ServerId(notification.leader),
-            zxid: Zxid(notification.zxid),
+            leader: notification.leader,
+            zxid: notification.zxid,
             round: notification.election_epoch,
-            peer_epoch: Epoch(notification.peer_epoch),
+            peer_epoch: notification.peer_epoch,
         }
     }
 

@@ -1,5 +1,6 @@
 //! A tree of 100,000 nodes with 100 bytes each.
 
+use base::ids::Zxid;
 use base::time::WallTime;
 use datatree::tree::{Kind, NewNode, Tree};
 
@@ -21,7 +22,7 @@ pub(crate) fn new_node<'a>(tree: &Tree, path: &'a str, data: &'a [u8]) -> NewNod
         acl: tree.open_acl(),
         kind: Kind::Persistent,
         parent_cversion: -1,
-        zxid: 1,
+        zxid: Zxid(1),
         time: WallTime::from_millis(1),
     }
 }

@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
+use base::ids::Zxid;
 use storage::group::zxid_of;
 use storage::java::{JavaError, LogFiles};
 
@@ -16,7 +17,7 @@ const HEADER_BYTES: usize = 16;
 const ENTRY_HEAD_BYTES: usize = 12;
 const SECTOR_BYTES: usize = 512;
 /// The zxid before the first one of the golden log.
-const BEFORE: i64 = 0x5_0000_0000;
+const BEFORE: Zxid = Zxid(0x5_0000_0000);
 
 pub(crate) fn run(input: &[u8]) {
     // The file has no name, so that it goes when libFuzzer ends the process.
@@ -59,7 +60,7 @@ fn check_tail(file: &[u8], is_damaged: bool) {
         if file.get(last) != Some(&b'B') {
             break;
         }
-        let has_zxid = zxid_of(txn).is_some_and(|zxid| (0..i64::MAX).contains(&zxid));
+        let has_zxid = zxid_of(txn).is_some_and(|zxid| (0..i64::MAX).contains(&zxid.0));
         if file[at..at + 8] != checksum(txn) || !has_zxid {
             let may_be_torn = at / SECTOR_BYTES != last / SECTOR_BYTES;
             assert!(is_damaged || may_be_torn, "the entry at {at} is dropped");

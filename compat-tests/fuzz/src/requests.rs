@@ -50,7 +50,7 @@ struct Server {
     rules: Rules,
     session: SessionId,
     ids: Vec<Id>,
-    zxid: i64,
+    zxid: Zxid,
 }
 
 impl Server {
@@ -88,7 +88,7 @@ impl Server {
             },
             session: SessionId(0),
             ids: vec![Providers::initial_id(Ipv4Addr::LOCALHOST.into())],
-            zxid: 1 << 32,
+            zxid: Zxid(1 << 32),
         };
         server.open_session();
         server
@@ -112,7 +112,7 @@ impl Server {
             session_error: None,
             ephemeral_error: None,
             ids: &self.ids,
-            zxid: self.zxid + 1,
+            zxid: self.zxid.next(),
             time: WallTime::from_millis(1),
             is_remote: false,
             members: Some(&mut self.members),
@@ -123,8 +123,8 @@ impl Server {
         if written == Written::Undecodable {
             return;
         }
-        self.zxid += 1;
-        assert_eq!(ops::validate(Zxid(self.zxid), &txn), Ok(()));
+        self.zxid = self.zxid.next();
+        assert_eq!(ops::validate(self.zxid, &txn), Ok(()));
         let (_, applied) =
             ops::apply(&mut self.tree, &txn, &mut Unwatched).expect("a valid transaction");
         self.pending.applied(self.zxid);

@@ -10,13 +10,13 @@ use crate::seeds::{encoded, golden, join, split};
 
 pub(crate) fn run(input: &[u8]) {
     let mut tree = Tree::new(true);
-    for (zxid, mut record) in (1..).zip(split(input)) {
+    for (zxid, mut record) in (1..).map(Zxid).zip(split(input)) {
         let Ok(header) = jute::read::<TxnHeader>(&mut record) else {
             continue;
         };
         // Replication keeps the zxids in order.
         let txn = [&encoded(TxnHeader { zxid, ..header }), record].concat();
-        if ops::validate(Zxid(zxid), &txn).is_ok() {
+        if ops::validate(zxid, &txn).is_ok() {
             let _ = (ops::path_of(&txn), ops::parts(&txn).count());
             ops::apply(&mut tree, &txn, &mut Unwatched).expect("a valid transaction");
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use base::time::AsMillis;
 use datatree::auth::Id;
@@ -128,9 +128,9 @@ impl LocalConnection {
     async fn begin(&self) -> Result<(), Failure> {
         let greeting = framed(&ConnectRequest {
             protocol_version: 0,
-            last_zxid_seen: 0,
+            last_zxid_seen: Zxid::ZERO,
             time_out: SESSION_TIMEOUT.millis_i32(),
-            session_id: SessionId::NONE.0,
+            session_id: SessionId::NONE,
             passwd: Buffer::from(proto::additions::drain::TOOL_PASSWORD),
             read_only: Trailing(Some(false)),
         });

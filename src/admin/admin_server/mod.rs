@@ -315,7 +315,7 @@ impl AdminServer {
                     None => without_members(StatusCode::OK),
                 };
                 response
-                    .with("last_zxid", format!("0x{:x}", taken.zxid.0))
+                    .with("last_zxid", taken.zxid.to_string())
                     .with("snapshot_size", taken.bytes.to_string())
             }
             Err(e) => {
@@ -347,7 +347,7 @@ impl AdminServer {
             Ok(Ok(zxid)) => {
                 metrics.restore_time.record(began.elapsed().millis_i64());
                 tracing::warn!("all data was replaced by a snapshot of zxid {zxid}");
-                let members = json!({ "last_zxid": zxid.0 });
+                let members = json!({ "last_zxid": zxid });
                 json(StatusCode::OK, &commands::finished(members, command.name()))
             }
             Err(e) => {

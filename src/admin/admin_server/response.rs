@@ -16,8 +16,3 @@ pub(super) fn json(status: StatusCode, members: &Value) -> Response {
 pub(super) fn error(why: &str) -> Value {
     json!({ "error": why })
 }
-
-/// A string, because JavaScript numbers would lose precision.
-pub(super) fn hex(number: i64) -> String {
-    format!("0x{number:x}")
-}

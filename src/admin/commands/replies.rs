@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::ids::ServerId;
+use base::ids::{SessionId, Zxid};
 use base::java_text::Address;
 use base::time::AsMillis;
 use base::{metrics, process, version};
 use pipeline::connection::client::Client;
 use proto::membership::{HostText, PeerAddress};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::gauges;
@@ -56,7 +57,7 @@ pub(super) fn connections(status: &Status, _: &Arguments) -> Value {
             last_operation: "NA",
             established: client.since,
             last_cxid: -1,
-            last_zxid: -1,
+            last_zxid: Zxid::NONE,
             ..SessionStats::default()
         });
         merged(brief(client), json!(session))
@@ -92,14 +93,15 @@ pub(super) fn dirs(status: &Status, _: &Arguments) -> Value {
 }
 
 pub(super) fn dump(status: &Status, _: &Arguments) -> Value {
-    let mut by_time = Buckets::<i64>::new();
+    let mut by_time = Buckets::<SessionId>::new();
     let sessions = listings::expiring_sessions(&status.pipeline);
     for (time, sessions) in sessions.into_iter().flatten().flatten() {
         by_time.entry(time).or_default().extend(sessions);
     }
     let ephemerals = listings::ephemerals(&status.pipeline, status.pools.listing_bytes_max());
     let mut out = json!({ "expiry_time_to_session_ids": by_time });
-    out["session_id_to_ephemeral_paths"] = grouped(ephemerals, usize::MAX);
+    out["session_id_to_ephemeral_paths"] =
+        grouped(ephemerals.into_iter().map(in_decimal), usize::MAX);
     out
 }
 
@@ -151,7 +153,7 @@ pub(super) fn leader(status: &Status, _: &Arguments) -> Value {
     };
     let line = peer.leader.and_then(|id| peer.membership.servers.get(&id));
     json!({
-        "is_leader": peer.leader == Some(ServerId(status.server_id())),
+        "is_leader": peer.leader == Some(status.server_id()),
         "leader_id": peer.leader.map_or(-1, |id| id.0),
         "leader_ip": line.and_then(|line| line.addresses.first()).map_or("", |at| &at.host),
     })
@@ -205,7 +207,7 @@ pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
             "client_response_stats": response_sizes,
             "data_dir_size": data,
             "log_dir_size": log,
-            "last_processed_zxid": summary.zxid.0,
+            "last_processed_zxid": summary.zxid,
             "outstanding_requests": summary.outstanding,
             "num_alive_client_connections": summary.connections,
             "auth_failed_count": stats.auth_failed.load(Relaxed),
@@ -271,7 +273,10 @@ pub(super) fn watch_summary(status: &Status, _: &Arguments) -> Value {
 
 pub(super) fn watches(status: &Status, _: &Arguments) -> Value {
     let groups = listings::watches_by_session(&status.pipeline, status.pools.listing_bytes_max());
-    Value::from_iter([("session_id_to_watched_paths", grouped(groups, WATCHES_MAX))])
+    Value::from_iter([(
+        "session_id_to_watched_paths",
+        grouped(groups.map(in_decimal), WATCHES_MAX),
+    )])
 }
 
 pub(super) fn watches_by_path(status: &Status, _: &Arguments) -> Value {
@@ -280,14 +285,19 @@ pub(super) fn watches_by_path(status: &Status, _: &Arguments) -> Value {
 }
 
 /// An object that maps each heading to its items, with at most `left` items in all.
+/// Java's AdminServer shows session ids in decimal, also as keys.
+fn in_decimal<T>((session, items): (SessionId, T)) -> (i64, T) {
+    (session.0, items)
+}
+
 fn grouped(
-    groups: impl IntoIterator<Item = (impl ToString, Vec<impl Into<Value>>)>,
+    groups: impl IntoIterator<Item = (impl ToString, Vec<impl Serialize>)>,
     mut left: usize,
 ) -> Value {
     Value::from_iter(groups.into_iter().map_while(|(heading, mut items)| {
         items.truncate(left);
         left -= items.len();
-        (!items.is_empty()).then(|| (heading.to_string(), items))
+        (!items.is_empty()).then(|| (heading.to_string(), json!(items)))
     }))
 }
 
@@ -295,7 +305,7 @@ pub(super) fn zab_state(status: &Status, _: &Arguments) -> Value {
     let Some(peer) = status.peer() else {
         return json!({ "voting": false, "zabstate": "" });
     };
-    let id = ServerId(status.server_id());
+    let id = status.server_id();
     let own = peer.membership.servers.get(&id);
     // Java serializes all fields of an address object; only host and port are informative.
     let address = |port: fn(&PeerAddress) -> u16| match own.and_then(|own| own.addresses.first()) {
@@ -307,14 +317,14 @@ pub(super) fn zab_state(status: &Status, _: &Arguments) -> Value {
         client.map(|at| format!("{}:{}", at.host.as_deref().unwrap_or("0.0.0.0"), at.port));
     let zxid = status.pipeline.tree().last_zxid();
     json!({
-        "myid": id.0,
+        "myid": id,
         "is_leader": peer.leader == Some(id) && peer.epoch.is_some(),
         "quorum_address": address(|at| at.quorum_port),
         "election_address": address(|at| at.election_port),
         "client_address": client,
         "voting": peer.membership.is_voter(id),
         "last_zxid": zxid.to_string(),
-        "zab_epoch": zxid.epoch().0,
+        "zab_epoch": zxid.epoch(),
         "zab_counter": zxid.counter(),
         "zabstate": match (peer.leader, peer.epoch) {
             (None, _) => "election",

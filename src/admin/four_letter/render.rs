@@ -3,7 +3,7 @@
 use std::fmt::{self, Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::ids::{ServerId, SessionId};
+use base::ids::SessionId;
 use base::java_text::{Address, Double};
 use base::metrics::Value;
 use base::timestamp::JAVA_DATE;
@@ -52,7 +52,7 @@ pub(super) fn reply(
         Isro => out.write_str("rw"),
         // These also work on a leader that serves no clients. The responses are ClickHouse Keeper's.
         Rqld if matches!(role, Some(Role::Leader | Role::Follower)) => {
-            hand_over(Some(ServerId(status.server_id())));
+            hand_over(Some(status.server_id()));
             out.write_str("Sent leadership request to leader.")
         }
         Rqld => out.write_str("Failed to send leadership request to leader."),
@@ -83,12 +83,11 @@ pub(super) fn reply(
         }
         Wchc => {
             let groups = listings::watches_by_session(pipeline, bytes_max);
-            let groups = groups.map(|(session, paths)| (SessionId(session), paths));
             watches(groups, bytes_max, out)
         }
         Wchp => {
             let groups = listings::watches_by_path(pipeline, bytes_max);
-            let groups = groups.map(|(path, ids)| (path, ids.into_iter().map(SessionId)));
+            let groups = groups.map(|(path, ids)| (path, ids.into_iter()));
             watches(groups, bytes_max, out)
         }
         Hash => {
@@ -178,14 +177,14 @@ fn session(client: &Client, out: &mut String) -> fmt::Result {
     let Some(stats) = listings::session_stats(client) else {
         return Ok(());
     };
-    write!(out, ",sid=0x{:x}", stats.session_id)?;
+    write!(out, ",sid={}", stats.session_id)?;
     write!(out, ",lop={}", stats.last_operation)?;
     write!(out, ",est={}", stats.established.as_millis())?;
     write!(out, ",to={}", stats.session_timeout)?;
     if stats.last_cxid >= 0 {
         write!(out, ",lcxid=0x{:x}", stats.last_cxid)?;
     }
-    write!(out, ",lzxid=0x{:x}", stats.last_zxid)?;
+    write!(out, ",lzxid={}", stats.last_zxid)?;
     write!(out, ",lresp={}", stats.last_response_time)?;
     write!(out, ",llat={}", stats.last_latency)?;
     write!(out, ",minlat={}", stats.min_latency)?;
@@ -233,7 +232,7 @@ pub(super) fn ensemble(
     out: &mut String,
 ) -> fmt::Result {
     let settings = &status.config.ensemble;
-    let own = members.servers.get(&ServerId(status.server_id()));
+    let own = members.servers.get(&status.server_id());
     let is_observer = own.is_some_and(|own| own.role == membership::Role::Observer);
     let ports = |port: fn(&PeerAddress) -> u16| {
         let addresses = own.iter().flat_map(|own| &own.addresses);
@@ -258,11 +257,11 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     let [global, local] = listings::expiring_sessions(pipeline);
     let mut title = "Session";
     if let Some(local) = local {
-        sets("Local Session", local, SessionId, out)?;
+        sets("Local Session", local, |id| id, out)?;
         title = "Global Session";
     }
     if let Some(global) = global {
-        sets(title, global, SessionId, out)?;
+        sets(title, global, |id| id, out)?;
     } else {
         let mut known = Vec::from_iter(pipeline.tree().sessions());
         known.sort_unstable();
@@ -276,7 +275,7 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     let ephemerals = listings::ephemerals(pipeline, status.pools.listing_bytes_max());
     writeln!(out, "Sessions with Ephemerals ({}):", ephemerals.len())?;
     for (session, paths) in ephemerals {
-        writeln!(out, "0x{session:x}:")?;
+        writeln!(out, "{session}:")?;
         for path in paths {
             writeln!(out, "\t{path}")?;
         }

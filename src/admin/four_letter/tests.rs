@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::ids::{Epoch, SessionId};
+use base::ids::{Epoch, SessionId, Zxid};
 use base::time::{SessionTime, WallTime};
 use base::version;
 use pipeline::testing::{Rig, Wire, create, request, settings};
@@ -211,7 +211,7 @@ fn cons_and_crst() {
     stats.sent.store(4, Relaxed);
     stats.last_op.store(OpCode::PING.0, Relaxed);
     stats.last_xid.store(2, Relaxed);
-    stats.last_zxid.store(3, Relaxed);
+    stats.last_zxid.store(Zxid(3), Relaxed);
     stats.total_latency_ms.store(1, Relaxed);
     stats.max_latency_ms.store(2, Relaxed);
     assert_eq!(

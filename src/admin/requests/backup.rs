@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
 use datatree::access::{NEEDS_SUPER_USER, User};
 use datatree::tree::acl;
@@ -55,9 +56,9 @@ pub struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The log begins after this zxid.
-    pub purged: i64,
+    pub purged: Zxid,
     /// The last transaction in the tree, which holds only committed transactions.
-    pub applied: i64,
+    pub applied: Zxid,
     pub has_digest: bool,
     /// Of the tree at `applied`.
     pub digest: i64,
@@ -79,7 +80,7 @@ pub struct LogChunk<'a> {
 pub struct SnapshotChunk<'a> {
     /// This snapshot, or another connection's, is still being written or sent: ask again.
     pub is_pending: bool,
-    pub zxid: i64,
+    pub zxid: Zxid,
     pub nodes: i64,
     pub total_bytes: i64,
     #[serde(borrow)]
@@ -110,7 +111,7 @@ impl RemoteBackups {
         &self,
         status: &Status,
         request: &AdminRequest,
-        applied: i64,
+        applied: Zxid,
     ) -> Result<Vec<u8>, AdminError> {
         if !status.config.admin.snapshot_enabled {
             return Err(refused(
@@ -122,7 +123,7 @@ impl RemoteBackups {
         let Request { part, from, to } = jute::from_slice(&request.body)?;
         match part {
             Part::POSITION => Ok(jute::to_vec(&position(&status.backup, &status.log)?)?),
-            Part::LOG => log_chunk(&status.log, reader, from, to.min(applied)),
+            Part::LOG => log_chunk(&status.log, reader, Zxid(from), Zxid(to).min(applied)),
             Part::SNAPSHOT => snapshot_chunk(self.download_of(status, request, from)?, from),
             _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
         }
@@ -163,7 +164,7 @@ impl RemoteBackups {
 fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
     let identity = data_identity(&data.storage).map_err(refused)?;
     let tree = data.pipeline.tree();
-    let applied = tree.applied_zxid().0;
+    let applied = tree.applied_zxid();
     let digest = tree.digest_sum();
     drop(tree);
     // A member's tree may be ahead of its log.
@@ -183,8 +184,8 @@ fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
 fn log_chunk(
     log: &LogHandle,
     reader: User<'_>,
-    after: i64,
-    up_to: i64,
+    after: Zxid,
+    up_to: Zxid,
 ) -> Result<Vec<u8>, AdminError> {
     let Some(mut log) = log.read_after(after.min(up_to)) else {
         return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
@@ -207,7 +208,7 @@ fn log_chunk(
 fn snapshot_chunk(download: Option<Arc<Download>>, offset: i64) -> Result<Vec<u8>, AdminError> {
     let mut chunk = SnapshotChunk {
         is_pending: true,
-        zxid: 0,
+        zxid: Zxid::ZERO,
         nodes: 0,
         total_bytes: 0,
         bytes: Buffer::NULL,
@@ -225,7 +226,7 @@ fn snapshot_chunk(download: Option<Arc<Download>>, offset: i64) -> Result<Vec<u8
     read.map_err(|e| cannot_take(&e))?;
     chunk = SnapshotChunk {
         is_pending: false,
-        zxid: snapshot.zxid.0,
+        zxid: snapshot.zxid,
         nodes: snapshot.nodes as i64,
         total_bytes: snapshot.bytes as i64,
         bytes: Buffer::from(&bytes[..]),

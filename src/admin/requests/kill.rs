@@ -1,6 +1,5 @@
 //! The requests of `ferrokeeper session kill`.
 
-use base::ids::SessionId;
 use base::time::AsMillis;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
@@ -13,7 +12,7 @@ use crate::access::who;
 const NAME_BYTES_MAX: usize = 512;
 
 pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
-    let id = SessionId(jute::from_slice(&request.body)?);
+    let id = jute::from_slice(&request.body)?;
     let name = who(request);
     let killer = Killer {
         name: &name[..name.floor_char_boundary(NAME_BYTES_MAX)],

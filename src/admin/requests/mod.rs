@@ -90,7 +90,7 @@ fn execute(
     };
     let user = status.pipeline.user(&request.ids);
     let tree = status.pipeline.tree();
-    let applied = tree.applied_zxid().0;
+    let applied = tree.applied_zxid();
     user.authorize(right, tree).map_err(|why| match why {
         Forbidden::NoAdministrator => AdminError::Code(ErrorCode::NO_AUTH),
         Forbidden::ProtectedZnodes => AdminError::Refused(NEEDS_SUPER_USER.to_owned()),

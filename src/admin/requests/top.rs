@@ -54,7 +54,7 @@ fn describe(pipeline: &Pipeline, client: &Client) -> Option<TopConnection> {
     let (ephemerals, _) = pipeline.tree().ephemerals_size(session);
     Some(TopConnection {
         address: client.remote.to_string(),
-        session: session.0,
+        session: session,
         users: users(&client.ids()),
         received: client.stats.received.load(Ordering::Relaxed) as i64,
         queued: client.queued() as i64,
@@ -100,7 +100,7 @@ mod tests {
             }
         }
         let sessions = peers.iter().filter_map(|peer| peer.client.session());
-        let sessions = Vec::from_iter(sessions.map(|session| session.id.0));
+        let sessions = Vec::from_iter(sessions.map(|session| session.id));
         assert_eq!(pages, Vec::from_iter(sessions.chunks(2)));
     }
 }

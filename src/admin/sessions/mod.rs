@@ -35,7 +35,7 @@ pub struct Request {
     pub who: String,
     pub period: Period,
     /// Empty in the first round, whose response is a list of matches. The second gets a list of [`Entry`].
-    pub sessions: Vec<i64>,
+    pub sessions: Vec<SessionId>,
 }
 
 /// A greater match is more likely the session in question.
@@ -45,7 +45,7 @@ struct Match {
     is_notable: bool,
     #[serde(rename = "unix_ms")]
     time: WallTime,
-    session: i64,
+    session: SessionId,
 }
 
 /// The sessions that match a question, according to all members.
@@ -96,7 +96,7 @@ pub(crate) fn execute(status: &Status, body: &[u8], ids: &[Id]) -> Result<Vec<u8
 
 fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
-    let ids = Vec::from_iter(id.map(|id| id.0));
+    let ids = Vec::from_iter(id);
     let mut matches = Vec::new();
     for entry in scan(status, &ids).filter(|entry| period.contains(entry.time)) {
         if ids.contains(&entry.session) || is_match(&entry, who) {
@@ -126,12 +126,12 @@ fn is_match(entry: &Entry, who: &str) -> bool {
 }
 
 /// The entries of these sessions and of the server, without the paths that these identities could not discover.
-fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
+fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<Entry> {
     let sessions = &sessions[..sessions.len().min(SESSIONS_MAX)];
-    let mut by_session = BTreeMap::<i64, BTreeSet<Entry>>::new();
+    let mut by_session = BTreeMap::<SessionId, BTreeSet<Entry>>::new();
     for entry in scan(status, sessions) {
         let entries_max = match entry.session {
-            0 => SERVER_ENTRIES_MAX,
+            SessionId::NONE => SERVER_ENTRIES_MAX,
             session if sessions.contains(&session) => SESSION_ENTRIES_MAX,
             _ => continue,
         };
@@ -156,15 +156,15 @@ fn entries(status: &Status, sessions: &[i64], ids: &[Id]) -> Vec<Entry> {
 }
 
 /// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
-fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<> {
+fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = Entry> + use<> {
     let pipeline = &status.pipeline;
     let now = status.pipeline.now();
     let started_at = WallTime::now() - (now - SessionTime::ZERO);
-    let mut present = vec![Entry::new(started_at, 0, Event::Started)];
+    let mut present = vec![Entry::new(started_at, SessionId::NONE, Event::Started)];
     for client in pipeline.connections.all() {
         present.extend(client.entry(ConnectionState::Open, now));
     }
-    let living = |id: &i64| pipeline.sessions().get(SessionId(*id));
+    let living = |id: &SessionId| pipeline.sessions().get(*id);
     for session in sessions.iter().filter_map(living) {
         let mut record = session.record(SessionState::Alive);
         let tree = pipeline.tree();
@@ -172,7 +172,7 @@ fn scan(status: &Status, sessions: &[i64]) -> impl Iterator<Item = Entry> + use<
         record.set_ephemerals(tree.ephemerals_size(session.id).0, paths);
         present.push(Entry::new(
             WallTime::now(),
-            session.id.0,
+            session.id,
             Event::Session(record),
         ));
     }

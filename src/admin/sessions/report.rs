@@ -49,7 +49,7 @@ pub struct HistoryLine {
 }
 
 /// `is_partial`: the entries of some members are missing.
-pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionReport {
+pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> SessionReport {
     let of = |session| all.iter().filter(move |one| one.entry.session == session);
     let records = of(session).filter_map(|one| match &one.entry.event {
         Event::Session(record) => Some((record, one)),
@@ -73,7 +73,7 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
         last,
         is_killed: of(session).any(|one| matches!(one.entry.event, Event::Killed(_))),
         has_returned: of(session).any(|one| one.entry.event == Event::Refused),
-        of_servers: of(0).collect(),
+        of_servers: of(SessionId::NONE).collect(),
         is_partial,
     });
 
@@ -82,7 +82,7 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
     shown.extend(connections.into_iter().chain(end));
     let first_at = shown.first().map(|one| one.entry.time);
     let silent_since = heard_at.map(|heard_at| heard_at - record.timeout.0);
-    let meanwhile = BTreeSet::from_iter(of(0).filter(|one| {
+    let meanwhile = BTreeSet::from_iter(of(SessionId::NONE).filter(|one| {
         Some(one.entry.time) >= silent_since.max(first_at)
             && ended_at.is_none_or(|end| one.began_at() <= end)
     }));
@@ -91,7 +91,7 @@ pub fn explain(session: i64, all: &[Evidence], is_partial: bool) -> SessionRepor
     let admitted = of(session).filter(|one| one.entry.event != Event::Refused);
     let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.entry.users));
     SessionReport {
-        session: SessionId(session).to_string(),
+        session: session.to_string(),
         address: last.and_then(|one| one.entry.address),
         users: users.into_iter().cloned().collect(),
         record,

@@ -8,7 +8,11 @@ use base::time::{Millis, WallTime};
 use super::*;
 
 fn at(second: i64, server: i64, session: i64, event: Event) -> Evidence {
-    let mut entry = Entry::new(WallTime::from_millis(second * 1000), session, event);
+    let mut entry = Entry::new(
+        WallTime::from_millis(second * 1000),
+        SessionId(session),
+        event,
+    );
     entry.address = Some(([10, 0, 0, 7], 4711).into());
     Evidence {
         entry,
@@ -47,7 +51,7 @@ fn ended(state: SessionState) -> Evidence {
 /// Of a session with a timeout of 30 s that expired at second 130.
 fn cause(mut all: Vec<Evidence>, is_partial: bool) -> &'static str {
     all.push(ended(SessionState::Expired));
-    explain(1, &all, is_partial).cause
+    explain(SessionId(1), &all, is_partial).cause
 }
 
 #[test]
@@ -75,7 +79,7 @@ fn only_an_outage_that_the_client_suffered_is_blamed() {
 fn living_client_that_has_missed_a_ping_is_suspected() {
     let verdict = |heard_s| {
         let all = [lost(130, 1, Open, heard_s), ended(SessionState::Alive)];
-        explain(1, &all, false).verdict
+        explain(SessionId(1), &all, false).verdict
     };
     assert_eq!(verdict(120), "The session is alive.");
     assert!(verdict(110).contains("silent for 20 s of the timeout's 30 s"));

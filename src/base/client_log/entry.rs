@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use crate::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
+use crate::ids::SessionId;
 /// Entries sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {
     #[serde(rename = "unix_ms")]
     pub time: WallTime,
     /// Zero for an event of the server itself.
-    pub session: i64,
+    pub session: SessionId,
     pub event: Event,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
@@ -27,7 +28,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn new(time: WallTime, session: i64, event: Event) -> Entry {
+    pub fn new(time: WallTime, session: SessionId, event: Event) -> Entry {
         Entry {
             time,
             session,

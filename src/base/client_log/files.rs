@@ -67,6 +67,7 @@ pub fn read(data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::ids::SessionId;
     use crate::time::WallTime;
 
     fn data_dir() -> tempfile::TempDir {
@@ -80,7 +81,7 @@ mod tests {
         let dir = data_dir();
         let lines = b"0x2 10\n\xff\n{\"unix";
         append(&dir.path().join(ROUTINE), lines).unwrap();
-        let mut new = Entry::new(WallTime::from_millis(1), 3, Event::Connected);
+        let mut new = Entry::new(WallTime::from_millis(1), SessionId(3), Event::Connected);
         new.users.push("sasl:eve\n0x4 10.0.0.7:3 forged".to_owned());
         write(dir.path(), std::slice::from_ref(&new)).unwrap();
         assert_eq!(Vec::from_iter(read(dir.path())), [new]);
@@ -90,7 +91,7 @@ mod tests {
     fn routine_entries_are_rotated_out_and_leave_the_incidents() {
         let dir = data_dir();
         let mut entries = [Event::Connected, Event::Refused]
-            .map(|event| Entry::new(WallTime::from_millis(1), 1, event));
+            .map(|event| Entry::new(WallTime::from_millis(1), SessionId(1), event));
         entries[0].is_of_expiry = true;
         write(dir.path(), &entries).unwrap();
         let mut full = vec![b'x'; FILE_BYTES_MAX as usize];

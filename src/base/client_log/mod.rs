@@ -16,7 +16,6 @@ pub use entry::{
 };
 pub use files::read;
 
-use crate::ids::SessionId;
 use crate::locks::Mutex;
 
 /// Memory limit for entries waiting to be written. While the disk is stalled or full, further entries are dropped.
@@ -62,7 +61,7 @@ impl ClientLog {
         let connection = entry.describe_connection().unwrap_or_default();
         tracing::info!(
             "session {} has expired. At this server, {connection}",
-            SessionId(entry.session)
+            entry.session
         );
         entry.is_of_expiry = true;
         self.push(entry);
@@ -106,6 +105,7 @@ fn size(name: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use crate::ids::SessionId;
     use crate::time::WallTime;
 
     use super::*;
@@ -114,7 +114,7 @@ mod tests {
     fn unwritten_entries_are_bounded_and_a_failed_write_frees_them() {
         let client_log = ClientLog::default();
         let nowhere = Path::new("/dev/null");
-        let refusal = |ms| Entry::new(WallTime::from_millis(ms), 1, Event::Refused);
+        let refusal = |ms| Entry::new(WallTime::from_millis(ms), SessionId(1), Event::Refused);
         (0..100_000).for_each(|ms| client_log.push(refusal(ms)));
         let fitting = WAITING_BYTES_MAX.div_ceil(size_of::<Entry>());
         assert_eq!(client_log.entries(nowhere).count(), fitting);

@@ -185,9 +185,9 @@ impl fmt::Display for Event {
             Event::HandedOver { successor } => {
                 write!(f, "took part in a hand-over to server {successor}")
             }
-            Event::Elected { epoch } => write!(f, "became the leader of epoch {}", epoch.0),
+            Event::Elected { epoch } => write!(f, "became the leader of epoch {epoch}"),
             Event::JoinedLeader { leader, epoch } => {
-                write!(f, "joined server {leader}, the leader of epoch {}", epoch.0)
+                write!(f, "joined server {leader}, the leader of epoch {epoch}")
             }
             Event::LearnerJoined { member } => write!(f, "brought server {member} up to date"),
             Event::Connected { member } => write!(f, "connected to server {member}"),

@@ -20,6 +20,7 @@ pub use event::{Event, EventKind, Severity, Text};
 use serde::{Deserialize, Serialize};
 
 use crate::client_log::{self, ClientLog, Entry, Outage};
+use crate::ids::SessionId;
 use crate::locks::{Mutex, MutexGuard, Rank};
 use crate::time::WallTime;
 
@@ -67,7 +68,8 @@ impl Events {
         let time = WallTime::now();
         if let Event::Outage { outage, length } = event {
             let outage = client_log::Event::Outage(outage, length);
-            self.client_log.push(Entry::new(time, 0, outage));
+            self.client_log
+                .push(Entry::new(time, SessionId::NONE, outage));
         }
         let mut records = self.records.lock();
         let is_same_kind = |record: &Record| record.event.kind() == event.kind();

@@ -28,8 +28,9 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::ids::ServerId;
 /// Set once the configuration is read.
-static MY_ID: OnceLock<i64> = OnceLock::new();
+static MY_ID: OnceLock<ServerId> = OnceLock::new();
 
 crate::named_enum! {
     /// From `--log-format` or `FERROKEEPER_LOG_FORMAT`.
@@ -58,7 +59,7 @@ pub fn begin(level: &str, shape: LogFormat) {
 }
 
 /// Sets the member id that appears in all later log lines.
-pub fn set_my_id(id: i64) {
+pub fn set_my_id(id: ServerId) {
     // If called twice, the first id wins.
     let _ = MY_ID.set(id);
 }
@@ -158,7 +159,7 @@ where
 
 struct Line<'a> {
     time: WallTime,
-    my_id: Option<i64>,
+    my_id: Option<ServerId>,
     level: &'a str,
     thread: &'a str,
     logger: &'a str,
@@ -264,7 +265,7 @@ mod tests {
     fn line(said: &EventText) -> Line<'_> {
         Line {
             time: WallTime::from_millis(1_795_235_426_042),
-            my_id: Some(3),
+            my_id: Some(ServerId(3)),
             level: "INFO",
             thread: "main",
             logger: "server::mod",

@@ -11,7 +11,7 @@ use crate::Event;
 pub fn stat_lines(stat: &Stat) -> String {
     let date = |unix_ms| WallTime::from_millis(unix_ms).local(JAVA_DATE);
     format!(
-        "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\n\
+        "cZxid = {}\nctime = {}\nmZxid = {}\nmtime = {}\npZxid = {}\ncversion = {}\n\
          dataVersion = {}\naclVersion = {}\nephemeralOwner = 0x{:x}\ndataLength = {}\nnumChildren = {}",
         stat.czxid,
         date(stat.ctime),
@@ -28,17 +28,16 @@ pub fn stat_lines(stat: &Stat) -> String {
 }
 
 pub fn stat_json(stat: &Stat) -> Value {
-    let hex = |number: i64| format!("0x{number:x}");
     json!({
-        "czxid": hex(stat.czxid),
-        "mzxid": hex(stat.mzxid),
-        "pzxid": hex(stat.pzxid),
+        "czxid": stat.czxid.to_string(),
+        "mzxid": stat.mzxid.to_string(),
+        "pzxid": stat.pzxid.to_string(),
         "ctime": stat.ctime,
         "mtime": stat.mtime,
         "version": stat.version,
         "cversion": stat.cversion,
         "aversion": stat.aversion,
-        "ephemeralOwner": hex(stat.ephemeral_owner),
+        "ephemeralOwner": format!("{:#x}", stat.ephemeral_owner),
         "dataLength": stat.data_length,
         "numChildren": stat.num_children,
     })
@@ -59,7 +58,7 @@ pub fn event_json(event: &Event) -> Value {
     json!({
         "event": java_name(event.kind.name()),
         "path": event.path,
-        "zxid": format!("0x{:x}", event.zxid),
+        "zxid": event.zxid.to_string(),
         "state": java_name(event.state.name()),
     })
 }

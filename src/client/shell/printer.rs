@@ -208,12 +208,14 @@ fn event_text(event: &Event) -> String {
         java_name(event.state.name()),
         java_name(event.kind.name()),
         event.path.as_deref().unwrap_or("null"),
-        event.zxid
+        event.zxid.0
     )
 }
 
 #[cfg(test)]
 mod tests {
+    use base::ids::Zxid;
+
     use super::*;
 
     #[test]
@@ -232,7 +234,7 @@ mod tests {
             state: proto::KeeperState::SYNC_CONNECTED,
             kind: EventType::NODE_CREATED,
             path: Some("/a".to_owned()),
-            zxid: 1,
+            zxid: Zxid(1),
         });
         assert_eq!(printed.try_iter().count(), 0);
         printer.line("a later result");

@@ -14,7 +14,7 @@ use crate::{Config, ConfigError, ElectionPort, Ensemble, Membership, Role};
 pub(crate) const MY_ID: &str = "myid";
 
 pub(super) fn ensemble(
-    server_id: Option<i64>,
+    server_id: Option<ServerId>,
     membership: &Membership,
     is_distributed: bool,
     tick: Duration,
@@ -104,14 +104,14 @@ fn count_of(name: &str, is_distributed: bool, r: &mut Reader<'_>) -> u32 {
     r.int(name, 0, allowed, "a number of ticks").max(0) as u32
 }
 
-fn role(server_id: Option<i64>, membership: &Membership, r: &mut Reader<'_>) -> Role {
+fn role(server_id: Option<ServerId>, membership: &Membership, r: &mut Reader<'_>) -> Role {
     let name = r.text("peerType").unwrap_or("participant");
     let configured = Role::parse(&name.to_ascii_lowercase()).unwrap_or_else(|| {
         let message = format!("Unrecognised peertype: {name}. Choose participant or observer");
         r.error("peerType", message);
         Role::Participant
     });
-    let own = server_id.and_then(|id| membership.servers.get(&ServerId(id)));
+    let own = server_id.and_then(|id| membership.servers.get(&id));
     let listed = own.map_or(Role::Participant, |own| own.role);
     if listed != configured {
         let upper = |role: Role| role.to_string().to_uppercase();
@@ -129,7 +129,7 @@ fn role(server_id: Option<i64>, membership: &Membership, r: &mut Reader<'_>) -> 
 /// id.
 pub(super) fn check_extended_server_ids(config: &Config, r: &mut Reader<'_>) {
     if config.extended_types_enabled
-        && let Some(id) = config.server_id.filter(|id| *id > 254)
+        && let Some(id) = config.server_id.filter(|id| id.0 > 254)
     {
         let message = format!(
             "server ids must be at most 254 with extendedTypesEnabled=true, this one is {id}"

@@ -15,7 +15,7 @@ mod tls;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::AsMillis;
 use proto::membership::MembershipError;
@@ -35,9 +35,9 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Files {
     source: ConfigSource,
-    server_id: Option<i64>,
+    server_id: Option<ServerId>,
     /// The version of the membership.
-    version: i64,
+    version: Zxid,
     last_seen: Option<Membership>,
     /// This server's line, in case the membership does not list it.
     own: Option<ServerLine>,
@@ -72,9 +72,9 @@ impl Config {
                 properties: Vec::new(),
             },
             server_id,
-            version: dynamic.map_or(0, |file| dynamic::version_of(&file.name)),
+            version: dynamic.map_or(Zxid::ZERO, |file| dynamic::version_of(&file.name)),
             last_seen,
-            own: own.and_then(|mut own| own.servers.remove(&ServerId(server_id?))),
+            own: own.and_then(|mut own| own.servers.remove(&server_id?)),
         };
         finish(files, &settings, diagnostics)
     }
@@ -210,7 +210,7 @@ fn drop_superseded(
     );
     diagnostics.general(Level::Warn, text);
     let id = my_id(sources, &mut Diagnostics::default());
-    let own_line = |text: &str| Membership::part(text).ok()?.servers.remove(&ServerId(id?));
+    let own_line = |text: &str| Membership::part(text).ok()?.servers.remove(&id?);
     let in_file = |file: &SourceFile| own_line(&String::from_utf8_lossy(&file.bytes));
     let current = std::iter::once(dynamic).chain(&sources.own);
     let mut own: Vec<ServerLine> = current.filter_map(in_file).collect();
@@ -250,12 +250,12 @@ fn members_of(
     read(&String::from_utf8_lossy(bytes)).map_err(report).ok()
 }
 
-fn my_id(sources: &Sources, diagnostics: &mut Diagnostics) -> Option<i64> {
+fn my_id(sources: &Sources, diagnostics: &mut Diagnostics) -> Option<ServerId> {
     let SourceFile { name, bytes } = sources.my_id.as_ref()?;
     let text = String::from_utf8_lossy(bytes);
     let first = text.lines().next().unwrap_or_default();
     let report = |_| diagnostics.syntax_error(name, 1, format!("serverid {first} is not a number"));
-    first.parse().map_err(report).ok()
+    first.parse().map(ServerId).map_err(report).ok()
 }
 
 /// Reads the whole configuration. Continues after an error, so that one run reports all errors.
@@ -265,7 +265,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let standalone_enabled = r.boolean("standaloneEnabled", true);
     let mut membership = membership::read(standalone_enabled, r);
     membership.version = files.version;
-    let listed = server_id.and_then(|id| membership.servers.get(&ServerId(id)));
+    let listed = server_id.and_then(|id| membership.servers.get(&id));
     let unlisted = files.own.filter(|_| listed.is_none());
     let own = listed.or(unlisted
         .as_ref()

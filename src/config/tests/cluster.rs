@@ -1,6 +1,6 @@
 //! Server lines, dynamic files, and the choice between standalone and ensemble.
 
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use proto::membership::Membership;
 
 use super::*;
@@ -51,7 +51,7 @@ fn a_single_server_line_runs_standalone_on_its_client_port() {
             port: 2181
         })
     );
-    assert_eq!(config.server_id, Some(1));
+    assert_eq!(config.server_id, Some(ServerId(1)));
     assert!(!config.is_distributed());
     let standalone: Vec<_> = notices
         .iter()
@@ -288,7 +288,10 @@ fn proposed_membership_is_read_with_dynamic_file() {
         .0
         .last_seen
         .unwrap();
-    assert_eq!((last_seen.version, last_seen.servers.len()), (0x20, 2));
+    assert_eq!(
+        (last_seen.version, last_seen.servers.len()),
+        (Zxid(0x20), 2)
+    );
     let error = with("server.1=a:1:2\nversion=xyz").unwrap_err().to_string();
     assert_eq!(
         error,

@@ -134,7 +134,7 @@ fn files_are_loaded_or_reported_missing() {
     std::fs::write(&path, &text).unwrap();
     std::fs::write(dir.path().join("myid"), "7").unwrap();
     let (config, _) = Config::load(&path, &none).unwrap();
-    assert_eq!(config.server_id, Some(7));
+    assert_eq!(config.server_id, Some(ServerId(7)));
 
     std::fs::write(
         &path,

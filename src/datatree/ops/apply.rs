@@ -1,7 +1,6 @@
 //! Applies transactions to the tree. Newly committed transactions and log replay use the same code.
 
 use base::hooks;
-use base::ids::SessionId;
 use proto::OpCode;
 use proto::txn::{ErrorTxn, TxnDigest, TxnHeader};
 
@@ -23,13 +22,13 @@ pub fn apply<'a>(
     let mut cx = Apply {
         tree,
         listener,
-        session: SessionId(header.client_id),
+        session: header.client_id,
         zxid: header.zxid,
         time: header.time(),
     };
     let applied = apply_one(&mut cx, header.op, &mut body)?;
     let digest: Option<TxnDigest> = jute::read(&mut body).ok();
-    tree.finish_txn(base::ids::Zxid(header.zxid), digest);
+    tree.finish_txn(header.zxid, digest);
     Ok((header, applied))
 }
 

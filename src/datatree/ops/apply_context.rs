@@ -1,6 +1,6 @@
 //! The context for applying a transaction, and the change events reported to watchers.
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use jute::{Buffer, Text};
@@ -34,7 +34,7 @@ pub enum Change<'a> {
 pub trait ChangeListener {
     /// Returns false if there are no watches, in which case changes need not be reported.
     fn is_watching(&self) -> bool;
-    fn changed(&mut self, zxid: i64, change: Change<'_>);
+    fn changed(&mut self, zxid: Zxid, change: Change<'_>);
     /// The two TTL callbacks are invoked even if there are no watches.
     fn ttl_node_created(&mut self) {}
     fn ttl_node_deleted(&mut self) {}
@@ -48,7 +48,7 @@ impl ChangeListener for Unwatched {
         false
     }
 
-    fn changed(&mut self, _zxid: i64, _change: Change<'_>) {}
+    fn changed(&mut self, _zxid: Zxid, _change: Change<'_>) {}
 }
 
 /// The result of a transaction, for the client that requested it.
@@ -79,7 +79,7 @@ pub(super) struct Apply<'t, O: ChangeListener> {
     pub tree: &'t mut Tree,
     pub listener: &'t mut O,
     pub session: SessionId,
-    pub zxid: i64,
+    pub zxid: Zxid,
     pub time: WallTime,
 }
 

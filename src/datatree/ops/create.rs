@@ -1,5 +1,6 @@
 //! create, create2, createContainer and createTTL, as single requests and in a multi.
 
+use base::ids::SessionId;
 use base::time::{AsMillis, millis};
 use jute::{Buffer, Text};
 use proto::client::CreateRequest;
@@ -102,7 +103,7 @@ pub(super) fn check(
     let kind = match op {
         OpCode::CREATE_CONTAINER => Kind::Container,
         OpCode::CREATE_TTL => Kind::Ttl(millis(ttl)),
-        _ if is_ephemeral(flags) => Kind::Ephemeral(ctx.session.0),
+        _ if is_ephemeral(flags) => Kind::Ephemeral(ctx.session),
         _ => Kind::Persistent,
     };
     let mut bytes = ctx.tree.new_acl_bytes(&acl);
@@ -169,7 +170,7 @@ pub(super) struct New<'a> {
 /// Reads any create transaction of this session.
 pub(super) fn read<'a>(
     op: OpCode,
-    session: i64,
+    session: SessionId,
     body: &mut &'a [u8],
 ) -> Result<New<'a>, jute::Error> {
     let (path, data, acl) = jute::read(body)?;
@@ -200,7 +201,7 @@ pub(super) fn apply<'a>(
     op: OpCode,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
-    let new = read(op, cx.session.0, body)?;
+    let new = read(op, cx.session, body)?;
     let acl = match new.acl.as_deref() {
         Some([only]) if super::write_context::is_open(only) => cx.tree.open_acl(),
         list => AclList::from_iter(list.unwrap_or_default().iter().map(acl::from_wire)),

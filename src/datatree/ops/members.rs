@@ -3,7 +3,7 @@
 //! Must not depend on how a change is propagated to members. Corresponds to the queries that Java's
 //! `PrepRequestProcessor` makes to `QuorumPeer` and `Leader`.
 
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use proto::membership::Membership;
 use proto::membership::change::Limits;
 
@@ -12,7 +12,7 @@ pub struct Members {
     pub limits: Limits,
     is_quorum: QuorumRule,
     /// The version of the active configuration.
-    committed: i64,
+    committed: Zxid,
     /// The newest configuration, even if its transaction is not proposed yet.
     last_seen: Membership,
     /// Followers that are synced with the leader.

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::BuildHasher;
 
 use base::hashing::RandomState;
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use hashbrown::hash_table::Entry;
 use hashbrown::{HashMap, HashTable};
@@ -32,7 +32,7 @@ impl ChangeRecord {
         kind: Kind,
         acl: AclList,
         data_len: usize,
-        zxid: i64,
+        zxid: Zxid,
         time: WallTime,
     ) -> ChangeRecord {
         ChangeRecord {
@@ -55,7 +55,7 @@ impl ChangeRecord {
     }
 
     /// The owning session, if the znode exists and is ephemeral.
-    fn ephemeral_session(&self) -> Option<i64> {
+    fn ephemeral_session(&self) -> Option<SessionId> {
         match self.kind {
             Kind::Ephemeral(owner) if self.exists => Some(owner),
             _ => None,
@@ -96,9 +96,9 @@ pub struct Pending {
     newest: HashTable<u64>,
     /// (session, sequence number) of each change to an ephemeral, so that closing a session scans only that session's
     /// changes.
-    ephemerals: BTreeSet<(i64, u64)>,
+    ephemerals: BTreeSet<(SessionId, u64)>,
     /// Per session, the outstanding deltas to the ephemeral count and the total path length.
-    growth: HashMap<i64, (isize, isize), RandomState>,
+    growth: HashMap<SessionId, (isize, isize), RandomState>,
     seed: RandomState,
     spare_paths: Vec<String>,
     /// Set while a request is being validated.
@@ -110,7 +110,7 @@ pub struct Pending {
 }
 
 struct OutstandingChange {
-    zxid: i64,
+    zxid: Zxid,
     hash: u64,
     path: String,
     node: ChangeRecord,
@@ -185,7 +185,7 @@ impl Pending {
     pub fn put(
         &mut self,
         tree: &Tree,
-        zxid: i64,
+        zxid: Zxid,
         path: &str,
         mut change: ChangeRecord,
         effect: Effect<'_>,
@@ -253,7 +253,7 @@ impl Pending {
     /// The bytes that all outstanding changes will add to the tree's content.
     pub(crate) fn tree_growth(&mut self, tree: &Tree) -> isize {
         // Some of the changes may already have been applied.
-        self.applied(tree.applied_zxid().0);
+        self.applied(tree.applied_zxid());
         let oldest = self.changes.front();
         oldest.map_or(0, |oldest| self.added_bytes - oldest.added_before)
     }
@@ -300,7 +300,7 @@ impl Pending {
     }
 
     /// Drops the changes up to `zxid`. Call once the tree has applied them.
-    pub fn applied(&mut self, zxid: i64) {
+    pub fn applied(&mut self, zxid: Zxid) {
         while self.changes.front().is_some_and(|first| first.zxid <= zxid)
             && let Some(outstanding) = self.changes.pop_front()
         {
@@ -322,7 +322,7 @@ impl Pending {
     }
 
     /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change leaves the queue.
-    fn count_ephemeral(&mut self, zxid: i64, path: &str, node: &ChangeRecord, sign: isize) {
+    fn count_ephemeral(&mut self, zxid: Zxid, path: &str, node: &ChangeRecord, sign: isize) {
         let Kind::Ephemeral(owner) = node.kind else {
             return;
         };
@@ -341,9 +341,9 @@ impl Pending {
     /// The number of ephemerals that a session will have, and the total length of their paths.
     pub fn ephemerals_size(&mut self, tree: &Tree, session: SessionId) -> (usize, usize) {
         // Some of the changes may already have been applied.
-        self.applied(tree.applied_zxid().0);
+        self.applied(tree.applied_zxid());
         let (count, bytes) = tree.ephemerals_size(session);
-        let (more, more_bytes) = self.growth.get(&session.0).copied().unwrap_or_default();
+        let (more, more_bytes) = self.growth.get(&session).copied().unwrap_or_default();
         (
             count.saturating_add_signed(more),
             bytes.saturating_add_signed(more_bytes),
@@ -368,14 +368,14 @@ impl Pending {
         let is_still_owned = |path: &str| {
             let outstanding = self.latest_change(self.hash(path), path);
             outstanding
-                .is_none_or(|outstanding| outstanding.node.ephemeral_session() == Some(session.0))
+                .is_none_or(|outstanding| outstanding.node.ephemeral_session() == Some(session))
         };
         let mut paths: Vec<String> = tree
             .ephemerals_of(session)
             .map(|id| tree.path_of(id))
             .filter(|path| is_still_owned(path))
             .collect();
-        let session_range = (session.0, 0)..=(session.0, u64::MAX);
+        let session_range = (session, 0)..=(session, u64::MAX);
         for (_, number) in self.ephemerals.range(session_range) {
             let OutstandingChange {
                 path, node, hash, ..
@@ -491,7 +491,7 @@ mod tests {
             },
             ..node
         };
-        pending.put(tree, zxid, PATH, node, Effect::StatFields);
+        pending.put(tree, Zxid(zxid), PATH, node, Effect::StatFields);
     }
 
     fn version(pending: &Pending, tree: &Tree) -> i32 {
@@ -515,7 +515,7 @@ mod tests {
         pending.roll_back();
         assert_eq!((version(&pending, &tree), pending.len()), (11, 1));
         assert_eq!(pending.digest(&tree), digest);
-        pending.applied(1);
+        pending.applied(Zxid(1));
         assert_eq!(version(&pending, &tree), 0);
     }
 
@@ -526,13 +526,13 @@ mod tests {
         for zxid in 1..=3 {
             outstanding(&mut pending, &tree, zxid, 10 + zxid as i32);
         }
-        pending.applied(2);
+        pending.applied(Zxid(2));
         assert_eq!((version(&pending, &tree), pending.len()), (13, 1));
         pending.begin();
         outstanding(&mut pending, &tree, 4, 14);
         pending.roll_back();
         assert_eq!(version(&pending, &tree), 13);
-        pending.applied(3);
+        pending.applied(Zxid(3));
         assert!(pending.is_empty());
         assert_eq!(version(&pending, &tree), 0);
     }

@@ -6,7 +6,7 @@
 //! What Java accepts is accepted, also a voter that is absent: Kubernetes operators and scripts add members before they
 //! run, and while a quorum remains the change can be undone. The log warns, and `ferrokeeper ensemble add` is stricter.
 
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use proto::client::ReconfigRequest;
 use proto::membership::Membership;
 use proto::membership::change::{self, ChangeError};
@@ -144,7 +144,7 @@ fn next_members(
         return Err(ErrorCode::RECONFIG_IN_PROGRESS.into());
     }
     let last = members.last_seen();
-    if request.cur_config_id != -1 && request.cur_config_id != last.version {
+    if request.cur_config_id != Zxid::NONE && request.cur_config_id != last.version {
         let why = format!(
             "the version is {:x}, not {:x}",
             last.version, request.cur_config_id

@@ -4,7 +4,7 @@
 //! Decodes the same records as [`apply`](super::apply()). Corresponds to Java's `SerializeUtils.deserializeTxn`, as
 //! called by `Follower`.
 
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use jute::Error;
 use proto::OpCode;
 use proto::txn::{CreateSessionTxn, DeleteTxn, ErrorTxn, SetAclTxn, SetDataTxn, TxnHeader};
@@ -28,8 +28,8 @@ pub enum Invalid {
 pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
     let mut body = bytes;
     let header: TxnHeader = jute::read(&mut body).map_err(Invalid::Header)?;
-    if header.zxid != zxid.0 {
-        return Err(Invalid::Zxid(Zxid(header.zxid)));
+    if header.zxid != zxid {
+        return Err(Invalid::Zxid(header.zxid));
     }
     let op = header.op;
     record(op, &mut body).map_err(|error| Invalid::Record { op, error })
@@ -38,7 +38,7 @@ pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
 pub(super) fn record(op: OpCode, body: &mut &[u8]) -> Result<(), Error> {
     match op {
         OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
-            create::read(op, 0, body).map(drop)
+            create::read(op, SessionId::NONE, body).map(drop)
         }
         OpCode::DELETE | OpCode::DELETE_CONTAINER => read::<DeleteTxn<'_>>(body),
         OpCode::SET_DATA | OpCode::RECONFIG => read::<SetDataTxn<'_>>(body),
@@ -74,9 +74,9 @@ mod tests {
 
     fn txn(op: OpCode, record: &impl Serialize) -> Vec<u8> {
         let header = TxnHeader {
-            client_id: 5,
+            client_id: SessionId(5),
             cxid: 1,
-            zxid: ZXID.0,
+            zxid: ZXID,
             time: 1,
             op,
         };

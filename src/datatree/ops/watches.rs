@@ -1,5 +1,6 @@
 //! addWatch, removeWatches, checkWatches, setWatches and setWatches2.
 
+use base::ids::Zxid;
 use jute::Text;
 use proto::client::{ReplyHeader, SetWatches2, WatcherEvent};
 use proto::{ErrorCode, EventType, KeeperState};
@@ -120,11 +121,11 @@ fn paths<'a, 'b>(list: &'a Option<Vec<Text<'b>>>) -> Result<&'a [Text<'b>], Erro
 }
 
 fn catch_up(events: &mut Vec<u8>, kind: EventType, path: &str) {
-    put_event(events, -1, kind, path);
+    put_event(events, Zxid::NONE, kind, path);
 }
 
 /// Appends a framed watch notification.
-pub fn put_event(out: &mut Vec<u8>, zxid: i64, kind: EventType, path: &str) {
+pub fn put_event(out: &mut Vec<u8>, zxid: Zxid, kind: EventType, path: &str) {
     let xid = base::ids::Xid::NOTIFICATION.0;
     let err = ErrorCode::OK;
     let state = KeeperState::SYNC_CONNECTED;

@@ -33,7 +33,7 @@ pub fn write(
 ) -> Written {
     let start = out.len();
     let header = TxnHeader {
-        client_id: ctx.session.0,
+        client_id: ctx.session,
         cxid,
         zxid: ctx.zxid,
         time: ctx.time.as_millis(),

@@ -1,6 +1,6 @@
 //! The context, helpers and error type for validating a write.
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use proto::{Acl, ErrorCode};
 
@@ -22,7 +22,7 @@ pub struct WriteContext<'a> {
     /// The error if the session cannot own ephemerals, which requires a global session.
     pub ephemeral_error: Option<ErrorCode>,
     pub ids: &'a [Id],
-    pub zxid: i64,
+    pub zxid: Zxid,
     /// Wall clock; the same for every part of a multi.
     pub time: WallTime,
     /// The request was forwarded by a learner, which waits for a transaction even if the request is malformed.

@@ -11,13 +11,13 @@ pub mod password;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
+    AtomicBool, AtomicI32, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
 use std::time::Duration;
 
 use base::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
 use base::hashing::RandomState;
-use base::ids::{ConnId, LinkId, SessionId, Zxid};
+use base::ids::{AtomicZxid, ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
 use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
@@ -44,7 +44,7 @@ pub struct Session {
     /// On a leader: where the session's writes come from, see [`Owner`].
     owner: AtomicU64,
     /// On a leader: the last prepared zxid when the session last resumed, or [`NOT_RESUMED`].
-    resumed_at: AtomicI64,
+    resumed_at: AtomicZxid,
     /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255 if unknown.
     server_byte: AtomicU16,
     /// No member is known to have heard the client after this time. Outlives roles, unlike the expiry.
@@ -95,7 +95,7 @@ pub struct Origin {
 }
 
 /// The session has had one connection in this epoch.
-const NOT_RESUMED: i64 = i64::MIN;
+const NOT_RESUMED: Zxid = Zxid(i64::MIN);
 /// In place of an [`Owner`]: no server may write in the session.
 const REVOKED: u64 = u64::MAX;
 
@@ -132,7 +132,7 @@ impl Session {
         {
             log.push_expired(*entry);
         }
-        log.push(Entry::new(time, self.id.0, Event::Session(record)));
+        log.push(Entry::new(time, self.id, Event::Session(record)));
     }
 
     pub fn set_owner(&self, owner: Owner) {
@@ -160,13 +160,13 @@ impl Session {
     pub fn move_to(&self, link: LinkId, server_byte: Option<u8>, prepared: Zxid) {
         self.set_owner(Owner::Link(link));
         self.set_server_byte(server_byte);
-        self.resumed_at.store(prepared.0, Ordering::Relaxed);
+        self.resumed_at.store(prepared, Ordering::Relaxed);
     }
 
     /// The same at this server.
     pub fn move_here(&self, prepared: Zxid) {
         self.set_owner(Owner::Here);
-        self.resumed_at.store(prepared.0, Ordering::Relaxed);
+        self.resumed_at.store(prepared, Ordering::Relaxed);
     }
 
     /// Whether the session last resumed at another server than this learner, and after `zxid` was prepared.
@@ -177,7 +177,7 @@ impl Session {
         zxid: Zxid,
     ) -> bool {
         let owner_byte = u8::try_from(self.server_byte.load(Ordering::Relaxed)).ok();
-        self.resumed_at.load(Ordering::Relaxed) >= zxid.0
+        self.resumed_at.load(Ordering::Relaxed) >= zxid
             && (self.has_other_owner(Owner::Link(link)) || owner_byte != server_byte)
     }
 
@@ -209,7 +209,7 @@ impl Session {
         owner != Owner::Here.code()
             && !self.is_revoked()
             && is_same_server == Some(true)
-            && origin.joined_at.0 > resumed_at
+            && origin.joined_at > resumed_at
     }
 
     /// Takes ownership if there is no owner yet. Returns false if the session has another owner.
@@ -482,7 +482,7 @@ impl Sessions {
             timeout_ms: AtomicI32::new(timeout.millis_i32()),
             expires_at: AtomicTime::new(expires),
             check_at: AtomicTime::new(expires),
-            resumed_at: AtomicI64::new(NOT_RESUMED),
+            resumed_at: AtomicZxid::new(NOT_RESUMED),
             server_byte: AtomicU16::new(u16::MAX),
             heard_at: AtomicTime::new(now),
             touched_at: AtomicTime::new(SessionTime::MIN),

@@ -335,7 +335,7 @@ mod tests {
             acl,
             kind: Kind::Persistent,
             parent_cversion: -1,
-            zxid,
+            zxid: Zxid(zxid),
             time: WallTime::ZERO,
         });
         tree.set_last_zxid(Zxid(zxid));
@@ -348,7 +348,7 @@ mod tests {
         ImageInProgress::begin(&mut tree).end(&tree, &mut store);
         create(&mut tree, "/a", 1);
         let id = tree.find("/a").unwrap();
-        tree.delete(id, 2);
+        tree.delete(id, Zxid(2));
         let mut image = ImageInProgress::begin(&mut tree);
         assert!(image.image.removed.is_empty());
         image.take(&tree, usize::MAX);
@@ -361,7 +361,7 @@ mod tests {
         let mut tree = Tree::new(true);
         tree.add_session(SessionId(7), millis(4000));
         (0..9000).for_each(|n| create(&mut tree, &format!("/{n}"), 1));
-        (0..8999).for_each(|n| tree.delete(tree.find(&format!("/{n}")).unwrap(), 2));
+        (0..8999).for_each(|n| tree.delete(tree.find(&format!("/{n}")).unwrap(), Zxid(2)));
         ImageInProgress::begin(&mut tree).end(&tree, &mut Store::new());
         assert_eq!(tree.mark_all(0, u32::MAX), None);
         let whole = ImageInProgress::begin(&mut tree);
@@ -438,10 +438,10 @@ mod tests {
                     Step::Create(n) => create(&mut tree, &path(n), zxid),
                     Step::Set(n, v) => if let Some(id) = tree.find(&path(n)) {
                         let version = tree.node(id).version + 1;
-                        tree.set_data(id, Some(&vec![v; v as usize]), version, zxid, WallTime::ZERO);
+                        tree.set_data(id, Some(&vec![v; v as usize]), version, Zxid( zxid), WallTime::ZERO);
                     },
                     Step::Delete(n) => match tree.find(&path(n)) {
-                        Some(id) if tree.node(id).child_count() == 0 => tree.delete(id, zxid),
+                        Some(id) if tree.node(id).child_count() == 0 => tree.delete(id, Zxid(zxid)),
                         _ => {}
                     },
                     Step::Begin => {

@@ -71,7 +71,7 @@ impl Cursor {
         let node = tree.slab.get(id);
         let was_visited = |word: &u64| word >> (id.0 % 64) & 1 == 1;
         node.is_live()
-            && (node.czxid <= self.as_of.0 || id == NodeId::ROOT)
+            && (node.czxid <= self.as_of || id == NodeId::ROOT)
             && !self.visited.get(id.0 as usize / 64).is_none_or(was_visited)
     }
 }
@@ -91,7 +91,7 @@ mod tests {
             acl: tree.open_acl(),
             kind: Kind::Persistent,
             parent_cversion: -1,
-            zxid: 0,
+            zxid: Zxid::ZERO,
             time: WallTime::ZERO,
         };
         tree.create(node).unwrap()
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn root_is_visited_whatever_its_czxid() {
         let mut tree = Tree::bare(false);
-        tree.slab.get_mut(NodeId::ROOT).czxid = 1;
+        tree.slab.get_mut(NodeId::ROOT).czxid = Zxid(1);
         let mut visited = Vec::new();
         Cursor::new(&tree).advance(&tree, |path, _| {
             visited.push(path.to_owned());
@@ -114,7 +114,7 @@ mod tests {
         let mut tree = Tree::bare(false);
         // Free slots are reused in LIFO order, so the children end up before their parents in the slab.
         for id in ["/x", "/y", "/z"].map(|path| create(&mut tree, path)) {
-            tree.delete(id, 0);
+            tree.delete(id, Zxid::ZERO);
         }
         for path in ["/a", "/a/b", "/a/b/c"] {
             create(&mut tree, path);

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use base::ids::Zxid;
 use crc32fast::Hasher;
 use proto::StatPersisted;
 use proto::txn::TxnDigest;
@@ -48,7 +49,13 @@ impl NodeDigest {
     /// Returns the digest for the same path and data with these stat fields.
     pub fn with(self, stat: &StatPersisted) -> NodeDigest {
         let mut bytes = [0; 60];
-        let longs = [stat.czxid, stat.mzxid, stat.pzxid, stat.ctime, stat.mtime];
+        let longs = [
+            stat.czxid.0,
+            stat.mzxid.0,
+            stat.pzxid.0,
+            stat.ctime,
+            stat.mtime,
+        ];
         for (at, long) in longs.iter().enumerate() {
             bytes[at * 8..at * 8 + 8].copy_from_slice(&long.to_be_bytes());
         }
@@ -78,14 +85,14 @@ const RECORDS_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub struct TreeDigest {
     pub(super) sum: u64,
-    records: VecDeque<(i64, u64)>,
+    records: VecDeque<(Zxid, u64)>,
     mismatches: u64,
 }
 
 impl TreeDigest {
     /// Call after a transaction is fully applied.
-    pub(super) fn record(&mut self, zxid: i64) {
-        if zxid % RECORDED_EVERY == 0 {
+    pub(super) fn record(&mut self, zxid: Zxid) {
+        if zxid.0 % RECORDED_EVERY == 0 {
             self.records.push_back((zxid, self.sum));
             if self.records.len() > RECORDS_MAX {
                 self.records.pop_front();
@@ -100,13 +107,13 @@ impl TreeDigest {
 
     /// Compares the sum with a transaction's digest. A mismatch indicates a bug, on this server or on the one that
     /// created the transaction. The mismatch alone cannot tell which, so the members of an ensemble compare their sums.
-    pub(super) fn compare(&mut self, zxid: i64, expected: TxnDigest) {
+    pub(super) fn compare(&mut self, zxid: Zxid, expected: TxnDigest) {
         if self.agrees(expected) {
             return;
         }
         if self.mismatches == 0 {
             tracing::error!(
-                "the tree's digest after transaction 0x{zxid:x} is {}, the transaction says {}: this server's tree \
+                "the tree's digest after transaction {zxid} is {}, the transaction says {}: this server's tree \
                  differs from that of the server that made the transaction. Later differences are counted only.",
                 self.sum as i64,
                 expected.tree_digest
@@ -116,7 +123,7 @@ impl TreeDigest {
     }
 
     /// Recorded values, oldest first.
-    pub fn records(&self) -> impl Iterator<Item = (i64, u64)> + '_ {
+    pub fn records(&self) -> impl Iterator<Item = (Zxid, u64)> + '_ {
         self.records.iter().copied()
     }
 
@@ -132,9 +139,9 @@ mod tests {
     #[test]
     fn crc_covers_path_and_data_then_stat_fields() {
         let stat = StatPersisted {
-            czxid: 1,
-            mzxid: 2,
-            pzxid: 3,
+            czxid: Zxid(1),
+            mzxid: Zxid(2),
+            pzxid: Zxid(3),
             ctime: 4,
             mtime: 5,
             version: 6,
@@ -163,10 +170,10 @@ mod tests {
         let mut digest = TreeDigest::default();
         for zxid in 1..=128 * 1030 {
             digest.sum = zxid as u64 * 3;
-            digest.record(zxid);
+            digest.record(Zxid(zxid));
         }
         assert_eq!(digest.records().count(), RECORDS_MAX);
-        assert_eq!(digest.records().next(), Some((128 * 7, 128 * 21)));
+        assert_eq!(digest.records().next(), Some((Zxid(128 * 7), 128 * 21)));
     }
 
     #[test]
@@ -176,11 +183,11 @@ mod tests {
             version,
             tree_digest,
         };
-        digest.compare(1, expected(VERSION, 0));
-        digest.compare(2, expected(1, 5));
+        digest.compare(Zxid(1), expected(VERSION, 0));
+        digest.compare(Zxid(2), expected(1, 5));
         assert_eq!(digest.mismatches(), 0);
-        digest.compare(3, expected(VERSION, 5));
-        digest.compare(4, expected(VERSION, 5));
+        digest.compare(Zxid(3), expected(VERSION, 5));
+        digest.compare(Zxid(4), expected(VERSION, 5));
         assert_eq!(digest.mismatches(), 2);
     }
 }

@@ -60,7 +60,7 @@ pub struct NewNode<'a> {
     pub kind: Kind,
     /// The parent's cversion after the create; -1 increments the current value.
     pub parent_cversion: i32,
-    pub zxid: i64,
+    pub zxid: Zxid,
     pub time: WallTime,
 }
 
@@ -96,10 +96,10 @@ pub struct Tree {
     digest: Option<TreeDigest>,
     /// A fuzzy snapshot may already reflect transactions up to this zxid, which are then replayed. The digest is
     /// meaningless before this zxid.
-    exact_from: i64,
+    exact_from: Zxid,
     /// A fuzzy snapshot may also lack nodes that were deleted while it was taken, and leaves no trace of that. Before
     /// this zxid, digest mismatches are ignored until one digest has matched.
-    digest_grace_until: i64,
+    digest_grace_until: Zxid,
     changes: Changes,
     /// See [`Tree::placeholder`].
     is_placeholder: bool,
@@ -141,7 +141,7 @@ impl Tree {
     /// A tree with only the root, for loading a stored tree into.
     pub fn bare(extended_types: bool) -> Tree {
         let mut root = Node::new("", Some(b""));
-        root.dir = Some(Dir::empty(String::new(), 0));
+        root.dir = Some(Dir::empty(String::new(), Zxid::ZERO));
         let mut tree = Tree {
             slab: Slab::default(),
             index: PathIndex::default(),
@@ -158,8 +158,8 @@ impl Tree {
             node_bytes: 0,
             charge: Mutex::default(),
             digest: Some(TreeDigest::default()),
-            exact_from: 0,
-            digest_grace_until: 0,
+            exact_from: Zxid::ZERO,
+            digest_grace_until: Zxid::ZERO,
             longest_data: 0,
             changes: Changes::default(),
             is_placeholder: false,
@@ -415,17 +415,17 @@ impl Tree {
         self.last = zxid;
         self.update_charge();
         if let Some(digest) = &mut self.digest
-            && zxid.0 >= self.exact_from
+            && zxid >= self.exact_from
         {
-            if zxid.0 < self.digest_grace_until {
+            if zxid < self.digest_grace_until {
                 if !expected.is_some_and(|expected| digest.agrees(expected)) {
                     return;
                 }
-                self.digest_grace_until = 0;
+                self.digest_grace_until = Zxid::ZERO;
             }
-            digest.record(zxid.0);
+            digest.record(zxid);
             if let Some(expected) = expected {
-                digest.compare(zxid.0, expected);
+                digest.compare(zxid, expected);
             }
         }
     }
@@ -502,7 +502,7 @@ impl Tree {
     }
 
     /// The node must have no children.
-    pub fn delete(&mut self, id: NodeId, zxid: i64) {
+    pub fn delete(&mut self, id: NodeId, zxid: Zxid) {
         assert_ne!(id, NodeId::ROOT, "the root is never deleted");
         assert_eq!(
             self.slab.get(id).child_count(),
@@ -543,7 +543,7 @@ impl Tree {
         self.acls.release(node.acl);
         match self.kind(&node) {
             Kind::Ephemeral(session) => {
-                let session = SessionId(session);
+                let session = session;
                 if let Some(owned) = self.ephemerals.get_mut(&session) {
                     assert!(
                         owned.nodes.remove(&id),
@@ -571,7 +571,7 @@ impl Tree {
 
     /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy snapshot may contain
     /// the parent from before the delete, but not the child.
-    pub(crate) fn delete_missing_child(&mut self, path: &str, zxid: i64) {
+    pub(crate) fn delete_missing_child(&mut self, path: &str, zxid: Zxid) {
         let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
         if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
             self.mark(parent);
@@ -586,7 +586,7 @@ impl Tree {
         id: NodeId,
         data: Option<&[u8]>,
         version: i32,
-        zxid: i64,
+        zxid: Zxid,
         time: WallTime,
     ) {
         self.put_data(id, data);
@@ -652,7 +652,7 @@ impl Tree {
     }
 
     /// The cversion only increases: replaying a create over a newer tree must not lower it.
-    fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: i64) {
+    fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         self.mark(parent);
         let dir = self.dir_mut(parent);
         let wanted = if cversion == -1 {
@@ -739,7 +739,7 @@ impl Tree {
         self.longest_data = self.longest_data.max(data_len);
         match kind {
             Kind::Ephemeral(session) => {
-                let owned = self.ephemerals.entry(SessionId(session)).or_default();
+                let owned = self.ephemerals.entry(session).or_default();
                 owned.nodes.insert(id);
                 owned.path_bytes += path.len();
             }
@@ -794,7 +794,7 @@ pub(crate) fn client_stat(
         cversion: stat.cversion.wrapping_mul(2).wrapping_sub(children),
         aversion: stat.aversion,
         ephemeral_owner: match kind {
-            Kind::Ephemeral(session) => session,
+            Kind::Ephemeral(session) => session.0,
             _ => 0,
         },
         data_length: data_len as i32,

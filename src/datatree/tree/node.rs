@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use base::ids::{SessionId, Zxid};
 use base::time::{AsMillis, WallTime, millis};
 use proto::StatPersisted;
 
@@ -38,7 +39,7 @@ pub(crate) const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Persistent,
-    Ephemeral(i64),
+    Ephemeral(SessionId),
     Container,
     Ttl(Duration),
 }
@@ -50,7 +51,7 @@ impl Kind {
             0 => Kind::Persistent,
             CONTAINER_OWNER => Kind::Container,
             o if extended && (o as u64) & TTL_MARK == TTL_MARK => Kind::Ttl(millis(o & TTL_MS_MAX)),
-            o => Kind::Ephemeral(o),
+            o => Kind::Ephemeral(SessionId(o)),
         }
     }
 
@@ -64,7 +65,7 @@ impl Kind {
     pub fn owner(self) -> i64 {
         match self {
             Kind::Persistent => 0,
-            Kind::Ephemeral(session) => session,
+            Kind::Ephemeral(session) => session.0,
             Kind::Container => CONTAINER_OWNER,
             Kind::Ttl(ttl) => TTL_MARK as i64 | ttl.millis_i64(),
         }
@@ -77,8 +78,8 @@ impl Kind {
 
 #[derive(Debug)]
 pub struct Node {
-    pub czxid: i64,
-    pub mzxid: i64,
+    pub czxid: Zxid,
+    pub mzxid: Zxid,
     pub ctime: WallTime,
     pub mtime: WallTime,
     pub owner: i64,
@@ -107,14 +108,14 @@ pub(crate) struct Dir {
     pub(super) name_bytes: usize,
     /// Children ever created: the next sequence number.
     pub cversion: i32,
-    pub pzxid: i64,
+    pub pzxid: Zxid,
     pub(super) below: Descendants,
     /// The jute-encoded child list, cached until the children change.
     pub(super) listing: OnceLock<Value>,
 }
 
 impl Dir {
-    pub(super) fn empty(path: String, pzxid: i64) -> Box<Dir> {
+    pub(super) fn empty(path: String, pzxid: Zxid) -> Box<Dir> {
         Box::new(Dir {
             path: path.into_boxed_str(),
             first: NodeId::NONE,
@@ -171,8 +172,8 @@ impl Flags {
 impl Node {
     pub(super) fn new(name: &str, data: Option<&[u8]>) -> Node {
         let mut node = Node {
-            czxid: 0,
-            mzxid: 0,
+            czxid: Zxid::ZERO,
+            mzxid: Zxid::ZERO,
             ctime: WallTime::ZERO,
             mtime: WallTime::ZERO,
             owner: 0,
@@ -253,7 +254,7 @@ impl Node {
         self.dir.as_ref().map_or(0, |d| d.cversion)
     }
 
-    pub fn pzxid(&self) -> i64 {
+    pub fn pzxid(&self) -> Zxid {
         self.dir.as_ref().map_or(self.czxid, |d| d.pzxid)
     }
 
@@ -281,7 +282,7 @@ impl Node {
     pub(super) fn preload(&self) -> i64 {
         let bytes = self.name_len ^ u32::from(self.flags.0.load(Ordering::Relaxed));
         let links = self.parent.0 ^ self.buf.len() as u32;
-        self.czxid
+        self.czxid.0
             ^ self.owner
             ^ self.mtime.as_millis()
             ^ i64::from(bytes ^ links ^ self.dir.is_some() as u32)
@@ -499,15 +500,15 @@ mod tests {
             for _ in 0..inserts {
                 serial += 1;
                 let mut node = Node::new("", None);
-                node.czxid = serial;
+                node.czxid = Zxid(serial);
                 assert_eq!(model.insert(slab.insert(node), serial), None);
             }
             for id in removed.map(|id| NodeId(id as u32)) {
                 if let Some(serial) = model.remove(&id) {
-                    assert_eq!(slab.remove(id).czxid, serial);
+                    assert_eq!(slab.remove(id).czxid, Zxid(serial));
                 }
             }
-            let live = slab.live().map(|(id, node)| (id, node.czxid));
+            let live = slab.live().map(|(id, node)| (id, node.czxid.0));
             assert!(live.eq(model.clone()));
             for id in (0..slab.slot_count()).map(NodeId) {
                 assert_eq!(slab.get(id).is_live(), model.contains_key(&id));

@@ -70,6 +70,7 @@ impl Tree {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::Zxid;
     use base::time::WallTime;
 
     use super::super::{Kind, NewNode};
@@ -82,7 +83,7 @@ mod tests {
             acl: tree.open_acl(),
             kind: Kind::Persistent,
             parent_cversion: -1,
-            zxid: 1,
+            zxid: Zxid(1),
             time: WallTime::ZERO,
         };
         tree.create(node).unwrap();
@@ -95,7 +96,7 @@ mod tests {
         create(&mut tree, "/a/long", Some(&[1; 1000]));
         create(&mut tree, "/a/gone", Some(b""));
         let gone = tree.find("/a/gone").unwrap();
-        tree.delete(gone, 2);
+        tree.delete(gone, Zxid(2));
         let paths = ["/", "", "/a", "/a/long", "/a/gone", "/b", "/b/c", "//", "a"];
         assert_eq!(tree.fetch(paths.into_iter()), paths.len());
         tree.fetch_nodes(&[NodeId::ROOT, gone]);

@@ -174,36 +174,36 @@ impl Tree {
     }
 
     /// Records that the tree already reflects this transaction, because the snapshot was fuzzy.
-    pub fn extend_fuzzy_range(&mut self, zxid: i64) {
+    pub fn extend_fuzzy_range(&mut self, zxid: Zxid) {
         self.exact_from = self.exact_from.max(zxid);
     }
 
     /// Records that the tree was loaded from a snapshot, which may be fuzzy.
     pub fn mark_from_snapshot(&mut self) {
-        self.digest_grace_until = i64::MAX;
+        self.digest_grace_until = Zxid::MAX;
     }
 
     /// Starts the digest grace period. Call once the tree has applied or reflects every transaction that ran during the
     /// snapshot. That point cannot be derived from the nodes: all of them may be epochs older than the snapshot.
     pub fn start_digest_grace(&mut self) {
-        let complete = self.exact_from.max(self.last_zxid().0);
-        let until = complete.saturating_add(DIGEST_GRACE_TXNS);
+        let complete = self.exact_from.max(self.last_zxid());
+        let until = Zxid(complete.0.saturating_add(DIGEST_GRACE_TXNS));
         self.digest_grace_until = self.digest_grace_until.min(until);
     }
 
     /// Ends the grace period with the fuzzy range, for a snapshot that records where that range ends.
     pub fn shorten_digest_grace(&mut self) {
-        self.digest_grace_until = self.exact_from.saturating_add(1);
+        self.digest_grace_until = Zxid(self.exact_from.0.saturating_add(1));
     }
 
     /// Whether a transaction after the snapshot has confirmed the tree's digest.
     pub fn is_digest_confirmed(&self) -> bool {
-        self.digest_grace_until == 0
+        self.digest_grace_until == Zxid::ZERO
     }
 
     /// The zxid up to which the log must be replayed before the tree is consistent.
     pub fn exact_from(&self) -> Zxid {
-        Zxid(self.exact_from)
+        self.exact_from
     }
 
     /// Call after restoring the last node, before replaying the log.

@@ -103,7 +103,7 @@ mod tests {
             acl: tree.open_acl(),
             kind,
             parent_cversion: -1,
-            zxid: 1,
+            zxid: Zxid(1),
             time: WallTime::ZERO,
         };
         tree.create(new).ok()
@@ -132,9 +132,9 @@ mod tests {
                 match (action, tree.find(&path)) {
                     (0, None) => _ = create(&mut tree, &path, len, Kind::Container),
                     (_, None) => _ = create(&mut tree, &path, len, Kind::Persistent),
-                    (0, Some(_)) => tree.set_data(NodeId::ROOT, Some(&vec![1; len]), 1, 1, WallTime::ZERO),
-                    (1, Some(id)) if tree.node(id).child_count() == 0 => tree.delete(id, 1),
-                    (_, Some(id)) => tree.set_data(id, Some(&vec![1; len]), 1, 1, WallTime::ZERO),
+                    (0, Some(_)) => tree.set_data(NodeId::ROOT, Some(&vec![1; len]), 1, Zxid( 1), WallTime::ZERO),
+                    (1, Some(id)) if tree.node(id).child_count() == 0 => tree.delete(id, Zxid( 1)),
+                    (_, Some(id)) => tree.set_data(id, Some(&vec![1; len]), 1, Zxid( 1), WallTime::ZERO),
                 }
                 let recount: usize = tree.all().map(|(_, node)| tree.bytes_of(node)).sum();
                 prop_assert_eq!(tree.node_bytes, recount);
@@ -167,7 +167,7 @@ mod tests {
             .map(|path| create(&mut tree, &path, 1 << 20, Kind::Persistent).unwrap())
             .collect();
         let mut image = tree.begin_image();
-        ids.into_iter().for_each(|id| tree.delete(id, 2));
+        ids.into_iter().for_each(|id| tree.delete(id, Zxid(2)));
         assert!(tree.content_bytes() == empty && tree.memory_bytes() > 5 << 20);
         let mut taken = 0;
         assert!(tree.take_nodes(&mut image, usize::MAX, |_, _| taken += 1));
@@ -194,7 +194,7 @@ mod tests {
         let ids = create_many(&mut tree, "a");
         checkpoint(&mut tree);
         let full = tree.memory_bytes();
-        ids.into_iter().for_each(|id| tree.delete(id, 2));
+        ids.into_iter().for_each(|id| tree.delete(id, Zxid(2)));
         checkpoint(&mut tree);
         assert!(tree.memory_bytes() < full / 4, "{}", tree.memory_bytes());
         create_many(&mut tree, "b");
@@ -210,7 +210,7 @@ mod tests {
         let mut image = tree.begin_image();
         let mut cursor = Cursor::new(&tree);
         let last = ids.pop().unwrap();
-        ids.iter().for_each(|id| tree.delete(*id, 2));
+        ids.iter().for_each(|id| tree.delete(*id, Zxid(2)));
         assert!(ids.iter().all(|id| tree.live_node(*id).is_none()));
         tree.fetch_nodes(&ids);
         let mut taken = 0;

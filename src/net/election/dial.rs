@@ -191,7 +191,7 @@ pub(super) fn greeting(shared: &Shared) -> Greeting {
         (GreetingVersion::V1, 1)
     };
     Greeting {
-        server_id: shared.config.id.0,
+        server_id: shared.config.id,
         // Host names are not resolved: the result could be wrong for other servers, or become stale.
         addresses: own.iter().take(count).map(|at| at.election()).collect(),
         version,

@@ -85,6 +85,7 @@ impl ElectionInbox {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::{Epoch, Zxid};
     use proto::election::PeerState;
 
     use super::*;
@@ -92,10 +93,10 @@ mod tests {
     fn said(round: i64) -> Notification {
         Notification {
             state: PeerState::Looking,
-            leader: 1,
-            zxid: 2,
+            leader: ServerId(1),
+            zxid: Zxid(2),
             election_epoch: round,
-            peer_epoch: 3,
+            peer_epoch: Epoch(3),
             version: 0,
             config: None,
             trailer: None,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::ids::ServerId;
 use base::logging::RepeatFilter;
 use bytes::BytesMut;
 use proto::election::{FETCH, Greeting, OFFER, QUESTION};
@@ -143,7 +142,7 @@ async fn read_greeting(
     if let Some(auth) = &shared.config.auth {
         bytes = auth.ask(&mut stream, bytes, remote).await?;
     }
-    let peer = ServerId(greeting.server_id);
+    let peer = greeting.server_id;
     let tie = shared.peers.lock().break_tie(peer);
     match tie {
         Tie::Keep(peer) => shared.connected(peer, stream, bytes),

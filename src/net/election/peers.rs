@@ -151,7 +151,7 @@ impl Peers {
     /// Decides what to do with a connection that `peer` opened. If this server's id is larger, any existing connection
     /// is closed, because the peer has evidently lost that connection.
     pub(super) fn break_tie(&mut self, peer: ServerId) -> Tie {
-        if peer.0 == ANONYMOUS {
+        if peer == ANONYMOUS {
             self.next_anonymous -= 1;
             return Tie::Keep(ServerId(self.next_anonymous + 1));
         }
@@ -334,14 +334,8 @@ mod tests {
         assert_eq!(peers.break_tie(ServerId(6)), Tie::Keep(ServerId(6)));
         assert_eq!(peers.break_tie(ME), Tie::Myself);
         assert_eq!(peers.break_tie(ServerId(4)), Tie::DialBack);
-        assert_eq!(
-            peers.break_tie(ServerId(ANONYMOUS)),
-            Tie::Keep(ServerId(-1))
-        );
-        assert_eq!(
-            peers.break_tie(ServerId(ANONYMOUS)),
-            Tie::Keep(ServerId(-2))
-        );
+        assert_eq!(peers.break_tie(ANONYMOUS), Tie::Keep(ServerId(-1)));
+        assert_eq!(peers.break_tie(ANONYMOUS), Tie::Keep(ServerId(-2)));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use base::ids::{Epoch, Zxid};
 use proto::election::{Greeting, GreetingVersion, PeerState};
 use security::sasl::{Login, Password};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,10 +13,10 @@ use crate::peer_auth::{LearnerMechanism, ServerMechanism};
 fn notification(round: i64) -> Notification {
     Notification {
         state: PeerState::Looking,
-        leader: 1,
-        zxid: 2,
+        leader: ServerId(1),
+        zxid: Zxid(2),
         election_epoch: round,
-        peer_epoch: 3,
+        peer_epoch: Epoch(3),
         version: Notification::VERSION,
         config: Some("version=0".into()),
         trailer: None,
@@ -65,7 +66,7 @@ async fn greet(port: u16, id: i64, own_port: u16) -> TcpStream {
 async fn greet_from(port: u16, id: i64, address: String) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let greeting = Greeting {
-        server_id: id,
+        server_id: ServerId(id),
         addresses: vec![address],
         version: GreetingVersion::V1,
     };
@@ -415,7 +416,7 @@ async fn abandoned_status_queries_leave_no_work_queued() {
 async fn greet_with(port: u16, id: i64, addresses: &[std::net::SocketAddr]) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let greeting = Greeting {
-        server_id: id,
+        server_id: ServerId(id),
         addresses: addresses.iter().map(ToString::to_string).collect(),
         version: GreetingVersion::V2,
     };

@@ -106,7 +106,7 @@ impl SendQueue {
             Some(Item::Stubs(batch, _)) if has_space(batch) && may_be_overtaken => {}
             _ if is_txn && self.exceeds_share(packet.data_or_empty().len()) => {
                 hooks::reached("link stub");
-                let stubs = Item::Stubs(Batch::default(), Zxid(packet.zxid));
+                let stubs = Item::Stubs(Batch::default(), packet.zxid);
                 self.items.push_back(stubs);
             }
             Some(Item::Packets(batch)) if has_space(batch) => {}
@@ -332,7 +332,7 @@ mod tests {
     const LIMIT: usize = 12 << 20;
 
     fn proposal(zxid: i64, bytes: usize) -> QuorumPacket {
-        QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, vec![7; bytes])
+        QuorumPacket::with_data(PacketKind::PROPOSAL, Zxid(zxid), vec![7; bytes])
     }
 
     /// Sends everything, and returns the packets.
@@ -367,7 +367,7 @@ mod tests {
         let mut queue = SendQueue::new(&account);
         for zxid in 1..=1000 {
             queue.push(&proposal(zxid, 100_000));
-            queue.push(&QuorumPacket::new(PacketKind::COMMIT, zxid));
+            queue.push(&QuorumPacket::new(PacketKind::COMMIT, Zxid(zxid)));
         }
         assert!((LIMIT / 4..LIMIT / 2).contains(&account.used()));
         let first_stub = queue.first_stub().unwrap();
@@ -375,9 +375,9 @@ mod tests {
         let packets = drain(&mut queue);
         assert_eq!(packets.len(), 2000);
         for (pair, zxid) in packets.chunks(2).zip(1..) {
-            assert_eq!((pair[0].kind, pair[0].zxid), (PacketKind::PROPOSAL, zxid));
+            assert_eq!((pair[0].kind, pair[0].zxid.0), (PacketKind::PROPOSAL, zxid));
             assert_eq!(is_stub(&pair[0]), zxid >= first_stub.0);
-            assert_eq!(pair[1], QuorumPacket::new(PacketKind::COMMIT, zxid));
+            assert_eq!(pair[1], QuorumPacket::new(PacketKind::COMMIT, Zxid(zxid)));
         }
         assert_eq!((account.used(), queue.first_stub()), (0, None));
         queue.push(&proposal(1001, 100_000));
@@ -388,16 +388,16 @@ mod tests {
     fn urgent_packets_overtake_what_is_neither_pinned_nor_begun() {
         let mut queue = SendQueue::new(&Account::with_limit(LIMIT));
         let ping = |zxid| QuorumPacket::new(PacketKind::PING, zxid);
-        let zxids = |queue: &mut _| Vec::from_iter(drain(queue).iter().map(|packet| packet.zxid));
+        let zxids = |queue: &mut _| Vec::from_iter(drain(queue).iter().map(|packet| packet.zxid.0));
         (1..=2).for_each(|zxid| queue.push(&proposal(zxid, BATCH_BYTES)));
         queue.pin_all();
         queue.push(&proposal(3, BATCH_BYTES));
-        (8..=9).for_each(|zxid| queue.push_urgent(&ping(zxid)));
+        (8..=9).for_each(|zxid| queue.push_urgent(&ping(Zxid(zxid))));
         assert_eq!(zxids(&mut queue), [1, 2, 8, 9, 3]);
 
         (4..=5).for_each(|zxid| queue.push(&proposal(zxid, BATCH_BYTES)));
         queue.front();
-        queue.push_urgent(&ping(9));
+        queue.push_urgent(&ping(Zxid(9)));
         assert_eq!(zxids(&mut queue), [4, 9, 5]);
     }
 
@@ -405,9 +405,9 @@ mod tests {
     fn urgent_packets_wait_for_an_uptodate_that_follows_stubs() {
         let mut queue = SendQueue::new(&Account::with_limit(LIMIT));
         queue.push(&proposal(1, LIMIT));
-        queue.push(&QuorumPacket::new(PacketKind::UPTODATE, 1));
+        queue.push(&QuorumPacket::new(PacketKind::UPTODATE, Zxid(1)));
         queue.pin_all();
-        queue.push_urgent(&QuorumPacket::new(PacketKind::PING, 1));
+        queue.push_urgent(&QuorumPacket::new(PacketKind::PING, Zxid(1)));
         assert!(matches!(queue.pop(), Some(Item::Stubs(..))));
         assert!(queue.take_urgent().is_none());
     }

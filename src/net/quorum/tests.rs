@@ -41,7 +41,7 @@ impl Events for Recorder {
         self.batches.lock().push(packets.len());
         self.packets
             .lock()
-            .extend(packets.drain(..).map(|p| p.zxid));
+            .extend(packets.drain(..).map(|p| p.zxid.0));
         Ok(())
     }
 
@@ -117,9 +117,15 @@ fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
     test(async {
         let mut pair = pair(Recorder::default()).await;
         let commit = |zxid| QuorumPacket::new(PacketKind::COMMIT, zxid);
-        let refused = QuorumPacket::with_data(PacketKind::PROPOSAL, 3, &b"X"[..]);
-        let snap = QuorumPacket::new(PacketKind::SNAP, 4);
-        let good = bytes_of(&[commit(1), commit(2), snap, commit(5), commit(6)]);
+        let refused = QuorumPacket::with_data(PacketKind::PROPOSAL, Zxid(3), &b"X"[..]);
+        let snap = QuorumPacket::new(PacketKind::SNAP, Zxid(4));
+        let good = bytes_of(&[
+            commit(Zxid(1)),
+            commit(Zxid(2)),
+            snap,
+            commit(Zxid(5)),
+            commit(Zxid(6)),
+        ]);
         pair.far.write_all(&good).await.unwrap();
         let all = async {
             while pair.heard.packets.lock().len() < 5 {
@@ -131,7 +137,7 @@ fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
             () = all => {}
         }
         assert_eq!(*pair.heard.packets.lock(), [1, 2, 4, 5, 6]);
-        let bad = bytes_of(&[refused, commit(7)]);
+        let bad = bytes_of(&[refused, commit(Zxid(7))]);
         pair.far.write_all(&bad).await.unwrap();
         pair.link.await;
         assert_eq!(
@@ -147,7 +153,7 @@ fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
 fn busy_link_yields_to_other_tasks() {
     test(async {
         let pair = pair(Recorder::default()).await;
-        let packet = bytes_of(&[QuorumPacket::new(PacketKind::PING, 1)]);
+        let packet = bytes_of(&[QuorumPacket::new(PacketKind::PING, Zxid(1))]);
         let packets = 200_000;
         let far = pair.far.into_std().unwrap();
         far.set_nonblocking(false).unwrap();
@@ -183,7 +189,7 @@ fn a_snapshot_that_stops_coming_ends_the_link() {
             ..Recorder::default()
         })
         .await;
-        let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
+        let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, Zxid(1))]);
         bytes.put_bytes(0, 400);
         pair.far.write_all(&bytes).await.unwrap();
         // Without a timeout this would hang.
@@ -202,7 +208,7 @@ fn a_complete_snapshot_without_the_packet_behind_it_ends_the_link() {
             ..Recorder::default()
         })
         .await;
-        let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
+        let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, Zxid(1))]);
         bytes.put_bytes(0, 1000);
         pair.far.write_all(&bytes).await.unwrap();
         pair.link.await;
@@ -219,9 +225,12 @@ fn snapshot_timeout_ends_with_the_next_packet() {
             ..Recorder::default()
         })
         .await;
-        let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
+        let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, Zxid(1))]);
         bytes.put_bytes(0, 1000);
-        bytes.extend_from_slice(&bytes_of(&[QuorumPacket::new(PacketKind::NEWLEADER, 2)]));
+        bytes.extend_from_slice(&bytes_of(&[QuorumPacket::new(
+            PacketKind::NEWLEADER,
+            Zxid(2),
+        )]));
         pair.far.write_all(&bytes).await.unwrap();
         let silence = async {
             while pair.heard.packets.lock().len() < 2 {
@@ -267,7 +276,7 @@ fn queueing_time_is_recorded() {
         }
         let near = heard.ups.lock()[0].clone();
         near.measure(Box::new(sent.clone()));
-        let commit = QuorumPacket::new(PacketKind::COMMIT, 1);
+        let commit = QuorumPacket::new(PacketKind::COMMIT, Zxid(1));
         for _ in 0..3 {
             near.send(&commit);
         }
@@ -276,7 +285,7 @@ fn queueing_time_is_recorded() {
         assert_eq!(near.flush(), 0, "nothing is sent twice");
 
         // More than the sockets hold, and the far end does not read.
-        let large = QuorumPacket::with_data(PacketKind::PROPOSAL, 2, vec![0; 16 << 20]);
+        let large = QuorumPacket::with_data(PacketKind::PROPOSAL, Zxid(2), vec![0; 16 << 20]);
         near.send(&large);
         near.flush();
         near.send(&commit);
@@ -436,7 +445,7 @@ fn progress_on_a_partial_packet_is_reported() {
     test(async {
         let mut pair = pair(Recorder::default()).await;
         let long = vec![0; 1 << 19];
-        let bytes = bytes_of(&[QuorumPacket::with_data(PacketKind::PROPOSAL, 1, long)]);
+        let bytes = bytes_of(&[QuorumPacket::with_data(PacketKind::PROPOSAL, Zxid(1), long)]);
         let heard = pair.heard.clone();
         let far = &mut pair.far;
         let talk = async {
@@ -475,7 +484,7 @@ fn urgent_packets_are_sent_while_a_chunk_is_unavailable() {
         let silence = Duration::from_secs(600);
         let queue = Mutex::new(SendQueue::new(&links.account));
         let pings = async {
-            for ping in [1, 2, 3].map(|zxid| QuorumPacket::new(PacketKind::PING, zxid)) {
+            for ping in [1, 2, 3].map(|zxid| QuorumPacket::new(PacketKind::PING, Zxid(zxid))) {
                 queue.lock().push_urgent(&ping);
                 let mut received = BytesMut::new();
                 far.read_buf(&mut received).await.unwrap();
@@ -503,11 +512,12 @@ fn pings_overtake_forwarded_requests() {
             }
             let link = heard.ups.lock()[0].clone();
             for zxid in 0..ASKED {
-                let asked = QuorumPacket::with_data(PacketKind::REQUEST, zxid, vec![0; 100_000]);
+                let asked =
+                    QuorumPacket::with_data(PacketKind::REQUEST, Zxid(zxid), vec![0; 100_000]);
                 link.ask(|out| asked.encode(out));
                 link.flush();
             }
-            link.send(&QuorumPacket::new(PacketKind::PING, -1));
+            link.send(&QuorumPacket::new(PacketKind::PING, Zxid(-1)));
             link.flush();
             let mut came = Vec::new();
             let mut bytes = BytesMut::new();
@@ -524,7 +534,7 @@ fn pings_overtake_forwarded_requests() {
             came = talk => came,
         };
         // Requests that were already in the socket buffers arrive before the ping.
-        let ping = came.iter().position(|zxid| *zxid == -1).unwrap();
+        let ping = came.iter().position(|zxid| *zxid == Zxid(-1)).unwrap();
         assert!(ping < came.len() - 1, "it came last");
         came.remove(ping);
         assert!(came.is_sorted(), "what is asked keeps its order");
@@ -539,10 +549,10 @@ fn packet_size_is_limited_until_the_learner_is_served() {
         let remote = SocketAddr::from(([127, 0, 0, 1], 9));
         let long = bytes_of(&[QuorumPacket::with_data(
             PacketKind::REQUEST,
-            7,
+            Zxid(7),
             vec![0; 100_000],
         )]);
-        let mut many = QuorumPacket::new(PacketKind::REQUEST, 7);
+        let mut many = QuorumPacket::new(PacketKind::REQUEST, Zxid(7));
         let id = proto::Id {
             scheme: "digest".into(),
             id: "user".into(),
@@ -659,7 +669,7 @@ async fn exhausted_account_closes_only_the_largest_learner() {
     // The links' tasks run on this thread, so nothing is sent from here on.
     let all = heard.ups.lock().clone();
     let queue_kib = |link: &Link, kib: usize| {
-        let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![0; kib << 10]);
+        let ping = QuorumPacket::with_data(PacketKind::PING, Zxid::ZERO, vec![0; kib << 10]);
         link.send(&ping);
     };
     let closed_after_check = || {

@@ -4,14 +4,16 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use base::ids::Zxid;
+
 /// Samples kept per retention period.
 const NOTED_MAX: u32 = 64;
 
 /// Samples of a time and the log's last zxid at that time.
-pub(super) struct Ages(VecDeque<(Instant, i64)>);
+pub(super) struct Ages(VecDeque<(Instant, Zxid)>);
 
 impl Ages {
-    pub(crate) fn new(last: i64, now: Instant) -> Ages {
+    pub(crate) fn new(last: Zxid, now: Instant) -> Ages {
         Ages([(now, last)].into())
     }
 
@@ -20,23 +22,23 @@ impl Ages {
     pub(crate) fn outdated(
         &mut self,
         age: Duration,
-        last: i64,
+        last: Zxid,
         now: Instant,
-        by_time: impl FnOnce() -> i64,
-    ) -> i64 {
+        by_time: impl FnOnce() -> Zxid,
+    ) -> Zxid {
         // The log may have been truncated or replaced.
         self.0.retain(|(_, zxid)| *zxid <= last);
         let newest = self.0.back();
         if newest.is_none_or(|(at, _)| now.duration_since(*at) >= age / NOTED_MAX) {
             self.0.push_back((now, last));
         }
-        let is_old = |(at, _): &(Instant, i64)| now.duration_since(*at) >= age;
+        let is_old = |(at, _): &(Instant, Zxid)| now.duration_since(*at) >= age;
         while self.0.get(1).is_some_and(is_old) {
             self.0.pop_front();
         }
         match self.0.front() {
             Some(first) if is_old(first) => first.1,
-            first => by_time().min(first.map_or(0, |first| first.1)),
+            first => by_time().min(first.map_or(Zxid::ZERO, |first| first.1)),
         }
     }
 }
@@ -50,33 +52,40 @@ mod tests {
     #[test]
     fn wall_clock_jump_does_not_age_entries() {
         let begin = Instant::now();
-        let mut ages = Ages::new(100, begin);
+        let mut ages = Ages::new(Zxid(100), begin);
         let mut outdated = |minutes: u64, last, by_time: i64| {
             let now = begin + Duration::from_secs(60 * minutes);
-            ages.outdated(AGE, last, now, || by_time)
+            ages.outdated(AGE, last, now, || Zxid(by_time))
         };
-        assert_eq!(outdated(0, 100, 40), 40, "from before the start");
+        assert_eq!(
+            outdated(0, Zxid(100), 40),
+            Zxid(40),
+            "from before the start"
+        );
         for minutes in 1..120 {
             let wrong = i64::MAX;
-            assert_eq!(outdated(minutes, 100 + minutes as i64, wrong), 100);
+            assert_eq!(
+                outdated(minutes, Zxid(100 + minutes as i64), wrong),
+                Zxid(100)
+            );
         }
         for minutes in 120..1000 {
-            let old = outdated(minutes, 100 + minutes as i64, i64::MAX);
+            let old = outdated(minutes, Zxid(100 + minutes as i64), i64::MAX);
             let exact = 100 + minutes as i64 - 120;
-            assert!((exact - 2..=exact).contains(&old), "{minutes}: {old:?}");
+            assert!((exact - 2..=exact).contains(&old.0), "{minutes}: {old:?}");
         }
     }
 
     #[test]
     fn samples_are_bounded_and_dropped_on_truncation() {
         let begin = Instant::now();
-        let mut ages = Ages::new(0, begin);
+        let mut ages = Ages::new(Zxid::ZERO, begin);
         for seconds in 0..20_000 {
             let now = begin + Duration::from_secs(seconds);
-            ages.outdated(AGE, seconds as i64, now, || 0);
+            ages.outdated(AGE, Zxid(seconds as i64), now, || Zxid::ZERO);
         }
         assert!(ages.0.len() <= NOTED_MAX as usize + 2, "{}", ages.0.len());
         let now = begin + Duration::from_secs(20_000);
-        assert_eq!(ages.outdated(AGE, 5, now, || 3), 3);
+        assert_eq!(ages.outdated(AGE, Zxid(5), now, || Zxid(3)), Zxid(3));
     }
 }

@@ -234,7 +234,7 @@ impl Checkpointer<'_> {
         let mut is_last = false;
         self.reserve_snapshot();
         if files.damage().is_none() {
-            files.verify(Zxid(self.state.durable_zxid()), || !pending.is_stopping())?;
+            files.verify(self.state.durable_zxid(), || !pending.is_stopping())?;
         }
         let mut worker = Worker::new(self, pending, policy);
         while !is_last {
@@ -264,7 +264,7 @@ impl Checkpointer<'_> {
         let behind = self.state.log_bytes_behind();
         let tree = self.tree.read();
         // A new epoch counts as many transactions.
-        let txns = tree.applied_zxid().0 - self.state.durable_zxid();
+        let txns = tree.applied_zxid().0 - self.state.durable_zxid().0;
         let is_new = txns > 0 || tree.change_count() > 0;
         let log_bytes = log_bytes_max(tree.data_bytes(), txns);
         let holds_much = tree.checkpoint_bytes() > self.memory.tree.limit() / CHANGES_PART;
@@ -310,7 +310,7 @@ impl Checkpointer<'_> {
     /// Deletes the files of a closed state, unless they may be the only complete copy.
     fn delete_spare_state(&self) -> Result<(), StorageError> {
         let applied = self.tree.read().applied_zxid();
-        let logged = applied.min(Zxid(self.log.last_zxid()));
+        let logged = applied.min(self.log.last_zxid());
         if self.state.files().verify(logged, || true)? {
             self.state.discard()?;
         }
@@ -379,7 +379,7 @@ impl Checkpointer<'_> {
         batch: &mut CheckpointBatch,
         pace: &mut Pace<'_>,
     ) -> Result<bool, StorageError> {
-        let zxid = image.zxid.0;
+        let zxid = image.zxid;
         if !self.await_log(image.zxid, installs) {
             return Ok(false);
         }
@@ -403,8 +403,8 @@ impl Checkpointer<'_> {
         }
         for &(id, timeout_ms) in &image.sessions {
             match timeout_ms {
-                Some(timeout_ms) => writer.batch.put_session(id.0, timeout_ms),
-                None => writer.batch.delete_session(id.0),
+                Some(timeout_ms) => writer.batch.put_session(id, timeout_ms),
+                None => writer.batch.delete_session(id),
             }
         }
         loop {
@@ -434,7 +434,7 @@ impl Checkpointer<'_> {
     /// Waits until `zxid` is durable, because a member's tree may be ahead of its log. Returns `false` if the tree was
     /// replaced in the meantime.
     fn await_log(&self, zxid: Zxid, installs: u64) -> bool {
-        while Zxid(self.log.last_zxid()) < zxid && self.checkpoints.installs() == installs {
+        while self.log.last_zxid() < zxid && self.checkpoints.installs() == installs {
             std::thread::sleep(LOG_POLL);
         }
         self.checkpoints.installs() == installs
@@ -475,7 +475,7 @@ impl<'a> Worker<'a> {
             snapshots: Snapshots::new(checkpointer, pending, policy),
             due: Due::new(checkpointer.log),
             check_at: Instant::now(),
-            batch: CheckpointBatch::new(0),
+            batch: CheckpointBatch::new(Zxid::ZERO),
         }
     }
 
@@ -506,7 +506,7 @@ impl<'a> Worker<'a> {
             let was_empty = state.is_empty();
             checkpointer.checkpoint(&mut self.batch, Pace::new(self.pending))?;
             if was_empty || self.due.is_at_rest() {
-                self.batch = CheckpointBatch::new(0);
+                self.batch = CheckpointBatch::new(Zxid::ZERO);
                 release_memory();
             }
             self.due = Due::new(log);
@@ -646,11 +646,11 @@ mod tests {
             acl: AclList::from([entry]),
             kind: datatree::tree::Kind::Persistent,
             parent_cversion: -1,
-            zxid: 1,
+            zxid: Zxid(1),
             time: WallTime::ZERO,
         });
         assert!(stored_bytes(&tree) > 1000);
-        tree.delete(id.unwrap(), 2);
+        tree.delete(id.unwrap(), Zxid(2));
         assert_eq!(stored_bytes(&tree), empty);
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn remove_orphans(tree: &mut Tree) {
             "removing {} ephemeral nodes whose sessions are gone",
             orphans.len()
         );
-        let zxid = tree.last_zxid().0;
+        let zxid = tree.last_zxid();
         for id in orphans {
             // A damaged snapshot may give an ephemeral children, which may be orphans too.
             if tree.live_node(id).is_some() {
@@ -46,6 +46,7 @@ pub(crate) fn remove_orphans(tree: &mut Tree) {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::{SessionId, Zxid};
     use base::time::WallTime;
     use datatree::tree::{Kind, NewNode};
 
@@ -60,9 +61,9 @@ mod tests {
                 path,
                 data: None,
                 acl: tree.open_acl(),
-                kind: Kind::Ephemeral(7),
+                kind: Kind::Ephemeral(SessionId(7)),
                 parent_cversion: -1,
-                zxid: 1,
+                zxid: Zxid(1),
                 time: WallTime::ZERO,
             };
             tree.create(node).expect("the parent exists");

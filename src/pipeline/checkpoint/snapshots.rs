@@ -170,8 +170,8 @@ impl<'a> Snapshots<'a> {
             return false;
         }
         // A snapshot does not cover what a learner has logged but not applied.
-        let unapplied = log.bytes_from(self.applied().next().0);
-        let bytes = log.bytes_from(newest.next().0).saturating_sub(unapplied);
+        let unapplied = log.bytes_from(self.applied().next());
+        let bytes = log.bytes_from(newest.next()).saturating_sub(unapplied);
         let is_old = |began_at: WallTime| WallTime::now() - began_at >= AGE_MAX;
         let is_scheduled = log.began_after(newest).is_some_and(is_old)
             || self
@@ -263,7 +263,7 @@ impl<'a> Snapshots<'a> {
         let log = self.checkpointer.log;
         let outdated = match self.policy.retained_age {
             None => return Ok(()),
-            Some(age) if age.is_zero() || is_enabled(InjectedBug::PurgedTooYoung) => i64::MAX,
+            Some(age) if age.is_zero() || is_enabled(InjectedBug::PurgedTooYoung) => Zxid::MAX,
             Some(age) => {
                 let by_time = || log.last_before(WallTime::now() - age);
                 self.ages
@@ -273,7 +273,7 @@ impl<'a> Snapshots<'a> {
         let snapshots = self.files.snapshots()?.into_iter().rev();
         let mut candidates = snapshots.skip(self.policy.retained_snapshots - 1);
         let suffices =
-            |zxid: &Zxid| zxid.0 <= outdated && log.txns_after(*zxid) >= self.policy.retained_txns;
+            |zxid: &Zxid| *zxid <= outdated && log.txns_after(*zxid) >= self.policy.retained_txns;
         if let Some(oldest_kept) = candidates.find(suffices) {
             hooks::reached("purge");
             self.purge(oldest_kept, generation);

@@ -43,7 +43,7 @@ impl Uncommitted {
         // Dropping a group releases its permits.
         let cache = Rank::AboveLeaves.mutex(Cache {
             entries: VecDeque::new(),
-            last: Zxid(log.last_zxid()),
+            last: log.last_zxid(),
             pushed_bytes: 0,
         });
         Uncommitted { log, cache }
@@ -112,12 +112,11 @@ impl Uncommitted {
             last: after,
             ..Group::default()
         };
-        let reader = self.log.read_after(after.0);
+        let reader = self.log.read_after(after);
         let mut reader = reader.expect("only applied entries are purged");
         while group.bytes.len() < hooks::scaled(READ_BYTES_MAX) {
             match reader.next()? {
-                Some((zxid, txn)) if zxid <= up_to.0 => {
-                    let zxid = Zxid(zxid);
+                Some((zxid, txn)) if zxid <= up_to => {
                     let last = group.last;
                     assert!(
                         zxid.follows(last),

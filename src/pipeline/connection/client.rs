@@ -489,8 +489,8 @@ impl liveness::Connection for Client {
 impl State {
     /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
     /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
-    pub(crate) fn zxid_to_tell(&self, tree: &Tree) -> i64 {
-        tree.applied_zxid().max(self.zxid_seen).0
+    pub(crate) fn zxid_to_tell(&self, tree: &Tree) -> Zxid {
+        tree.applied_zxid().max(self.zxid_seen)
     }
 
     /// The session's timeout. `None` before the handshake is complete.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
 
+use base::ids::{AtomicZxid, Zxid};
 use base::time::{AtomicTime, SessionTime, Sessions};
 
 #[derive(Default)]
@@ -10,7 +11,7 @@ pub struct ClientStats {
     pub sent: AtomicU64,
     pub last_op: AtomicI32,
     pub last_xid: AtomicI32,
-    pub last_zxid: AtomicI64,
+    pub last_zxid: AtomicZxid,
     pub last_response_at: AtomicTime<Sessions>,
     pub last_latency_ms: AtomicI64,
     pub min_latency_ms: AtomicI64,
@@ -20,7 +21,7 @@ pub struct ClientStats {
 }
 
 impl ClientStats {
-    pub(crate) fn answered(&self, count: u64, latency_ms: i64, zxid: i64, now: SessionTime) {
+    pub(crate) fn answered(&self, count: u64, latency_ms: i64, zxid: Zxid, now: SessionTime) {
         self.sent.fetch_add(count, Ordering::Relaxed);
         self.answered.fetch_add(count, Ordering::Relaxed);
         self.last_zxid.store(zxid, Ordering::Relaxed);
@@ -51,7 +52,7 @@ impl ClientStats {
         self.min_latency_ms.store(i64::MAX, Ordering::Relaxed);
         self.last_op.store(0, Ordering::Relaxed);
         self.last_xid.store(-1, Ordering::Relaxed);
-        self.last_zxid.store(-1, Ordering::Relaxed);
+        self.last_zxid.store(Zxid::NONE, Ordering::Relaxed);
         self.last_response_at
             .store(SessionTime::ZERO, Ordering::Relaxed);
     }

@@ -1,5 +1,6 @@
 //! Encodes reply frames: length, header and body.
 
+use base::ids::Zxid;
 use datatree::ops::put;
 use proto::ErrorCode;
 use proto::client::ReplyHeader;
@@ -8,13 +9,13 @@ use proto::client::ReplyHeader;
 pub(crate) fn put_reply(
     out: &mut Vec<u8>,
     xid: i32,
-    zxid: i64,
+    zxid: Zxid,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), ErrorCode>,
 ) {
     let start = out.len();
     let xid = xid.to_be_bytes();
     out.extend_from_slice(&[0, 0, 0, 0, xid[0], xid[1], xid[2], xid[3]]);
-    out.extend_from_slice(&zxid.to_be_bytes());
+    out.extend_from_slice(&zxid.0.to_be_bytes());
     out.extend_from_slice(&[0; 4]);
     if let Err(code) = body(out) {
         out.truncate(start + 20);
@@ -32,7 +33,7 @@ pub(crate) fn error_of(mut reply: &[u8]) -> Option<ErrorCode> {
 }
 
 /// A reply with only a header.
-pub(crate) fn header_frame(xid: i32, zxid: i64, err: ErrorCode) -> Vec<u8> {
+pub(crate) fn header_frame(xid: i32, zxid: Zxid, err: ErrorCode) -> Vec<u8> {
     let mut out = 16i32.to_be_bytes().to_vec();
     put(&mut out, &ReplyHeader { xid, zxid, err });
     out

@@ -122,7 +122,7 @@ pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<Record>) {
         return;
     };
     if header.op == OpCode::CLOSE_SESSION {
-        let session = SessionId(header.client_id);
+        let session = header.client_id;
         for id in tree.ephemerals_of(session) {
             let session = session.to_string();
             let path = tree.path_of(id);

@@ -181,8 +181,8 @@ impl FinalProcessor {
             Ok(done) => done,
             Err(e) => panic!("cannot decode a server-generated transaction: {e}"),
         };
-        let zxid = Zxid(header.zxid);
-        let session = SessionId(header.client_id);
+        let zxid = header.zxid;
+        let session = header.client_id;
         assert!(zxid.follows(previous), "applied {zxid} after {previous}");
         chunk.dispatcher.end_txn();
         if settings.audit {
@@ -224,9 +224,9 @@ impl FinalProcessor {
     ) {
         let number = match self.context.role() {
             Role::Learner | Role::Looking => header.cxid.into(),
-            _ => header.zxid,
+            _ => header.zxid.0,
         };
-        let key = (SessionId(header.client_id), number);
+        let key = (header.client_id, number);
         self.audits.applied(key, done, records);
     }
 
@@ -239,7 +239,7 @@ impl FinalProcessor {
         requester: Option<&Arc<Client>>,
         dispatcher: &WatchDispatcher<'_>,
     ) {
-        let id = SessionId(header.client_id);
+        let id = header.client_id;
         self.forwarder.session_ended(id);
         let Some(session) = self.context.sessions.remove(id) else {
             return;
@@ -254,7 +254,7 @@ impl FinalProcessor {
         let paths = decoded.iter().flat_map(|(_, body)| &body.paths2_delete);
         record.set_ephemerals(ephemerals, paths.map(|path| path.or_empty().to_owned()));
         // A close without consequences is recorded only by the client's own members.
-        let is_own = requester.is_some() || id.0.to_be_bytes()[0] == self.context.sessions.server();
+        let is_own = requester.is_some() || id.server_byte() == self.context.sessions.server();
         if is_own || state == SessionState::Expired || record.ephemerals > 0 {
             session.log_end(&self.context.events.client_log, record, header.time());
         }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::ids::{SessionId, Zxid};
+use base::ids::Zxid;
 use base::time::SessionTime;
 use datatree::auth::Id;
 use datatree::ops::{self, Applied, Read, WatchTable, Write};
@@ -97,7 +97,7 @@ impl FinalProcessor {
                 return Some(since);
             }
             Some(Waiting::Connect(terms)) => {
-                let id = SessionId(header.client_id);
+                let id = header.client_id;
                 let now = self.context.now();
                 let session = self.context.sessions.track(id, terms.timeout, now);
                 welcome::session_opened(&self.context, client, state, session, terms);
@@ -340,7 +340,7 @@ impl ResponseMetrics<'_> {
         stats.answered(batch.responses, took_ms);
         stats.metrics.updatelatency.record_many(took_ms, batch.txns);
         let of_client = &batch.client.stats;
-        of_client.answered(batch.responses, took_ms, batch.last.0, self.session_time);
+        of_client.answered(batch.responses, took_ms, batch.last, self.session_time);
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::client_log::ConnectionState;
 use base::hashing::RandomState;
-use base::ids::ConnId;
+use base::ids::{ConnId, Zxid};
 use base::locks::MutexGuard;
 use base::metrics::Metrics;
 use datatree::auth::{self, Id, IndexedIds, Providers, perm};
@@ -140,7 +140,7 @@ impl<'a> WatchDispatcher<'a> {
         }
     }
 
-    fn send(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, to: &[ConnId]) {
+    fn send(&mut self, zxid: Zxid, kind: EventType, path: &str, acl: &AclList, to: &[ConnId]) {
         if to.is_empty() {
             return;
         }
@@ -297,7 +297,7 @@ impl<'a> WatchDispatcher<'a> {
         fired.record(watches as i64);
     }
 
-    fn trigger(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList) {
+    fn trigger(&mut self, zxid: Zxid, kind: EventType, path: &str, acl: &AclList) {
         let table = match kind {
             EventType::NODE_CHILDREN_CHANGED => Table::Child,
             _ => Table::Data,
@@ -348,7 +348,7 @@ impl ChangeListener for WatchDispatcher<'_> {
         self.watchers.watches.total() > 0
     }
 
-    fn changed(&mut self, zxid: i64, change: Change<'_>) {
+    fn changed(&mut self, zxid: Zxid, change: Change<'_>) {
         match change {
             Change::Created {
                 path,
@@ -413,7 +413,7 @@ mod tests {
             &mut to_flush,
         );
         for acl in lists.iter().cycle().take(10_000) {
-            dispatcher.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
+            dispatcher.send(Zxid(1), EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
         }
         dispatcher.end_txn();
         dispatcher.end();

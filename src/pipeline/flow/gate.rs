@@ -17,11 +17,11 @@
 //! equivalent, and a Java follower that is cut off responds to pings until `syncLimit`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use base::ids::{ConnId, Zxid};
+use base::ids::{AtomicZxid, ConnId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::time::{AtomicDuration, AtomicTime, Clock, SessionTime, Sessions};
@@ -43,8 +43,8 @@ pub struct Gate {
     leaderless_since: AtomicTime<Sessions>,
     /// When the gate was shut, which may be later than `leaderless_since`. [`NEVER`] while the gate is open.
     shut_at: AtomicTime<Sessions>,
-    /// The lowest zxid that a handshake waits for, or `i64::MAX`.
-    awaited_zxid: AtomicI64,
+    /// The lowest zxid that a handshake waits for, or [`Zxid::MAX`].
+    awaited_zxid: AtomicZxid,
     /// When the member last got a leader.
     opened_at: AtomicTime<Sessions>,
     /// For how long connections are held because the other members are silent. Otherwise zero.
@@ -63,7 +63,7 @@ impl Gate {
             leased_at: AtomicTime::default(),
             leaderless_since: AtomicTime::new(NEVER),
             shut_at: AtomicTime::new(NEVER),
-            awaited_zxid: AtomicI64::new(i64::MAX),
+            awaited_zxid: AtomicZxid::new(Zxid::MAX),
             opened_at: AtomicTime::default(),
             silence_hold: AtomicDuration::default(),
             contact_age: AtomicDuration::default(),
@@ -173,15 +173,15 @@ impl Gate {
     pub(crate) fn register(&self, conn: ConnId, zxid: Option<Zxid>, waker: &Waker) {
         self.waiters.lock().insert(conn, waker.clone());
         if let Some(zxid) = zxid {
-            self.awaited_zxid.fetch_min(zxid.0, Ordering::AcqRel);
+            self.awaited_zxid.fetch_min(zxid, Ordering::AcqRel);
         }
     }
 
     /// Call after applying, once the tree is unlocked.
     #[inline]
     pub(crate) fn applied(&self, zxid: Zxid) {
-        if zxid.0 >= self.awaited_zxid.load(Ordering::Acquire) {
-            self.awaited_zxid.swap(i64::MAX, Ordering::AcqRel);
+        if zxid >= self.awaited_zxid.load(Ordering::Acquire) {
+            self.awaited_zxid.swap(Zxid::MAX, Ordering::AcqRel);
             self.wake_all();
         }
     }

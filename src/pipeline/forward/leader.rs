@@ -12,7 +12,7 @@ use datatree::ops::{self, Route, Write};
 use datatree::session::{Origin, Owner, Session};
 use datatree::tree::Tree;
 use proto::additions::piggyback::Revalidate;
-use proto::quorum::{ForwardedRequest, NO_ZXID, PacketError, QuorumPacket};
+use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, RequestNumbers, fence};
@@ -108,7 +108,7 @@ impl LearnerRequests<'_> {
             let origin = Origin {
                 link,
                 server_byte: RequestNumbers::server_byte(request.cxid),
-                joined_at: Zxid(packet.zxid),
+                joined_at: packet.zxid,
             };
             self.prepare_one(origin, &request, &ids, &tree, prep, time);
             submitted += 1;
@@ -130,7 +130,7 @@ impl LearnerRequests<'_> {
         prep: &mut Prep,
         time: WallTime,
     ) {
-        let id = SessionId(request.session_id);
+        let id = request.session_id;
         let op = match (Write::of(request.op), ops::route(request.op)) {
             (Some(op), Route::Write(_)) | (Some(op @ Write::CreateSession), _) => op,
             _ => Write::Unknown,
@@ -164,7 +164,7 @@ impl LearnerRequests<'_> {
         if request.op == OpCode::CREATE_SESSION {
             let session = self.track_requested(request);
             session.set_owner(Owner::Link(origin.link));
-            session.set_server_byte(Some(id.0.to_be_bytes()[0]));
+            session.set_server_byte(Some(id.server_byte()));
             return Claim::of_all(None);
         }
         let Some(session) = self.context.sessions.get(id) else {
@@ -189,17 +189,14 @@ impl LearnerRequests<'_> {
     pub(crate) fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
         let record = request.record.first_chunk();
         let timeout = millis(record.map_or(0, |bytes| i32::from_be_bytes(*bytes)));
-        let id = SessionId(request.session_id);
+        let id = request.session_id;
         self.context.sessions.track(id, timeout, self.context.now())
     }
 
     /// Whether another server may have resumed the session after this handshake reached the learner. The client may then
     /// have given the handshake up, and moving the session would disconnect the client.
     pub(crate) fn is_contested(&self, link: LinkId, request: Revalidate) -> bool {
-        let session = self
-            .context
-            .sessions
-            .get(SessionId(request.touch.session_id));
+        let session = self.context.sessions.get(request.touch.session_id);
         session
             .zip(request.applied)
             .is_some_and(|(session, applied)| {
@@ -231,7 +228,7 @@ impl LearnerRequests<'_> {
 
     fn submit_fence(&self, link: LinkId, session: SessionId) -> Wake {
         let request = ForwardedRequest {
-            session_id: session.0,
+            session_id: session,
             // A Java learner would take a client's xid for the transaction of that client's request.
             cxid: self.forwarder.numbers.next(),
             op: OpCode::MULTI,
@@ -243,7 +240,7 @@ impl LearnerRequests<'_> {
             let origin = Origin {
                 link,
                 server_byte: None,
-                joined_at: Zxid(NO_ZXID),
+                joined_at: Zxid::NONE,
             };
             self.prepare_one(origin, &request, &[], &tree, prep, WallTime::now());
         }

@@ -11,12 +11,12 @@ mod leader;
 pub(crate) mod resend;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::hashing::RandomState;
-use base::ids::{LinkId, SessionId, Zxid};
+use base::ids::{AtomicZxid, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
 use base::time::{AsMillis, SessionTime, WallTime};
@@ -25,7 +25,7 @@ use datatree::session::Session;
 use hashbrown::HashMap;
 use proto::OpCode;
 use proto::additions::piggyback::Revalidate;
-use proto::quorum::{NO_ZXID, Touch};
+use proto::quorum::Touch;
 
 use crate::connection::client::Client;
 use crate::connection::connections::Watchers;
@@ -59,7 +59,7 @@ pub struct Forwarder {
     touched: Mutex<Vec<Arc<Session>>>,
     /// Outlives roles. No other lock is taken under this one.
     periods: Mutex<ServingPeriods>,
-    joined_at: AtomicI64,
+    joined_at: AtomicZxid,
     /// Some connections may have requests from an earlier role that are not resent yet.
     has_suspended: AtomicBool,
 }
@@ -174,7 +174,7 @@ impl Forwarder {
             waiting: Rank::Forwarder.mutex(Waiters::default()),
             touched: Mutex::default(),
             periods: Mutex::default(),
-            joined_at: AtomicI64::new(NO_ZXID),
+            joined_at: AtomicZxid::new(Zxid::NONE),
             has_suspended: AtomicBool::new(false),
         }
     }
@@ -241,7 +241,7 @@ impl Forwarder {
             _ => return None,
         }
         self.release(header.cxid);
-        let id = SessionId(header.client_id);
+        let id = header.client_id;
         if header.op == OpCode::CREATE_SESSION {
             return self.waiting.lock().opening.remove(&id);
         }
@@ -263,7 +263,7 @@ impl Forwarder {
         if !self.numbers.is_ours(header.cxid) && !is_enabled(InjectedBug::ForwardedByXid) {
             return None;
         }
-        let session = self.context.sessions.get(SessionId(header.client_id))?;
+        let session = self.context.sessions.get(header.client_id)?;
         watchers.clients.get(&session.conn()?)
     }
 
@@ -302,7 +302,7 @@ impl Forwarder {
         let server_byte = self.fences().then(|| self.context.sessions.server());
         let request = Revalidate {
             touch: Touch {
-                session_id: handshake.session.0,
+                session_id: handshake.session,
                 timeout_ms: timeout.millis_i32(),
             },
             server_byte,

@@ -29,7 +29,6 @@ use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
 use proto::client::SyncRequest;
-use proto::quorum::NO_ZXID;
 use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, Synced, Syncer};
@@ -74,7 +73,7 @@ enum When {
 impl ServingPeriods {
     fn when(self) -> When {
         let ServingPeriods { previous, current } = self;
-        let has_no_gap = |since: Epoch| since.0 <= previous.epoch.0 + 1;
+        let has_no_gap = |since: Epoch| since <= previous.epoch.next();
         if previous.fenced_since.is_none() || !current.fenced_since.is_some_and(has_no_gap) {
             When::Never
         } else if current.epoch > previous.epoch {
@@ -100,13 +99,13 @@ impl Forwarder {
 
     /// Call before the next role begins. A held connection's fence is among the `applied` transactions.
     pub(crate) fn set_joined_at(&self, applied: Zxid) {
-        let zxid = if self.fences() { applied.0 } else { NO_ZXID };
+        let zxid = if self.fences() { applied } else { Zxid::NONE };
         self.joined_at.store(zxid, Ordering::Relaxed);
     }
 
     /// The zxid of this period's REQUEST packets: see [`datatree::session::Origin::joined_at`].
     #[inline]
-    pub fn joined_at(&self) -> i64 {
+    pub fn joined_at(&self) -> Zxid {
         self.joined_at.load(Ordering::Relaxed)
     }
 
@@ -278,7 +277,7 @@ impl Resender<'_, '_> {
                     (*number, _) = self.batch.forward(self.session.id, *xid, *op, body, ids);
                     i64::from(*number)
                 } else {
-                    self.prepare(*xid, *op, body, ids, ephemeral_error)?
+                    self.prepare(*xid, *op, body, ids, ephemeral_error)?.0
                 };
                 if context.settings.audit {
                     let key = (self.session.id, audit_key);
@@ -312,7 +311,7 @@ impl Resender<'_, '_> {
         body: &[u8],
         ids: &[Id],
         ephemeral_error: Option<ErrorCode>,
-    ) -> Option<i64> {
+    ) -> Option<Zxid> {
         let processor = self.batch.stages.prep;
         let is_refused = processor.refuses(op, body, self.batch.waiting_bytes());
         let refusal = self.batch.prep()?.refusal(self.session);
@@ -329,6 +328,6 @@ impl Resender<'_, '_> {
             completion: Completion::new(self.client.clone(), None),
             ..Request::internal(self.session.id, op, body)
         })?;
-        Some(self.batch.prep()?.last().0)
+        Some(self.batch.prep()?.last())
     }
 }

@@ -164,7 +164,7 @@ impl<'a> Batch<'a> {
             stats.answered(count, took_ms);
             stats.metrics.readlatency.record_many(took_ms, count);
             let now = context.clock.at(self.now + took);
-            client.stats.answered(count, took_ms, last_zxid.0, now);
+            client.stats.answered(count, took_ms, last_zxid, now);
         }
         if let Some(wake) = wake {
             sync.schedule_flush(wake);

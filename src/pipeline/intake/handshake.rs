@@ -48,7 +48,7 @@ pub(crate) fn connect(
         state.finish();
         return None;
     };
-    let id = SessionId(request.session_id);
+    let id = request.session_id;
     if !admits(context, client, id == SessionId::NONE) {
         state.finish();
         return None;
@@ -70,7 +70,7 @@ pub(crate) fn connect(
         session: id,
         is_password_valid: password::matches(id, request.passwd.or_empty()),
         allows_read_only: request.read_only.0 == Some(true),
-        zxid_seen: Zxid(request.last_zxid_seen),
+        zxid_seen: request.last_zxid_seen,
         terms,
         arrived_at: batch.now,
         applied: Some(batch.tree.applied_zxid()),
@@ -173,8 +173,8 @@ fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> 
     if pending.is_ahead(batch) {
         tracing::info!(
             remote = %client.remote,
-            "refusing a client that has seen zxid 0x{:x}: this server is at {}",
-            pending.zxid_seen.0,
+            "refusing a client that has seen zxid {}: this server is at {}",
+            pending.zxid_seen,
             batch.tree.last_zxid()
         );
         return false;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::client_log::Event;
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
@@ -71,12 +71,14 @@ fn add_auth(context: &Context, client: &Client, state: &mut State, xid: i32, bod
     };
     match outcome {
         AuthOutcome::Added(new) if add_ids(context, client, state, &new) => {
-            state.respond_in_order(&header_frame(xid, 0, ErrorCode::OK));
+            state.respond_in_order(&header_frame(xid, Zxid::ZERO, ErrorCode::OK));
         }
-        AuthOutcome::Accepted => state.respond_in_order(&header_frame(xid, 0, ErrorCode::OK)),
+        AuthOutcome::Accepted => {
+            state.respond_in_order(&header_frame(xid, Zxid::ZERO, ErrorCode::OK))
+        }
         AuthOutcome::Added(_) | AuthOutcome::Refused => {
             context.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
-            state.respond_in_order(&header_frame(xid, 0, ErrorCode::AUTH_FAILED));
+            state.respond_in_order(&header_frame(xid, Zxid::ZERO, ErrorCode::AUTH_FAILED));
             state.close_in_order();
         }
         AuthOutcome::Close => state.close_in_order(),
@@ -151,10 +153,7 @@ fn log_success(state: &State, proved: &Proved) {
         "Successfully authenticated client: authenticationID={authentication};  authorizationID={authentication}."
     );
     tracing::info!("Setting authorizedID: {user}");
-    tracing::info!(
-        "Session 0x{:x}: adding SASL authorization for authorizationID: {user}",
-        session.0
-    );
+    tracing::info!("Session {session}: adding SASL authorization for authorizationID: {user}");
 }
 
 /// Limit on the total size of a connection's identities, enough for hundreds. Every ACL check compares against all of
@@ -183,7 +182,11 @@ fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id])
 
 /// Clients expect a token field even with an error, so a null token is sent.
 fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
-    let header = ReplyHeader { xid, zxid: 0, err };
+    let header = ReplyHeader {
+        xid,
+        zxid: Zxid::ZERO,
+        err,
+    };
     let token = token.into();
     let mut reply = Vec::new();
     ops::put_frame(&mut reply, &(header, SetSaslResponse { token }));

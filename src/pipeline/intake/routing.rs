@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use base::client_log::ConnectionState;
 use base::hooks;
+use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Read, Route, Write, Written};
 use datatree::session::Owner;
@@ -75,7 +76,7 @@ impl<'a, 'b> Router<'a, 'b> {
         if route == Route::Identity {
             identity::authenticate(self.context, self.client, self.state, header, body)?;
         } else if !self.context.accepts_identities(&self.state.ids) {
-            self.close_with(xid, 0, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
+            self.close_with(xid, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
             return Ok(());
         } else {
             let Ok(large) = self.context.limits.large_requests.enter(body.len()) else {
@@ -153,7 +154,7 @@ impl<'a, 'b> Router<'a, 'b> {
             // Only servers may issue this.
             _ if op == OpCode::DELETE_CONTAINER => self.state.close_in_order(),
             Route::Refused | Route::Identity => {
-                self.close_with(request.xid, -1, ErrorCode::UNIMPLEMENTED);
+                self.close_with(request.xid, Zxid::NONE, ErrorCode::UNIMPLEMENTED);
             }
         }
         Ok(())
@@ -245,7 +246,9 @@ impl<'a, 'b> Router<'a, 'b> {
         }
         if let Some(code) = self.eager_acl_error(op, body) {
             self.batch.answered += 1;
-            return self.state.respond_in_order(&header_frame(*xid, 0, code));
+            return self
+                .state
+                .respond_in_order(&header_frame(*xid, Zxid::ZERO, code));
         }
         if op == Write::CloseSession && !session.begin_closing() {
             return;
@@ -367,7 +370,7 @@ impl<'a, 'b> Router<'a, 'b> {
     }
 
     #[cold]
-    fn close_with(&mut self, xid: i32, zxid: i64, err: ErrorCode) {
+    fn close_with(&mut self, xid: i32, zxid: Zxid, err: ErrorCode) {
         self.state.respond_in_order(&header_frame(xid, zxid, err));
         self.state.close_in_order();
     }

@@ -123,7 +123,7 @@ impl Prep {
             session_error: request.session_error,
             ephemeral_error: request.ephemeral_error,
             ids: request.ids,
-            zxid: zxid.0,
+            zxid: zxid,
             time,
             is_remote: request.is_remote,
             members: self.members.as_mut(),
@@ -153,7 +153,7 @@ impl Prep {
 
     /// Drops the outstanding changes up to `last`, and subtracts the `prepared` transactions that were just applied.
     pub(super) fn applied(&mut self, last: Zxid, prepared: Totals) {
-        self.pending.applied(last.0);
+        self.pending.applied(last);
         if last <= self.start || prepared.txns == 0 {
             return;
         }

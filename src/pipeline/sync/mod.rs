@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base::client_log::Outage;
-use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
 use base::slow_log::STALL_FRACTION;
@@ -289,7 +288,7 @@ impl SyncProcessor {
     }
 
     fn write(&self, log: &mut Log, group: Group) -> Result<(), StorageError> {
-        let after = Zxid(log.last_zxid());
+        let after = log.last_zxid();
         self.commit.acknowledge_by_injected_bug(&group);
         self.append_group(log, &group)?;
         if self.is_member() {
@@ -307,7 +306,7 @@ impl SyncProcessor {
         if disk_space.is_exhausted() && !group.is_prepared {
             self.await_space(log, group.bytes.len())?;
         }
-        let (appended, took) = self.timed(|| log.append(group.last.0, &group.bytes));
+        let (appended, took) = self.timed(|| log.append(group.last, &group.bytes));
         appended?;
         if self.is_member() {
             self.backlog_bytes

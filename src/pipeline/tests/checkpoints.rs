@@ -57,7 +57,7 @@ impl Standalone {
     pub(super) fn restart(self) -> Standalone {
         let expected = content(&self.pipeline.tree());
         let config = self.config.clone();
-        let of_files = storage::tree_at(&config, Zxid(self.log.last_zxid()));
+        let of_files = storage::tree_at(&config, self.log.last_zxid());
         assert_eq!(content(&of_files.unwrap()), expected);
         drop(self);
         let server = Standalone::of(config);
@@ -86,7 +86,7 @@ impl Standalone {
     pub(super) fn checkpoint(&self) -> i64 {
         self.pipeline.checkpoints.request_checkpoint();
         self.round();
-        self.state.durable_zxid()
+        self.state.durable_zxid().0
     }
 
     pub(super) fn snapshot(&self) {
@@ -206,7 +206,7 @@ fn checkpoint_during_writes_plus_log_replay_restores_tree() {
             }
         });
         server = server.restart();
-        assert!(server.state.durable_zxid() >= 2000 && server.opened.replayed > 0);
+        assert!(server.state.durable_zxid() >= Zxid(2000) && server.opened.replayed > 0);
     }
 }
 
@@ -220,7 +220,7 @@ fn released_tree_is_not_written_and_comes_back_whole() {
         server.change(300);
         let expected = content(&server.pipeline.tree());
 
-        let in_progress = server.state.begin(600, 0).unwrap();
+        let in_progress = server.state.begin(Zxid(600), 0).unwrap();
         server.checkpointer().release_tree(Zxid(600));
         assert!(!in_progress.finish().unwrap());
         server.snapshot();
@@ -244,7 +244,7 @@ fn released_tree_is_not_written_and_comes_back_whole() {
         server.checkpointer().reload_tree(false).unwrap();
         assert_eq!(content(&server.pipeline.tree()), expected);
         assert_eq!(server.checkpoint(), 600);
-        assert_eq!(server.restart().state.durable_zxid(), 600);
+        assert_eq!(server.restart().state.durable_zxid(), Zxid(600));
     }
 }
 
@@ -265,5 +265,5 @@ fn installed_tree_gets_a_state_without_the_old_znodes() {
     server.round();
     assert!(!server.has_alarm());
     drop(log);
-    assert_eq!(server.restart().state.durable_zxid(), 1000);
+    assert_eq!(server.restart().state.durable_zxid(), Zxid(1000));
 }

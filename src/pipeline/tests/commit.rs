@@ -33,12 +33,12 @@ fn leader_proposes_and_responds_while_its_log_is_stalled() {
         let proposal = leader.told.proposed.lock().pop().unwrap();
         leader.deliver(&proposal);
         assert_eq!(leader.rig.answers(&peer), [(xid, OK)]);
-        zxids.push(proposal.zxid.0);
+        zxids.push(proposal.zxid);
     }
     assert!(leader.told.durable.lock().is_empty());
     assert!(leader.pipeline().sync.backlog_bytes() > 0);
     leader.write();
-    assert_eq!(*leader.told.durable.lock(), [zxids[1], zxids[3]]);
+    assert_eq!(*leader.told.durable.lock(), [zxids[1].0, zxids[3].0]);
     assert_eq!(leader.pipeline().sync.backlog_bytes(), 0);
 }
 

@@ -29,10 +29,10 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
         rig.pipeline.sync.await_disk();
         work();
     });
-    let mut reader = handle.read_from(1);
+    let mut reader = handle.read_from(Zxid(1));
     let mut zxids = Vec::new();
     while let Some((zxid, _)) = reader.next().unwrap() {
-        zxids.push(zxid);
+        zxids.push(zxid.0);
     }
     zxids
 }
@@ -161,12 +161,12 @@ fn stop_drains_accepted_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _state) = stores(dir.path());
     // The rig's session was never logged, so add a placeholder for the log to continue from.
-    log.append(before, &group_of(before, 0)).unwrap();
+    log.append(Zxid(before), &group_of(before, 0)).unwrap();
     let burst: Vec<u8> = (0..1000).flat_map(|x| create(x, "/n-", 2)).collect();
     rig.send(&peer, &burst);
     rig.pipeline.sync.stop();
     let log = rig.pipeline.sync.run(log).unwrap();
-    assert_eq!(log.last_zxid(), before + 1000);
+    assert_eq!(log.last_zxid(), Zxid(before + 1000));
     assert_eq!(rig.answers(&peer).len(), 1000);
 }
 
@@ -287,6 +287,6 @@ fn a_member_waits_for_space_before_it_gives_up() {
             });
             server.write();
         });
-        assert_eq!(server.log.as_ref().unwrap().last_zxid(), zxid.0);
+        assert_eq!(server.log.as_ref().unwrap().last_zxid(), zxid);
     });
 }

@@ -2,6 +2,7 @@
 
 use std::task::Waker;
 
+use base::ids::Zxid;
 use datatree::auth::perm;
 use proto::client::{AddWatchRequest, MultiHeader, SetWatches, WatcherEvent};
 
@@ -246,7 +247,7 @@ fn too_expensive_set_watches_closes_connection() {
     let rig = Rig::new();
     let peer = with_long_entry(&rig);
     let watches = SetWatches {
-        relative_zxid: 0,
+        relative_zxid: Zxid::ZERO,
         data_watches: Some(vec![Text::from("/a"); 2000]),
         exist_watches: Some(vec![Text::from("/b")]),
         child_watches: Some(Vec::new()),

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use base::ids::Epoch;
+use base::ids::{Epoch, Zxid};
 use base::time::{SessionTime, millis};
 use datatree::ops::keeper::Reach;
 
@@ -384,7 +384,7 @@ fn configuration_that_changes_without_a_transaction_closes_connections() {
     let (_, learner, peer) = learner_with_client();
     for (epoch, version) in [(2, 0), (3, 7)] {
         let membership = proto::membership::Membership {
-            version,
+            version: Zxid(version),
             ..Default::default()
         };
         learner.pipeline().hold_clients(None);

@@ -372,7 +372,7 @@ fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
     server.rig.send(&peer, &get(1, "/"));
     peer.client.flush();
     let header: ReplyHeader = jute::from_slice(&peer.wire.0.lock()[4..20]).unwrap();
-    Zxid(header.zxid)
+    header.zxid
 }
 
 /// Java's learners reject a client that has seen this zxid, although Java's leader sends it.

@@ -1,5 +1,6 @@
 //! Limits on the resources that one connection can use.
 
+use base::ids::Zxid;
 use proto::client::{
     AuthPacket, FilteredListRequest, GetAllChildrenNumberRequest, GetEphemeralsRequest,
     MultiHeader, RemoveRecursiveRequest, SetWatches, SyncRequest,
@@ -45,7 +46,15 @@ fn too_many_identities_close_connection() {
     let ids = peer.client.state().ids.clone();
     let ids: Vec<_> = ids.iter().map(datatree::auth::Id::to_wire).collect();
     let mut packet = bytes::BytesMut::new();
-    ForwardedRequest::put(&mut packet, -1, 1, 1, OpCode::CREATE, &[], &ids);
+    ForwardedRequest::put(
+        &mut packet,
+        Zxid(-1),
+        SessionId(1),
+        1,
+        OpCode::CREATE,
+        &[],
+        &ids,
+    );
     let packet = QuorumPacket::decode(&mut packet, 1024).unwrap().unwrap();
     assert_eq!(packet.authinfo.unwrap().len(), ids.len());
 }
@@ -329,7 +338,7 @@ fn set_watches_over_budget_closes_connection() {
     let watches = |count: usize| {
         let paths = (0..count).map(|n| Text::from(format!("/{n}")));
         let record = SetWatches {
-            relative_zxid: 0,
+            relative_zxid: Zxid::ZERO,
             data_watches: Some(Vec::new()),
             exist_watches: Some(paths.collect()),
             child_watches: Some(Vec::new()),

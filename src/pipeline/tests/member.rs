@@ -127,7 +127,7 @@ impl Forward for Upstream {
     }
 
     fn revalidate(&self, request: Revalidate) {
-        let session = SessionId(request.touch.session_id);
+        let session = request.touch.session_id;
         self.revalidations
             .lock()
             .push((session, request.touch.timeout_ms));
@@ -260,12 +260,12 @@ impl Server {
 
 pub(super) fn forwarded(session: SessionId, cxid: i32, op: OpCode, body: &[u8]) -> QuorumPacket {
     let request = ForwardedRequest {
-        session_id: session.0,
+        session_id: session,
         cxid,
         op,
         record: body.to_vec().into(),
     };
-    QuorumPacket::with_data(PacketKind::REQUEST, -1, request.encode())
+    QuorumPacket::with_data(PacketKind::REQUEST, Zxid(-1), request.encode())
 }
 
 pub(super) const LINK: LinkId = LinkId(7);

@@ -1,5 +1,6 @@
 //! Permissions: which operations and watch events a connection is allowed.
 
+use base::ids::Zxid;
 use proto::additions::reads::{GetChildrenPageRequest, GetChildrenPageResponse};
 use proto::client::{AddWatchRequest, AuthPacket, MultiHeader, SetWatches, WatcherEvent};
 
@@ -17,7 +18,7 @@ fn set_watches_fires_only_for_readable_znodes() {
     let peer = rig.connected();
     let paths = ["/open", "/closed", "/gone"].map(Text::from);
     let watches = SetWatches {
-        relative_zxid: 0,
+        relative_zxid: Zxid::ZERO,
         data_watches: Some(paths.to_vec()),
         exist_watches: Some(paths.to_vec()),
         child_watches: Some(paths.to_vec()),

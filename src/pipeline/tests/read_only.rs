@@ -42,7 +42,7 @@ fn answer(peer: &Peer) -> Option<(i64, bool)> {
         return None;
     }
     let response: ConnectResponse<'_> = jute::from_slice(&sent[4..]).unwrap();
-    Some((response.session_id, response.read_only.0.unwrap()))
+    Some((response.session_id.0, response.read_only.0.unwrap()))
 }
 
 const NOT_READ_ONLY: i32 = ErrorCode::NOT_READ_ONLY.0;

@@ -54,9 +54,9 @@ fn containers_are_not_removed_during_restore() {
         path: "/lock",
         data: None,
         acl,
-        kind: Kind::Ephemeral(7),
+        kind: Kind::Ephemeral(SessionId(7)),
         parent_cversion: -1,
-        zxid: 1,
+        zxid: Zxid(1),
         time: WallTime::ZERO,
     };
     other.create(orphan).unwrap();
@@ -111,7 +111,7 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
             wait_until(|| !pipeline.prep.queue().sealed.is_empty());
             pipeline.sync.log_job(Box::new(move |log| {
                 is_restored.recv().unwrap();
-                found.send(Zxid(log.last_zxid())).unwrap();
+                found.send(log.last_zxid()).unwrap();
                 Ok(())
             }));
             Ok(())

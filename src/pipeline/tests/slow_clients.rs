@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
 use std::time::{Duration, Instant};
 
+use base::ids::Zxid;
 use base::memory::{Account, MemoryBudget};
 use base::time::{WallTime, millis};
 use proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
@@ -223,7 +224,7 @@ fn event_after_huge_response_does_not_close_connection() {
         let mut tree = rig.pipeline.context.tree.write();
         let big = tree.find("/big").unwrap();
         let zxid = tree.last_zxid().0;
-        tree.set_data(big, Some(&vec![7; 65 << 20]), 1, zxid, WallTime::ZERO);
+        tree.set_data(big, Some(&vec![7; 65 << 20]), 1, Zxid(zxid), WallTime::ZERO);
     }
     let read = GetDataRequest {
         path: Text::from("/big"),

@@ -57,15 +57,15 @@ fn snapshot_is_due_when_the_log_is_a_day_old() {
     for (hours, expected) in [(12, &[0][..]), (25, &[0, 1])] {
         let dir = tempfile::tempdir().unwrap();
         let header = proto::txn::TxnHeader {
-            client_id: 1,
+            client_id: SessionId(1),
             cxid: 1,
-            zxid: 1,
+            zxid: Zxid(1),
             time: WallTime::now().as_millis() - hours * 3_600_000,
             op: OpCode::ERROR,
         };
         let mut group = Vec::new();
         storage::group::push(&mut group, &jute::to_vec(&(header, NO_NODE)).unwrap());
-        disk::stores(dir.path()).0.append(1, &group).unwrap();
+        disk::stores(dir.path()).0.append(Zxid(1), &group).unwrap();
         let server = Standalone::at(dir.path());
         server.round();
         assert_eq!(snapshots(&server), expected);
@@ -128,7 +128,7 @@ fn history_is_retained_by_count_transactions_and_age() {
             server.snapshot();
         }
         assert_eq!(snapshots(&server), Vec::from_iter(oldest..=4));
-        assert_eq!(server.log.purged_zxid(), oldest);
+        assert_eq!(server.log.purged_zxid(), Zxid(oldest));
         assert_eq!(dir.path().join("version-2/log.1").exists(), oldest < 2);
         storage::tree_at(&StorageConfig::new(dir.path()), Zxid(oldest)).unwrap();
         assert!(!server.has_alarm());
@@ -150,7 +150,7 @@ fn only_a_full_disk_purges_log_needed_by_other_members() {
         pipeline.join(quorum, Arc::<Upstream>::default(), server.log.clone());
         disk::leave(&Rig { pipeline }, left);
         server.snapshot();
-        assert_eq!(server.log.purged_zxid(), purged, "{left}");
+        assert_eq!(server.log.purged_zxid(), Zxid(purged), "{left}");
     }
 }
 
@@ -189,7 +189,7 @@ fn vanished_files_are_written_again_even_at_a_stop() {
         server.stop();
         assert_eq!(server.has_alarm(), is_needed, "{name}");
         assert_eq!(snapshots(&server).pop(), Some(newest), "{name}");
-        assert_eq!(server.restart().state.durable_zxid(), 0x300, "{name}");
+        assert_eq!(server.restart().state.durable_zxid(), Zxid(0x300), "{name}");
     }
 }
 
@@ -218,7 +218,7 @@ fn damage_that_a_start_skips_is_replaced_by_a_snapshot() {
     server.state.files().verify(Zxid(0x300), || true).unwrap();
     server.round();
     assert!(server.has_alarm() && !path.exists());
-    assert_eq!(server.log.purged_zxid(), 0x200);
+    assert_eq!(server.log.purged_zxid(), Zxid(0x200));
     assert_eq!(snapshots(&server).pop(), Some(0x300));
     server.restart();
 }
@@ -250,7 +250,7 @@ fn tight_disk_runs_without_a_state_until_there_is_space() {
         disk.leave_all();
         server.round();
         assert!(!server.has_alarm());
-        assert_eq!(server.restart().state.durable_zxid(), 901);
+        assert_eq!(server.restart().state.durable_zxid(), Zxid(901));
     });
 }
 
@@ -268,7 +268,7 @@ fn full_disk_keeps_a_state_that_is_the_only_complete_copy() {
         disk.leave(MIB);
         server.round();
         assert!(server.state.is_empty() && server.has_alarm());
-        assert_eq!(server.restart().state.durable_zxid(), 3);
+        assert_eq!(server.restart().state.durable_zxid(), Zxid(3));
     });
 }
 
@@ -341,6 +341,6 @@ fn vanished_files_wait_for_disk_space() {
         disk.leave_all();
         server.round();
         server.change(10);
-        assert_eq!(server.restart().log.last_zxid(), 0x30a);
+        assert_eq!(server.restart().log.last_zxid(), Zxid(0x30a));
     });
 }

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use base::ids::SessionId;
 use serde::{Deserialize, Serialize};
 
 use crate::ErrorCode;
@@ -126,7 +127,7 @@ pub struct TopResponse {
 pub struct TopConnection {
     /// The client's IP address and port.
     pub address: String,
-    pub session: i64,
+    pub session: SessionId,
     pub users: Vec<String>,
     /// Requests since the connection was opened, or since `crst`.
     pub received: i64,

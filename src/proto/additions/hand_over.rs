@@ -3,10 +3,10 @@
 
 use std::fmt;
 
-use base::ids::ServerId;
+use base::ids::{Epoch, ServerId, Zxid};
 use serde::{Deserialize, Serialize};
 
-use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+use crate::quorum::{PacketKind, QuorumPacket};
 
 /// The member responds at once. The client repeats the request with `begins` unset, until the response shows a refusal
 /// or a new epoch.
@@ -14,17 +14,17 @@ use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 pub struct HandOverRequest {
     pub begins: bool,
     /// The successor's id, or [`ANY_SERVER`].
-    pub to: i64,
+    pub to: ServerId,
 }
 
 /// Leaves the choice of the successor to the leader.
-pub const ANY_SERVER: i64 = -1;
+pub const ANY_SERVER: ServerId = ServerId(-1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOverResponse {
     /// The leader under which the member has served last, and that leader's epoch.
-    pub leader: i64,
-    pub epoch: i64,
+    pub leader: ServerId,
+    pub epoch: Epoch,
     pub refusal: Refusal,
 }
 
@@ -53,9 +53,7 @@ pub enum HandOverMessage {
 impl HandOverMessage {
     pub fn to_packet(self) -> QuorumPacket {
         let numbers: [i64; 3] = match self {
-            HandOverMessage::Request { to, ticket } => {
-                [0, to.map_or(ANY_SERVER, |id| id.0), ticket]
-            }
+            HandOverMessage::Request { to, ticket } => [0, to.unwrap_or(ANY_SERVER).0, ticket],
             HandOverMessage::Refused { why, ticket } => [1, why.0.into(), ticket],
             HandOverMessage::Offer(attempt) => [2, attempt, 0],
             HandOverMessage::Accept(attempt) => [3, attempt, 0],
@@ -63,7 +61,7 @@ impl HandOverMessage {
             HandOverMessage::Stopping => [5, 0, 0],
         };
         let data = numbers.map(i64::to_be_bytes).concat();
-        QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data)
+        QuorumPacket::with_data(PacketKind::HANDOVER, Zxid::NONE, data)
     }
 
     /// `None` if the data is malformed, or has the tag of a later release.
@@ -72,7 +70,7 @@ impl HandOverMessage {
         let [tag, number, ticket] = numbers.first_chunk()?.map(i64::from_be_bytes);
         Some(match tag {
             0 => HandOverMessage::Request {
-                to: successor(number),
+                to: successor(ServerId(number)),
                 ticket,
             },
             1 => HandOverMessage::Refused {
@@ -89,8 +87,8 @@ impl HandOverMessage {
 }
 
 /// The successor that a request names, if any.
-pub fn successor(to: i64) -> Option<ServerId> {
-    (to != ANY_SERVER).then_some(ServerId(to))
+pub fn successor(to: ServerId) -> Option<ServerId> {
+    (to != ANY_SERVER).then_some(to)
 }
 
 /// Why leadership was not handed over. The leader goes on as before.

@@ -125,11 +125,11 @@ impl MemberRecord {
         }
         let standalone = |run: StandaloneRun| format!("{},{}", run.id, run.began_at.0);
         lines.value("standalone", self.standalone.map(standalone));
-        lines.list("had-data", self.had_data.iter().map(|id| id.0.to_string()));
+        lines.list("had-data", self.had_data.iter().map(|id| id.to_string()));
         let reached = self.reached.iter();
         lines.list(
             "reached",
-            reached.map(|(id, zxid)| format!("{}:{}", id.0, zxid.0)),
+            reached.map(|(id, zxid)| format!("{id}:{}", zxid.0)),
         );
         lines.flag("lost-data", self.has_lost_data);
         lines.flag("imported", self.is_imported);
@@ -177,7 +177,7 @@ impl Trailer {
         lines.flag("counts-lost", self.counts_lost_voters);
         lines.flag("lossless", self.is_lossless);
         lines.flag("refusal", self.is_refusal);
-        lines.value("fenced-since", self.fenced_since.map(|epoch| epoch.0));
+        lines.value("fenced-since", self.fenced_since);
         lines.flag("early-commits", self.takes_early_commits);
         lines.value("lessee", self.lessee.map(|lessee| lessee.0));
         lines.value("client", self.clients.plain.as_ref());
@@ -305,10 +305,10 @@ mod tests {
     fn trailer_follows_the_bytes_that_java_reads() {
         let plain = Notification {
             state: PeerState::Looking,
-            leader: 1,
-            zxid: 2,
+            leader: ServerId(1),
+            zxid: Zxid(2),
             election_epoch: 3,
-            peer_epoch: 4,
+            peer_epoch: Epoch(4),
             version: Notification::VERSION,
             config: Some("version=0".into()),
             trailer: None,
@@ -326,7 +326,7 @@ mod tests {
             assert!(encoded(&extended).starts_with(&encoded(&plain)));
             assert_eq!(Notification::decode(&encoded(&extended)), Ok(extended));
 
-            let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
+            let packet = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
             assert_eq!(packet.trailer(), None);
             let mut wire = BytesMut::new();
             packet.with_trailer(&trailer).encode(&mut wire);

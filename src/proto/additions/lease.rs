@@ -1,10 +1,11 @@
 //! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
 //! such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
 
+use base::ids::{ServerId, SessionId, Zxid};
 use jute::Trailing;
 use serde::{Deserialize, Serialize};
 
-use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
+use crate::quorum::{PacketKind, QuorumPacket, Touch};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Lease {
@@ -39,7 +40,7 @@ pub struct SessionUpdate {
     /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts as just heard.
     pub silences: Option<Vec<Silence>>,
     /// With the silences: the ids of the members that may serve clients without a lease.
-    pub unleased: Vec<i64>,
+    pub unleased: Vec<ServerId>,
     /// From a follower, before a ping response: the last reports of its observers.
     pub observers: Vec<ReportAge>,
     /// The ages of `touched`, or from a learner those of the touches in the next ping response. A missing age is 0.
@@ -51,8 +52,8 @@ pub struct SessionUpdate {
 /// Session ids, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IdRange {
-    pub first: i64,
-    pub last: i64,
+    pub first: SessionId,
+    pub last: SessionId,
 }
 
 impl Default for IdRange {
@@ -63,8 +64,8 @@ impl Default for IdRange {
 
 impl IdRange {
     pub const ALL: IdRange = IdRange {
-        first: i64::MIN,
-        last: i64::MAX,
+        first: SessionId(i64::MIN),
+        last: SessionId(i64::MAX),
     };
 
     pub fn is_last_part(self) -> bool {
@@ -74,7 +75,7 @@ impl IdRange {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Silence {
-    pub session_id: i64,
+    pub session_id: SessionId,
     /// The sender knows of no touch in this time.
     pub silent_ms: i32,
 }
@@ -100,5 +101,5 @@ impl SessionUpdate {
 
 fn packet(kind: PacketKind, record: &impl Serialize) -> QuorumPacket {
     let data = jute::to_vec(record).expect("callers keep lists below the jute limit");
-    QuorumPacket::with_data(kind, NO_ZXID, data)
+    QuorumPacket::with_data(kind, Zxid::NONE, data)
 }

@@ -1,9 +1,9 @@
 //! The records that travel in Java's own packets, in bytes that Java does not read.
 
-use base::ids::{ServerId, Zxid};
+use base::ids::{ServerId, SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
-use crate::quorum::{LearnerInfo, NO_ZXID, PacketError, PacketKind, QuorumPacket, Touch};
+use crate::quorum::{LearnerInfo, PacketError, PacketKind, QuorumPacket, Touch};
 use crate::{Id, Text};
 
 /// Follows the [`LearnerInfo`] in FOLLOWERINFO and OBSERVERINFO.
@@ -69,7 +69,7 @@ impl Support {
     pub fn to_entry((server, support): (ServerId, Support)) -> Id<'static> {
         Id {
             scheme: Text::from((support as u8).to_string()),
-            id: Text::from(server.0.to_string()),
+            id: Text::from(server.to_string()),
         }
     }
 
@@ -98,7 +98,7 @@ impl Revalidate {
         let mut data = Touch::encode_all(&[self.touch]).to_vec();
         data.extend(self.server_byte);
         data.extend(self.applied.iter().flat_map(|zxid| zxid.0.to_be_bytes()));
-        QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data)
+        QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data)
     }
 
     pub fn from_packet(packet: &QuorumPacket) -> Result<Revalidate, PacketError> {
@@ -115,7 +115,7 @@ impl Revalidate {
 /// A leader's REVALIDATE that decides nothing: the session may have resumed elsewhere after the handshake arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contested {
-    pub session_id: i64,
+    pub session_id: SessionId,
 }
 
 impl Contested {
@@ -123,13 +123,13 @@ impl Contested {
     const VERDICT: u8 = 2;
 
     pub fn to_packet(self) -> QuorumPacket {
-        let data = [&self.session_id.to_be_bytes()[..], &[Self::VERDICT]];
-        QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data.concat())
+        let data = [&self.session_id.0.to_be_bytes()[..], &[Self::VERDICT]];
+        QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data.concat())
     }
 
     pub fn from_packet(packet: &QuorumPacket) -> Option<Contested> {
         let (id, rest) = packet.data_or_empty().split_first_chunk()?;
-        let session_id = i64::from_be_bytes(*id);
+        let session_id = SessionId(i64::from_be_bytes(*id));
         (rest.first() == Some(&Self::VERDICT)).then_some(Contested { session_id })
     }
 }

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use base::ids::{ServerId, Zxid};
+use base::ids::{ServerId, SessionId, Zxid};
 use bytes::BytesMut;
 
 use super::admin::*;
@@ -15,10 +15,10 @@ use super::reads::*;
 use super::tree_check::*;
 use super::*;
 use crate::Text;
-use crate::quorum::{ForwardedRequest, LearnerInfo, NO_ZXID, QuorumPacket, Touch};
+use crate::quorum::{ForwardedRequest, LearnerInfo, QuorumPacket, Touch};
 
 const TOUCH: Touch = Touch {
-    session_id: 1,
+    session_id: SessionId(1),
     timeout_ms: 2,
 };
 
@@ -56,8 +56,11 @@ fn tree_check() {
         (tally(None), "02 7/8"),
         (tally(Some(0)), "02 7/8 0/8"),
     ] {
-        assert_packet(&check.to_packet(5), ("TREECHECK", 1000), golden);
-        assert_eq!(TreeCheck::from_packet(&check.to_packet(5)), Some(check));
+        assert_packet(&check.to_packet(Zxid(5)), ("TREECHECK", 1000), golden);
+        assert_eq!(
+            TreeCheck::from_packet(&check.to_packet(Zxid(5))),
+            Some(check)
+        );
     }
 }
 
@@ -98,17 +101,20 @@ fn sessions() {
     let update = SessionUpdate {
         touched: vec![TOUCH],
         silences: Some(vec![Silence {
-            session_id: 3,
+            session_id: SessionId(3),
             silent_ms: 4,
         }]),
-        unleased: vec![9],
+        unleased: vec![ServerId(9)],
         observers: vec![ReportAge {
             lessee: Lessee(5),
             asked_ms: 6,
             arrived_ms: 7,
         }],
         ages_ms: jute::Trailing(Some(vec![8])),
-        part: jute::Trailing(Some(IdRange { first: 2, last: 3 })),
+        part: jute::Trailing(Some(IdRange {
+            first: SessionId(2),
+            last: SessionId(3),
+        })),
     };
     for (update, golden) in [
         (
@@ -127,7 +133,7 @@ fn sessions() {
 
 #[test]
 fn malformed_data_is_ignored() {
-    let packet = |data: &[u8]| QuorumPacket::with_data(PacketKind(0), NO_ZXID, data.to_vec());
+    let packet = |data: &[u8]| QuorumPacket::with_data(PacketKind(0), Zxid::NONE, data.to_vec());
     for data in [&[][..], &[0; 23], &[9; 24]] {
         assert_eq!(HandOverMessage::from_packet(&packet(data)), None);
     }
@@ -144,8 +150,11 @@ fn features() {
         has_ttl: false,
         tree_bytes_max: 3,
     };
-    let mut packet =
-        QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, vec![0; LearnerInfo::LEN]);
+    let mut packet = QuorumPacket::with_data(
+        PacketKind::FOLLOWERINFO,
+        Zxid::ZERO,
+        vec![0; LearnerInfo::LEN],
+    );
     assert_eq!(LearnerFeatures::of(&packet), None);
     packet.append(&learner);
     assert_bytes(packet.data_or_empty(), "0/20 01 00 3/8");
@@ -179,7 +188,9 @@ fn other_bytes_in_javas_packets() {
         assert_packet(&record.to_packet(), ("REVALIDATE", 6), golden);
         assert_eq!(Revalidate::from_packet(&record.to_packet()), Ok(record));
     }
-    let contested = Contested { session_id: 1 };
+    let contested = Contested {
+        session_id: SessionId(1),
+    };
     assert_packet(&contested.to_packet(), ("REVALIDATE", 6), "1/8 02");
     assert_eq!(
         Contested::from_packet(&contested.to_packet()),
@@ -189,11 +200,19 @@ fn other_bytes_in_javas_packets() {
     let ends = EpochEnds(vec![Zxid(2), Zxid(1)]);
     assert_bytes(&ends.encode(), "464b6565 2/8 1/8");
 
-    let ping = QuorumPacket::new(PacketKind::PING, 0).with_trailer(&Trailer::default());
+    let ping = QuorumPacket::new(PacketKind::PING, Zxid::ZERO).with_trailer(&Trailer::default());
     assert_record(ping.ids(), "1/4 b/4 666572726f6b6565706572 0/4");
 
     let mut request = BytesMut::new();
-    ForwardedRequest::put(&mut request, 7, 3, 4, OpCode::DELETE, &[], &[]);
+    ForwardedRequest::put(
+        &mut request,
+        Zxid(7),
+        SessionId(3),
+        4,
+        OpCode::DELETE,
+        &[],
+        &[],
+    );
     assert_bytes(&request, "1/4 7/8 10/4 3/8 4/4 2/4 0/4");
 }
 
@@ -210,7 +229,7 @@ fn requests_of_tools() {
     assert_record(SHOW_KIND, "73686f776b696e64");
     let hand_over = HandOverRequest {
         begins: true,
-        to: 2,
+        to: ServerId(2),
     };
     assert_record((OpCode::HAND_OVER, hand_over), "232a/4 01 2/8");
     let drain = DrainRequest {

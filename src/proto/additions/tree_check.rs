@@ -2,6 +2,8 @@
 //!
 //! The zxid of each packet is the commit point at which the trees are compared. The data is a tag, then the digests.
 
+use base::ids::Zxid;
+
 use crate::quorum::{PacketKind, QuorumPacket};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +30,7 @@ const RESPONSE: u8 = 1;
 const TALLY: u8 = 2;
 
 impl TreeCheck {
-    pub fn to_packet(self, zxid: i64) -> QuorumPacket {
+    pub fn to_packet(self, zxid: Zxid) -> QuorumPacket {
         let (tag, digests) = match self {
             TreeCheck::Request => (REQUEST, [None, None]),
             TreeCheck::Response(digest) => (RESPONSE, [Some(digest), None]),

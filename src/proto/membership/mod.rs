@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use address::{HostText, ListenAddress, with_zone};
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 pub use server_line::{PeerAddress, Role, ServerLine};
 
 /// The members and the weights of their votes. `Display` gives the text that servers exchange, as Java prints it.
@@ -28,7 +28,7 @@ pub struct Membership {
     /// For hierarchical quorums. A voter without an entry has the weight 1.
     pub weights: BTreeMap<ServerId, i64>,
     /// The zxid of the transaction that made this configuration; 0 for one that an operator wrote.
-    pub version: i64,
+    pub version: Zxid,
 }
 
 impl Membership {
@@ -249,7 +249,7 @@ impl Membership {
                 self.weights.insert(ServerId(number(id)?), weight);
             }
             None if key == "version" => {
-                self.version = i64::from_str_radix(value, 16).map_err(|_| no_number(value))?;
+                self.version = Zxid::from_hex(value).ok_or_else(|| no_number(value))?;
             }
             _ => return Err(MembershipError::Key(key.to_owned())),
         }

@@ -33,7 +33,7 @@ fn order_and_blanks_do_not_matter() {
     let expected = "server.1=a:1:2:participant;0.0.0.0:2181\nserver.2=b:1:2:observer\nversion=1f";
     assert_eq!(parse(text).to_string(), expected);
     assert_eq!(parse(expected), parse(text));
-    assert_eq!(parse(text).version, 0x1f);
+    assert_eq!(parse(text).version, Zxid(0x1f));
     assert_eq!(parse("version=0"), Membership::default());
 }
 
@@ -103,7 +103,7 @@ fn comparison_includes_groups_and_weights() {
     let servers = "server.1=a:1:2\nserver.2=b:1:2\nversion=1\n";
     let with = |rest: &str| parse(&format!("{servers}{rest}"));
     let mut base = with("group.1=1:2");
-    base.version = 9;
+    base.version = Zxid(9);
     assert!(base.agrees_with(&with("group.1=2:1\nweight.1=1")));
     assert!(!base.agrees_with(&with("group.1=1:2\nweight.1=0")));
     assert!(!base.agrees_with(&with("group.1=1\ngroup.2=2")));
@@ -142,7 +142,7 @@ proptest! {
     fn text_round_trips(
         ids in prop::collection::btree_set(any::<i64>(), 1..30), hierarchical: bool, version in 0..i64::MAX,
     ) {
-        let mut membership = Membership { version, ..Membership::default() };
+        let mut membership = Membership { version: Zxid(version), ..Membership::default() };
         for id in ids {
             let id = ServerId(id);
             membership.servers.insert(id, server_line::parse(id, "h:1:2;3", false).unwrap());
@@ -153,7 +153,7 @@ proptest! {
         let text = membership.to_string();
         let again: Membership = text.parse().unwrap();
         prop_assert!(again.has_same_members(&membership));
-        prop_assert_eq!(again.version, version);
+        prop_assert_eq!(again.version.0, version);
         prop_assert_eq!(again.to_string(), text);
     }
 }

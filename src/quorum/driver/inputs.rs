@@ -158,9 +158,9 @@ impl Events for Inbound {
         // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
             && last.kind == PacketKind::ACKEPOCH
-            && self.0.sync.is_far_behind(Zxid(last.zxid))
+            && self.0.sync.is_far_behind(last.zxid)
         {
-            self.0.input(Input::FarBehind(Zxid(last.zxid)));
+            self.0.input(Input::FarBehind(last.zxid));
         }
         keep_last_acks(packets);
         self.0.packets(link, packets);
@@ -214,7 +214,7 @@ impl Events for Outbound {
         for packet in &*packets {
             check(packet).map_err(|wrong| {
                 let kind = packet.kind;
-                let zxid = Zxid(packet.zxid);
+                let zxid = packet.zxid;
                 io::Error::other(format!(
                     "server {} sent {kind} {zxid}: {wrong}",
                     self.leader
@@ -268,7 +268,7 @@ impl Events for Outbound {
 /// Keeps only the last of consecutive ACKs. Zxids increase, so the last one covers the others.
 fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
     let is_ack =
-        |packet: &QuorumPacket| packet.kind == PacketKind::ACK && Zxid(packet.zxid).counter() > 0;
+        |packet: &QuorumPacket| packet.kind == PacketKind::ACK && packet.zxid.counter() > 0;
     packets.dedup_by(|next, kept| {
         let are_both = is_ack(next) && is_ack(kept);
         if are_both {
@@ -290,7 +290,7 @@ fn check(packet: &QuorumPacket) -> io::Result<()> {
         }
         _ => return Ok(()),
     };
-    ops::validate(Zxid(packet.zxid), txn).map_err(io::Error::other)
+    ops::validate(packet.zxid, txn).map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn consecutive_acks_are_coalesced() {
         let new_leader = Zxid::new(base::ids::Epoch(2), 0).0;
-        let packet = |(kind, zxid)| QuorumPacket::new(kind, zxid);
+        let packet = |(kind, zxid)| QuorumPacket::new(kind, Zxid(zxid));
         let came = [
             (PacketKind::ACK, new_leader),
             (PacketKind::ACK, ZXID),
@@ -329,7 +329,7 @@ mod tests {
         ];
         for (bytes, wrong) in cases {
             for kind in [PacketKind::PROPOSAL, PacketKind::INFORM] {
-                let packet = QuorumPacket::with_data(kind, ZXID, bytes.to_vec());
+                let packet = QuorumPacket::with_data(kind, Zxid(ZXID), bytes.to_vec());
                 let said = check(&packet)
                     .err()
                     .map_or(String::new(), |e| e.to_string());
@@ -339,11 +339,12 @@ mod tests {
                 );
             }
             let kind = PacketKind::INFORMANDACTIVATE;
-            let packet = QuorumPacket::with_designated_leader(kind, ZXID, 1, bytes);
+            let packet = QuorumPacket::with_designated_leader(kind, Zxid(ZXID), ServerId(1), bytes);
             assert_eq!(check(&packet).is_ok(), wrong.is_empty());
         }
-        let without_leader = QuorumPacket::with_data(PacketKind::INFORMANDACTIVATE, ZXID, vec![1]);
+        let without_leader =
+            QuorumPacket::with_data(PacketKind::INFORMANDACTIVATE, Zxid(ZXID), vec![1]);
         assert!(check(&without_leader).is_err());
-        assert!(check(&QuorumPacket::new(PacketKind::COMMIT, ZXID)).is_ok());
+        assert!(check(&QuorumPacket::new(PacketKind::COMMIT, Zxid(ZXID))).is_ok());
     }
 }

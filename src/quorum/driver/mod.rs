@@ -33,7 +33,7 @@ pub(crate) use feed::{DriverHandle, Task};
 use order::ZxidOrder;
 pub(crate) use outbox::{Deferred, Outbox};
 use pipeline::Pipeline;
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
+use proto::quorum::{PacketKind, QuorumPacket, Touch};
 use zab::{Input, Mark, Output, Peer, Status, Write};
 
 use crate::QuorumPeer;
@@ -94,9 +94,9 @@ impl Core {
     }
 
     fn answer_ping(&mut self, link: LinkId, zxid: Zxid) {
-        let is_response = zxid.0 != NO_ZXID;
+        let is_response = zxid != Zxid::NONE;
         let touches = Touch::encode_all(&self.step_leases(leases::Input::Report { is_response }));
-        let mut response = QuorumPacket::with_data(PacketKind::PING, zxid.0, touches);
+        let mut response = QuorumPacket::with_data(PacketKind::PING, zxid, touches);
         let peer = &self.peer;
         let outbox = &mut self.outbox;
         self.extensions.report_observers(peer, &mut response);
@@ -182,7 +182,7 @@ impl QuorumPeer {
                 PacketKind::HANDOVER => self.note_planned_stop(*link, packet),
                 PacketKind::ACK => {
                     if let Role::Leading { acks, .. } = &mut core.role {
-                        acks.acked(*link, Zxid(packet.zxid), WallTime::now);
+                        acks.acked(*link, packet.zxid, WallTime::now);
                     }
                 }
                 PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
@@ -236,7 +236,7 @@ impl QuorumPeer {
             Output::MeasureTree(zxid) => outbox.defer(Deferred::MeasureTree(zxid)),
             Output::ProposeEmpty => outbox.defer(Deferred::ProposeEmpty),
             Output::Leases(input) => drop(core.step_leases(input)),
-            Output::AnswerPing(_, Zxid(NO_ZXID)) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
+            Output::AnswerPing(_, Zxid::NONE) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
             Output::AnswerPing(link, zxid) => {
                 core.sessions.pinged_at = Some(Instant::now());
                 core.answer_ping(link, zxid);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::ids::{Epoch, LinkId, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::members::Members;
 use net::election::ElectionInbox;
@@ -45,7 +45,7 @@ impl QuorumPeer {
             return;
         }
         let committed = self.records.epochs.read(Epochs::committed);
-        self.inputs(committed.map(|zxid| Input::WasCommitted(Zxid(zxid))));
+        self.inputs(committed.map(Input::WasCommitted));
     }
 
     pub(super) fn became(&self, core: &mut Core, status: Status) {
@@ -335,7 +335,7 @@ impl QuorumPeer {
             self.restart_read_only_timer(&mut core);
         } else if core.peer.status() == Status::Looking && !core.peer.withholds_tree() {
             if let Some(committed) = committed {
-                self.step(&mut core, Input::WasCommitted(Zxid(committed)));
+                self.step(&mut core, Input::WasCommitted(committed));
             }
             core.outbox.defer(Deferred::ServeReadOnly);
         }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::events::{Event, Text};
-use base::ids::{LinkId, ServerId, Zxid};
+use base::ids::{LinkId, ServerId};
 use net::quorum::Link;
 use proto::additions::hand_over::HandOverMessage;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -23,9 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 pub(crate) fn still_counts(input: &Input) -> bool {
     match input {
         Input::Persisted(_) => true,
-        Input::Packet(_, packet) => {
-            packet.kind == PacketKind::ACK && Zxid(packet.zxid).counter() != 0
-        }
+        Input::Packet(_, packet) => packet.kind == PacketKind::ACK && packet.zxid.counter() != 0,
         _ => false,
     }
 }

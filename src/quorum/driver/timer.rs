@@ -10,7 +10,6 @@ use std::time::Duration;
 use base::alarms::AlarmKind;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
-use proto::quorum::NO_ZXID;
 use storage::Epochs;
 use zab::{DataDirHealth, Input};
 
@@ -100,7 +99,7 @@ impl QuorumPeer {
         if let Some(link) = upstream.filter(|link| is_due && self.links.get(*link).is_some())
             && !is_enabled(InjectedBug::LinkWaitsForDisk)
         {
-            core.answer_ping(link, Zxid(NO_ZXID));
+            core.answer_ping(link, Zxid::NONE);
         }
         self.finish_with(guard, QuorumPeer::run_deferred_later);
     }

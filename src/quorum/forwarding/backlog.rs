@@ -113,7 +113,7 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
     const KEPT: [OpCode; 3] = [OpCode::SYNC, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION];
     if packet.kind == PacketKind::REQUEST
         && let Ok(mut request) = ForwardedRequest::decode(packet)
-        && request.session_id == session.0
+        && request.session_id == session
         && !KEPT.contains(&request.op)
     {
         let root = DeleteRequest {

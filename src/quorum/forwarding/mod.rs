@@ -66,7 +66,7 @@ impl Forward for Forwarding {
         let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
         let joined_at = self.pipeline.forwarder.joined_at();
         if let Some(link) = self.route.read().link() {
-            link.ask(|out| ForwardedRequest::put(out, joined_at, session.0, cxid, op, body, &ids));
+            link.ask(|out| ForwardedRequest::put(out, joined_at, session, cxid, op, body, &ids));
         }
     }
 
@@ -240,7 +240,7 @@ impl Forwarding {
             }
             PacketKind::REVALIDATE => {
                 let response = Revalidated::decode(packet)?;
-                let session = SessionId(response.session_id);
+                let session = response.session_id;
                 let observer = match Contested::from_packet(packet) {
                     Some(_) => self.pipeline.contested(session),
                     None => self.pipeline.revalidated(session, response.is_valid),
@@ -283,7 +283,7 @@ impl Forwarding {
         if pipeline.is_contested(link, request) {
             return Ok(Contested { session_id }.to_packet());
         }
-        let session = SessionId(session_id);
+        let session = session_id;
         let is_valid =
             pipeline.revalidate_remote(link, session, millis(timeout_ms), request.server_byte);
         let response = Revalidated {
@@ -310,7 +310,7 @@ impl Forwarding {
             PacketKind::REVALIDATE => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
-                let session = SessionId(touch.session_id);
+                let session = touch.session_id;
                 forwarder.revalidate_for_observer(
                     observer.id,
                     session,

@@ -23,7 +23,7 @@ pub(super) struct ConfigFiles {
     /// Java.
     unwritten: Option<Membership>,
     /// Version of the newest configuration written, whether committed or not.
-    seen_version: i64,
+    seen_version: Zxid,
     id: ServerId,
     /// This server's `server.N` line in the last committed configuration that had one.
     own: Option<ServerLine>,
@@ -42,7 +42,10 @@ impl ConfigFiles {
             return Err(JoinError::Config(why.to_owned()));
         };
         let version = config.membership.version;
-        let seen_version = config.last_seen.as_ref().map_or(0, |seen| seen.version);
+        let seen_version = config
+            .last_seen
+            .as_ref()
+            .map_or(Zxid::ZERO, |seen| seen.version);
         let mut files = ConfigFiles {
             files: DynamicFiles::new(place.clone(), id),
             place,
@@ -129,7 +132,7 @@ impl ConfigFiles {
 
 /// Whether this is the operator's initial configuration, which also gets a version from the leader.
 fn is_first(members: &Membership) -> bool {
-    Zxid(members.version).counter() == 0
+    members.version.counter() == 0
 }
 
 #[cfg(test)]
@@ -144,7 +147,7 @@ mod tests {
     fn members(version: i64, last: u8) -> Membership {
         let lines = (1..=last).map(|id| format!("server.{id}=127.0.0.{id}:2:3:participant"));
         Membership {
-            version,
+            version: Zxid(version),
             ..lines.collect::<Vec<_>>().join("\n").parse().unwrap()
         }
     }
@@ -258,7 +261,12 @@ mod tests {
         }
         for (version, &ports) in (6..).zip(&ports[1..]) {
             let members = lines(ports).parse().unwrap();
-            files.commit(&Membership { version, ..members }).unwrap();
+            files
+                .commit(&Membership {
+                    version: Zxid(version),
+                    ..members
+                })
+                .unwrap();
         }
         load().unwrap().0.client_address.is_some()
     }

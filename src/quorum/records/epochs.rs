@@ -34,6 +34,8 @@ impl SharedEpochs {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use base::ids::Zxid;
+
     use super::*;
 
     #[test]
@@ -41,9 +43,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let shared = SharedEpochs::new(Epochs::open(dir.path()).unwrap());
         shared.write(|epochs| {
-            epochs.note_committed(7);
+            epochs.note_committed(Zxid(7));
             assert_eq!(shared.read(Epochs::committed), None);
         });
-        assert_eq!(shared.read(Epochs::committed), Some(7));
+        assert_eq!(shared.read(Epochs::committed), Some(Zxid(7)));
     }
 }

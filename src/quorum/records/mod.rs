@@ -49,12 +49,12 @@ impl Records {
     pub(crate) fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
         let files = self.config_files.as_ref();
         match write {
-            Write::AcceptedEpoch(epoch) => self.epochs.write(|epochs| epochs.set_accepted(epoch.0)),
-            Write::CurrentEpoch(epoch) => self.epochs.write(|epochs| epochs.set_current(epoch.0)),
+            Write::AcceptedEpoch(epoch) => self.epochs.write(|epochs| epochs.set_accepted(epoch)),
+            Write::CurrentEpoch(epoch) => self.epochs.write(|epochs| epochs.set_current(epoch)),
             Write::Record(record) => self.epochs.write(|epochs| epochs.set_record(*record)),
             Write::SeenConfig(new) => files.map_or(Ok(()), |files| files.lock().see(&new)),
             Write::CommittedConfig(new) => files.map_or(Ok(()), |files| files.lock().commit(&new)),
-            Write::Truncate(zxid) => log.truncate(zxid.0),
+            Write::Truncate(zxid) => log.truncate(zxid),
             Write::Append(_) | Write::Snapshot { .. } | Write::DropSnapshot(_) => {
                 unreachable!("appends go to the pipeline, and snapshots to the synchroniser")
             }
@@ -69,20 +69,20 @@ impl Records {
         self.pipeline
             .tree()
             .applied_zxid()
-            .min(Zxid(self.log.last_zxid()))
+            .min(self.log.last_zxid())
     }
 
     /// Persists the zxid up to which the log is known to be committed.
     pub(crate) fn note_committed(&self) {
         let zxid = self.applied_and_durable();
-        self.epochs.write(|epochs| epochs.note_committed(zxid.0));
+        self.epochs.write(|epochs| epochs.note_committed(zxid));
     }
 
     /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.
     pub(crate) fn tree_is_exact(&self) {
         if self.epochs.read(Epochs::is_fuzzy) {
             let zxid = self.applied_and_durable();
-            if let Err(e) = self.epochs.write(|epochs| epochs.set_exact_from(zxid.0)) {
+            if let Err(e) = self.epochs.write(|epochs| epochs.set_exact_from(zxid)) {
                 storage::fatal(&e);
             }
         }

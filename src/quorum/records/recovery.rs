@@ -42,8 +42,8 @@ impl fmt::Display for HistoryReport {
         writeln!(f, "serving={}", self.is_serving)?;
         writeln!(f, "unused={}", self.is_unused)?;
         writeln!(f, "damaged={}", self.is_damaged)?;
-        writeln!(f, "accepted-epoch={}", self.accepted_epoch.0)?;
-        writeln!(f, "current-epoch={}", self.current_epoch.0)?;
+        writeln!(f, "accepted-epoch={}", self.accepted_epoch)?;
+        writeln!(f, "current-epoch={}", self.current_epoch)?;
         writeln!(f, "last-zxid={}", self.last.0)?;
         writeln!(f, "voters={}", voters.join(","))?;
         f.write_str(&self.record.encode())
@@ -94,10 +94,10 @@ impl Records {
     /// uncommitted end of the log, which never commits once the other members have yielded.
     pub(crate) fn unused_at(&self) -> Option<Zxid> {
         let mut last = self.tree_unused_at()?;
-        let mut reader = self.log.read_after(last.0)?;
+        let mut reader = self.log.read_after(last)?;
         for _ in 0..TAIL_TXNS_MAX {
             match reader.next() {
-                Ok(Some((zxid, txn))) if changes_no_znode(txn) => last = Zxid(zxid),
+                Ok(Some((zxid, txn))) if changes_no_znode(txn) => last = zxid,
                 _ => break,
             }
         }
@@ -109,7 +109,9 @@ impl Records {
         // Any other change needs a znode below one of these, and creating or deleting a child sets the pzxid.
         let is_unchanged = |path| {
             let stat = tree.get(path).map(|node| tree.stat(node));
-            stat.is_some_and(|stat| (stat.mzxid, stat.pzxid, stat.aversion) == (0, 0, 0))
+            stat.is_some_and(|stat| {
+                (stat.mzxid, stat.pzxid, stat.aversion) == (Zxid::ZERO, Zxid::ZERO, 0)
+            })
         };
         let is_unused = ["/", "/zookeeper", QUOTA_ROOT]
             .into_iter()
@@ -133,15 +135,17 @@ fn changes_no_znode(mut txn: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::SessionId;
+
     use super::*;
 
     #[test]
     fn multi_that_only_checks_changes_no_znode() {
         let multi = |op| {
             let header = TxnHeader {
-                client_id: 1,
+                client_id: SessionId(1),
                 cxid: -1,
-                zxid: 1,
+                zxid: Zxid(1),
                 time: 0,
                 op: OpCode::MULTI,
             };

@@ -46,12 +46,15 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
     let log = shape(&stores.log)?;
     let epochs = &mut stores.epochs;
     let of_log = log.last().epoch();
-    let current_epoch = epochs.current().map_or(of_log, Epoch);
+    let current_epoch = epochs.current().unwrap_or(of_log);
     // The data may have been wiped while the dynamic configuration files were kept. The next reconfiguration needs a
     // higher version than theirs.
-    let seen = config.last_seen.as_ref().map_or(0, |seen| seen.version);
-    let of_config = Zxid(config.membership.version.max(seen)).epoch();
-    let accepted_epoch = epochs.accepted().map_or(of_log, Epoch);
+    let seen = config
+        .last_seen
+        .as_ref()
+        .map_or(Zxid::ZERO, |seen| seen.version);
+    let of_config = config.membership.version.max(seen).epoch();
+    let accepted_epoch = epochs.accepted().unwrap_or(of_log);
     let accepted_epoch = accepted_epoch.max(current_epoch).max(of_log).max(of_config);
     let dir = &config.data_log_dir;
     let autocreate = config.db_autocreate;
@@ -65,8 +68,8 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
         log,
     };
     // The state machine does not write an already accepted epoch, and the file must never be below the current epoch.
-    if accepted_epoch.0 > epochs.accepted().unwrap_or(0) {
-        epochs.set_accepted(accepted_epoch.0)?;
+    if accepted_epoch > epochs.accepted().unwrap_or(Epoch::ZERO) {
+        epochs.set_accepted(accepted_epoch)?;
     }
     Ok(durable)
 }
@@ -74,9 +77,7 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
 /// The zxid ranges in the log.
 fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
     let runs = log.runs();
-    let zxids = runs.runs.into_iter();
-    let zxids = zxids.map(|(first, last)| (Zxid(first), Zxid(last)));
-    LogShape::read(Zxid(runs.base), zxids)
+    LogShape::read(runs.base, runs.runs)
         .map_err(|gap| JoinError::Ensemble(format!("the transaction log has a gap: {gap}")))
 }
 
@@ -92,7 +93,7 @@ fn may_have_lost_data(
     shape: &LogShape,
 ) -> Result<bool, JoinError> {
     let marker = data_log_dir.join(INITIALIZE);
-    let is_empty = shape.last() <= Zxid(0);
+    let is_empty = shape.last() <= Zxid::ZERO;
     if epochs.current().is_none() {
         let is_new = is_empty && marker.exists();
         if is_new {
@@ -105,7 +106,7 @@ fn may_have_lost_data(
         let was_standalone = !is_empty && epochs.accepted().is_none();
         if is_new || was_standalone {
             // From now on the epoch file shows that this server has lost no data.
-            epochs.set_current(shape.last().epoch().0)?;
+            epochs.set_current(shape.last().epoch())?;
         }
     }
     forget_initialize(data_log_dir)?;
@@ -138,7 +139,7 @@ pub fn forget_initialize(data_log_dir: &Path) -> Result<(), JoinError> {
 /// Call before a standalone server takes writes.
 pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     let before = stores.epochs.record();
-    let last = Zxid(stores.log.last_zxid());
+    let last = stores.log.last_zxid();
     let was_member = before.identity.is_some();
     let record = identity::start_standalone(before, fresh_identity(), last);
     if record == *before {
@@ -157,7 +158,7 @@ pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
 /// Call before a member reads its record.
 fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
     let before = stores.epochs.record();
-    let record = identity::start_as_member(before, Zxid(stores.log.last_zxid()));
+    let record = identity::start_as_member(before, stores.log.last_zxid());
     if record == *before {
         return Ok(());
     }
@@ -210,10 +211,10 @@ mod tests {
         let snapshot = LogShape::read(Zxid::new(Epoch(1), 7), []).unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
         let lost = || may_have_lost_data(dir.path(), false, &mut open(), &snapshot).unwrap();
-        open().set_accepted(2).unwrap();
+        open().set_accepted(Epoch(2)).unwrap();
         assert!(lost());
         assert!(lost(), "at every start");
-        open().set_current(2).unwrap();
+        open().set_current(Epoch(2)).unwrap();
         assert!(!lost(), "all of it is here");
     }
 
@@ -225,7 +226,7 @@ mod tests {
         let open = || Epochs::open(dir.path()).unwrap();
         let lost = || may_have_lost_data(dir.path(), false, &mut open(), &used).unwrap();
         assert!(!lost());
-        open().set_accepted(2).unwrap();
+        open().set_accepted(Epoch(2)).unwrap();
         assert!(
             !lost(),
             "also when it was killed before it entered an epoch"

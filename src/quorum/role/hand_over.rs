@@ -24,7 +24,7 @@ pub(crate) struct HandOvers {
 #[derive(Default)]
 struct Results {
     /// The leader under which this server has served last, and the epoch.
-    leader: (i64, i64),
+    leader: (ServerId, Epoch),
     /// The latest refusals by ticket, oldest first.
     refusals: Vec<(i64, Refusal)>,
 }
@@ -38,7 +38,7 @@ impl HandOvers {
     }
 
     pub(crate) fn serves(&self, leader: ServerId, epoch: Epoch) {
-        self.results.lock().leader = (leader.0, epoch.0);
+        self.results.lock().leader = (leader, epoch);
     }
 
     pub(crate) fn refused(&self, ticket: i64, why: Refusal) {

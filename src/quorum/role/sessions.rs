@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use base::ids::LinkId;
+use base::ids::{LinkId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use base::time::{PeerTime, SessionTime};
 use leases::{Input, Output};
 use pipeline::Pipeline;
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket, Touch};
+use proto::quorum::{PacketKind, QuorumPacket, Touch};
 use zab::Peer;
 
 use crate::driver::{Deferred, Outbox};
@@ -93,7 +93,7 @@ impl Sessions {
                     self.send(
                         outbox,
                         link,
-                        &QuorumPacket::with_data(PacketKind::PING, NO_ZXID, data),
+                        &QuorumPacket::with_data(PacketKind::PING, Zxid::NONE, data),
                     );
                 }
                 Output::Report(touches) => report = touches,

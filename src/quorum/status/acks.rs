@@ -95,7 +95,7 @@ impl Acknowledger {
     fn new(server: ServerId, metrics: &Metrics) -> Acknowledger {
         Acknowledger {
             acked: None,
-            latency: metrics.ack_latency.of(&server.0.to_string()),
+            latency: metrics.ack_latency.of(&server.to_string()),
         }
     }
 

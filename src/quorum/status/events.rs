@@ -138,6 +138,8 @@ impl Recorder {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::Zxid;
+
     use super::*;
 
     const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
@@ -155,7 +157,7 @@ mod tests {
     fn new_version_alone_is_no_reconfiguration() {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let mut committed = membership(THREE);
-        committed.version = 7;
+        committed.version = Zxid(7);
         recorder.configured(&committed);
         assert!(texts(&recorder).is_empty());
         committed.servers.remove(&ServerId(3));

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use base::metrics::{DetailedSummary, Metrics, Summary};
 use base::time::{AsMillis, WallTime, millis};
 use net::quorum::QueueMetrics;
@@ -52,7 +52,7 @@ impl Skew {
 pub(crate) struct Heard {
     skew: Skew,
     /// The zxid and creation time of each proposal.
-    uncommitted: VecDeque<(i64, WallTime)>,
+    uncommitted: VecDeque<(Zxid, WallTime)>,
 }
 
 impl Heard {
@@ -107,7 +107,7 @@ impl Heard {
     }
 
     /// The time of the oldest proposal, if this commit covers that proposal.
-    fn pop_committed(&mut self, zxid: i64) -> Option<WallTime> {
+    fn pop_committed(&mut self, zxid: Zxid) -> Option<WallTime> {
         self.uncommitted.front().filter(|(of, _)| *of <= zxid)?;
         self.uncommitted.pop_front().map(|(_, made)| made)
     }
@@ -160,7 +160,7 @@ pub(crate) struct LearnerQueueMetrics {
 
 impl LearnerQueueMetrics {
     pub(crate) fn new(server: ServerId, metrics: &Metrics) -> LearnerQueueMetrics {
-        let key = server.0.to_string();
+        let key = server.to_string();
         LearnerQueueMetrics {
             size: metrics.learner_handler_qp_size.of(&key),
             wait: metrics.learner_handler_qp_time_ms.of(&key),
@@ -183,7 +183,7 @@ mod tests {
 
     /// The transaction was created at time 3.
     fn with_txn(kind: PacketKind, zxid: i64) -> QuorumPacket {
-        QuorumPacket::with_data(kind, zxid, txn(zxid))
+        QuorumPacket::with_data(kind, Zxid(zxid), txn(zxid))
     }
 
     #[test]
@@ -208,14 +208,14 @@ mod tests {
         assert_eq!(sums(&metrics), ((3, 21), (0, 0)));
         // The proposal of 4 arrived before this server was in sync, so its time is unknown.
         heard.packets(
-            &[commit(4), commit(5), commit(6)],
+            &[commit(Zxid(4)), commit(Zxid(5)), commit(Zxid(6))],
             WallTime::from_millis(13),
             &metrics,
         );
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
         // The leader's clock is ahead.
         heard.packets(
-            &[proposal(8), commit(8)],
+            &[proposal(8), commit(Zxid(8))],
             WallTime::from_millis(1),
             &metrics,
         );

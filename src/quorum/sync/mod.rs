@@ -70,13 +70,13 @@ impl Synchroniser {
     /// Whether the DIFF for a learner at `zxid` would be too large. A Java learner holds the whole DIFF in memory.
     #[cold]
     pub(crate) fn is_far_behind(&self, zxid: Zxid) -> bool {
-        self.records.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.records.files.tree_bytes())
+        self.records.log.bytes_from(zxid) > HISTORY_BYTES_MAX.max(self.records.files.tree_bytes())
     }
 
     /// Reads the SNAP packet, if the leader's `packets` end with one.
     pub(crate) fn read_announcement(&self, packets: &[QuorumPacket]) {
         if let Some(snap) = packets.last().filter(|last| last.kind == PacketKind::SNAP) {
-            *self.leader_history.lock() = EpochEnds::decode(snap.data_or_empty(), Zxid(snap.zxid));
+            *self.leader_history.lock() = EpochEnds::decode(snap.data_or_empty(), snap.zxid);
         }
     }
 
@@ -151,7 +151,7 @@ impl Synchroniser {
         let diverged = self.record_divergence(verdict())?;
         self.keep_replaced_data(&install, diverged)?;
         let damage = files.damage();
-        let is_newer = zxid.0 > log.last_zxid();
+        let is_newer = zxid > log.last_zxid();
         self.checkpointer().install(snapshot.tree, install, log)?;
         if let Some(damage) = damage {
             self.record_repair(&damage)?;

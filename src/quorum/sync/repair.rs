@@ -104,7 +104,7 @@ impl Synchroniser {
 }
 
 pub(crate) fn epoch_ends(log: &LogShape) -> EpochEnds {
-    let previous = |end: &Zxid| log.floor(Zxid(Zxid::new(end.epoch(), 0).0 - 1));
+    let previous = |end: &Zxid| log.floor(Zxid::new(end.epoch(), 0).previous());
     let ends = std::iter::successors(Some(log.last()), previous);
     EpochEnds(ends.take(EpochEnds::COUNT_MAX).collect())
 }

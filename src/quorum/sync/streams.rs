@@ -44,7 +44,7 @@ impl History {
 
 impl Chunks for History {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
-        let Some(mut reader) = self.log.read_after(self.after.0) else {
+        let Some(mut reader) = self.log.read_after(self.after) else {
             if is_enabled(InjectedBug::PurgedLogSkipped) {
                 return Ok(false);
             }
@@ -55,7 +55,7 @@ impl Chunks for History {
         };
         while self.after < self.up_to {
             let next = reader.next().map_err(read_failed)?;
-            let goes_on = |zxid: i64| Zxid(zxid).follows(self.after) && zxid <= self.up_to.0;
+            let goes_on = |zxid: Zxid| zxid.follows(self.after) && zxid <= self.up_to;
             let Some((zxid, bytes)) = next.filter(|(zxid, _)| goes_on(*zxid)) else {
                 return Err(io::Error::other(format!(
                     "the log ends at {} and not at {}",
@@ -69,7 +69,7 @@ impl Chunks for History {
                 }
                 HistoryForm::Inform => QuorumPacket::put(out, PacketKind::INFORM, zxid, bytes),
             }
-            self.after = Zxid(zxid);
+            self.after = zxid;
             if out.len() >= hooks::scaled(CHUNK_BYTES) {
                 break;
             }
@@ -139,7 +139,7 @@ fn put_filled(
     }
     Err(io::Error::other(format!(
         "transaction {} was purged from the log; the learner must reconnect",
-        Zxid(stub.zxid)
+        stub.zxid
     )))
 }
 
@@ -212,7 +212,7 @@ impl Snapshot {
         let writer = self.writer.get_or_insert_with(|| {
             let writer = SnapshotWriter::packet(&tree);
             let history = self.history.encode();
-            QuorumPacket::put(out, PacketKind::SNAP, writer.zxid().0, &history);
+            QuorumPacket::put(out, PacketKind::SNAP, writer.zxid(), &history);
             writer
         });
         self.piece.clear();
@@ -251,7 +251,7 @@ mod tests {
         let mut append = |zxid: i64| {
             let mut bytes = Vec::new();
             group::push(&mut bytes, &txn(zxid));
-            log.append(zxid, &bytes).unwrap();
+            log.append(Zxid(zxid), &bytes).unwrap();
         };
         let encode = |packets: &[QuorumPacket]| {
             let mut bytes = BytesMut::new();
@@ -259,24 +259,27 @@ mod tests {
             bytes
         };
         let stub = |zxid| QuorumPacket::new(PacketKind::INFORM, zxid);
-        let full = |zxid| QuorumPacket::with_data(PacketKind::INFORM, zxid, txn(zxid));
-        let ping = QuorumPacket::with_data(PacketKind::PING, 1, vec![1, 2]);
+        let full = |zxid| QuorumPacket::with_data(PacketKind::INFORM, zxid, txn(zxid.0));
+        let ping = QuorumPacket::with_data(PacketKind::PING, Zxid(1), vec![1, 2]);
         let next = |chunks: &mut FilledStubs| {
             let mut out = BytesMut::new();
             chunks.next(&mut out).map(|more| (out, more))
         };
 
         (1..=3).for_each(&mut append);
-        let batch = encode(&[stub(1), ping.clone(), stub(3), stub(4)]);
+        let batch = encode(&[stub(Zxid(1)), ping.clone(), stub(Zxid(3)), stub(Zxid(4))]);
         let mut chunks = fill_stubs(handle.clone(), batch);
-        let logged = encode(&[full(1), ping, full(3)]);
+        let logged = encode(&[full(Zxid(1)), ping, full(Zxid(3))]);
         assert_eq!(next(&mut chunks).unwrap(), (logged, true));
         assert_eq!(next(&mut chunks).unwrap(), (BytesMut::new(), true));
         append(4);
-        assert_eq!(next(&mut chunks).unwrap(), (encode(&[full(4)]), false));
+        assert_eq!(
+            next(&mut chunks).unwrap(),
+            (encode(&[full(Zxid(4))]), false)
+        );
 
         append(Zxid::new(Epoch(1), 1).0);
-        let error = next(&mut fill_stubs(handle, encode(&[stub(5)]))).unwrap_err();
+        let error = next(&mut fill_stubs(handle, encode(&[stub(Zxid(5))]))).unwrap_err();
         assert!(error.to_string().contains("purged"), "{error}");
     }
 
@@ -299,7 +302,7 @@ mod tests {
         install.switch(&mut log, &state).unwrap();
         let mut bytes = Vec::new();
         group::push(&mut bytes, &txn(next.0));
-        log.append(next.0, &bytes).unwrap();
+        log.append(next, &bytes).unwrap();
 
         let send = |after| {
             let mut out = BytesMut::new();

@@ -46,17 +46,21 @@ impl Learner {
         let received = BytesMut::new();
         let mut learner = Learner { stream, received };
         let info = LearnerInfo {
-            serverid,
+            serverid: ServerId(serverid),
             protocol_version: PROTOCOL_VERSION,
-            config_version: 0,
+            config_version: Zxid::ZERO,
         };
         let greeting = [&info.encode()[..], trailer].concat();
         learner
-            .say(QuorumPacket::with_data(kind, 0, greeting))
+            .say(QuorumPacket::with_data(kind, Zxid::ZERO, greeting))
             .await;
         learner.hears(PacketKind::LEADERINFO).await;
         learner
-            .say(QuorumPacket::with_number(PacketKind::ACKEPOCH, 0, 0))
+            .say(QuorumPacket::with_number(
+                PacketKind::ACKEPOCH,
+                Zxid::ZERO,
+                0,
+            ))
             .await;
         let begin = learner.hears(PacketKind::NEWLEADER).await.zxid;
         learner.say(QuorumPacket::new(PacketKind::ACK, begin)).await;
@@ -115,7 +119,7 @@ impl Learner {
         for cxid in 0..writes {
             assert!(self.say(long_write(cxid)).await);
         }
-        self.say(ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]))
+        self.say(ping_response(Zxid::NONE, &[(SESSION, 5000)]))
             .await;
         until(is_heard).await;
     }
@@ -132,12 +136,12 @@ fn long_write(cxid: i32) -> QuorumPacket {
 
 fn write(cxid: i32, op: OpCode, record: Vec<u8>) -> QuorumPacket {
     let request = ForwardedRequest {
-        session_id: SESSION.0,
+        session_id: SESSION,
         cxid,
         op,
         record: record.into(),
     };
-    QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode())
+    QuorumPacket::with_data(PacketKind::REQUEST, Zxid::NONE, request.encode())
 }
 
 #[tokio::test]
@@ -169,10 +173,10 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     let member = follower.member.clone();
     let mut old = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 8).await;
     let mut new = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
-    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
-    let session_id = SESSION.0;
+    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data);
+    let session_id = SESSION;
     let question = Touch {
-        session_id,
+        session_id: session_id,
         timeout_ms: 4000,
     };
     new.say(revalidate(Touch::encode_all(&[question]))).await;
@@ -180,7 +184,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     old.flood(&member, 80, is_heard).await;
     let answer = Revalidated {
-        session_id,
+        session_id: session_id,
         is_valid: true,
     };
     follower.say(&[revalidate(answer.encode())]).await;
@@ -207,20 +211,20 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
         .pipeline
         .sessions()
         .track(SESSION, millis(4000), SessionTime::ZERO);
-    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data);
     let not_applied_yet = SessionId(8);
     let expired = SessionId(9);
     for session in [SESSION, not_applied_yet, expired] {
         let session_id = session.0;
         let question = Touch {
-            session_id,
+            session_id: SessionId(session_id),
             timeout_ms: 30_000,
         };
         let question = revalidate(Touch::encode_all(&[question]));
         observer.say(question).await;
         assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
         let answer = Revalidated {
-            session_id,
+            session_id: SessionId(session_id),
             is_valid: session != expired,
         };
         follower.say(&[revalidate(answer.encode())]).await;
@@ -244,12 +248,12 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     let request = ForwardedRequest {
-        session_id: SESSION.0,
+        session_id: SESSION,
         cxid: 0,
         op: OpCode::CREATE_SESSION,
         record: 30_000i32.to_be_bytes().to_vec().into(),
     };
-    let request = QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode());
+    let request = QuorumPacket::with_data(PacketKind::REQUEST, Zxid::NONE, request.encode());
     observer.say(request).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
     member
@@ -281,7 +285,7 @@ async fn leader(
     let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
     member.begin(inbox, NoListeners);
     let vote = Notification {
-        leader: 1,
+        leader: ServerId(1),
         ..said(PeerState::Looking)
     };
     member.input(Input::Notification(ServerId(2), vote));
@@ -358,7 +362,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
         let record = jute::to_vec(&removal).unwrap();
         write(cxid, OpCode::REMOVE_RECURSIVE, record).encode(&mut bytes);
     }
-    ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
+    ping_response(Zxid::NONE, &[(SESSION, 5000)]).encode(&mut bytes);
     follower.stream.write_all(&bytes).await.unwrap();
     until(|| session.timeout() == millis(5000)).await;
     let prepared = member.pipeline.prep.prepared().unwrap();
@@ -388,7 +392,7 @@ async fn lagging_learner_gets_everything_from_the_log() {
     let proposals = follower.commit((0..60).map(long_write).collect()).await;
     until(|| account.used() < 8 << 20).await;
     let purge = Purge {
-        up_to: Zxid(proposals[59].zxid),
+        up_to: proposals[59].zxid,
         is_pressing: false,
     };
     let may_purge = || member.may_purge(purge);
@@ -432,7 +436,7 @@ const LARGE_LEARNER: [u8; 10] = [0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
 /// Pings the follower as a leader that announces `window`, and returns the follower's limit.
 async fn announce(follower: &mut Follower, window: Option<u64>) -> usize {
     let trailer = window.map(|bytes| [&[0, 0][..], &bytes.to_be_bytes()].concat());
-    let ping = QuorumPacket::with_data(PacketKind::PING, 0, trailer.unwrap_or_default());
+    let ping = QuorumPacket::with_data(PacketKind::PING, Zxid::ZERO, trailer.unwrap_or_default());
     follower.say(&[ping]).await;
     while follower.hears().await.kind != PacketKind::PING {}
     follower.member.pipeline.outstanding_bytes_max()
@@ -500,7 +504,7 @@ async fn reported_touches_are_charged_until_they_are_passed_on() {
     let (member, _follower, disk) = leader(dir.path(), "").await;
     let account = &member.pipeline.settings().memory.links;
     let of_unknown_session = Touch {
-        session_id: SESSION.0,
+        session_id: SESSION,
         timeout_ms: 4000,
     };
     for last in [leases::Input::Sweep, leases::Input::RoleEnded] {
@@ -518,9 +522,9 @@ async fn reported_touches_are_charged_until_they_are_passed_on() {
 
 fn ping_response(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
     let touch = |&(SessionId(session_id), timeout_ms): &_| Touch {
-        session_id,
+        session_id: SessionId(session_id),
         timeout_ms,
     };
     let touches = Vec::from_iter(touched.iter().map(touch));
-    QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touches))
+    QuorumPacket::with_data(PacketKind::PING, zxid, Touch::encode_all(&touches))
 }

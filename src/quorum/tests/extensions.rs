@@ -20,7 +20,7 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
         (features(1), Reach::Here),
         (Vec::new(), Reach::Nowhere),
     ] {
-        let ping = QuorumPacket::with_data(PacketKind::PING, 0, said);
+        let ping = QuorumPacket::with_data(PacketKind::PING, Zxid::ZERO, said);
         follower.say(&[ping]).await;
         assert_eq!(follower.hears().await.kind, PacketKind::PING);
         assert_eq!(reach(&follower), expected);
@@ -34,7 +34,11 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
 #[tokio::test]
 async fn the_extensions_outlast_a_role() {
     let mut follower = Follower::serving().await;
-    let ping = QuorumPacket::with_data(PacketKind::PING, 0, features(Reach::Everywhere as u8));
+    let ping = QuorumPacket::with_data(
+        PacketKind::PING,
+        Zxid::ZERO,
+        features(Reach::Everywhere as u8),
+    );
     follower.say(&[ping]).await;
     assert_eq!(follower.hears().await.kind, PacketKind::PING);
     let member = follower.member;
@@ -78,24 +82,24 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
             let info = LearnerInfo {
                 serverid,
                 protocol_version: PROTOCOL_VERSION,
-                config_version: 0,
+                config_version: Zxid::ZERO,
             };
             let data = [&info.encode()[..], has_them].concat();
-            let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, data);
+            let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, Zxid::ZERO, data);
             let mut bytes = BytesMut::new();
             greeting.encode(&mut bytes);
             let mut observer = TcpStream::connect((host.as_str(), 9888)).await.unwrap();
             observer.write_all(&bytes).await.unwrap();
             observer
         };
-        let plain = join(5, &[]).await;
+        let plain = join(ServerId(5), &[]).await;
         reaches(Reach::Here).await;
         drop(plain);
-        let replaced = join(5, &features(1)).await;
+        let replaced = join(ServerId(5), &features(1)).await;
         reaches(Reach::Everywhere).await;
         assert!(!extensions.may_have_java_members());
         // A learner that is not a member counts only while connected.
-        let stranger = join(6, &[]).await;
+        let stranger = join(ServerId(6), &[]).await;
         reaches(Reach::Here).await;
         drop(stranger);
         reaches(Reach::Everywhere).await;

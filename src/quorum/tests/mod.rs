@@ -22,7 +22,7 @@ use net::quorum::{self, Chunks};
 use pipeline::role::Role;
 use pipeline::settings::{rules, settings};
 use proto::election::{Notification, PeerState};
-use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, QuorumPacket, Touch};
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket, Touch};
 use proto::txn::{ErrorTxn, SetDataTxn, TxnHeader};
 use proto::{Buffer, ErrorCode, OpCode, Text};
 use storage::{Epochs, Log, LogHandle, Replay, Storage, StorageConfig, StorageError};
@@ -160,10 +160,10 @@ async fn member_of(
 fn said(state: PeerState) -> Notification {
     Notification {
         state,
-        leader: LEADER.0,
-        zxid: 0,
+        leader: LEADER,
+        zxid: Zxid::ZERO,
         election_epoch: 1,
-        peer_epoch: 0,
+        peer_epoch: Epoch::ZERO,
         version: Notification::VERSION,
         config: None,
         trailer: None,
@@ -201,7 +201,7 @@ async fn accept(listener: &TcpListener, member: &Arc<QuorumPeer>) -> TcpStream {
 
 fn proposal(counter: u32) -> QuorumPacket {
     let zxid = Zxid::new(EPOCH, counter).0;
-    QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, txn(zxid))
+    QuorumPacket::with_data(PacketKind::PROPOSAL, Zxid(zxid), txn(zxid))
 }
 
 impl Follower {
@@ -240,7 +240,7 @@ impl Follower {
     /// Plays the leader from the greeting up to UPTODATE.
     async fn synchronise(&mut self) {
         self.give_history().await;
-        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
         self.say(&[up_to_date]).await;
     }
 
@@ -248,11 +248,11 @@ impl Follower {
     async fn give_history(&mut self) {
         let begin = Zxid::new(EPOCH, 0).0;
         let number = PROTOCOL_VERSION;
-        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, number);
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), number);
         self.say(&[info]).await;
         assert_eq!(self.hears().await.kind, PacketKind::ACKEPOCH);
-        let diff = QuorumPacket::new(PacketKind::DIFF, 0);
-        let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, begin);
+        let diff = QuorumPacket::new(PacketKind::DIFF, Zxid::ZERO);
+        let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, Zxid(begin));
         self.say(&[diff, new_leader]).await;
         self.acknowledges(0).await;
     }
@@ -278,7 +278,7 @@ impl Follower {
     async fn acknowledges(&mut self, counter: u32) {
         let ack = self.hears().await;
         let zxid = Zxid::new(EPOCH, counter).0;
-        assert_eq!((ack.kind, ack.zxid), (PacketKind::ACK, zxid));
+        assert_eq!((ack.kind, ack.zxid.0), (PacketKind::ACK, zxid));
     }
 }
 
@@ -297,7 +297,7 @@ fn stop(member: &QuorumPeer, disk: JoinHandle<Result<Log, StorageError>>) {
 /// The last zxid on disk. Must not race with a write.
 fn last(log: &LogHandle) -> Zxid {
     let runs = log.runs().runs;
-    runs.last().map_or(Zxid::ZERO, |(_, last)| Zxid(*last))
+    runs.last().map_or(Zxid::ZERO, |(_, last)| *last)
 }
 
 /// If the leader sent faster than the disk writes, the member would never finish stopping. So the member first stops
@@ -335,13 +335,13 @@ async fn follower_records_metrics_for_leader_packets() {
     follower.say(&[proposal(1), proposal(2)]).await;
     let mut acked = Zxid::ZERO;
     while acked < Zxid::new(EPOCH, 2) {
-        acked = Zxid(follower.hears().await.zxid);
+        acked = follower.hears().await.zxid;
     }
-    let commit = |counter| QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, counter).0);
+    let commit = |counter| QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, counter));
     follower.say(&[commit(1), commit(2)]).await;
     // The ping response shows that all earlier packets were handled.
     follower
-        .say(&[QuorumPacket::new(PacketKind::PING, 0)])
+        .say(&[QuorumPacket::new(PacketKind::PING, Zxid::ZERO)])
         .await;
     assert_eq!(follower.hears().await.kind, PacketKind::PING);
     assert_eq!(metrics.learner_proposal_received_count.get(), 2);
@@ -377,16 +377,16 @@ async fn follower_sends_touches_when_pings_are_late() {
     };
     tells(&follower);
     let told = follower.hears().await;
-    assert_eq!((told.kind, told.zxid), (PacketKind::PING, NO_ZXID));
+    assert_eq!((told.kind, told.zxid), (PacketKind::PING, Zxid::NONE));
     assert_eq!(Touch::decode_all(&told).unwrap().len(), 1);
 
-    let ping = QuorumPacket::new(PacketKind::PING, 0);
+    let ping = QuorumPacket::new(PacketKind::PING, Zxid::ZERO);
     follower.say(std::slice::from_ref(&ping)).await;
-    assert_eq!(follower.hears().await.zxid, 0);
+    assert_eq!(follower.hears().await.zxid, Zxid::ZERO);
     tells(&follower);
     follower.say(&[ping]).await;
     let told = follower.hears().await;
-    assert_eq!(told.zxid, 0, "it asks in time");
+    assert_eq!(told.zxid, Zxid::ZERO, "it asks in time");
     assert_eq!(Touch::decode_all(&told).unwrap().len(), 1);
     follower.member.leave();
     pipeline.sync.stop();
@@ -527,7 +527,7 @@ async fn stopping_leader_closes_new_links() {
             }
         };
         let mut greeting = BytesMut::new();
-        QuorumPacket::new(PacketKind::OBSERVERINFO, 0).encode(&mut greeting);
+        QuorumPacket::new(PacketKind::OBSERVERINFO, Zxid::ZERO).encode(&mut greeting);
         learner.write_all(&greeting).await.unwrap();
         // A reset also counts as closed.
         learner.read(&mut [0]).await.unwrap_or(0)
@@ -548,7 +548,7 @@ fn write_long_log(dir: &std::path::Path, txns: i64) {
     for zxid in 1..=txns {
         let mut group = Vec::new();
         storage::group::push(&mut group, &[txn(zxid), vec![0; 1 << 20]].concat());
-        store.log.append(zxid, &group).unwrap();
+        store.log.append(Zxid(zxid), &group).unwrap();
     }
 }
 
@@ -556,8 +556,8 @@ fn write_long_log(dir: &std::path::Path, txns: i64) {
 async fn way_to_join(mut leader: TcpStream, last: i64) -> PacketKind {
     let mut kind = PacketKind::LEADERINFO;
     for packet in [
-        QuorumPacket::new(PacketKind::OBSERVERINFO, 0),
-        QuorumPacket::with_number(PacketKind::ACKEPOCH, last, 0),
+        QuorumPacket::new(PacketKind::OBSERVERINFO, Zxid::ZERO),
+        QuorumPacket::with_number(PacketKind::ACKEPOCH, Zxid(last), 0),
     ] {
         let mut bytes = BytesMut::new();
         packet.encode(&mut bytes);
@@ -603,9 +603,9 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
 
 fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
     let header = TxnHeader {
-        client_id: 0,
+        client_id: SessionId::NONE,
         cxid: 0,
-        zxid: zxid.0,
+        zxid: zxid,
         time: 0,
         op: OpCode::RECONFIG,
     };
@@ -638,7 +638,7 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
         member
             .records
             .epochs
-            .write(|epochs| epochs.note_committed(noted.0));
+            .write(|epochs| epochs.note_committed(noted));
         member.begin_read_only();
         assert_eq!(member.core.lock().peer.delivered(), delivered);
     }
@@ -660,9 +660,9 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
             for Zxid(zxid) in zxids {
                 let mut group = Vec::new();
                 storage::group::push(&mut group, &txn(zxid));
-                store.log.append(zxid, &group).unwrap();
+                store.log.append(Zxid(zxid), &group).unwrap();
             }
-            store.epochs.note_committed(zxids[0].0);
+            store.epochs.note_committed(zxids[0]);
             if is_outgrown {
                 store.log.handle().check_space(usize::MAX / 4).unwrap_err();
             }
@@ -770,18 +770,18 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
         let member = follower.member.clone();
         let begin = Zxid::new(EPOCH, 0).0;
         follower.hears().await;
-        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), PROTOCOL_VERSION);
         follower.say(&[info]).await;
         follower.hears().await;
         let mut snapshot = Snapshot::new(member.pipeline.clone(), &zab::LogShape::default());
         let mut bytes = BytesMut::new();
         while snapshot.next(&mut bytes).unwrap() {}
-        QuorumPacket::new(PacketKind::NEWLEADER, begin).encode(&mut bytes);
+        QuorumPacket::new(PacketKind::NEWLEADER, Zxid(begin)).encode(&mut bytes);
         follower.leader.write_all(&bytes).await.unwrap();
         follower.acknowledges(0).await;
         if is_completed {
             follower
-                .say(&[QuorumPacket::new(PacketKind::UPTODATE, -1)])
+                .say(&[QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1))])
                 .await;
             while member.pipeline.role() != Role::Learner {
                 tokio::task::yield_now().await;
@@ -815,7 +815,7 @@ async fn accepted_epoch_from_config_version_is_persisted() {
     );
     let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
-    assert_eq!(member.records.epochs.read(Epochs::accepted), Some(2));
+    assert_eq!(member.records.epochs.read(Epochs::accepted), Some(Epoch(2)));
     member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
@@ -832,7 +832,7 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
         .unwrap();
     let begin = Zxid::new(EPOCH, 0).0;
     follower.hears().await;
-    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), PROTOCOL_VERSION);
     follower.say(&[info]).await;
     follower.hears().await;
     let tree = datatree::tree::Tree::new(true);
@@ -840,7 +840,7 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     let mut writer = storage::snapshot::SnapshotWriter::packet(&tree);
     while writer.fill(&tree, 1 << 20, &mut bytes) {}
     let [snap, new_leader] =
-        [PacketKind::SNAP, PacketKind::NEWLEADER].map(|kind| QuorumPacket::new(kind, begin));
+        [PacketKind::SNAP, PacketKind::NEWLEADER].map(|kind| QuorumPacket::new(kind, Zxid(begin)));
     follower.say(&[snap]).await;
     follower.leader.write_all(&bytes).await.unwrap();
     follower.say(&[new_leader]).await;
@@ -858,7 +858,7 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     let sync = &member.pipeline.sync;
     let begin = Zxid::new(EPOCH, 0).0;
     follower.hears().await;
-    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), PROTOCOL_VERSION);
     follower.say(&[info]).await;
     follower.hears().await;
     let (release, hang) = std::sync::mpsc::channel::<()>();
@@ -867,13 +867,17 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
         Ok(())
     }));
     let bytes_max = driver::inputs::JOINING_BYTES_MAX;
-    let mut packets = vec![QuorumPacket::new(PacketKind::DIFF, 0)];
+    let mut packets = vec![QuorumPacket::new(PacketKind::DIFF, Zxid::ZERO)];
     let txns = 48;
     for zxid in begin + 1..=begin + txns {
         let long = [txn(zxid), vec![0; bytes_max / 32]].concat();
-        packets.push(QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, long));
+        packets.push(QuorumPacket::with_data(
+            PacketKind::PROPOSAL,
+            Zxid(zxid),
+            long,
+        ));
     }
-    packets.push(QuorumPacket::new(PacketKind::NEWLEADER, begin));
+    packets.push(QuorumPacket::new(PacketKind::NEWLEADER, Zxid(begin)));
     let watch = async {
         while sync.backlog_bytes() <= bytes_max {
             tokio::task::yield_now().await;
@@ -887,7 +891,7 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     };
     tokio::join!(follower.say(&packets), watch);
     follower.acknowledges(0).await;
-    assert_eq!(follower.log.last_zxid(), begin + txns);
+    assert_eq!(follower.log.last_zxid(), Zxid(begin + txns));
     member.leave();
     sync.stop();
     follower.disk.join().unwrap().unwrap();
@@ -896,9 +900,9 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
 /// A transaction that changes nothing.
 pub(crate) fn txn(zxid: i64) -> Vec<u8> {
     let header = TxnHeader {
-        client_id: 1,
+        client_id: SessionId(1),
         cxid: 2,
-        zxid,
+        zxid: Zxid(zxid),
         time: 3,
         op: OpCode::ERROR,
     };

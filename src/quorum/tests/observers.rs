@@ -18,7 +18,7 @@ async fn sync_enabled_false_applies_only_to_observers() {
             learner.log.sync_on_append(),
             "its ACK may count for a quorum"
         );
-        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
         learner.say(&[up_to_date]).await;
         let member = learner.member.clone();
         while member.pipeline.role() != Role::Learner {

@@ -10,9 +10,9 @@ const NEXT_EPOCH: Epoch = Epoch(3);
 fn set_root(counter: u32, data: &[u8]) -> QuorumPacket {
     let zxid = Zxid::new(EPOCH, counter).0;
     let header = TxnHeader {
-        client_id: 1,
+        client_id: SessionId(1),
         cxid: 2,
-        zxid,
+        zxid: Zxid(zxid),
         time: 3,
         op: OpCode::SET_DATA,
     };
@@ -22,7 +22,7 @@ fn set_root(counter: u32, data: &[u8]) -> QuorumPacket {
         version: counter as i32,
     };
     let txn = jute::to_vec(&(header, change)).unwrap();
-    QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, txn)
+    QuorumPacket::with_data(PacketKind::PROPOSAL, Zxid(zxid), txn)
 }
 
 fn root_data(member: &QuorumPeer) -> Vec<u8> {
@@ -47,7 +47,7 @@ async fn receiving(zxid: Zxid) -> Follower {
         follower.say(&[set_root(counter, data.as_bytes())]).await;
         follower.acknowledges(counter).await;
     }
-    let commit = QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, 1).0);
+    let commit = QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, 1));
     follower.say(&[commit]).await;
     until(|| root_data(&member) == b"committed").await;
 
@@ -55,10 +55,10 @@ async fn receiving(zxid: Zxid) -> Follower {
     follower.leader = accept(&follower.listener, &member).await;
     assert_eq!(follower.hears().await.kind, PacketKind::FOLLOWERINFO);
     let begin = Zxid::new(NEXT_EPOCH, 0).0;
-    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), PROTOCOL_VERSION);
     follower.say(&[info]).await;
     assert_eq!(follower.hears().await.kind, PacketKind::ACKEPOCH);
-    let snap = QuorumPacket::new(PacketKind::SNAP, zxid.0);
+    let snap = QuorumPacket::new(PacketKind::SNAP, zxid);
     follower.say(&[snap]).await;
     until(|| member.pipeline.tree().is_placeholder()).await;
     assert_eq!(root_data(&member), b"");
@@ -98,7 +98,7 @@ async fn read_only_mode_waits_for_the_old_tree() {
     member
         .records
         .epochs
-        .write(|epochs| epochs.note_committed(Zxid::new(EPOCH, 2).0));
+        .write(|epochs| epochs.note_committed(Zxid::new(EPOCH, 2)));
     member.begin_read_only();
     member.serve_read_only();
     assert_eq!(member.pipeline.role(), Role::Looking);
@@ -116,13 +116,13 @@ async fn follower_continues_its_own_tree_if_the_snapshot_is_older_than_its_log()
     let mut follower = receiving(Zxid::new(EPOCH, 1)).await;
     let member = follower.member.clone();
     follower.leader.write_all(&empty_snapshot()).await.unwrap();
-    let commit = QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, 2).0);
-    let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, Zxid::new(NEXT_EPOCH, 0).0);
+    let commit = QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, 2));
+    let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, Zxid::new(NEXT_EPOCH, 0));
     let history = [set_root(2, b"proposed"), commit, new_leader];
     follower.say(&history).await;
     assert_eq!(follower.hears().await.kind, PacketKind::ACK);
     assert_eq!(root_data(&member), b"committed");
-    let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+    let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
     follower.say(&[up_to_date]).await;
     until(|| member.pipeline.role() == Role::Learner).await;
     assert_eq!(root_data(&member), b"proposed");
@@ -133,7 +133,7 @@ async fn follower_continues_its_own_tree_if_the_snapshot_is_older_than_its_log()
 async fn unrequested_snapshot_closes_the_link_and_leaves_the_tree() {
     let mut follower = Follower::serving().await;
     let member = follower.member.clone();
-    let snap = QuorumPacket::new(PacketKind::SNAP, Zxid::new(EPOCH, 9).0);
+    let snap = QuorumPacket::new(PacketKind::SNAP, Zxid::new(EPOCH, 9));
     follower.say(&[snap]).await;
     accept(&follower.listener, &member).await;
     assert_eq!(member.pipeline.checkpoints.installs(), 0);

@@ -20,9 +20,9 @@ const NAME: &str = "configs";
 #[derive(Default)]
 pub struct Configs {
     /// Configurations that were active on any server, by version.
-    in_force: BTreeMap<i64, Membership>,
+    in_force: BTreeMap<Zxid, Membership>,
     /// Observers that the operator added to a server's local configuration file, with the version of that file.
-    listed: BTreeSet<(i64, ServerId)>,
+    listed: BTreeSet<(Zxid, ServerId)>,
 }
 
 impl Configs {
@@ -35,7 +35,7 @@ impl Configs {
 
     /// Records that the operator added a non-voting server to that server's local file of this version. Other servers
     /// may adopt the file.
-    pub fn listed(&mut self, version: i64, id: ServerId) {
+    pub fn listed(&mut self, version: Zxid, id: ServerId) {
         self.listed.insert((version, id));
     }
 
@@ -51,7 +51,7 @@ impl Configs {
     /// Checks a configuration that became active on `node`. Version 0 is written by operators and may differ between
     /// servers.
     pub fn configured(&mut self, node: NodeIx, config: &Membership) -> Verdict {
-        if config.version == 0 {
+        if config.version == Zxid::ZERO {
             return Ok(());
         }
         let config = &self.without_listed(config);
@@ -77,13 +77,13 @@ impl Configs {
     /// The quorums that must have a committed transaction: a quorum of the configuration at that zxid or, for a
     /// reconfiguration, quorums of both the old and the new configuration.
     pub fn of(&self, zxid: Zxid) -> impl Iterator<Item = Quorum> {
-        let up_to = self.in_force.range(..=zxid.0).next_back();
-        let before = self.in_force.range(..zxid.0).next_back();
+        let up_to = self.in_force.range(..=zxid).next_back();
+        let before = self.in_force.range(..zxid).next_back();
         let first = self.in_force.first_key_value();
         let up_to = up_to.or(first).map(|(_, config)| config);
         let before = before.map(|(_, config)| config).filter(|_| {
             // Transactions after a reconfiguration are checked by `outlasts_old_members`.
-            self.in_force.contains_key(&zxid.0)
+            self.in_force.contains_key(&zxid)
         });
         up_to.into_iter().chain(before).map(Quorum::new)
     }
@@ -113,9 +113,9 @@ impl Configs {
         &self,
         zxid: Zxid,
         has: impl Fn(ServerId) -> bool,
-        version: impl Fn(ServerId) -> Option<i64>,
+        version: impl Fn(ServerId) -> Option<Zxid>,
     ) -> Verdict {
-        let mut before = self.in_force.range(..=zxid.0).map(|(_, config)| config);
+        let mut before = self.in_force.range(..=zxid).map(|(_, config)| config);
         let (Some(new), Some(old)) = (before.next_back(), before.next_back()) else {
             return Ok(());
         };
@@ -127,7 +127,7 @@ impl Configs {
                 NAME,
                 format!(
                     "{zxid} was committed while the members before {} can elect a leader without it",
-                    Zxid(new.version)
+                    new.version
                 ),
             )
         }
@@ -146,7 +146,7 @@ impl Configs {
         let configs = [&stable.seen_config, &stable.committed_config];
         let newest = configs.iter().filter_map(|config| config.as_ref());
         match newest.map(|config| config.version).max() {
-            Some(version) if version >= zxid.0 => Ok(()),
+            Some(version) if version >= zxid => Ok(()),
             newest => violated(
                 NAME,
                 format!(
@@ -180,7 +180,7 @@ mod tests {
         assert!(configs.configured(1, &other).is_err());
         let edited = config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2:observer version=5");
         assert!(configs.configured(2, &edited).is_err());
-        configs.listed(5, base::ids::ServerId(3));
+        configs.listed(Zxid(5), base::ids::ServerId(3));
         configs.configured(2, &edited).unwrap();
         assert!(configs.configured(1, &other).is_err(), "it has no vote");
     }
@@ -206,7 +206,7 @@ mod tests {
         let next = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=5");
         configs.configured(0, &next).unwrap();
         let is_safe = |have: &[i64], know: &[i64]| {
-            let version = |id: ServerId| know.contains(&id.0).then_some(5);
+            let version = |id: ServerId| know.contains(&id.0).then_some(Zxid(5));
             configs
                 .outlasts_old_members(Zxid(6), |id| have.contains(&id.0), version)
                 .is_ok()

@@ -1,7 +1,7 @@
 //! A server with the data of another ensemble, or from before a recovery, stays out: the server never serves and keeps
 //! its history, and no other server takes its epochs or its configuration.
 
-use base::ids::{Epoch, Zxid};
+use base::ids::Epoch;
 use zab::{Output, Write};
 
 use super::{Verdict, violated};
@@ -25,7 +25,7 @@ pub fn output(node: NodeIx, is_foreign: bool, output: &Output) -> Verdict {
             "accepts a foreign epoch"
         }
         Output::Configure { committed, .. }
-            if !is_foreign && Zxid(committed.version).epoch() >= FOREIGN_EPOCH =>
+            if !is_foreign && committed.version.epoch() >= FOREIGN_EPOCH =>
         {
             "adopts a foreign configuration"
         }

@@ -72,7 +72,7 @@ impl ClientWatches {
 
     /// Checks a watch event. `zxid` is -1 if the server only knows that something changed while the client was
     /// disconnected.
-    pub fn fired(&mut self, truth: &Truth, path: &str, event: EventType, zxid: i64) -> Verdict {
+    pub fn fired(&mut self, truth: &Truth, path: &str, event: EventType, zxid: Zxid) -> Verdict {
         let mut heard = false;
         for kind in [Kind::Data, Kind::Exist, Kind::Child] {
             let key = (path.to_owned(), kind);
@@ -87,12 +87,14 @@ impl ClientWatches {
             };
             // A transaction is atomic. Also, a server that learns of several changes late may report only their net
             // result.
-            if zxid > 0 && (at.0 != zxid || (first != event && !same_txn(truth, path, at, event))) {
+            if zxid > Zxid::ZERO
+                && (at != zxid || (first != event && !same_txn(truth, path, at, event)))
+            {
                 return violated(
                     NAME,
                     format!(
                         "{event} of {path} at {} for a watch set at {since}; the first change was {first} at {at}",
-                        Zxid(zxid)
+                        zxid
                     ),
                 );
             }
@@ -104,7 +106,7 @@ impl ClientWatches {
         }
         violated(
             NAME,
-            format!("{event} of {path} at {} without a watch for it", Zxid(zxid)),
+            format!("{event} of {path} at {} without a watch for it", zxid),
         )
     }
 
@@ -173,6 +175,6 @@ impl RecursiveWatch {
 
 fn same_txn(truth: &Truth, path: &str, at: Zxid, event: EventType) -> bool {
     truth
-        .first_event(path, &[event], Zxid(at.0 - 1))
+        .first_event(path, &[event], at.previous())
         .is_some_and(|(zxid, _)| zxid == at)
 }

@@ -19,8 +19,7 @@ impl World {
         };
         if server.process.as_ref().is_some_and(votes) {
             let stable = &server.disk.stable;
-            self.oracle
-                .notifies(node, server.id.0, stable, notification);
+            self.oracle.notifies(node, server.id, stable, notification);
         }
         let Some(to) = self.servers.iter().position(|s| s.id == to) else {
             return;

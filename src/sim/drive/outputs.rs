@@ -52,7 +52,7 @@ impl World {
                 };
                 let image = Arc::new(Image::of(&process.tree));
                 let zxid = image.zxid;
-                self.send(link, &QuorumPacket::new(PacketKind::SNAP, zxid.0));
+                self.send(link, &QuorumPacket::new(PacketKind::SNAP, zxid));
                 self.transmit(link, Payload::Stream(image));
                 inputs.push_back(Input::SentSnapshot(link, zxid));
             }

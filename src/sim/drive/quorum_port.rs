@@ -157,7 +157,7 @@ impl World {
             return;
         }
         for txn in txns {
-            let zxid = txn.zxid.0;
+            let zxid = txn.zxid;
             match form {
                 HistoryForm::Committed => {
                     let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, txn.bytes);
@@ -215,7 +215,7 @@ impl World {
                         if packet.kind == PacketKind::LEADERINFO
                             && let Some(process) = &mut self.servers[node].process
                         {
-                            process.announced.insert(link, Zxid(packet.zxid).epoch());
+                            process.announced.insert(link, packet.zxid.epoch());
                         }
                         if packet.kind == PacketKind::SNAP {
                             self.expect_more(node, link);

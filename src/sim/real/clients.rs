@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use base::ids::{Epoch, SessionId, Xid, Zxid};
+use base::ids::{Epoch, SessionId, Xid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use jute::{Buffer, Trailing};
 use proto::client::{
@@ -55,9 +55,9 @@ pub(crate) fn encode(request: &Request, passwords: &Passwords) -> Vec<u8> {
             let password = passwords.get(session).cloned().unwrap_or(vec![0; 16]);
             frame(&[record(&ConnectRequest {
                 protocol_version: 0,
-                last_zxid_seen: last_zxid.0,
+                last_zxid_seen: *last_zxid,
                 time_out: *timeout_ms,
-                session_id: session.0,
+                session_id: *session,
                 passwd: Buffer::from(password),
                 read_only: Trailing(Some(*read_only)),
             })])
@@ -165,7 +165,7 @@ impl Connection {
         if !self.is_connected {
             self.is_connected = true;
             let response: ConnectResponse<'_> = jute::read(&mut frame).map_err(unreadable)?;
-            let session = SessionId(response.session_id);
+            let session = response.session_id;
             if session != SessionId::NONE {
                 passwords.insert(session, response.passwd.or_empty().to_vec());
             }
@@ -203,7 +203,7 @@ impl Connection {
         }
         Ok(Response::Reply {
             xid: header.xid,
-            zxid: Zxid(header.zxid),
+            zxid: header.zxid,
             error,
             path,
             body: frame.to_vec(),

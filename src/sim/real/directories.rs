@@ -73,8 +73,8 @@ pub(crate) fn mark_new(dir: &Path) {
 pub(crate) fn history(dir: &Path) -> Zxid {
     let config = servers::load(dir).expect("the configuration is valid");
     let view = View::open(&server::storage_config(&config)).expect("a copy can be read");
-    let current = Epoch(view.epochs.current().unwrap_or(0));
-    Zxid(view.log.last_zxid()).max(Zxid::new(current, 0))
+    let current = view.epochs.current().unwrap_or(Epoch::ZERO);
+    view.log.last_zxid().max(Zxid::new(current, 0))
 }
 
 /// Without its ack mark, a server must take a torn log for a damaged one. The operator then continues from the byte that

@@ -22,7 +22,7 @@ impl World {
             return Ok(());
         }
         let header: TxnHeader = jute::from_slice(txn).expect("a server applies transactions");
-        let zxid = Zxid(header.zxid);
+        let zxid = header.zxid;
         let wrong = |why: String| {
             let what = format!("server {} applies {zxid} after {after}: {why}", at + 1);
             violated(NAME, what)

@@ -65,7 +65,7 @@ pub enum Response {
         epoch: Epoch,
     },
     Event {
-        zxid: i64,
+        zxid: Zxid,
         kind: EventType,
         path: String,
     },

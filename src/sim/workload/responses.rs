@@ -42,7 +42,7 @@ impl Client {
                 self.look_again |= path == "/lock";
                 return match &mut self.recursive_watch {
                     Some(watch) if path.starts_with(LARGE_NODES_ROOT) => {
-                        watch.fired(truth, &path, kind, Zxid(zxid))
+                        watch.fired(truth, &path, kind, zxid)
                     }
                     _ => self.watches.fired(truth, &path, kind, zxid),
                 };
@@ -110,7 +110,7 @@ impl Client {
         ))));
         if !self.watches.is_empty() {
             let body = requests::set_watches(
-                self.last_zxid.0,
+                self.last_zxid,
                 &self.watches.of(Kind::Data),
                 &self.watches.of(Kind::Exist),
                 &self.watches.of(Kind::Child),

@@ -53,8 +53,8 @@ fn numbered(base: &Path, prefix: &str, suffixes: &[&str]) -> Result<Numbered, Ja
     let zxid_of = |path: &Path| {
         let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;
         let (hex, suffix) = name.split_at(name.find('.').unwrap_or(name.len()));
-        let zxid = i64::from_str_radix(hex, 16).ok()?;
-        (suffixes.contains(&suffix) && (0..i64::MAX).contains(&zxid)).then_some(Zxid(zxid))
+        let zxid = Zxid::from_hex(hex)?;
+        (suffixes.contains(&suffix) && (Zxid::ZERO..Zxid::MAX).contains(&zxid)).then_some(zxid)
     };
     let dir = base.join(VERSION_DIR);
     let paths = crate::layout::list(&dir).map_err(io("listing", &dir))?;

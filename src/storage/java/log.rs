@@ -22,20 +22,24 @@ pub struct LogFiles {
 }
 
 /// Returns the zxid before the first logged transaction, and a reader over all logs in the directory.
-pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(i64, LogFiles), JavaError> {
+pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(Zxid, LogFiles), JavaError> {
     let Some((first, path)) = logs(log_dir)?.into_iter().next() else {
         let dir = log_dir.join(super::VERSION_DIR);
         return Err(JavaError::Nothing { dir });
     };
     let is_whole = LogFile::open(&path, 0).is_ok_and(|file| file.link == Some(Zxid::ZERO));
-    let after = if is_whole { 0 } else { first.0 - 1 };
-    Ok((after, logs_after(log_dir, first.0 - 1, limits)?))
+    let after = if is_whole {
+        Zxid::ZERO
+    } else {
+        first.previous()
+    };
+    Ok((after, logs_after(log_dir, first.previous(), limits)?))
 }
 
 /// The transactions after `zxid` in the logs of a directory.
-pub fn logs_after(log_dir: &Path, zxid: i64, limits: Limits) -> Result<LogFiles, JavaError> {
+pub fn logs_after(log_dir: &Path, zxid: Zxid, limits: Limits) -> Result<LogFiles, JavaError> {
     let all = logs(log_dir)?;
-    let first = all.iter().rposition(|(first, _)| first.0 - 1 <= zxid);
+    let first = all.iter().rposition(|(first, _)| first.previous() <= zxid);
     let needed = all.into_iter().skip(first.unwrap_or(0));
     let paths = needed.map(|(_, path)| path).collect();
     Ok(LogFiles::of(paths, zxid, limits.field_bytes_max))
@@ -43,11 +47,11 @@ pub fn logs_after(log_dir: &Path, zxid: i64, limits: Limits) -> Result<LogFiles,
 
 impl LogFiles {
     /// The transactions after `zxid` in exactly these files, which are in order.
-    pub fn of(paths: Vec<PathBuf>, zxid: i64, txn_bytes_max: usize) -> Self {
+    pub fn of(paths: Vec<PathBuf>, zxid: Zxid, txn_bytes_max: usize) -> Self {
         LogFiles {
             paths: paths.into_iter(),
             opened: Vec::new(),
-            last: Zxid(zxid),
+            last: zxid,
             txn_bytes_max,
             snapshots: Vec::new(),
         }
@@ -63,9 +67,9 @@ impl LogFiles {
 
     /// Returns the next zxid and its transaction as logged: header, record and digest. A server may be appending.
     #[expect(clippy::should_implement_trait, reason = "an error ends it")]
-    pub fn next(&mut self) -> Result<Option<(i64, Vec<u8>)>, JavaError> {
+    pub fn next(&mut self) -> Result<Option<(Zxid, Vec<u8>)>, JavaError> {
         if let Some((file, entry)) = self.next_entry()? {
-            return Ok(Some((entry.zxid.0, file.txn(entry).to_vec())));
+            return Ok(Some((entry.zxid, file.txn(entry).to_vec())));
         }
         check_tails(&mut self.opened, self.last).map(|()| None)
     }
@@ -123,8 +127,8 @@ impl LogFiles {
         }
         Err(JavaError::Gap {
             path: file.path.clone(),
-            after: self.last.0,
-            next: entry.zxid.0,
+            after: self.last,
+            next: entry.zxid,
         })
     }
 }

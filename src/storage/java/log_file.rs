@@ -127,12 +127,12 @@ impl LogFile {
             Some((txn, [END_OF_ENTRY])) if self::checksum(txn) == checksum => group::zxid_of(txn),
             _ => None,
         };
-        let Some(zxid) = zxid.filter(|zxid| (0..i64::MAX).contains(zxid)) else {
+        let Some(zxid) = zxid.filter(|zxid| (Zxid::ZERO..Zxid::MAX).contains(zxid)) else {
             return Ok(None);
         };
         self.offset = start + len as u64 + 1;
         Ok(Some(Entry {
-            zxid: Zxid(zxid),
+            zxid: zxid,
             checksum,
             offset,
             end: self.offset,
@@ -269,7 +269,5 @@ fn hides_an_entry(torn: &[u8], last: Zxid) -> bool {
         let (txn, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         group::zxid_of(txn).filter(|_| rest.first() == Some(&END_OF_ENTRY))
     };
-    (0..torn.len())
-        .filter_map(zxid_at)
-        .any(|zxid| zxid > last.0)
+    (0..torn.len()).filter_map(zxid_at).any(|zxid| zxid > last)
 }

@@ -25,6 +25,8 @@ pub use write::{
     LogWriter, check_unused, remove_current_epoch, version_dir, write_epochs, write_snapshot,
 };
 
+use base::ids::Zxid;
+
 use crate::snapshot::SnapshotError;
 
 pub const VERSION_DIR: &str = "version-2";
@@ -42,11 +44,11 @@ pub enum JavaError {
     Snapshot { path: PathBuf, error: SnapshotError },
     #[error("{path} is damaged at byte {offset}", path = path.display())]
     Log { path: PathBuf, offset: u64 },
-    #[error("transactions are missing between 0x{after:x} and 0x{next:x}, in {path}", path = path.display())]
+    #[error("transactions are missing between {after} and {next}, in {path}", path = path.display())]
     Gap {
         path: PathBuf,
-        after: i64,
-        next: i64,
+        after: Zxid,
+        next: Zxid,
     },
     #[error("there is no transaction log in {dir}", dir = dir.display())]
     Nothing { dir: PathBuf },

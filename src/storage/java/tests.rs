@@ -19,7 +19,7 @@ const LAST: i64 = 0x5_0000_0017;
 
 /// Writes a log as Java does, without a link.
 pub(crate) fn write_log(server: &Server, zxids: &[i64]) -> PathBuf {
-    let mut log = LogWriter::create(&server.config.data_log_dir, zxids[0]).unwrap();
+    let mut log = LogWriter::create(&server.config.data_log_dir, Zxid(zxids[0])).unwrap();
     for zxid in zxids {
         log.append(&txn(*zxid, 10)).unwrap();
     }
@@ -40,7 +40,10 @@ fn add_snapshot(server: &Server, begun: i64, tree: &Tree) -> PathBuf {
 
 fn golden_tree(up_to: i64) -> Tree {
     let mut tree = Tree::new(true);
-    for (_, txn) in golden_txns().iter().filter(|(zxid, _)| *zxid <= up_to) {
+    for (_, txn) in golden_txns()
+        .iter()
+        .filter(|(zxid, _)| *zxid <= Zxid(up_to))
+    {
         ops::apply(&mut tree, txn, &mut Unwatched).unwrap();
     }
     tree
@@ -58,16 +61,19 @@ fn server_with(name: &str, bytes: &[u8]) -> Server {
 }
 
 fn zxids(dir: &Path, zxid: i64) -> Result<Vec<i64>, JavaError> {
-    Ok(log_after(dir, zxid)?.into_iter().map(|(z, _)| z).collect())
+    Ok(log_after(dir, Zxid(zxid))?
+        .into_iter()
+        .map(|(z, _)| z.0)
+        .collect())
 }
 
 /// A log made of a range of the golden entries, followed by `tail`.
 fn log_of(numbers: std::ops::RangeInclusive<i64>, tail: &[u8]) -> Vec<u8> {
     let whole = directory(&[("log.500000001", &golden("log "))]);
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = LogWriter::create(dir.path(), FIRST).unwrap();
-    for (zxid, txn) in log_after(whole.path(), FIRST - 1).unwrap() {
-        if numbers.contains(&(zxid - FIRST + 1)) {
+    let mut writer = LogWriter::create(dir.path(), Zxid(FIRST)).unwrap();
+    for (zxid, txn) in log_after(whole.path(), Zxid(FIRST - 1)).unwrap() {
+        if numbers.contains(&(zxid.0 - FIRST + 1)) {
             writer.append(&txn).unwrap();
         }
     }
@@ -187,7 +193,7 @@ fn written_logs_match_java_format() {
     for (_, txn) in golden_txns() {
         crate::group::push(&mut group, &txn);
     }
-    server.open().log.append(LAST, &group).unwrap();
+    server.open().log.append(Zxid(LAST), &group).unwrap();
     let mut own = fs::read(server.file("log.500000001")).unwrap();
     own[8..16].fill(0);
     assert!(
@@ -227,7 +233,7 @@ fn fuzzy_snapshot_without_log_advances_zxid() {
     add_snapshot(&server, 1, &tree_of(1..=3));
     for _ in 0..2 {
         let (storage, tree) = crate::open(&server.config).unwrap();
-        assert_eq!([tree.applied_zxid().0, storage.log.last_zxid()], [3; 2]);
+        assert_eq!([tree.applied_zxid().0, storage.log.last_zxid().0], [3; 2]);
     }
     assert_eq!(server.history(), [1, 2, 3]);
 }
@@ -286,7 +292,10 @@ fn fallback_to_older_snapshot_requires_complete_log() {
             damage(&add_snapshot(&server, zxid, &tree_of([zxid])), 100);
             server.assert_damaged("transactions");
             assert!(crate::tree_at(&server.config, Zxid(E1 + 1)).is_err());
-            assert_eq!(View::salvage(&server.config).unwrap().log.last_zxid(), 3);
+            assert_eq!(
+                View::salvage(&server.config).unwrap().log.last_zxid(),
+                Zxid(3)
+            );
         }
         delete(&server.file("snapshot.9"));
         assert_eq!(server.history(), [1, 2, 3, E1 + 1]);

@@ -5,6 +5,7 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
+use base::ids::{Epoch, Zxid};
 use datatree::tree::Tree;
 
 use super::log_file::{put_entry, put_header};
@@ -37,7 +38,7 @@ pub fn check_unused(base: &Path) -> Result<(), JavaError> {
 /// Writes the tree as `snapshot.<zxid>`. The tree must not change during the write.
 pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError> {
     let dir = version_dir(data_dir)?;
-    let path = dir.join(format!("snapshot.{:x}", tree.applied_zxid().0));
+    let path = dir.join(format!("snapshot.{:x}", tree.applied_zxid()));
     let beside = path.with_extension("tmp");
     let mut file = File::create(&beside).map_err(io("creating", &beside))?;
     SnapshotWriter::whole_file(tree, |bytes| file.write_all(bytes))
@@ -51,8 +52,8 @@ pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError
 
 pub fn write_epochs(
     data_dir: &Path,
-    accepted: Option<i64>,
-    current: Option<i64>,
+    accepted: Option<Epoch>,
+    current: Option<Epoch>,
 ) -> Result<(), JavaError> {
     let dir = version_dir(data_dir)?;
     for (name, epoch) in EPOCH_FILES.into_iter().zip([accepted, current]) {
@@ -83,7 +84,7 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    pub fn create(log_dir: &Path, first_zxid: i64) -> Result<LogWriter, JavaError> {
+    pub fn create(log_dir: &Path, first_zxid: Zxid) -> Result<LogWriter, JavaError> {
         let dir = version_dir(log_dir)?;
         let path = dir.join(format!("log.{first_zxid:x}"));
         let file = File::create_new(&path).map_err(io("creating", &path))?;

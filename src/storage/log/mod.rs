@@ -17,7 +17,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use base::ids::Zxid;
+use base::ids::{AtomicZxid, Zxid};
 use base::locks::{Mutex, Rank};
 use base::logging::RepeatFilter;
 use base::time::WallTime;
@@ -57,13 +57,13 @@ struct Shared {
     writer: Mutex<Option<Writer>>,
     table: Mutex<Table>,
     /// The end of the table, for readers that take no lock.
-    last: AtomicI64,
+    last: AtomicZxid,
     /// Counts truncations and replacements. Changes under the table's lock.
     generation: AtomicU64,
     /// The highest zxid that was lost to damage or deletion, and is not repaired yet; or 0.
     unreadable: AtomicI64,
     /// The state includes everything up to this zxid, so the log must not be truncated below it.
-    in_state: AtomicI64,
+    in_state: AtomicZxid,
     /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends no acknowledgements.
     sync_on_append: AtomicBool,
     appended_bytes: AtomicU64,
@@ -111,18 +111,18 @@ impl Log {
         self.handle.clone()
     }
 
-    pub fn last_zxid(&self) -> i64 {
+    pub fn last_zxid(&self) -> Zxid {
         self.handle.last_zxid()
     }
 
     /// Appends and syncs one group, encoded as described in `group`. Returns the write latency.
     ///
     /// Any error is fatal: the caller must not acknowledge the group and must stop the process.
-    pub fn append(&mut self, last_zxid: i64, group: &[u8]) -> Result<Duration, StorageError> {
+    pub fn append(&mut self, last_zxid: Zxid, group: &[u8]) -> Result<Duration, StorageError> {
         let shared = &*self.handle.shared;
         assert!(
             group::is_valid(group, self.last_zxid(), last_zxid),
-            "a group that ends with 0x{last_zxid:x} does not follow 0x{:x}",
+            "a group that ends with {last_zxid} does not follow {}",
             self.last_zxid()
         );
         let began = Instant::now();
@@ -130,7 +130,7 @@ impl Log {
         self.handle.write("appending to the log", |writer| {
             writer.append(group, syncs, &shared.table)?;
             if syncs {
-                writer.mark.set(Zxid(last_zxid))?;
+                writer.mark.set(last_zxid)?;
             }
             Ok(())
         })?;
@@ -157,7 +157,7 @@ impl Log {
         if sync_on_append && !self.handle.sync_on_append() {
             self.handle.write("syncing the log", |writer| {
                 writer.end_file()?;
-                writer.mark.set(Zxid(self.last_zxid()))
+                writer.mark.set(self.last_zxid())
             })?;
         }
         shared
@@ -188,14 +188,14 @@ impl Log {
 
     /// Removes all transactions after `zxid`, which is an entry or the base. Durable on return. Checkpointed
     /// transactions are committed and must not be removed.
-    pub fn truncate(&mut self, zxid: i64) -> Result<(), StorageError> {
+    pub fn truncate(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         let shared = &*self.handle.shared;
         let in_state = shared.in_state.load(Ordering::Acquire);
         assert!(
             zxid >= in_state,
-            "truncation to 0x{zxid:x} is below the state's checkpoint at 0x{in_state:x}"
+            "truncation to {zxid} is below the state's checkpoint at {in_state}"
         );
-        let Some(removed) = self.handle.read_from(zxid + 1).next_entry()? else {
+        let Some(removed) = self.handle.read_from(zxid.next()).next_entry()? else {
             return Ok(());
         };
         self.handle.write("truncating the log", |writer| {
@@ -209,14 +209,14 @@ impl Log {
             table
                 .segments
                 .retain(|segment| segment.first < removed.zxid);
-            if let Some(split) = table.segments.last_mut().filter(|last| last.last.0 > zxid) {
+            if let Some(split) = table.segments.last_mut().filter(|last| last.last > zxid) {
                 split.index.split_off(&removed.zxid);
-                split.last = Zxid(zxid);
+                split.last = zxid;
                 split.end = removed.offset;
             }
             let last = table.last();
             drop(table);
-            shared.last.store(last.0, Ordering::Release);
+            shared.last.store(last, Ordering::Release);
             // First, or the shorter log would look damaged.
             writer.mark.set(last)?;
             writer.mark.file().sync_data()?;
@@ -238,8 +238,8 @@ impl Log {
         *table = Table::after(zxid);
         drop(table);
         replace()?;
-        shared.last.store(zxid.0, Ordering::Release);
-        shared.in_state.store(zxid.0, Ordering::Release);
+        shared.last.store(zxid, Ordering::Release);
+        shared.in_state.store(zxid, Ordering::Release);
         shared.unreadable.store(0, Ordering::Relaxed);
         self.handle.open_writer(layout)
     }
@@ -260,11 +260,11 @@ impl LogHandle {
         let shared = Arc::new(Shared {
             config: config.clone(),
             writer: Rank::AboveLeaves.mutex(None),
-            last: AtomicI64::new(table.last().0),
+            last: AtomicZxid::new(table.last()),
             table: Mutex::new(table),
             generation: AtomicU64::new(0),
             unreadable: AtomicI64::new(0),
-            in_state: AtomicI64::new(0),
+            in_state: AtomicZxid::new(Zxid::ZERO),
             sync_on_append: AtomicBool::new(config.force_sync),
             appended_bytes: AtomicU64::new(0),
             slow_syncs: AtomicU64::new(0),
@@ -276,13 +276,13 @@ impl LogHandle {
     }
 
     /// The last zxid of the most recent successful `append`.
-    pub fn last_zxid(&self) -> i64 {
+    pub fn last_zxid(&self) -> Zxid {
         self.shared.last.load(Ordering::Acquire)
     }
 
     /// Transactions up to this zxid may have been purged.
-    pub fn purged_zxid(&self) -> i64 {
-        self.shared.table.lock().base.0
+    pub fn purged_zxid(&self) -> Zxid {
+        self.shared.table.lock().base
     }
 
     /// Changes when the log is truncated or replaced.
@@ -301,10 +301,10 @@ impl LogHandle {
     }
 
     /// The approximate size of the log from `zxid` on.
-    pub fn bytes_from(&self, zxid: i64) -> u64 {
+    pub fn bytes_from(&self, zxid: Zxid) -> u64 {
         let table = self.shared.table.lock();
-        let segments = table.segments_from(Zxid(zxid)).iter();
-        segments.map(|segment| segment.bytes_from(Zxid(zxid))).sum()
+        let segments = table.segments_from(zxid).iter();
+        segments.map(|segment| segment.bytes_from(zxid)).sum()
     }
 
     pub fn txns_after(&self, zxid: Zxid) -> u64 {
@@ -322,13 +322,13 @@ impl LogHandle {
     }
 
     /// A zxid up to which the log is older than `time`. The clocks of different leaders may be skewed.
-    pub fn last_before(&self, time: WallTime) -> i64 {
+    pub fn last_before(&self, time: WallTime) -> Zxid {
         let table = self.shared.table.lock();
         let old = table
             .segments
             .iter()
             .take_while(|segment| segment.began_at < time);
-        old.last().map_or(0, |segment| segment.first.0)
+        old.last().map_or(Zxid::ZERO, |segment| segment.first)
     }
 
     /// Whether appended groups are durable without [`LogHandle::sync`].
@@ -352,7 +352,7 @@ impl LogHandle {
         self.write("syncing the log", Writer::end_file)
     }
 
-    pub(super) fn state_reached(&self, zxid: i64) {
+    pub(super) fn state_reached(&self, zxid: Zxid) {
         self.shared.in_state.fetch_max(zxid, Ordering::AcqRel);
     }
 
@@ -384,7 +384,7 @@ impl LogHandle {
     fn open_writer(&self, layout: &Layout) -> Result<(), StorageError> {
         let failed = |e| StorageError::io("opening the log", &layout.log.files, e);
         let newest = self.open_newest().map_err(failed)?;
-        let mark = AckMark::create(&layout.log, Zxid(self.last_zxid()), newest).map_err(failed)?;
+        let mark = AckMark::create(&layout.log, self.last_zxid(), newest).map_err(failed)?;
         let file_bytes = self.shared.config.log_file_bytes as u64;
         let file_bytes = file_bytes.min(self.shared.budget.log_file_bytes_max());
         let writer = Writer::new(layout.log.clone(), layout.data.clone(), mark, file_bytes);

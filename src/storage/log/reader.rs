@@ -11,7 +11,7 @@ use crate::java::log_file::{Entry, LogFile};
 
 impl LogHandle {
     /// Iterates over the transactions from `zxid` on, as of now.
-    pub fn read_from(&self, zxid: i64) -> LogReader<'_> {
+    pub fn read_from(&self, zxid: Zxid) -> LogReader<'_> {
         let table = self.shared.table.lock();
         let first = table
             .segments
@@ -20,31 +20,31 @@ impl LogHandle {
         LogReader {
             log: self,
             generation: self.generation(),
-            next: Zxid(zxid).max(first.min(table.base.next())),
+            next: zxid.max(first.min(table.base.next())),
             last: table.last(),
             segment: None,
         }
     }
 
     /// Iterates over all transactions after `zxid`, as of now. Returns `None` if some of them may have been purged.
-    pub fn read_after(&self, zxid: i64) -> Option<LogReader<'_>> {
-        let reader = self.read_from(zxid + 1);
+    pub fn read_after(&self, zxid: Zxid) -> Option<LogReader<'_>> {
+        let reader = self.read_from(zxid.next());
         (self.purged_zxid() <= zxid).then_some(reader)
     }
 
     /// The entry with this zxid, if the log has one.
     pub(crate) fn entry(&self, zxid: Zxid) -> Result<Option<Entry>, StorageError> {
-        let entry = self.read_from(zxid.0).next_entry()?;
+        let entry = self.read_from(zxid).next_entry()?;
         Ok(entry.filter(|entry| entry.zxid == zxid))
     }
 
     /// Summarises the log as a base zxid followed by runs of contiguous zxids.
     pub fn runs(&self) -> Runs {
         let table = self.shared.table.lock();
-        let base = table.base.0;
+        let base = table.base;
         let segments = table.segments_from(table.base.next());
         let epochs = segments.chunk_by(|a, b| a.first.epoch() == b.first.epoch());
-        let runs = epochs.map(|run| (run[0].first.0.max(base + 1), run[run.len() - 1].last.0));
+        let runs = epochs.map(|run| (run[0].first.max(base.next()), run[run.len() - 1].last));
         Runs {
             base,
             runs: runs.collect(),
@@ -56,9 +56,9 @@ impl LogHandle {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Runs {
     /// The zxid just before the first run.
-    pub base: i64,
+    pub base: Zxid,
     /// The first and last zxid of each run. There is at most one run per epoch.
-    pub runs: Vec<(i64, i64)>,
+    pub runs: Vec<(Zxid, Zxid)>,
 }
 
 /// See [`LogHandle::read_from`].
@@ -74,9 +74,9 @@ pub struct LogReader<'a> {
 impl LogReader<'_> {
     /// The next transaction and its zxid; `None` at the end of the log.
     #[expect(clippy::should_implement_trait, reason = "lends what it returns")]
-    pub fn next(&mut self) -> Result<Option<(i64, &[u8])>, StorageError> {
+    pub fn next(&mut self) -> Result<Option<(Zxid, &[u8])>, StorageError> {
         let found = self.next_entry()?.zip(self.segment.as_ref());
-        Ok(found.map(|(entry, (file, _))| (entry.zxid.0, file.txn(entry))))
+        Ok(found.map(|(entry, (file, _))| (entry.zxid, file.txn(entry))))
     }
 
     pub(super) fn next_entry(&mut self) -> Result<Option<Entry>, StorageError> {
@@ -87,8 +87,7 @@ impl LogReader<'_> {
         if self.log.generation() != self.generation {
             return Ok(None);
         }
-        if matches!(read, Err(StorageError::Damaged { .. })) && self.next.0 > self.log.purged_zxid()
-        {
+        if matches!(read, Err(StorageError::Damaged { .. })) && self.next > self.log.purged_zxid() {
             self.log.note_unreadable(self.next);
         }
         read

@@ -78,7 +78,6 @@ impl Writer {
     ) -> io::Result<()> {
         let mut txns = Txns::new(group);
         while let Ok(Some((first, txn))) = txns.clone().next() {
-            let first = Zxid(first);
             match &mut self.active {
                 Some(active) if active.epoch == first.epoch() && active.end < self.file_bytes => {
                     let last = active.write(&mut txns, &mut self.buffer)?;
@@ -93,7 +92,7 @@ impl Writer {
                     segment.extend(last, active.end);
                 }
                 _ => {
-                    let path = self.dir.files.join(format!("log.{:x}", first.0));
+                    let path = self.dir.files.join(format!("log.{:x}", first));
                     let segment = Segment::new(&path, first, txn, HEADER_BYTES);
                     self.begin_file(segment, &mut txns, table)?;
                 }
@@ -206,7 +205,7 @@ impl ActiveFile {
         let mut ahead = txns.clone();
         self.is_synced = false;
         while let Ok(Some((zxid, txn))) = ahead.next()
-            && Zxid(zxid).epoch() == self.epoch
+            && zxid.epoch() == self.epoch
         {
             if buffer.len() >= BUFFER_BYTES {
                 self.file.write_all_at(buffer, self.end)?;
@@ -214,7 +213,7 @@ impl ActiveFile {
                 buffer.clear();
             }
             put_entry(buffer, txn);
-            last = Zxid(zxid);
+            last = zxid;
             txns.clone_from(&ahead);
         }
         let end = self.end + buffer.len() as u64;

@@ -22,6 +22,7 @@ mod state;
 mod tests;
 mod writer;
 
+use base::ids::{SessionId, Zxid};
 use datatree::ops::put;
 use jute::{Buffer, Text};
 use proto::{Acl, StatPersisted};
@@ -55,7 +56,7 @@ const FILE_HEADER: FileHeader = FileHeader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SessionRecord {
-    id: i64,
+    id: SessionId,
     timeout_ms: i32,
 }
 
@@ -82,7 +83,7 @@ fn put_node(out: &mut Vec<u8>, path: &str, data: Option<&[u8]>, acl: i64, stat: 
 
 #[derive(Debug, Serialize, Deserialize)]
 struct DigestRecord {
-    zxid: i64,
+    zxid: Zxid,
     version: i32,
     digest: i64,
 }

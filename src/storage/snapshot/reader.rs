@@ -4,7 +4,7 @@
 //! yields an error with the offset and what was expected there. The live tree is not modified.
 
 use base::hashing::RandomState;
-use base::ids::{SessionId, Zxid};
+use base::ids::Zxid;
 use base::time::millis;
 use datatree::auth::AclEntry;
 use datatree::ops;
@@ -159,7 +159,7 @@ impl SnapshotReader {
         if self.stage == Stage::Tail {
             self.take_tail()?;
         }
-        let Some(zxid) = self.last.filter(|zxid| zxid.0 >= 0) else {
+        let Some(zxid) = self.last.filter(|zxid| *zxid >= Zxid::ZERO) else {
             return Err(self.error("no zxid at the end".to_owned()));
         };
         Ok((self.finish(zxid)?, zxid))
@@ -227,7 +227,7 @@ impl SnapshotReader {
             Stage::Sessions(left) => {
                 let session: SessionRecord = self.read(rest)?;
                 self.tree
-                    .restore_session(SessionId(session.id), millis(session.timeout_ms));
+                    .restore_session(session.id, millis(session.timeout_ms));
                 match left - 1 {
                     0 => Stage::AclCount,
                     left => Stage::Sessions(left),
@@ -334,10 +334,10 @@ impl SnapshotReader {
             self.take_seal(&mut rest)?;
         }
         if !rest.is_empty() {
-            let last: i64 = self.part(&mut rest)?;
+            let last: Zxid = self.part(&mut rest)?;
             self.tree.extend_fuzzy_range(last);
             self.take_seal(&mut rest)?;
-            self.last = Some(Zxid(last));
+            self.last = Some(last);
         }
         if !rest.is_empty() {
             return Err(self.error(format!("{} more bytes", rest.len())));
@@ -355,8 +355,8 @@ impl SnapshotReader {
             return Ok(());
         }
         let record: DigestRecord = self.part(rest)?;
-        if record.version == digest::VERSION && record.zxid != 0 {
-            self.digest = Some((Zxid(record.zxid), record.digest as u64));
+        if record.version == digest::VERSION && record.zxid != Zxid::ZERO {
+            self.digest = Some((record.zxid, record.digest as u64));
             self.tree.extend_fuzzy_range(record.zxid);
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use datatree::ops::put;
 use datatree::tree::acl;
 use datatree::tree::digest::{self, NodeDigest};
@@ -23,7 +23,7 @@ pub struct StateWriter<W> {
     acls: Vec<(u32, Vec<u8>)>,
     nodes: u64,
     digest: u64,
-    zxid: i64,
+    zxid: Zxid,
 }
 
 impl<W: Write> StateWriter<W> {
@@ -36,7 +36,7 @@ impl<W: Write> StateWriter<W> {
             acls: Vec::new(),
             nodes: 0,
             digest: 0,
-            zxid: 0,
+            zxid: Zxid::ZERO,
         }
     }
 
@@ -82,7 +82,7 @@ impl<W: Write> StateWriter<W> {
         put(&mut self.piece, &self.zxid);
         self.seal()?;
         self.out.flush()?;
-        Ok((Zxid(self.zxid), self.out))
+        Ok((self.zxid, self.out))
     }
 }
 
@@ -92,7 +92,7 @@ impl<W: Write> Restore for StateWriter<W> {
         Ok(())
     }
 
-    fn session(&mut self, id: i64, timeout_ms: i32) {
+    fn session(&mut self, id: SessionId, timeout_ms: i32) {
         self.sessions.push(SessionRecord { id, timeout_ms });
     }
 
@@ -114,7 +114,7 @@ impl<W: Write> Restore for StateWriter<W> {
         Ok(self.flush()?)
     }
 
-    fn marker(&mut self, zxid: i64) {
+    fn marker(&mut self, zxid: Zxid) {
         self.zxid = zxid;
     }
 }

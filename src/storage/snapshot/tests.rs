@@ -173,7 +173,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
         writer.acl(id, &bytes).unwrap();
     }
     for (session, timeout) in tree.sessions() {
-        writer.session(session.0, timeout.millis_i32());
+        writer.session(session, timeout.millis_i32());
     }
     let nodes: BTreeMap<_, _> = tree
         .all()
@@ -183,7 +183,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
         let record = crate::StoredNode::of(node);
         writer.node(&path, record).unwrap();
     }
-    writer.marker(GOLDEN_ZXID.0);
+    writer.marker(GOLDEN_ZXID);
     let (zxid, file) = writer.finish().unwrap();
     assert_eq!(zxid, GOLDEN_ZXID);
     let mut reader = reader(true);
@@ -205,7 +205,7 @@ fn fuzzy_tree_checks_digests_once_consistent() {
     let mut early = Tree::new(true);
     for (zxid, txn) in txns() {
         ops::apply(&mut late, &txn, &mut ops::Unwatched).unwrap();
-        if zxid == 0x5_0000_0004 {
+        if zxid == Zxid(0x5_0000_0004) {
             let stream = write(SnapshotWriter::packet(&late), &late, 1 << 20);
             early = read(false, &stream, 1000).unwrap().tree;
         }
@@ -227,11 +227,11 @@ fn fuzzy_tree_checks_digests_once_consistent() {
 #[test]
 fn fuzzy_tree_records_digests_once_consistent() {
     let mut tree = Tree::new(true);
-    tree.extend_fuzzy_range(0x180);
+    tree.extend_fuzzy_range(Zxid(0x180));
     for zxid in [0x80, 0x100, 0x180, 0x200] {
         tree.finish_txn(Zxid(zxid), None);
     }
-    let remembered = tree.digest().unwrap().records().map(|(zxid, _)| zxid);
+    let remembered = tree.digest().unwrap().records().map(|(zxid, _)| zxid.0);
     assert_eq!(remembered.collect::<Vec<_>>(), [0x180, 0x200]);
 }
 
@@ -240,7 +240,7 @@ fn fuzzy_tree_records_digests_once_consistent() {
 #[test]
 fn digest_checks_start_after_first_match() {
     let mut tree = Tree::new(true);
-    tree.extend_fuzzy_range(0x100);
+    tree.extend_fuzzy_range(Zxid(0x100));
     tree.mark_from_snapshot();
     let says = |tree_digest| {
         let version = datatree::tree::digest::VERSION;
@@ -260,7 +260,7 @@ fn digest_checks_start_after_first_match() {
         tree.finish_txn(Zxid(zxid), says(said));
     }
     let digest = tree.digest().unwrap();
-    let remembered = digest.records().map(|(zxid, _)| zxid);
+    let remembered = digest.records().map(|(zxid, _)| zxid.0);
     assert_eq!(remembered.collect::<Vec<_>>(), [0x200]);
     assert_eq!(digest.mismatches(), 0);
     tree.finish_txn(Zxid(0x201), says(wrong));
@@ -440,7 +440,7 @@ fn create(tree: &mut Tree, path: &str, zxid: i64, perms: i32) {
         acl,
         kind: Kind::Persistent,
         parent_cversion: -1,
-        zxid,
+        zxid: Zxid(zxid),
         time: WallTime::from_millis(zxid),
     };
     // Ignore failures: the node may already exist or have no parent.
@@ -481,7 +481,7 @@ proptest! {
             match (change, found) {
                 (0, _) => create(&mut tree, &path(n), zxid, perms),
                 (1, Some(id)) if tree.node(id).child_count() == 0 => {
-                    tree.delete(id, zxid);
+                    tree.delete(id, Zxid(zxid));
                     stayed.remove(&path(n));
                 }
                 (2, Some(id)) => {
@@ -558,7 +558,7 @@ let mut exact = content(&history.tree);
         if !lists_ephemerals {
             // Without that list, no transaction records a node that was deleted before it was written.
             for (_, stat, ..) in mended.0.values_mut().chain(exact.0.values_mut()) {
-                stat.pzxid = 0;
+                stat.pzxid = Zxid::ZERO;
             }
         } else {
             prop_assert_eq!(tree.digest_sum(), history.tree.digest_sum());
@@ -655,9 +655,9 @@ impl History {
             _ => return,
         };
         let header = TxnHeader {
-            client_id: session,
+            client_id: SessionId(session),
             cxid: 1,
-            zxid,
+            zxid: Zxid(zxid),
             time: zxid,
             op,
         };

@@ -73,7 +73,7 @@ impl SnapshotWriter {
 
     fn new(tree: &Tree, form: Form) -> SnapshotWriter {
         let sessions = tree.sessions().map(|(id, timeout)| SessionRecord {
-            id: id.0,
+            id: id,
             timeout_ms: timeout.millis_i32(),
         });
         let mut acls: Vec<(u32, AclList)> =
@@ -181,12 +181,12 @@ impl SnapshotWriter {
                 self.seal(summed, out);
                 // Without a digest, omit the last zxid too: Java's reader would mistake it for the digest.
                 if let Some(sum) = tree.digest_sum() {
-                    let zxid = tree.applied_zxid().0;
+                    let zxid = tree.applied_zxid();
                     // If the tree is not consistent at a single zxid, no reader could reproduce the digest, because
                     // nodes newer than the snapshot's zxid were skipped above.
-                    let is_exact = tree.exact_from().0 <= zxid;
+                    let is_exact = tree.exact_from() <= zxid;
                     let record = DigestRecord {
-                        zxid: if is_exact { zxid } else { 0 },
+                        zxid: if is_exact { zxid } else { Zxid::ZERO },
                         version: digest::VERSION,
                         digest: if is_exact { sum as i64 } else { 0 },
                     };

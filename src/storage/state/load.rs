@@ -9,6 +9,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use base::hooks;
+use base::ids::{SessionId, Zxid};
 use rocksdb::{DB, Range, ReadOptions};
 
 use super::{damaged, failed};
@@ -23,7 +24,7 @@ const QUEUED_BATCHES_MAX: usize = 4;
 /// Passes the contents to `into`, ending with the marker.
 pub(super) fn restore(
     (db, dir): (&DB, &Path),
-    marker: i64,
+    marker: Zxid,
     into: &mut dyn Restore,
 ) -> Result<(), StorageError> {
     let report = |nodes, percent| tracing::info!("reading the state: {nodes} znodes, {percent} %");
@@ -139,7 +140,10 @@ fn restore_entry(
             let (Ok(id), Ok(timeout)) = (id.try_into(), value.try_into()) else {
                 return Err(damaged(dir, "a session is malformed".to_owned()));
             };
-            into.session(i64::from_be_bytes(id), i32::from_be_bytes(timeout));
+            into.session(
+                SessionId(i64::from_be_bytes(id)),
+                i32::from_be_bytes(timeout),
+            );
             Ok(())
         }
         Some((&ACL, id)) => match id.try_into() {
@@ -162,6 +166,7 @@ fn percent_before(db: &DB, key: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::SessionId;
     use datatree::tree::stored::StoredNode;
 
     use super::*;
@@ -177,7 +182,7 @@ mod tests {
             Ok(())
         }
 
-        fn session(&mut self, _: i64, _: i32) {}
+        fn session(&mut self, _: SessionId, _: i32) {}
 
         fn node(&mut self, path: &str, _: StoredNode<'_>) -> Result<(), RecordError> {
             let refused = std::io::Error::other(format!("{path} is refused"));
@@ -185,7 +190,7 @@ mod tests {
             Ok(())
         }
 
-        fn marker(&mut self, _: i64) {}
+        fn marker(&mut self, _: Zxid) {}
     }
 
     /// A state of more batches than the queue holds, in which every node is stored twice.
@@ -196,7 +201,7 @@ mod tests {
             ..StoredNode::default()
         };
         for _ in 0..2 {
-            let mut batch = CheckpointBatch::new(0);
+            let mut batch = CheckpointBatch::new(Zxid::ZERO);
             (0..NODES).for_each(|n| batch.put_node(&format!("/{n:04}"), &node));
             storage.state.write(batch).unwrap();
         }

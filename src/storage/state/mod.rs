@@ -136,8 +136,8 @@ impl State {
     }
 
     /// The zxid that the on-disk state reflects, or 0.
-    pub fn durable_zxid(&self) -> i64 {
-        self.marker.lock().unwrap_or_default().0
+    pub fn durable_zxid(&self) -> Zxid {
+        self.marker.lock().unwrap_or_default()
     }
 
     pub fn metrics(&self) -> DbMetrics {
@@ -150,7 +150,7 @@ impl State {
 
     /// Bytes of the log that the state lacks.
     pub fn log_bytes_behind(&self) -> u64 {
-        self.log().bytes_from(self.durable_zxid() + 1)
+        self.log().bytes_from(self.durable_zxid().next())
     }
 
     /// Whether the next checkpoint should wait, because compaction is lagging.
@@ -206,13 +206,13 @@ impl State {
     /// Begins a checkpoint that advances the state to `zxid`, which must be committed and in the log. Call from
     /// a single background thread. `installs` is the number of replacements that preceded the checkpointed tree.
     /// If that tree has since been replaced, the checkpoint writes nothing.
-    pub fn begin(&self, zxid: i64, installs: u64) -> Result<Checkpoint<'_>, StorageError> {
+    pub fn begin(&self, zxid: Zxid, installs: u64) -> Result<Checkpoint<'_>, StorageError> {
         let store = self.store.read();
         if store.installs == installs {
             let marker = self.durable_zxid();
             assert!(
                 zxid >= marker && zxid <= self.log().last_zxid(),
-                "checkpoint 0x{zxid:x} is not between the marker 0x{marker:x} and the log's end 0x{:x}",
+                "checkpoint {zxid} is not between the marker {marker} and the log's end {}",
                 self.log().last_zxid()
             );
             self.log().state_reached(zxid);
@@ -220,7 +220,7 @@ impl State {
         }
         Ok(Checkpoint {
             state: self,
-            marker: Marker::at(Zxid(zxid), &self.files)?,
+            marker: Marker::at(zxid, &self.files)?,
             installs,
             tables: Vec::new(),
         })
@@ -271,15 +271,14 @@ impl State {
             None
         } else {
             let view = StateView::open(config).ok();
-            view.filter(|view| view.marker.zxid.0 == self.durable_zxid())
+            view.filter(|view| view.marker.zxid == self.durable_zxid())
                 .and_then(|view| view.tree(config))
         };
         let mut tree = match stored {
             Some(tree) => tree,
             None => {
                 let snapshot = self.files.newest_snapshot().unwrap_or_default();
-                let tree =
-                    crate::load::rebuild(config, snapshot.max(Zxid(self.log().purged_zxid())))?;
+                let tree = crate::load::rebuild(config, snapshot.max(self.log().purged_zxid()))?;
                 self.close();
                 tree
             }
@@ -308,7 +307,7 @@ impl State {
         options.create_if_missing(self.is_empty());
         let db = DB::open(&options, &self.dir)
             .map_err(|e| failed("opening the state", &self.dir, &e))?;
-        if !self.is_empty() && Marker::read(&db, &self.dir)?.zxid.0 != self.durable_zxid() {
+        if !self.is_empty() && Marker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
             return Err(damaged(&self.dir, "its marker has changed".to_owned()));
         }
         Ok(store.db.get_or_init(|| db))
@@ -374,7 +373,7 @@ impl StateView {
 
     /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
     pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
-        load::restore((&self.db, &self.dir), self.marker.zxid.0, into)
+        load::restore((&self.db, &self.dir), self.marker.zxid, into)
     }
 
     /// Logs why the state cannot be read.
@@ -404,7 +403,7 @@ impl Checkpoint<'_> {
         let state = self.state;
         assert_eq!(
             batch.zxid(),
-            self.marker.zxid.0,
+            self.marker.zxid,
             "the batch belongs to another checkpoint"
         );
         let store = state.store.read();
@@ -428,7 +427,7 @@ impl Checkpoint<'_> {
     /// Atomically and durably applies the checkpoint. Returns `false` if the tree has since been replaced.
     pub fn finish(mut self) -> Result<bool, StorageError> {
         if self.tables.is_empty() {
-            self.put(&mut CheckpointBatch::new(self.marker.zxid.0))?;
+            self.put(&mut CheckpointBatch::new(self.marker.zxid))?;
         }
         let state = self.state;
         // Otherwise a power failure could leave the state ahead of the log.

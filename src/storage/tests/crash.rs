@@ -11,7 +11,7 @@ use super::*;
 fn work_until_killed(dir: &Path) {
     let (mut storage, _) = open(&StorageConfig::new(dir)).unwrap();
     for step in 0..16 {
-        let last = storage.log.last_zxid() + 3;
+        let last = storage.log.last_zxid().0 + 3;
         storage.append(last - 2..=last);
         println!("ack {last}");
         match step {

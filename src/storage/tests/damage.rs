@@ -8,7 +8,7 @@ const SECTOR: u64 = 512;
 fn last_zxid(server: &Server) -> Option<i64> {
     let view = error::unless_damaged(View::attempt(&server.config).map(Some)).unwrap()?;
     assert_eq!(view.rolled_back_from, None);
-    Some(view.log.last_zxid())
+    Some(view.log.last_zxid().0)
 }
 
 /// Zxid 1 ends at this offset of `log.1`. The group with 2 to 4 was not acknowledged.
@@ -169,7 +169,7 @@ fn ack_mark_names_the_newest_file_after_a_truncation_a_rewrite_and_a_snapshot() 
         |server| {
             let mut storage = server.open();
             storage.append([E1 + 1, E2 + 1]);
-            storage.log.truncate(2).unwrap();
+            storage.log.truncate(Zxid(2)).unwrap();
         },
         |server| {
             let storage = server.open();

@@ -18,13 +18,13 @@ const ALL: [i64; 6] = [1, 2, 3, 4, E1 + 1, E1 + 2];
 fn purge_keeps_what_the_oldest_snapshot_needs() {
     let (server, storage) = running();
     let log = storage.log.handle();
-    let overtaken = log.read_from(1);
+    let overtaken = log.read_from(Zxid(1));
     storage.purge(4);
     assert_eq!(server.listing(), "log.3 log.100000001 snapshot.4");
     assert_eq!(drain(overtaken).unwrap(), [0; 0], "a reader skips nothing");
     storage.purge(2);
-    assert!(log.read_after(3).is_none());
-    assert_eq!(drain(log.read_after(4).unwrap()).unwrap(), ALL[4..]);
+    assert!(log.read_after(Zxid(3)).is_none());
+    assert_eq!(drain(log.read_after(Zxid(4)).unwrap()).unwrap(), ALL[4..]);
     assert!(storage.files.restore().unwrap().is_empty());
     assert!(log.lost_file().unwrap().is_none());
     drop(storage);
@@ -47,7 +47,7 @@ fn tree_at_is_exact_or_refused() {
     storage.purge(4);
     assert!(is_refused(3) && !is_refused(4));
     // A leader's snapshot does not show how fuzzy it is.
-    storage.epochs.set_exact_from(E1 + 1).unwrap();
+    storage.epochs.set_exact_from(Zxid(E1 + 1)).unwrap();
     assert!(is_refused(4) && !is_refused(E1 + 1));
 }
 
@@ -76,7 +76,7 @@ fn server_survives_the_deletion_of_its_whole_directory() {
     storage.append([E1 + 4]);
     drop(storage);
     assert_eq!(server.history(), [&ALL[..], &[E1 + 3, E1 + 4]].concat());
-    assert_eq!(server.open().epochs.current(), Some(1));
+    assert_eq!(server.open().epochs.current(), Some(Epoch(1)));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn damage_before_the_checkpoint_is_found_after_the_start_and_given_up() {
         assert_eq!((lost.zxid, lost.last), (Zxid(2), Zxid(3)));
         storage.files.stage(&tree).unwrap().add().unwrap();
         storage.files.give_up(&lost, log.generation()).unwrap();
-        assert!(log.lost_file().unwrap().is_none() && log.read_after(2).is_none());
+        assert!(log.lost_file().unwrap().is_none() && log.read_after(Zxid(2)).is_none());
         assert!(server.own("quarantine/logs/version-2/log.1").exists());
         drop(storage);
         delete(&server.own(""));

@@ -10,12 +10,12 @@ const MIB: u64 = 1 << 20;
 
 /// Appends until an append fails, which must poison the log.
 fn fill(storage: &mut Storage) -> StorageError {
-    let mut append = |bytes| storage.append_sized([storage.log.last_zxid() + 1], bytes);
+    let mut append = |bytes| storage.append_sized([storage.log.last_zxid().0 + 1], bytes);
     let error = std::iter::repeat_with(|| append(40_000))
         .find_map(Result::err)
         .unwrap();
     assert!(matches!(append(0), Err(StorageError::Poisoned { .. })));
-    assert!(storage.log.truncate(1).is_err());
+    assert!(storage.log.truncate(Zxid(1)).is_err());
     assert_eq!(error.exit_code(), 10, "{error}");
     error
 }
@@ -93,9 +93,9 @@ fn full_disk_stops_log_and_ballast_allows_restart() {
         disk.leave(2 * MIB);
         assert!(matches!(fill(&mut storage), StorageError::NoSpace { .. }));
         let last = storage.log.last_zxid();
-        assert!(last > 10 && storage.log.handle().left().bytes < 0 && ballast.exists());
+        assert!(last > Zxid(10) && storage.log.handle().left().bytes < 0 && ballast.exists());
         drop(storage);
-        assert!(server.history().starts_with(&Vec::from_iter(1..=last)));
+        assert!(server.history().starts_with(&Vec::from_iter(1..=last.0)));
         server.open().files.ensure_ballast();
         assert!(!ballast.exists());
         server.open().append([E1 + 1]);
@@ -114,7 +114,7 @@ fn member_on_full_disk_can_restart_repeatedly() {
         let mut last = 0;
         for epoch in 1..4 {
             let mut storage = server.open();
-            assert_eq!(storage.log.last_zxid(), last);
+            assert_eq!(storage.log.last_zxid(), Zxid(last));
             storage.join_epoch(epoch);
             while storage.log.handle().check_space(20_100).is_ok() {
                 last += 1;
@@ -135,7 +135,7 @@ fn start_and_purge_need_no_space() {
         assert!(!server.open().files.is_history_too_large(Zxid(2)).unwrap());
         disk.leave(0);
         let storage = server.open();
-        assert_eq!(storage.state.durable_zxid(), 2);
+        assert_eq!(storage.state.durable_zxid(), Zxid(2));
         assert!(matches!(
             storage.files.stage(&tree_of([9])),
             Err(StorageError::NoSpace { .. })

@@ -10,7 +10,7 @@ fn snapshot_replaces_all_files_whether_it_is_newer_or_older() {
         storage.snapshot(2, 2);
         storage.checkpoint(3);
         let log = storage.log.handle();
-        let reader = log.read_from(1);
+        let reader = log.read_from(Zxid(1));
         storage.install([zxid]);
         assert_eq!(server.listing(), format!("snapshot.{zxid:x}"));
         assert_eq!(storage.files.newest_snapshot(), Some(Zxid(zxid)));
@@ -18,13 +18,13 @@ fn snapshot_replaces_all_files_whether_it_is_newer_or_older() {
         assert_eq!(
             log.runs(),
             Runs {
-                base: zxid,
+                base: Zxid(zxid),
                 runs: Vec::new()
             }
         );
         storage.append([zxid + 1]);
         assert_eq!(drain(reader).unwrap(), [0; 0]);
-        assert_eq!(drain(log.read_from(0)).unwrap(), [zxid + 1]);
+        assert_eq!(drain(log.read_from(Zxid::ZERO)).unwrap(), [zxid + 1]);
         drop(storage);
         assert_eq!(server.history(), [zxid, zxid + 1]);
         assert!(!server.own("quarantine").exists());
@@ -52,7 +52,7 @@ fn background_work_on_a_tree_that_was_replaced_is_dropped() {
     let old = storage.tree_at(3);
     let generation = storage.generation();
     let staged = storage.staged(&old);
-    let mut checkpoint = storage.state.begin(3, 0).unwrap();
+    let mut checkpoint = storage.state.begin(Zxid(3), 0).unwrap();
     checkpoint.put(&mut batch_of(&old)).unwrap();
     let install = storage.files.stage(&tree_of([2])).unwrap();
     install.switch(&mut storage.log, &storage.state).unwrap();
@@ -71,7 +71,7 @@ fn background_work_on_a_tree_that_was_replaced_is_dropped() {
     );
     drop(storage);
     assert_eq!(server.history(), [2]);
-    assert_eq!(server.open().state.durable_zxid(), 2);
+    assert_eq!(server.open().state.durable_zxid(), Zxid(2));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn old_log_that_a_crash_has_left_is_never_sent_across_the_snapshot() {
         assert_eq!(server.history(), [zxid, E2 + 1]);
         let log = server.open().log.handle();
         assert!(
-            log.read_after(2)
+            log.read_after(Zxid(2))
                 .is_none_or(|reader| drain(reader).is_err())
         );
     }

@@ -63,11 +63,17 @@ fn reading_begins_anywhere_also_in_files_that_the_start_has_skipped() {
         for (at, zxid) in all.iter().enumerate().rev().step_by(3) {
             assert_eq!(storage.read_from(*zxid).unwrap(), all[at..]);
             assert_eq!(log.txns_after(Zxid(*zxid)) as usize, all.len() - at - 1);
-            assert_eq!(log.bytes_from(*zxid) as usize / 20_000, all.len() - at);
+            assert_eq!(
+                log.bytes_from(Zxid(*zxid)) as usize / 20_000,
+                all.len() - at
+            );
         }
         assert_eq!(storage.read_from(21).unwrap(), all[20..]);
         assert_eq!(storage.read_from(E2 + 9).unwrap(), [0; 0]);
-        assert_eq!(log.runs().runs, [(1, 20), (E2 + 1, E2 + 8)]);
+        assert_eq!(
+            log.runs().runs,
+            [(Zxid(1), Zxid(20)), (Zxid(E2 + 1), Zxid(E2 + 8))]
+        );
     };
     let mut storage = server.open();
     storage.append_sized(all.clone(), 20_000).unwrap();
@@ -82,11 +88,11 @@ fn reader_sees_no_later_append_and_ends_at_a_truncation() {
     let server = Server::with_logs(&[&[1, 2]]);
     let mut storage = server.open();
     let log = storage.log.handle();
-    let [early, mut overtaken] = [1, 1].map(|zxid| log.read_from(zxid));
+    let [early, mut overtaken] = [1, 1].map(|zxid| log.read_from(Zxid(zxid)));
     overtaken.next().unwrap().unwrap();
     storage.append([3]);
     assert_eq!(drain(early).unwrap(), [1, 2]);
-    storage.log.truncate(1).unwrap();
+    storage.log.truncate(Zxid(1)).unwrap();
     storage.append([2]);
     assert_eq!(drain(overtaken).unwrap(), [0; 0]);
 }
@@ -112,9 +118,9 @@ fn truncation_to_any_zxid_survives_a_restart_and_allows_appends() {
         storage.append(files[2].to_vec());
         let mut kept = all[..count].to_vec();
         let last = kept.last().copied().unwrap_or(0);
-        storage.log.truncate(last).unwrap();
+        storage.log.truncate(Zxid(last)).unwrap();
         assert_eq!(
-            (storage.log.last_zxid(), acknowledged(&server)),
+            (storage.log.last_zxid().0, acknowledged(&server)),
             (last, last)
         );
         assert_eq!(
@@ -124,7 +130,7 @@ fn truncation_to_any_zxid_survives_a_restart_and_allows_appends() {
                 .runs()
                 .runs
                 .last()
-                .map_or(0, |run| run.1),
+                .map_or(0, |run| run.1.0),
             last
         );
         if appends {
@@ -146,7 +152,7 @@ fn file_of_java_with_several_epochs_is_truncated() {
         java::tests::write_log(&server, &[1, 2, E1 + 1, E1 + 2, E2 + 1]);
         let mut storage = server.open();
         assert_eq!(storage.log.handle().runs().runs.len(), 3);
-        storage.log.truncate(*kept.last().unwrap()).unwrap();
+        storage.log.truncate(Zxid(*kept.last().unwrap())).unwrap();
         drop(storage);
         assert_eq!(server.open().read_from(0).unwrap(), kept);
     }
@@ -164,8 +170,8 @@ fn truncate_below_state_panics() {
     let server = Server::with_logs(&[&[1, 2, 3]]);
     let mut storage = server.open();
     storage.checkpoint(2);
-    storage.log.truncate(2).unwrap();
-    let _ = storage.log.truncate(1);
+    storage.log.truncate(Zxid(2)).unwrap();
+    let _ = storage.log.truncate(Zxid(1));
 }
 
 #[test]
@@ -173,7 +179,7 @@ fn files_are_found_by_time() {
     let server = Server::with_logs(&[&[1, 2], &[3, 4], &[5]]);
     let log = server.open().log.handle();
     assert_eq!(
-        [1, 2, 5, 99].map(|ms| log.last_before(WallTime::from_millis(ms))),
+        [1, 2, 5, 99].map(|ms| log.last_before(WallTime::from_millis(ms)).0),
         [0, 1, 3, 5]
     );
     assert_eq!(
@@ -209,7 +215,7 @@ fn member_replays_only_what_makes_its_tree_exact() {
     assert_eq!(open(&server.config).unwrap().1.applied_zxid(), Zxid(2));
     server.open().checkpoint(3);
     assert_eq!(server.history(), [1, 2, 3]);
-    server.open().epochs.set_exact_from(4).unwrap();
+    server.open().epochs.set_exact_from(Zxid(4)).unwrap();
     assert_eq!(server.history(), [1, 2, 3, 4]);
     assert_eq!(server.open().read_from(5).unwrap(), [5]);
 }
@@ -219,6 +225,6 @@ fn malformed_transaction_stops_the_start() {
     let server = Server::new();
     let mut bytes = Vec::new();
     group::push(&mut bytes, &txn(1, 0)[..34]);
-    server.open().log.append(1, &bytes).unwrap();
+    server.open().log.append(Zxid(1), &bytes).unwrap();
     assert!(matches!(server.refusal(), StorageError::Restore { .. }));
 }

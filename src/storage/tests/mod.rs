@@ -21,6 +21,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use base::ids::Epoch;
 use datatree::auth::AclEntry;
 use datatree::ops::{self, Unwatched};
 use datatree::tree::acl::to_wire;
@@ -168,11 +169,11 @@ impl Storage {
             group::push(&mut group, &txn(zxid, bytes));
             last = zxid;
         }
-        self.log.append(last, &group)
+        self.log.append(Zxid(last), &group)
     }
 
     fn read_from(&self, zxid: i64) -> Result<Vec<i64>, StorageError> {
-        drain(self.log.handle().read_from(zxid))
+        drain(self.log.handle().read_from(Zxid(zxid)))
     }
 
     fn tree_at(&self, zxid: i64) -> Tree {
@@ -211,8 +212,8 @@ impl Storage {
     }
 
     fn join_epoch(&mut self, epoch: i64) {
-        self.epochs.set_accepted(epoch).unwrap();
-        self.epochs.set_current(epoch).unwrap();
+        self.epochs.set_accepted(Epoch(epoch)).unwrap();
+        self.epochs.set_current(Epoch(epoch)).unwrap();
         let record = MemberRecord::decode("identity=ab\nconfirmed=true\nhad-data=1,2\n");
         self.epochs.set_record(record.unwrap()).unwrap();
     }
@@ -225,9 +226,9 @@ impl Storage {
 /// Creates a znode with this much data. The time equals the zxid.
 pub(crate) fn txn(zxid: i64, bytes: usize) -> Vec<u8> {
     let header = TxnHeader {
-        client_id: 1,
+        client_id: SessionId(1),
         cxid: 1,
-        zxid,
+        zxid: Zxid(zxid),
         time: zxid,
         op: OpCode::CREATE,
     };
@@ -254,14 +255,14 @@ pub(crate) fn tree_of(zxids: impl IntoIterator<Item = i64>) -> Tree {
 
 /// The transactions that a tree reflects.
 fn history(tree: &Tree) -> Vec<i64> {
-    let created = tree.all().map(|(_, node)| node.stat_fields().czxid);
+    let created = tree.all().map(|(_, node)| node.stat_fields().czxid.0);
     let mut zxids = Vec::from_iter(created.filter(|zxid| *zxid > 0));
     zxids.sort_unstable();
     zxids
 }
 
 fn batch_of(tree: &Tree) -> CheckpointBatch {
-    let mut batch = CheckpointBatch::new(tree.applied_zxid().0);
+    let mut batch = CheckpointBatch::new(tree.applied_zxid());
     for (id, list) in tree.acl_lists() {
         batch.put_acl(
             id,
@@ -278,7 +279,7 @@ fn drain(mut reader: LogReader<'_>) -> Result<Vec<i64>, StorageError> {
     let mut zxids = Vec::new();
     while let Some((zxid, txn)) = reader.next()? {
         assert_eq!(group::zxid_of(txn), Some(zxid));
-        zxids.push(zxid);
+        zxids.push(zxid.0);
     }
     Ok(zxids)
 }
@@ -286,7 +287,7 @@ fn drain(mut reader: LogReader<'_>) -> Result<Vec<i64>, StorageError> {
 fn viewed(view: &View) -> Vec<i64> {
     let mut tree = view.tree().unwrap();
     replay(&mut tree, &view.log, Zxid(i64::MAX)).unwrap();
-    assert_eq!(tree.applied_zxid().0, view.log.last_zxid());
+    assert_eq!(tree.applied_zxid(), view.log.last_zxid());
     history(&tree)
 }
 

@@ -1,5 +1,7 @@
 //! Self-repair and the quarantine: what is repaired, what is not, and what is kept.
 
+use base::ids::Epoch;
+
 use super::*;
 
 /// A member in epoch 3, with four transactions.
@@ -9,7 +11,7 @@ fn member() -> Server {
     let mut storage = server.open();
     storage.append(1..=4);
     storage.join_epoch(3);
-    storage.epochs.set_exact_from(1).unwrap();
+    storage.epochs.set_exact_from(Zxid(1)).unwrap();
     server
 }
 
@@ -20,11 +22,11 @@ fn open_member(server: &Server) -> Result<Storage, StorageError> {
 #[track_caller]
 fn open_interim(server: &Server) -> Storage {
     let storage = open_member(server).unwrap();
-    assert_eq!(storage.log.last_zxid(), 0);
+    assert_eq!(storage.log.last_zxid(), Zxid::ZERO);
     assert!(storage.epochs.record().has_lost_data && storage.files.damage().is_some());
     assert_eq!(
         (storage.epochs.accepted(), storage.epochs.current()),
-        (Some(3), None)
+        (Some(Epoch(3)), None)
     );
     storage
 }
@@ -67,14 +69,14 @@ fn member_has_its_data_again_when_the_log_volume_returns() {
         .epochs
         .set_record(storage.epochs.record().clone())
         .unwrap();
-    storage.epochs.set_accepted(4).unwrap();
+    storage.epochs.set_accepted(Epoch(4)).unwrap();
     drop(storage);
     delete(volume);
     fs::rename(away, volume).unwrap();
     let Storage { log, epochs, .. } = open_member(&server).unwrap();
     assert_eq!(
         (log.last_zxid(), epochs.accepted(), epochs.current()),
-        (4, Some(4), Some(3))
+        (Zxid(4), Some(Epoch(4)), Some(Epoch(3)))
     );
     assert!(!epochs.record().has_lost_data);
 }

@@ -1,5 +1,7 @@
 //! Somebody else has worked on `version-2`: Java, one of its tools, or an operator with a copy.
 
+use base::ids::Epoch;
+
 use super::*;
 use crate::java::tests::write_log;
 
@@ -24,7 +26,7 @@ fn older_copy_wins_and_a_later_state_is_quarantined() {
         if marker == 3 {
             assert_eq!(server.quarantined("rolled-back"), [1, 2, 3]);
         } else {
-            assert_eq!(server.open().state.durable_zxid(), 1);
+            assert_eq!(server.open().state.durable_zxid(), Zxid(1));
             assert!(!server.own("quarantine").exists());
         }
     }
@@ -65,17 +67,17 @@ fn log_that_is_cut_at_an_entry_is_a_rollback_unless_a_leader_has_told_java_to() 
         server
             .open()
             .epochs
-            .note_committed(if has_java_run { 2 } else { 3 });
+            .note_committed(if has_java_run { Zxid(2) } else { Zxid(3) });
         let log = server.file("log.1");
         shorten(&log, entry(&log, 2).end);
         if has_java_run {
-            java::write_epochs(&server.config.data_dir, Some(2), None).unwrap();
+            java::write_epochs(&server.config.data_dir, Some(Epoch(2)), None).unwrap();
         }
         assert_eq!(rollback(&server), (!has_java_run).then_some(3));
         let storage = server.open();
         assert_eq!(storage.read_from(0).unwrap(), [1, 2]);
         assert_eq!(storage.epochs.record().is_imported, !has_java_run);
-        assert_eq!(storage.epochs.committed(), has_java_run.then_some(2));
+        assert_eq!(storage.epochs.committed(), has_java_run.then_some(Zxid(2)));
     }
 }
 
@@ -85,14 +87,14 @@ fn log_of_java_continues_the_state_but_a_snapshot_supersedes_the_state() {
     server.open().checkpoint(2);
     write_log(&server, &[3]);
     assert_eq!(server.history(), [1, 2, 3]);
-    assert_eq!(server.open().state.durable_zxid(), 2);
+    assert_eq!(server.open().state.durable_zxid(), Zxid(2));
     // A leader's snapshot leaves a gap in Java's log, which no learner may be sent across.
     java::write_snapshot(&server.config.data_dir, &tree_of(1..=4)).unwrap();
     write_log(&server, &[E1 + 1]);
     assert_eq!(server.history(), [1, 2, 3, 4, E1 + 1]);
     for _ in 0..2 {
         let storage = server.open();
-        assert!(storage.log.handle().read_after(3).is_none());
+        assert!(storage.log.handle().read_after(Zxid(3)).is_none());
         storage.checkpoint(E1 + 1);
     }
 }
@@ -106,7 +108,7 @@ fn member_keeps_its_vote_without_ferrokeeper_and_after_java() {
     let before = record();
     delete(&server.own(""));
     assert_eq!(record(), before);
-    java::write_epochs(&server.config.data_dir, Some(2), Some(2)).unwrap();
+    java::write_epochs(&server.config.data_dir, Some(Epoch(2)), Some(Epoch(2))).unwrap();
     assert!(!record().identity.unwrap().is_confirmed && !record().is_imported);
     assert!(!server.open().epochs.has_java_run());
     delete(&server.file("ferrokeeper.identity"));

@@ -13,7 +13,7 @@ fn reserved_batch_does_not_reallocate() {
         data: Some(&data),
         ..StoredNode::default()
     };
-    let mut batch = CheckpointBatch::new(1);
+    let mut batch = CheckpointBatch::new(Zxid(1));
     for round in 0..100 {
         batch.preallocate(64, 1 << 20);
         let room = batch.capacity();
@@ -33,15 +33,15 @@ fn start_loads_the_last_change_to_each_key() {
     for path in ["/a/b/c", "/a-b", "/a", "/a/b", "/gone"] {
         batch.put_node(path, &StoredNode::default());
     }
-    batch.put_session(-1, 4000);
-    batch.put_session(77, 6000);
+    batch.put_session(SessionId(-1), 4000);
+    batch.put_session(SessionId(77), 6000);
     batch.put_acl(300, b"malformed");
     storage.state.write(batch).unwrap();
-    let mut checkpoint = storage.state.begin(1, 0).unwrap();
-    let mut batch = CheckpointBatch::new(1);
+    let mut checkpoint = storage.state.begin(Zxid(1), 0).unwrap();
+    let mut batch = CheckpointBatch::new(Zxid(1));
     batch.delete_node("/gone");
     batch.delete_node("/a-b");
-    batch.delete_session(77);
+    batch.delete_session(SessionId(77));
     batch.delete_acl(300);
     checkpoint.put(&mut batch).unwrap();
     batch.put_node("/a-b", &StoredNode::default());
@@ -64,7 +64,7 @@ fn unfinished_checkpoint_is_invisible() {
     let server = Server::with_logs(&[&[1, 2, 3]]);
     let storage = server.open();
     storage.checkpoint(1);
-    let mut checkpoint = storage.state.begin(3, 0).unwrap();
+    let mut checkpoint = storage.state.begin(Zxid(3), 0).unwrap();
     checkpoint.put(&mut batch_of(&tree_of(1..=3))).unwrap();
     assert_eq!(
         history(&View::open(&server.config).unwrap().tree().unwrap()),
@@ -73,7 +73,7 @@ fn unfinished_checkpoint_is_invisible() {
     assert_eq!(walk(&server.own("state/tables")).len(), 1);
     drop(checkpoint);
     assert!(walk(&server.own("state/tables")).is_empty());
-    assert_eq!(storage.state.durable_zxid(), 1);
+    assert_eq!(storage.state.durable_zxid(), Zxid(1));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn checkpoint_ahead_of_log_panics() {
     let _ = Server::with_logs(&[&[1]])
         .open()
         .state
-        .write(CheckpointBatch::new(2));
+        .write(CheckpointBatch::new(Zxid(2)));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn run(steps: Vec<(Step, usize)>) {
     let mut committed = 0;
     let mut installs = 0;
     for (step, count) in steps {
-        let last = storage.log.last_zxid();
+        let last = storage.log.last_zxid().0;
         let prefix = all.len().saturating_sub(count).max(committed);
         let zxid = all[..prefix].last().copied().unwrap_or(0);
         match step {
@@ -169,7 +169,7 @@ fn run(steps: Vec<(Step, usize)>) {
             }
             Step::Truncate => {
                 all.truncate(prefix);
-                storage.log.truncate(zxid).unwrap();
+                storage.log.truncate(Zxid(zxid)).unwrap();
             }
             Step::Checkpoint => {
                 committed = prefix;
@@ -202,8 +202,8 @@ fn run(steps: Vec<(Step, usize)>) {
         let log = storage.log.handle();
         let base = log.purged_zxid();
         assert_eq!(
-            storage.read_from(base + 1).unwrap(),
-            all[all.partition_point(|zxid| *zxid <= base)..]
+            storage.read_from(base.next().0).unwrap(),
+            all[all.partition_point(|zxid| *zxid <= base.0)..]
         );
         assert!(storage.files.restore().unwrap().is_empty() && log.lost_file().unwrap().is_none());
     }

@@ -56,7 +56,7 @@ const STARTS: [&[Step]; 2] = [
         step(|s| s.append([E1 + 1]), &[1, 2, 3, 4, 5, E1 + 1]),
         Step {
             keeps: 4,
-            ..step(|s| s.log.truncate(4).unwrap(), &[1, 2, 3, 4])
+            ..step(|s| s.log.truncate(Zxid(4)).unwrap(), &[1, 2, 3, 4])
         },
         // A snapshot that is newer than all files.
         step(|s| s.install([7]), &[7]),

@@ -63,7 +63,7 @@ impl LocalServer<'_> {
         if self.has_leader() {
             Ok(0)
         } else {
-            count_after(&self.view.log, last.0)
+            count_after(&self.view.log, last)
         }
     }
 }
@@ -82,7 +82,7 @@ fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
     let deadline = Instant::now() + lag_max(config);
     loop {
         let view = View::open_or_salvage(&storage)?;
-        let logged = Zxid(view.log.last_zxid());
+        let logged = view.log.last_zxid();
         if Some(logged) >= awaited || view.salvaged.is_some() {
             return Ok(view);
         }
@@ -106,12 +106,10 @@ impl Source for LocalServer<'_> {
             _ if self.view.salvaged.is_some() => (logged, None),
             // A standalone server is never behind.
             _ if !config.is_distributed() => (logged, Some(self.asked_at)),
-            Some(applied) if applied.counter() != 0 && applied.0 > logged => (logged, None),
-            Some(applied) if self.has_leader() => {
-                (applied.0, Some(self.asked_at - lag_max(config)))
-            }
-            Some(applied) => (applied.0, None),
-            None => (0, None),
+            Some(applied) if applied.counter() != 0 && applied > logged => (logged, None),
+            Some(applied) if self.has_leader() => (applied, Some(self.asked_at - lag_max(config))),
+            Some(applied) => (applied, None),
+            None => (Zxid::ZERO, None),
         };
         Ok(Extent {
             purged: self.view.log.purged_zxid(),
@@ -125,11 +123,11 @@ impl Source for LocalServer<'_> {
         })
     }
 
-    fn has_log_after(&self, zxid: i64) -> Result<bool> {
+    fn has_log_after(&self, zxid: Zxid) -> Result<bool> {
         Ok(self.view.log.purged_zxid() <= zxid)
     }
 
-    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
+    fn read_log(&self, after: Zxid, up_to: Zxid, each: EachTxn<'_>) -> Result<bool> {
         let Some(mut reader) = self.view.log.read_after(after) else {
             return Ok(false);
         };

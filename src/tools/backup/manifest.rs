@@ -13,6 +13,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
+use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use sha2::{Digest, Sha256};
@@ -34,7 +35,7 @@ pub(crate) struct SealedFile {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
-    pub zxid: i64,
+    pub zxid: Zxid,
     /// When the snapshot was first taken. The snapshot contains nothing newer.
     pub taken_at: WallTime,
     pub file: SealedFile,
@@ -43,8 +44,8 @@ pub(crate) struct Base {
 /// The transactions after `after`, up to and including `last`, without a gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Segment {
-    pub after: i64,
-    pub last: i64,
+    pub after: Zxid,
+    pub last: Zxid,
     pub last_time: WallTime,
     /// Checksum of the last transaction, used to verify that the server still has the same history.
     pub last_crc: u32,
@@ -127,10 +128,10 @@ impl Manifest {
     }
 
     /// The last transaction in the backup.
-    pub(crate) fn last_zxid(&self) -> i64 {
+    pub(crate) fn last_zxid(&self) -> Zxid {
         let bases = self.bases.iter().map(|base| base.zxid);
         let segments = self.segments.iter().map(|segment| segment.last);
-        bases.chain(segments).max().unwrap_or(0)
+        bases.chain(segments).max().unwrap_or(Zxid::ZERO)
     }
 
     /// The time up to which the backup is complete.
@@ -145,7 +146,7 @@ impl Manifest {
 
     /// The zxid and time of the last transaction reachable through contiguous segments from the snapshot at `zxid`. The
     /// time is 0 if there is no such segment.
-    pub(crate) fn reached(&self, zxid: i64) -> (i64, WallTime) {
+    pub(crate) fn reached(&self, zxid: Zxid) -> (Zxid, WallTime) {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| segment.after);
         let mut reached = (zxid, WallTime::ZERO);
@@ -158,7 +159,7 @@ impl Manifest {
     }
 
     /// The segments from `zxid` to `up_to`. `None` if there is a gap.
-    pub(crate) fn chain(&self, zxid: i64, up_to: i64) -> Option<Vec<&Segment>> {
+    pub(crate) fn chain(&self, zxid: Zxid, up_to: Zxid) -> Option<Vec<&Segment>> {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| (segment.after, std::cmp::Reverse(segment.last)));
         let mut chain = Vec::new();
@@ -250,13 +251,13 @@ fn add_line(manifest: &mut Manifest, line: &str) -> Option<()> {
     let parse_time = |ms: &str| ms.parse().ok().map(WallTime::from_millis);
     match Vec::from_iter(line.split(' '))[..] {
         ["snapshot", zxid, taken, bytes, sha256, name] => manifest.bases.push(Base {
-            zxid: i64::from_str_radix(zxid, 16).ok()?,
+            zxid: Zxid::from_hex(zxid)?,
             taken_at: parse_time(taken)?,
             file: file(bytes, sha256, name)?,
         }),
         ["log", after, last, time, crc, bytes, sha256, name] => manifest.segments.push(Segment {
-            after: i64::from_str_radix(after, 16).ok()?,
-            last: i64::from_str_radix(last, 16).ok()?,
+            after: Zxid::from_hex(after)?,
+            last: Zxid::from_hex(last)?,
             last_time: parse_time(time)?,
             last_crc: u32::from_str_radix(crc, 16).ok()?,
             file: file(bytes, sha256, name)?,
@@ -293,8 +294,8 @@ mod tests {
 
     fn segment(after: i64, last: i64) -> Segment {
         Segment {
-            after,
-            last,
+            after: Zxid(after),
+            last: Zxid(last),
             last_time: WallTime::from_millis(1),
             last_crc: 0xf,
             file: sealed(&format!("version-2/log.{last:x}")),
@@ -304,7 +305,7 @@ mod tests {
     fn manifest() -> Manifest {
         Manifest {
             bases: vec![Base {
-                zxid: 5,
+                zxid: Zxid(5),
                 taken_at: WallTime::from_millis(9),
                 file: sealed("version-2/snapshot.5"),
             }],
@@ -346,24 +347,24 @@ mod tests {
             taken_at: WallTime::from_millis(ms),
             file: sealed("version-2/again"),
         };
-        manifest.put_base(again(5, 30));
-        assert_eq!(manifest.bases, [again(5, 9)]);
-        manifest.put_base(again(6, 31));
-        assert_eq!(manifest.bases, [again(5, 9), again(6, 31)]);
+        manifest.put_base(again(Zxid(5), 30));
+        assert_eq!(manifest.bases, [again(Zxid(5), 9)]);
+        manifest.put_base(again(Zxid(6), 31));
+        assert_eq!(manifest.bases, [again(Zxid(5), 9), again(Zxid(6), 31)]);
     }
 
     #[test]
     fn chain_requires_contiguous_segments() {
         let mut manifest = manifest();
         let ends = |chain: Option<Vec<&Segment>>| {
-            chain.map(|chain| chain.iter().map(|s| s.last).collect::<Vec<_>>())
+            chain.map(|chain| chain.iter().map(|s| s.last.0).collect::<Vec<_>>())
         };
-        assert_eq!(ends(manifest.chain(5, 20)), Some(vec![8, 20]));
-        assert_eq!(ends(manifest.chain(5, 8)), Some(vec![8]));
-        assert_eq!(ends(manifest.chain(5, 5)), Some(vec![]));
-        assert_eq!(ends(manifest.chain(10, 20)), Some(vec![20]));
-        assert_eq!(ends(manifest.chain(3, 20)), None);
+        assert_eq!(ends(manifest.chain(Zxid(5), Zxid(20))), Some(vec![8, 20]));
+        assert_eq!(ends(manifest.chain(Zxid(5), Zxid(8))), Some(vec![8]));
+        assert_eq!(ends(manifest.chain(Zxid(5), Zxid(5))), Some(vec![]));
+        assert_eq!(ends(manifest.chain(Zxid(10), Zxid(20))), Some(vec![20]));
+        assert_eq!(ends(manifest.chain(Zxid(3), Zxid(20))), None);
         manifest.segments.push(segment(21, 30));
-        assert_eq!(ends(manifest.chain(5, 30)), None);
+        assert_eq!(ends(manifest.chain(Zxid(5), Zxid(30))), None);
     }
 }

@@ -136,11 +136,11 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
         gap |= had.is_some() && !source.has_log_after(last)?;
         let after = if had.is_some() && !gap {
             last
-        } else if source.extent()?.purged < zxid.0 {
+        } else if source.extent()?.purged < zxid {
             // Include the snapshot's last transaction, which the next run uses to compare histories.
-            zxid.0 - 1
+            zxid.previous()
         } else {
-            zxid.0
+            zxid
         };
         // Even without the rest of the log, the snapshot has all that was committed when this run began.
         gap |= !run.add_log(staging, after)? && had.is_some();
@@ -148,7 +148,7 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
     Ok(BackupSummary {
         base,
         txns: run.txns,
-        last: Zxid(run.manifest.last_zxid()),
+        last: run.manifest.last_zxid(),
         gap,
         left_out: 0,
     })
@@ -167,14 +167,14 @@ impl Run<'_> {
     fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize)> {
         // Keep an existing file: if this run replaced it and were then interrupted, the manifest would no longer match.
         let has = |zxid: Zxid| {
-            let had = self.manifest.bases.iter().find(|base| base.zxid == zxid.0);
+            let had = self.manifest.bases.iter().find(|base| base.zxid == zxid);
             had.is_some_and(|base| base.file.verify(self.dir).is_ok())
         };
         let snapshot = self.source.write_snapshot(staging.dir(), &has)?;
         let name = snapshot_name(snapshot.zxid);
         if files(staging.dir()).join(&name).exists() {
             self.manifest.put_base(Base {
-                zxid: snapshot.zxid.0,
+                zxid: snapshot.zxid,
                 taken_at: snapshot.taken_at,
                 file: seal(staging, &name)?,
             });
@@ -184,7 +184,7 @@ impl Run<'_> {
 
     /// Stages the committed transactions after `after`, and makes all that is staged part of the backup. Returns false
     /// if the server purged some of the transactions first.
-    fn add_log(&mut self, staging: Staging, after: i64) -> Result<bool> {
+    fn add_log(&mut self, staging: Staging, after: Zxid) -> Result<bool> {
         let extent = self.source.extent()?;
         let is_complete = self.stage_segment(&staging, after, extent.committed)?;
         staging.move_to(self.dir)?;
@@ -199,10 +199,10 @@ impl Run<'_> {
         Ok(is_complete)
     }
 
-    fn stage_segment(&mut self, staging: &Staging, after: i64, end: i64) -> Result<bool> {
+    fn stage_segment(&mut self, staging: &Staging, after: Zxid, end: Zxid) -> Result<bool> {
         // Zxids count transactions only within an epoch.
-        let is_one_epoch = Zxid(after).epoch() == Zxid(end).epoch();
-        let total = if is_one_epoch { end - after } else { 0 };
+        let is_one_epoch = after.epoch() == end.epoch();
+        let total = if is_one_epoch { end.0 - after.0 } else { 0 };
         let progress = Progress::new("copying transactions", total.max(0) as u64);
         let mut writer = None;
         let mut allowed = 0;
@@ -243,8 +243,8 @@ impl Run<'_> {
 }
 
 /// The number of transactions in the log after `zxid`.
-pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64> {
-    let mut reader = log.read_from(zxid + 1);
+pub(crate) fn count_after(log: &LogHandle, zxid: Zxid) -> Result<u64> {
+    let mut reader = log.read_from(zxid.next());
     let mut count = 0;
     while reader.next()?.is_some() {
         count += 1;
@@ -293,12 +293,12 @@ fn check_same_history(
     extent: Extent,
     dir: &Path,
     manifest: &Manifest,
-    had: i64,
+    had: Zxid,
 ) -> Result<()> {
     const OTHER: &str = "the backup does not match this server's data. Use another directory";
     let ends = extent.logged;
     if had > ends {
-        let why = format!("the backup ends at zxid 0x{had:x}, this server at 0x{ends:x}");
+        let why = format!("the backup ends at zxid {had}, this server at {ends}");
         if extent.is_member {
             bail!(
                 "{why}. Back up again when this server has caught up with its leader; if it was given older data, use \
@@ -309,8 +309,9 @@ fn check_same_history(
     }
     // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
     // instead.
-    if had > 0 && had == extent.purged && leads_to_another_tree(source, extent, dir, had)? {
-        bail!("the tree at zxid 0x{had:x} is not the one in the backup: {OTHER}");
+    if had > Zxid::ZERO && had == extent.purged && leads_to_another_tree(source, extent, dir, had)?
+    {
+        bail!("the tree at zxid {had} is not the one in the backup: {OTHER}");
     }
     // For when only the identity is left to compare. A history may continue under a new identity.
     let check_identity = || match read_identity(dir)?.zip(extent.identity) {
@@ -329,19 +330,19 @@ fn check_same_history(
     let last = manifest.segments.iter().find(|segment| segment.last == had);
     let mut is_same = false;
     let mut is_compared = false;
-    let is_readable = source.read_log(had - 1, had + 1, &mut |zxid, txn| {
+    let is_readable = source.read_log(had.previous(), had.next(), &mut |zxid, txn| {
         is_compared = true;
         is_same |= zxid == had && last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
         // A leader's snapshot from the start of its epoch corresponds to no transaction. This member has the same
         // epoch.
-        is_same |= zxid == had + 1 && Zxid(had).counter() == 0 && last.is_none();
+        is_same |= zxid == had.next() && had.counter() == 0 && last.is_none();
         Ok(())
     })?;
     if !is_readable && !is_compared {
         return check_identity();
     }
     if !is_same {
-        bail!("transaction 0x{had:x} is not the one in the backup: {OTHER}");
+        bail!("transaction {had} is not the one in the backup: {OTHER}");
     }
     Ok(())
 }
@@ -359,7 +360,7 @@ fn leads_to_another_tree(
     source: &dyn Source,
     extent: Extent,
     dir: &Path,
-    had: i64,
+    had: Zxid,
 ) -> Result<bool> {
     let Some((at, sum)) = source.digest()? else {
         return Ok(false);
@@ -369,16 +370,14 @@ fn leads_to_another_tree(
     let Ok(mut tree) = restore::in_memory(dir, Target::Zxid(had), bare) else {
         return Ok(false);
     };
-    let is_complete = source.read_log(had, at.0, &mut |zxid, txn| apply(&mut tree, zxid, txn))?;
+    let is_complete = source.read_log(had, at, &mut |zxid, txn| apply(&mut tree, zxid, txn))?;
     Ok(is_complete && tree.digest_sum() != Some(sum))
 }
 
 /// The transaction's time, unless the transaction is no longer in the log.
 pub(crate) fn logged_at(log: &LogHandle, zxid: Zxid) -> Result<Option<WallTime>> {
-    match log.read_from(zxid.0).next()? {
-        Some((found, txn)) if found == zxid.0 => {
-            Ok(Some(jute::from_slice::<TxnHeader>(txn)?.time()))
-        }
+    match log.read_from(zxid).next()? {
+        Some((found, txn)) if found == zxid => Ok(Some(jute::from_slice::<TxnHeader>(txn)?.time())),
         _ => Ok(None),
     }
 }
@@ -389,7 +388,7 @@ fn seal(staging: &Staging, name: &str) -> Result<SealedFile> {
 }
 
 fn snapshot_name(zxid: Zxid) -> String {
-    format!("snapshot.{:x}", zxid.0)
+    format!("snapshot.{zxid:x}")
 }
 
 /// The directory with the files of a backup.
@@ -401,6 +400,7 @@ pub(super) fn files(dir: &Path) -> PathBuf {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use base::child_process::in_mount_namespace;
+    use base::ids::SessionId;
     use base::time::millis;
     use datatree::tree::stored::StoredNode;
     use proto::additions::identity::{MemberRecord, StandaloneRun};
@@ -417,13 +417,13 @@ mod tests {
     use crate::testing::{append, config, installed, open, start};
 
     /// The data of a stopped server with these transactions.
-    fn server(dir: &Path, txns: &[(i64, Vec<u8>)]) -> Config {
+    fn server(dir: &Path, txns: &[(Zxid, Vec<u8>)]) -> Config {
         let config = config(dir);
         append(&config, txns);
         let store = open(&config);
         let mut state = CheckpointBatch::new(store.log.last_zxid());
         state.put_node("/", &StoredNode::default());
-        state.put_session(7, 4000);
+        state.put_session(SessionId(7), 4000);
         store.state.write(state).unwrap();
         config
     }
@@ -512,7 +512,7 @@ mod tests {
         };
         let taken = take(&member(5, 9), to, false).unwrap();
         assert_eq!((taken.base, taken.txns), (None, 0));
-        assert_eq!((taken.last, taken.left_out), (Zxid(txns[7].0), 1));
+        assert_eq!((taken.last, taken.left_out), (txns[7].0, 1));
         let refused = take(&member(5, 7), to, false).unwrap_err().to_string();
         assert!(refused.contains("caught up"), "{refused}");
     }
@@ -563,8 +563,8 @@ mod tests {
         append(&config, &txns[5..9]);
         open(&config).epochs.set_exact_from(txns[6].0).unwrap();
         let taken = take(&config, to.path(), false).unwrap();
-        assert_eq!(taken.base.unwrap().0, Zxid(txns[6].0));
-        assert_eq!(taken.last, Zxid(txns[8].0));
+        assert_eq!(taken.base.unwrap().0, txns[6].0);
+        assert_eq!(taken.last, txns[8].0);
     }
 
     #[test]
@@ -618,10 +618,10 @@ mod tests {
             let config = Config::load(&file, &config::SystemProperties::default())
                 .unwrap()
                 .0;
-            assert_eq!(restore(&config, to, target).unwrap().last, Zxid(last));
+            assert_eq!(restore(&config, to, target).unwrap().last, last);
             let (_, tree) = start(&config);
             assert_eq!(tree.session_count(), 0);
-            assert!(tree.last_zxid().epoch() > Zxid(txns[8].0).epoch());
+            assert!(tree.last_zxid().epoch() > txns[8].0.epoch());
         }
     }
 
@@ -752,25 +752,25 @@ mod tests {
             let later = server(new.path(), &txns[7..9]);
             fs::remove_file(files(new.path()).join(format!("log.{:x}", txns[lost].0))).unwrap();
             let taken = take(&later, to.path(), false).unwrap();
-            assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+            assert_eq!(taken.base.unwrap().0, txns[8].0);
         }
     }
 
     /// A server that purges its log up to `.1` while the first transactions are being copied.
-    struct Purging<'a>(LocalServer<'a>, i64);
+    struct Purging<'a>(LocalServer<'a>, Zxid);
 
     impl Source for Purging<'_> {
         fn extent(&self) -> Result<Extent> {
             self.0.extent()
         }
 
-        fn has_log_after(&self, _: i64) -> Result<bool> {
+        fn has_log_after(&self, _: Zxid) -> Result<bool> {
             Ok(true)
         }
 
-        fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
+        fn read_log(&self, after: Zxid, up_to: Zxid, each: EachTxn<'_>) -> Result<bool> {
             let end = if after < self.1 {
-                up_to.min(after + 2)
+                up_to.min(Zxid(after.0 + 2))
             } else {
                 up_to
             };
@@ -796,7 +796,7 @@ mod tests {
         let purging = Purging(LocalServer::open(&later).unwrap(), txns[7].0);
         let taken = take_from(&purging, to, false).unwrap();
         assert!(taken.gap);
-        assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+        assert_eq!(taken.base.unwrap().0, txns[8].0);
         let manifest = Manifest::read(to).unwrap().unwrap();
         assert_eq!(manifest.reached(txns[2].0).0, txns[4].0);
         assert_eq!(take(&later, to, false).unwrap().txns, 0);
@@ -815,8 +815,8 @@ mod tests {
 
         let mut went_back = txns[..6].to_vec();
         let (zxid, txn) = &mut went_back[5];
-        *zxid = 0x9_0000_0001;
-        txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+        *zxid = Zxid(0x9_0000_0001);
+        txn[12..20].copy_from_slice(&zxid.0.to_be_bytes());
         let refused = take(&server(dirs[2].path(), &went_back), to, false);
         assert!(refused.unwrap_err().to_string().contains("does not match"));
     }
@@ -829,12 +829,12 @@ mod tests {
         take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
         let mut manifest = Manifest::read(to).unwrap().unwrap();
         manifest.segments.clear();
-        manifest.bases[0].zxid = 0x9_0000_0000;
+        manifest.bases[0].zxid = Zxid(0x9_0000_0000);
         manifest.write(to).unwrap();
 
         let (zxid, txn) = &mut txns[5];
-        *zxid = 0x9_0000_0001;
-        txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+        *zxid = Zxid(0x9_0000_0001);
+        txn[12..20].copy_from_slice(&zxid.0.to_be_bytes());
         let taken = take(&server(dirs[2].path(), &txns[..6]), to, false);
         assert_eq!(taken.unwrap().txns, 1);
     }

@@ -107,7 +107,7 @@ impl RemoteServer {
             if !chunk.is_pending {
                 let nodes = chunk.nodes as usize;
                 let bytes = chunk.total_bytes as u64;
-                return Ok((Zxid(chunk.zxid), nodes, bytes));
+                return Ok((chunk.zxid, nodes, bytes));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -156,14 +156,14 @@ impl Source for RemoteServer {
         })
     }
 
-    fn has_log_after(&self, zxid: i64) -> Result<bool> {
+    fn has_log_after(&self, zxid: Zxid) -> Result<bool> {
         Ok(self.position()?.purged <= zxid)
     }
 
-    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool> {
+    fn read_log(&self, after: Zxid, up_to: Zxid, each: EachTxn<'_>) -> Result<bool> {
         let mut last = after;
         while last < up_to {
-            let response = self.ask(Part::LOG, last, up_to)?;
+            let response = self.ask(Part::LOG, last.0, up_to.0)?;
             let chunk: LogChunk<'_> = self.decode(&response)?;
             let mut txns = match chunk.txns.as_bytes() {
                 None => return Ok(false),
@@ -171,9 +171,9 @@ impl Source for RemoteServer {
                 Some(group) => Txns::new(group),
             };
             while let Some((zxid, txn)) = txns.next().map_err(|_| self.malformed())? {
-                if !Zxid(zxid).follows(Zxid(last)) {
+                if !zxid.follows(last) {
                     return Err(self.failed(format!(
-                        "the log lacks transactions between 0x{last:x} and 0x{zxid:x}: back up another member"
+                        "the log lacks transactions between {last} and {zxid}: back up another member"
                     )));
                 }
                 each(zxid, txn)?;
@@ -185,7 +185,7 @@ impl Source for RemoteServer {
 
     fn digest(&self) -> Result<Option<(Zxid, u64)>> {
         let position = self.position()?;
-        let digest = (Zxid(position.applied), position.digest as u64);
+        let digest = (position.applied, position.digest as u64);
         Ok(position.has_digest.then_some(digest))
     }
 
@@ -193,7 +193,7 @@ impl Source for RemoteServer {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
         // This machine's clock may be behind. The time must not precede the snapshot's last transaction.
         let mut taken_at = WallTime::now();
-        self.read_log(zxid.0 - 1, zxid.0, &mut |_, txn| {
+        self.read_log(zxid.previous(), zxid, &mut |_, txn| {
             taken_at = taken_at.max(TxnHeader::time_of(txn).unwrap_or_default());
             Ok(())
         })?;

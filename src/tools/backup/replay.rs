@@ -77,11 +77,11 @@ pub(super) fn replay(
     let mut differs = differs_from_snapshot(&tree);
     let progress = Progress::new("replaying transactions", 0);
     while let Some((zxid, txn)) = log.next()?
-        && zxid <= up_to.0
+        && zxid <= up_to
     {
         apply(&mut tree, zxid, &txn)?;
         differs |= differs_from_snapshot(&tree);
-        summary.last = Zxid(zxid);
+        summary.last = zxid;
         summary.txns += 1;
         progress.add(1);
     }
@@ -96,10 +96,10 @@ pub(super) fn replay(
     Ok((tree, summary))
 }
 
-pub(super) fn apply(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<()> {
+pub(super) fn apply(tree: &mut Tree, zxid: Zxid, txn: &[u8]) -> Result<()> {
     match ops::apply(tree, txn, &mut Unwatched) {
         Ok(_) => Ok(()),
-        Err(e) => bail!("transaction 0x{zxid:x} cannot be read: {e}"),
+        Err(e) => bail!("transaction {zxid} cannot be read: {e}"),
     }
 }
 
@@ -114,18 +114,18 @@ mod tests {
     use crate::testing::tree_of;
 
     /// Replays the golden log onto a snapshot that was begun after `begun` transactions, and ended after `ended`.
-    fn replayed(begun: usize, ended: usize, sum: u64, up_to: i64) -> Result<Summary> {
+    fn replayed(begun: usize, ended: usize, sum: u64, up_to: Zxid) -> Result<Summary> {
         let dir = tempfile::tempdir().unwrap();
         let txns = golden_txns();
-        let zxid = Zxid(txns[begun - 1].0);
+        let zxid = txns[begun - 1].0;
         let path = java::write_snapshot(dir.path(), &tree_of(&txns[..ended]))?;
         let mut snapshot = java::read_snapshot(&path, zxid, FOREIGN_LIMITS, Tree::bare(true))?;
         snapshot.digest = Some((zxid, sum));
         let mut log = LogWriter::create(dir.path(), txns[0].0)?;
         txns.iter().try_for_each(|(_, txn)| log.append(txn))?;
         log.finish()?;
-        let log = java::logs_after(dir.path(), zxid.0, FOREIGN_LIMITS)?;
-        Ok(replay(snapshot, log, Zxid(up_to))?.1)
+        let log = java::logs_after(dir.path(), zxid, FOREIGN_LIMITS)?;
+        Ok(replay(snapshot, log, up_to)?.1)
     }
 
     /// Java records the digest after a transaction, and by then the snapshot may contain parts of the next one.
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn nonexistent_zxid_is_refused() {
-        let refused = replayed(4, 4, 0, i64::MAX).unwrap_err().to_string();
+        let refused = replayed(4, 4, 0, Zxid::MAX).unwrap_err().to_string();
         assert!(refused.contains("there is no transaction"), "{refused}");
     }
 }

@@ -34,7 +34,7 @@ pub struct RestoreArgs {
     file: Option<PathBuf>,
     /// Restore up to this transaction, and including it: 0x100000007
     #[arg(long, value_parser = arguments::zxid)]
-    zxid: Option<i64>,
+    zxid: Option<Zxid>,
     /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d
     /// ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
@@ -62,13 +62,13 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     End,
-    Zxid(i64),
+    Zxid(Zxid),
     /// All changes up to this time.
     Time(WallTime),
 }
 
 impl Target {
-    pub(crate) fn of(zxid: Option<i64>, time: Option<WallTime>) -> Target {
+    pub(crate) fn of(zxid: Option<Zxid>, time: Option<WallTime>) -> Target {
         let target = zxid.map(Target::Zxid).or(time.map(Target::Time));
         target.unwrap_or(Target::End)
     }
@@ -105,14 +105,14 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     };
     let segments = manifest.chain(base.zxid, up_to).ok_or_else(|| {
         format!(
-            "transactions are missing in the backup between the snapshot at 0x{:x} and 0x{up_to:x}",
+            "transactions are missing in the backup between the snapshot at {} and {up_to}",
             base.zxid
         )
     })?;
     Ok(Plan {
         base,
         segments,
-        up_to: Zxid(up_to),
+        up_to: up_to,
     })
 }
 
@@ -123,8 +123,8 @@ fn outside(manifest: &Manifest, target: Target) -> String {
         return format!("{time} is not in the backup: it has {times}");
     }
     let first = manifest.bases.iter().map(|base| base.zxid).min();
-    let first = Zxid(first.unwrap_or(0));
-    let last = Zxid(manifest.last_zxid());
+    let first = first.unwrap_or_default();
+    let last = manifest.last_zxid();
     format!("this zxid is not in the backup: it covers zxids from {first} to {last}")
 }
 
@@ -181,7 +181,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
         bare = bare.without_digest();
     }
     let (tree, summary) = plan.load(dir, target, storage_config(config).limits, bare)?;
-    install::restored(config, store, tree, Zxid(manifest.last_zxid()))?;
+    install::restored(config, store, tree, manifest.last_zxid())?;
     Ok(summary)
 }
 
@@ -191,8 +191,8 @@ fn open_empty(config: &Config) -> Result<Storage> {
         ..storage_config(config)
     };
     let found = match storage::open(&storage) {
-        Ok((store, _)) if store.log.last_zxid() == 0 => return Ok(store),
-        Ok((store, _)) => format!("up to zxid {}", Zxid(store.log.last_zxid())),
+        Ok((store, _)) if store.log.last_zxid() == Zxid::ZERO => return Ok(store),
+        Ok((store, _)) => format!("up to zxid {}", store.log.last_zxid()),
         Err(error) => error.damage().ok_or(error)?,
     };
     bail!(
@@ -222,8 +222,8 @@ impl Plan<'_> {
         let _progress = Progress::new("reading the backup", 0);
         let logs = self.segments.iter().map(|segment| &segment.file);
         let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
-        let zxid = Zxid(self.base.zxid);
-        let log = || LogFiles::of(paths[1..].to_vec(), zxid.0, limits.field_bytes_max);
+        let zxid = self.base.zxid;
+        let log = || LogFiles::of(paths[1..].to_vec(), zxid, limits.field_bytes_max);
         let up_to = match target {
             Target::End | Target::Zxid(_) => self.up_to,
             Target::Time(time) => last_by(log(), zxid, time)?,
@@ -259,7 +259,7 @@ fn last_by(mut log: LogFiles, base: Zxid, time: WallTime) -> Result<Zxid> {
     while let Some((zxid, txn)) = log.next()? {
         let header: TxnHeader = jute::from_slice(&txn)?;
         if header.time() <= time {
-            last = last.max(Zxid(zxid));
+            last = last.max(zxid);
         }
     }
     Ok(last)
@@ -285,8 +285,8 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
     for base in &manifest.bases {
         lines.push(format!(
             "any zxid from {} to {} (snapshot taken {})",
-            Zxid(base.zxid),
-            Zxid(manifest.reached(base.zxid).0),
+            base.zxid,
+            manifest.reached(base.zxid).0,
             base.taken_at,
         ));
     }
@@ -297,6 +297,7 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::SessionId;
     use proto::OpCode;
     use storage::java::LogWriter;
 
@@ -321,8 +322,11 @@ mod tests {
             file: file.clone(),
         };
         Manifest {
-            bases: vec![base(5, 100), base(20, 300)],
-            segments: vec![segment(5, 8, 90), segment(8, 20, 250)],
+            bases: vec![base(Zxid(5), 100), base(Zxid(20), 300)],
+            segments: vec![
+                segment(Zxid(5), Zxid(8), 90),
+                segment(Zxid(8), Zxid(20), 250),
+            ],
             until: WallTime::from_millis(400),
         }
     }
@@ -334,7 +338,7 @@ mod tests {
             plan(&manifest, Target::Time(WallTime::from_millis(ms))).map(|plan| plan.base.zxid)
         };
         for (ms, base) in [(100, 5), (299, 5), (300, 20), (400, 20)] {
-            assert_eq!(from(ms), Ok(base), "{ms}");
+            assert_eq!(from(ms), Ok(Zxid(base)), "{ms}");
         }
         let range =
             "it has any time from 1970-01-01T00:00:00.100+0000 to 1970-01-01T00:00:00.400+0000";
@@ -343,7 +347,11 @@ mod tests {
         }
         let at = |zxid| plan(&manifest, Target::Zxid(zxid)).map(|plan| plan.base.zxid);
         for zxid in [4, 21] {
-            assert!(at(zxid).unwrap_err().ends_with("zxids from 0x5 to 0x14"));
+            assert!(
+                at(Zxid(zxid))
+                    .unwrap_err()
+                    .ends_with("zxids from 0x5 to 0x14")
+            );
         }
         let first = Manifest {
             until: WallTime::from_millis(99),
@@ -365,7 +373,7 @@ mod tests {
             plan(&manifest, Target::Time(WallTime::from_millis(ms))).map(|plan| plan.base.zxid)
         };
         for (ms, base) in [(100, 5), (150, 5), (300, 20), (400, 20)] {
-            assert_eq!(from(ms), Ok(base), "{ms}");
+            assert_eq!(from(ms), Ok(Zxid(base)), "{ms}");
         }
         for ms in [99, 151, 299, 401] {
             let refused = from(ms).unwrap_err();
@@ -393,20 +401,22 @@ mod tests {
                 .map(|name| dir.path().join(name))
         };
         let last_by = |ms| {
-            last_by(
-                LogFiles::of(files().collect(), 3, 1 << 20),
-                Zxid(3),
-                WallTime::from_millis(ms),
-            )
-            .unwrap()
+            {
+                last_by(
+                    LogFiles::of(files().collect(), Zxid(3), 1 << 20),
+                    Zxid(3),
+                    WallTime::from_millis(ms),
+                )
+                .unwrap()
+            }
         };
         assert_eq!(last_by(99), Zxid(3), "there is no log");
-        let mut log = LogWriter::create(dir.path(), 2).unwrap();
+        let mut log = LogWriter::create(dir.path(), Zxid(2)).unwrap();
         for (zxid, time) in (2..).zip([10, 20, 30, 9000, 40, 50]) {
             let header = TxnHeader {
-                client_id: 1,
+                client_id: SessionId(1),
                 cxid: 1,
-                zxid,
+                zxid: Zxid(zxid),
                 time,
                 op: OpCode::ERROR,
             };

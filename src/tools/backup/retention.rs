@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::atomic_file;
+use base::ids::Zxid;
 use base::time::WallTime;
 
 use super::lock_directory;
@@ -76,7 +77,7 @@ impl Retention {
 
 /// The part of a backup from the snapshot at `zxid` on. The snapshot's own last transaction stays, because the next run
 /// may compare histories by that transaction.
-fn from_snapshot(manifest: &Manifest, zxid: i64) -> Manifest {
+fn from_snapshot(manifest: &Manifest, zxid: Zxid) -> Manifest {
     let mut kept = manifest.clone();
     kept.bases.retain(|base| base.zxid >= zxid);
     kept.segments.retain(|segment| segment.last >= zxid);
@@ -123,14 +124,14 @@ mod tests {
             fs::write(dir.join(&name), "data").unwrap();
             SealedFile::of(dir, name).unwrap()
         };
-        let base = |zxid| Base {
-            zxid,
+        let base = |zxid: i64| Base {
+            zxid: Zxid(zxid),
             taken_at: WallTime::from_millis(zxid * 10),
             file: file("snapshot", zxid),
         };
         let segment = |after: i64| Segment {
-            after,
-            last: after + 5,
+            after: Zxid(after),
+            last: Zxid(after + 5),
             last_time: WallTime::from_millis((after + 5) * 10),
             last_crc: 0,
             file: file("log", after + 1),
@@ -171,7 +172,7 @@ mod tests {
                 oldest.taken_at.as_millis() <= 400 - period_ms,
                 "{period_ms}"
             );
-            assert_eq!(kept.reached(oldest.zxid).0, 40, "{period_ms}");
+            assert_eq!(kept.reached(oldest.zxid).0, Zxid(40), "{period_ms}");
         }
         assert_eq!(keep(301).oldest_needed(&manifest), None);
     }
@@ -206,7 +207,9 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let manifest = backup(dir.path());
             fs::write(dir.path().join(PREVIOUS), manifest.text()).unwrap();
-            from_snapshot(&manifest, oldest).write(dir.path()).unwrap();
+            from_snapshot(&manifest, Zxid(oldest))
+                .write(dir.path())
+                .unwrap();
             if oldest == 22 {
                 fs::remove_file(dir.path().join("version-2/log.11")).unwrap();
             }

@@ -9,17 +9,17 @@ use proto::additions::identity::EnsembleId;
 use crate::error::Result;
 
 /// Receives a transaction and its zxid.
-pub(super) type EachTxn<'a> = &'a mut dyn FnMut(i64, &[u8]) -> Result<()>;
+pub(super) type EachTxn<'a> = &'a mut dyn FnMut(Zxid, &[u8]) -> Result<()>;
 
 pub(super) trait Source {
     /// What the server has now. A remote server moves on between two calls.
     fn extent(&self) -> Result<Extent>;
 
     /// Whether the log reaches back to `zxid`.
-    fn has_log_after(&self, zxid: i64) -> Result<bool>;
+    fn has_log_after(&self, zxid: Zxid) -> Result<bool>;
 
     /// Passes on the transactions after `after`, up to `up_to`. Returns false if the server no longer has them all.
-    fn read_log(&self, after: i64, up_to: i64, each: EachTxn<'_>) -> Result<bool>;
+    fn read_log(&self, after: Zxid, up_to: Zxid, each: EachTxn<'_>) -> Result<bool>;
 
     /// The digest of the tree at some zxid that the log reaches, if the server has one.
     fn digest(&self) -> Result<Option<(Zxid, u64)>>;
@@ -36,11 +36,11 @@ pub(super) trait Source {
 #[derive(Clone, Copy)]
 pub(super) struct Extent {
     /// The log begins after this zxid.
-    pub purged: i64,
+    pub purged: Zxid,
     /// The last transaction that can be read.
-    pub logged: i64,
+    pub logged: Zxid,
     /// The last transaction that is known to be committed.
-    pub committed: i64,
+    pub committed: Zxid,
     /// Every change up to this time is committed by `committed`. `None` if unknown.
     pub until: Option<WallTime>,
     /// When the server was asked, by this machine's clock.

@@ -106,7 +106,7 @@ impl Proxy {
             let mut next = [0];
             tokio::select! {
                 biased;
-                () = self.hold_while_cut_off(SessionId(connect.session_id)) => {}
+                () = self.hold_while_cut_off(connect.session_id) => {}
                 // An abandoned attempt must not take the session from the client's next connection.
                 Ok(0) | Err(_) = client.peek(&mut next) => return Ok(()),
             }
@@ -120,7 +120,7 @@ impl Proxy {
         }
         let response = read_frame(&mut member).await?;
         let granted = jute::from_slice::<ConnectResponse<'_>>(&response[HEADER_LEN..]);
-        let session = SessionId(granted.map_err(io::Error::other)?.session_id);
+        let session = granted.map_err(io::Error::other)?.session_id;
         client.write_all(&response).await?;
 
         let (registration, disconnected) = oneshot::channel();

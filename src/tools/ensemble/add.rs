@@ -71,7 +71,7 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
         // A member that serves has its settings.
         if !ensemble.serves(id) {
             let settings = template.zoo_cfg(id, &membership, remote.digest_credentials());
-            let json = json!({ "id": id.0, "settings": settings });
+            let json = json!({ "id": id, "settings": settings });
             remote.output.print(&settings, &json)?;
         }
         if !arguments.wait.is_zero() {

@@ -177,7 +177,7 @@ impl<'a> Ensemble<'a> {
         &self,
         from: ServerId,
         membership: &Membership,
-    ) -> Result<Option<i64>, Failure> {
+    ) -> Result<Option<ServerId>, Failure> {
         let no_leader = || Failure::transient("the ensemble has no leader");
         if self.leader().ok_or_else(no_leader)? != from {
             return Ok(None);
@@ -192,7 +192,7 @@ impl<'a> Ensemble<'a> {
         let mut voters = quorum.voters().iter().copied();
         let successor =
             voters.rfind(|id| *id != from && quorum.has_weight(*id) && self.is_available(*id));
-        let successor = successor.filter(|_| !has_java_voter).map(|id| id.0);
+        let successor = successor.filter(|_| !has_java_voter);
         let client = self.session(|member| !member.is_java())?;
         if !may_reconfigure(&client)? {
             return Err(Failure::refused(NO_RIGHT));
@@ -315,12 +315,12 @@ pub(super) fn result_json(id: ServerId, membership: &Membership) -> Value {
         .servers
         .get(&id)
         .map(|line| line.role.to_string());
-    let voters: Vec<Value> = membership.voters().map(|voter| voter.id.0.into()).collect();
+    let voters: Vec<_> = membership.voters().map(|voter| voter.id).collect();
     json!({
-        "id": id.0,
+        "id": id,
         "role": role,
         "voters": voters,
-        "config_version": format!("0x{:x}", membership.version),
+        "config_version": membership.version.to_string(),
     })
 }
 

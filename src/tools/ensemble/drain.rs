@@ -64,7 +64,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     if arguments.undo {
         ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
         drop(progress);
-        let json = json!({ "id": id.0, "drained": false });
+        let json = json!({ "id": id, "drained": false });
         return remote
             .output
             .print(format!("server {id} accepts clients again"), json);
@@ -208,7 +208,7 @@ fn due(counts: DrainResponse, elapsed: Duration, over: Duration) -> i32 {
 fn report(
     ensemble: &Ensemble<'_>,
     id: ServerId,
-    leader: Option<i64>,
+    leader: Option<ServerId>,
     counts: DrainResponse,
 ) -> Result<()> {
     let closed = counts.closed;
@@ -224,7 +224,7 @@ fn report(
     };
     text += &format!("server {id} is drained: {closed} {clients} disconnected");
     let json = json!({
-        "id": id.0,
+        "id": id,
         "drained": true,
         "new_leader": leader,
         "disconnected": closed,

@@ -130,7 +130,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
         let report = member.report.as_ref().unwrap_or(&unknown);
         let process = &report.process;
         json!({
-            "id": member.id.map(|id| id.0),
+            "id": member.id,
             "address": member.address.as_ref().map(Address::to_string),
             "address_guessed": member.is_guessed,
             "voter": member.is_voter,
@@ -158,10 +158,10 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     json!({
         "health": verdict.health,
         "summary": verdict.summary,
-        "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
+        "leader": survey.leader().and_then(|leader| leader.id),
         "voters": voters,
         "voters_serving": serving,
-        "config_version": membership.map(|members| format!("0x{:x}", members.version)),
+        "config_version": membership.map(|members| members.version.to_string()),
         "members": Vec::from_iter(members),
         "notes": notes(survey),
     })

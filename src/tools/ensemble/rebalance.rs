@@ -75,7 +75,7 @@ pub(super) fn run(arguments: &RebalanceArgs, environment: &Environment) -> Resul
     let members = spread
         .0
         .iter()
-        .map(|(id, clients)| json!({ "id": id.0, "clients": clients }));
+        .map(|(id, clients)| json!({ "id": id, "clients": clients }));
     remote.output.print(
         format!("disconnects: {closed}\nclients: {}", counts.join(", ")),
         json!({ "disconnects": closed, "members": Vec::from_iter(members) }),

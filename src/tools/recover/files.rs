@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
-use base::ids::Zxid;
 use clap::Args;
 use config::Config;
 use net::resolve::resolve;
@@ -56,7 +55,7 @@ fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
     let source = arguments.copy.select(config);
     let (view, locks) = data::open_stopped(&source)?;
     data::check_and_warn(&source, &view)?;
-    let last = Zxid(view.log.last_zxid());
+    let last = view.log.last_zxid();
     if let Some(reached) = view.rolled_back_from {
         return print_line(format!(
             "version-2 ends at zxid {last}, but this server had reached zxid {reached}. The server will start from \
@@ -100,10 +99,7 @@ fn empty(config: &Config, arguments: &FilesArgs) -> Result<()> {
             salvaged: Some(salvaged),
             ..
         }) => salvaged.to_string(),
-        Ok(view) => format!(
-            "The data is intact, up to zxid {}.",
-            Zxid(view.log.last_zxid())
-        ),
+        Ok(view) => format!("The data is intact, up to zxid {}.", view.log.last_zxid()),
         Err(error) => format!("The data cannot be read: {error}"),
     };
     drop(progress);
@@ -188,7 +184,7 @@ mod tests {
         let (_, tree) = start(&config);
         assert_eq!(tree.digest_sum(), tree_of(&txns[..3]).digest_sum());
         assert_eq!(tree.session_count(), 0);
-        assert!(tree.last_zxid().epoch() > Zxid(txns[0].0).epoch());
+        assert!(tree.last_zxid().epoch() > txns[0].0.epoch());
     }
 
     #[test]

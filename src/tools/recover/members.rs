@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
 use base::atomic_file;
-use base::ids::ServerId;
+use base::ids::{ServerId, Zxid};
 use config::dynamic::{self, DynamicFiles};
 use config::{Config, properties};
 use proto::membership::{Membership, Role, ServerLine};
@@ -57,7 +57,7 @@ fn replace(
     is_sole_voter: bool,
 ) -> io::Result<()> {
     let is_in_data_dir = dynamic::newest_in_data_dir(&config.data_dir).is_some();
-    let is_dynamic = is_in_data_dir || members.version != 0;
+    let is_dynamic = is_in_data_dir || members.version != Zxid::ZERO;
     let mut text = fs::read(path)?;
     let backup = path.with_added_extension("before-recovery");
     let is_writable = atomic_file::replace_as(&backup, &text, path).is_ok()

@@ -153,14 +153,14 @@ impl Plan<'_> {
             // Each `RandomState` has different keys.
             let fresh = EnsembleId(RandomState::new().hash_one(()));
             let record = zab::recovery::recovered(&survey.own.record, fresh, survey.old_identity());
-            epochs.set_accepted(epoch.0)?;
+            epochs.set_accepted(epoch)?;
             // As after a restore, all sessions end: a lock may have changed hands in a transaction that is lost.
             epochs.set_restored(true)?;
             epochs.set_record(record)?;
             // After the record, because with this epoch the server would win an election in the old ensemble.
-            epochs.set_current(epoch.0)?;
+            epochs.set_current(epoch)?;
             if let Some(kept) = kept.as_mut().filter(|_| self.config.reconfig_enabled) {
-                kept.version = Zxid::new(epoch, 1).0;
+                kept.version = Zxid::new(epoch, 1);
             }
         }
         kept.map_or(Ok(()), |kept| members::write(self.config, survey.id, &kept))
@@ -168,7 +168,7 @@ impl Plan<'_> {
 }
 
 fn check_member(config: &Config) -> Result<ServerId> {
-    let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
+    let Some(id) = config.member_id() else {
         bail!(
             "this is a standalone server, which needs no quorum: start the server. If its files are damaged, run \
              `ferrokeeper recover zoo.cfg`"
@@ -177,7 +177,7 @@ fn check_member(config: &Config) -> Result<ServerId> {
     if !storage::is_any_there(&storage_config(config)) {
         return Err(no_data(&config.data_dir));
     }
-    Ok(ServerId(id))
+    Ok(id)
 }
 
 fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Result<Proposal> {
@@ -185,18 +185,18 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         data::check_and_warn(config, view)?;
     }
     let View { log, epochs, .. } = view;
-    let last = Zxid(log.last_zxid());
+    let last = log.last_zxid();
     let mut kept = match options.voters.as_slice() {
         [] => None,
         voters if voters.contains(&id) => Some(members::shrink(config, voters)?),
         _ => bail!("--voters must name this server, {id}"),
     };
-    let current_epoch = Epoch(epochs.current().unwrap_or(0)).max(last.epoch());
+    let current_epoch = epochs.current().unwrap_or(Epoch::ZERO).max(last.epoch());
     let own = HistoryReport {
         is_serving: false,
         is_unused: false,
         is_damaged: false,
-        accepted_epoch: Epoch(epochs.accepted().unwrap_or(0)).max(current_epoch),
+        accepted_epoch: epochs.accepted().unwrap_or(Epoch::ZERO).max(current_epoch),
         current_epoch,
         last,
         voters: config.membership.voters().map(|voter| voter.id).collect(),

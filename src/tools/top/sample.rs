@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use base::ids::ServerId;
+use base::ids::{ServerId, SessionId};
 use base::time::AsMillis;
 use client::{AdminError, Client};
 use proto::additions::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
@@ -118,7 +118,7 @@ fn parse_cons(line: &str) -> Option<TopConnection> {
     let field = |name: &str| fields.split(',').find_map(|pair| pair.strip_prefix(name));
     Some(TopConnection {
         address: address.to_owned(),
-        session: crate::arguments::hex(field("sid=")?)?,
+        session: SessionId(crate::arguments::hex(field("sid=")?)?),
         received: field("recved=")?.parse().ok()?,
         queued: field("queued=")?.parse().ok()?,
         ..TopConnection::default()
@@ -135,7 +135,7 @@ mod tests {
             " /[0:0:0:0:0:0:0:1]:5000[1](queued=2,recved=7,sent=5,sid=0xff00000000000001,lop=PING)";
         let expected = TopConnection {
             address: "[0:0:0:0:0:0:0:1]:5000".to_owned(),
-            session: 0xff00_0000_0000_0001_u64 as i64,
+            session: SessionId(0xff00_0000_0000_0001_u64 as i64),
             received: 7,
             queued: 2,
             ..TopConnection::default()

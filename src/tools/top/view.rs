@@ -168,8 +168,8 @@ impl View {
             let connection = &client.connection;
             let object = json!({
                 "address": connection.address,
-                "server": client.server.map(|id| id.0),
-                "session": format!("{:#x}", connection.session),
+                "server": client.server,
+                "session": connection.session.to_string(),
                 "users": connection.users,
                 "queued": connection.queued,
             });
@@ -216,7 +216,7 @@ impl View {
                 rate(load.requests_per_s),
                 connection.address.clone(),
                 count(client.server.map(|id| id.0)),
-                format!("{:#x}", connection.session),
+                connection.session.to_string(),
                 connection.queued.to_string(),
                 count(load.watches),
                 count(load.ephemerals),
@@ -309,6 +309,7 @@ fn users(names: &[String]) -> String {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use base::ids::SessionId;
     use proto::additions::admin::TopPath;
 
     use super::*;
@@ -320,7 +321,7 @@ mod tests {
             at += Duration::from_secs(2);
             let connection = |(address, received): &(&str, i64)| TopConnection {
                 address: (*address).to_owned(),
-                session: server,
+                session: SessionId(server),
                 received: *received,
                 watches: 5,
                 ..TopConnection::default()

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use base::ids::SessionId;
 use base::time::WallTime;
 use clap::Args;
 use client::shell::print::stat_json;
@@ -48,7 +49,7 @@ struct Filter {
     ephemeral: bool,
     /// The znode is an ephemeral of this session: 0x100000abcdef0000
     #[arg(long, value_name = "SESSION", value_parser = crate::arguments::session)]
-    owner: Option<i64>,
+    owner: Option<SessionId>,
 }
 
 fn pattern(text: &str) -> Result<String, &'static str> {
@@ -119,7 +120,7 @@ impl Filter {
             && self.older.is_none_or(|time| mtime < time)
             && self.newer.is_none_or(|time| mtime >= time)
             && (!self.ephemeral || stat.ephemeral_owner != 0)
-            && self.owner.is_none_or(|id| stat.ephemeral_owner == id)
+            && self.owner.is_none_or(|id| stat.ephemeral_owner == id.0)
     }
 }
 

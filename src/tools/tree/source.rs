@@ -33,7 +33,7 @@ pub struct SourceArgs {
     time: Option<WallTime>,
     /// Read the backup or the files as of this transaction, and including it: 0x100000007
     #[arg(long, value_parser = crate::arguments::zxid, requires = "from")]
-    zxid: Option<i64>,
+    zxid: Option<Zxid>,
     #[command(flatten)]
     copy: QuarantineArgs,
     #[command(flatten)]
@@ -67,7 +67,7 @@ impl SourceArgs {
 fn read_files(config: &Config, target: Target) -> Result<Tree> {
     let zxid = match target {
         Target::End => return data::last_tree(&data::open(config)?),
-        Target::Zxid(zxid) => Zxid(zxid),
+        Target::Zxid(zxid) => zxid,
         Target::Time(time) => history::zxid_at(config, time)?,
     };
     let _progress = Progress::new("reading the tree", 0);

@@ -89,8 +89,7 @@ impl Election {
         let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from))
             && !is_enabled(InjectedBug::LostDataForgotten);
-        said.state == PeerState::Looking
-            && (Zxid(said.zxid) == Vote::LOST_DATA || (is_empty && had_data))
+        said.state == PeerState::Looking && (said.zxid == Vote::LOST_DATA || (is_empty && had_data))
     }
 
     /// A voter that has lost data takes no part in the rounds, but has to be known to be present. Responding once for
@@ -103,7 +102,7 @@ impl Election {
     ) -> bool {
         let their_round = said.election_epoch;
         round.initial.zxid == Vote::LOST_DATA
-            && Zxid(said.zxid) != Vote::LOST_DATA
+            && said.zxid != Vote::LOST_DATA
             && round.lost_voters.told.insert(from, their_round) != Some(their_round)
     }
 
@@ -131,7 +130,7 @@ impl Election {
         if !lost.present.insert(from) && !has_changed {
             return;
         }
-        if Zxid(said.zxid) != Vote::LOST_DATA {
+        if said.zxid != Vote::LOST_DATA {
             // The voter does not know yet, and learns of the loss from any notification.
             self.tell(from, round.proposal, PeerState::Looking, out);
         }
@@ -152,8 +151,8 @@ impl Election {
         let is_present = |id| agrees(id) || round.lost_voters.present.contains(&id);
         let id = self.settings.id;
         let vote = round.proposal;
-        let has_history =
-            vote.zxid != Vote::LOST_DATA && (vote.peer_epoch > Epoch(0) || vote.zxid > Zxid::ZERO);
+        let has_history = vote.zxid != Vote::LOST_DATA
+            && (vote.peer_epoch > Epoch::ZERO || vote.zxid > Zxid::ZERO);
         let can_lead = vote.leader == id && has_history && self.configs.quorums[0].has_weight(id);
         let own = self.trailer.as_ref();
         if can_lead && own.is_some_and(|own| own.record.is_recovering) {
@@ -176,7 +175,7 @@ impl Election {
 /// The rule of a leader that invites servers to follow without a quorum, and whether all committed writes survive.
 pub(super) fn invitation(from: ServerId, said: &Notification) -> Option<(Counting, bool)> {
     let trailer = said.trailer.as_ref()?;
-    let leads = said.state == PeerState::Leading && said.leader == from.0;
+    let leads = said.state == PeerState::Leading && said.leader == from;
     let counting = if trailer.record.is_recovering {
         Counting::AnyQuorum
     } else {

@@ -499,10 +499,10 @@ impl Election {
         }
         let notification = Notification {
             state,
-            leader: vote.leader.0,
-            zxid: vote.zxid.0,
+            leader: vote.leader,
+            zxid: vote.zxid,
             election_epoch: vote.round,
-            peer_epoch: vote.peer_epoch.0,
+            peer_epoch: vote.peer_epoch,
             version: Notification::VERSION,
             config: Some(self.configs.text.clone()),
             trailer,

@@ -12,7 +12,6 @@ use std::time::Duration;
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{PeerTime, millis};
 use proto::additions::lease::Lease;
-use proto::quorum::NO_ZXID;
 
 use super::{Heartbeat, Suspicion};
 use crate::role::{Ctx, End};
@@ -129,7 +128,7 @@ impl Monitor {
         // A large packet may delay the pings. The leader still needs the sessions, and a sign of life.
         if now >= self.reported_at + 2 * self.interval {
             self.reported_at = now;
-            ctx.out.push(Output::AnswerPing(link, Zxid(NO_ZXID)));
+            ctx.out.push(Output::AnswerPing(link, Zxid::NONE));
         }
         let left = timeout.checked_sub(silence).filter(|left| !left.is_zero());
         self.check_at = now + left.map_or(self.interval, |left| left.min(self.interval));

@@ -216,7 +216,7 @@ impl Leader {
 
 /// The log's entry before `zxid`, or the log's base.
 pub(super) fn before(zxid: Zxid, ctx: &Ctx<'_>) -> Zxid {
-    let floor = ctx.disk.log().floor(Zxid(zxid.0 - 1));
+    let floor = ctx.disk.log().floor(zxid.previous());
     floor.unwrap_or(ctx.disk.log().base())
 }
 

@@ -1,6 +1,6 @@
 //! The leader's part of `peer::injected_bugs`: wrong commit rules, and other bugs that need the leader's state.
 
-use base::ids::{Epoch, Zxid};
+use base::ids::Zxid;
 use base::injected_bug::InjectedBug;
 use proto::quorum::PacketKind;
 
@@ -18,8 +18,8 @@ impl Leader {
                 if self.phase == Phase::CollectingEpochs =>
             {
                 let current = ctx.disk.current_epoch();
-                self.epoch = Epoch(current.0 + 1);
-                greeting.zxid = Zxid::new(current, 0).0;
+                self.epoch = current.next();
+                greeting.zxid = Zxid::new(current, 0);
             }
             (InjectedBug::LateFromProposal, _) => {
                 for learner in self.links.values_mut() {

@@ -28,15 +28,15 @@ impl Leader {
         };
         let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
         let server = match &info {
-            Some(info) if info.serverid == self.id.0 => return Err("it has our myid".to_owned()),
-            Some(info) => ServerId(info.serverid),
+            Some(info) if info.serverid == self.id => return Err("it has our myid".to_owned()),
+            Some(info) => info.serverid,
             None => {
                 self.anonymous -= 1;
                 ServerId(self.anonymous)
             }
         };
         identity::check_greeting(link, server, packet, ctx)?;
-        let accepted = Zxid(packet.zxid).epoch();
+        let accepted = packet.zxid.epoch();
         if accepted.0 >= i64::from(i32::MAX) {
             return Err("its acceptedEpoch is already at the maximum".to_owned());
         }
@@ -57,7 +57,7 @@ impl Leader {
             learner.greeted(server, packet);
         }
         if self.phase == Phase::CollectingEpochs {
-            self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
+            self.epoch = self.epoch.max(accepted.next());
             if self.counting.includes(is_observer) {
                 self.epochs_from.insert(server);
             }
@@ -83,7 +83,7 @@ impl Leader {
             if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
                 self.disconnect(conflict.link, &why, ctx);
             }
-            self.check_epoch(conflict.link, Zxid(conflict.greeting.zxid).epoch(), ctx)?;
+            self.check_epoch(conflict.link, conflict.greeting.zxid.epoch(), ctx)?;
         }
         Ok(())
     }
@@ -124,26 +124,26 @@ impl Leader {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
         let current = packet.number().map_err(|error| error.to_string())?;
-        let zxid = Zxid(packet.zxid);
+        let zxid = packet.zxid;
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
         };
         learner.phase = LinkPhase::Promised(zxid);
         if self.phase == Phase::CollectingPromises && current != -1 {
             // The current epoch of a voter that has lost data stands for no history.
-            let is_excused = zxid == Zxid(-1) && self.counting != Counting::IntactVoters;
+            let is_excused = zxid == Zxid::NONE && self.counting != Counting::IntactVoters;
             if !is_excused && (Epoch(current.into()), zxid) > self.credentials {
                 // This learner will never count towards this epoch, and would win an election.
                 let quorum = ctx.configs.quorum();
                 let id = learner.server;
-                if zxid != Zxid(-1) && quorum.is_voter(id) && quorum.has_weight(id) {
+                if zxid != Zxid::NONE && quorum.is_voter(id) && quorum.has_weight(id) {
                     self.newer_history_at.get_or_insert(ctx.now);
                 }
                 return Err(format!(
                     "its history, {current} {zxid}, is more recent than the leader's"
                 ));
             }
-            if self.counting.includes(learner.is_observer) && (is_excused || zxid != Zxid(-1)) {
+            if self.counting.includes(learner.is_observer) && (is_excused || zxid != Zxid::NONE) {
                 self.promises_from.insert(learner.server);
                 let brought = learner
                     .trailer
@@ -252,7 +252,7 @@ impl Leader {
         };
         let config = config.to_string().into_bytes();
         let zxid = Zxid::new(self.epoch, 0);
-        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid.0, config);
+        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
         if let Some(learner) = self.links.get_mut(&link) {
             ctx.send(link, learner.stamped(packet, ctx.disk));
             learner.heard = ctx.now;
@@ -282,7 +282,7 @@ impl Leader {
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
-        let zxid = Zxid(packet.zxid);
+        let zxid = packet.zxid;
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
         };

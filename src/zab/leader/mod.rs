@@ -30,7 +30,7 @@ use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
 use proto::additions::identity::{Identity, MemberRecord};
 use proto::membership::Membership;
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+use proto::quorum::{PacketKind, QuorumPacket};
 use reconfig::Overlap;
 use syncs::Syncs;
 
@@ -254,7 +254,7 @@ impl Leader {
         let result = match learner.phase {
             LinkPhase::Connected => {
                 let result = self.greeted(link, &packet, ctx);
-                self.check_epoch(link, Zxid(packet.zxid).epoch(), ctx)?;
+                self.check_epoch(link, packet.zxid.epoch(), ctx)?;
                 result
             }
             LinkPhase::Promising => self.promised(link, &packet, ctx),
@@ -266,7 +266,7 @@ impl Leader {
             // Further ACKs are for the history, which the ACK of NEWLEADER covers.
             LinkPhase::Synced { .. } => Ok(()),
             LinkPhase::Live { .. } => match packet.kind {
-                PacketKind::ACK => self.acked_proposal(link, Zxid(packet.zxid), ctx),
+                PacketKind::ACK => self.acked_proposal(link, packet.zxid, ctx),
                 PacketKind::REQUEST
                 | PacketKind::REVALIDATE
                 | PacketKind::PING
@@ -275,8 +275,8 @@ impl Leader {
                     let zxid = packet.zxid;
                     ctx.out.push(Output::Forwarded(link, packet));
                     // A PING without a zxid is not a ping response. It only reports live sessions.
-                    if kind == PacketKind::PING && zxid != NO_ZXID {
-                        self.received(link, Zxid(zxid), ctx.now);
+                    if kind == PacketKind::PING && zxid != Zxid::NONE {
+                        self.received(link, zxid, ctx.now);
                         self.heartbeat_response(link, ctx);
                         self.ping_answered(link, ctx);
                     }

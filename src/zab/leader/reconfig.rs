@@ -44,8 +44,8 @@ impl Leader {
 
     /// Assigns a version to the initial, operator-written configuration.
     pub(super) fn number_first_config(&mut self, ctx: &mut Ctx<'_>) {
-        if ctx.configs.last_seen().version == 0 {
-            let version = Zxid::new(self.epoch, 0).0;
+        if ctx.configs.last_seen().version == Zxid::ZERO {
+            let version = Zxid::new(self.epoch, 0);
             let numbered = Membership {
                 version,
                 ..ctx.configs.committed().clone()
@@ -80,7 +80,7 @@ impl Leader {
             since: ctx.now,
         });
         ctx.configs.commit(config, ctx.disk, ctx.out);
-        let txn = self.proposals.between(Zxid(at.0 - 1), at).next().cloned();
+        let txn = self.proposals.between(at.previous(), at).next().cloned();
         let bytes = txn.map(|txn| txn.bytes).unwrap_or_default();
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
         for link in links_where(&self.links, half_way) {
@@ -95,7 +95,7 @@ impl Leader {
                 } else {
                     (PacketKind::COMMITANDACTIVATE, &[][..])
                 };
-                let packet = QuorumPacket::with_designated_leader(kind, at.0, designated.0, bytes);
+                let packet = QuorumPacket::with_designated_leader(kind, at, designated, bytes);
                 ctx.out.push(Output::Send(*link, packet));
             }
         }
@@ -168,7 +168,7 @@ impl Leader {
         if stays(self.id, ctx.configs.committed(), config) {
             return self.id;
         }
-        let acked = |id: ServerId| self.acked(id).unwrap_or(Zxid(-1));
+        let acked = |id: ServerId| self.acked(id).unwrap_or(Zxid::NONE);
         let voters = config.voters().map(|voter| voter.id);
         let others = voters.filter(|id| *id != self.id && acked(*id) >= at);
         others.max_by_key(|id| acked(*id)).unwrap_or(self.id)

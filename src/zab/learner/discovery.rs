@@ -22,7 +22,7 @@ impl Learner {
         self.heard_at = ctx.now;
         self.phase = Phase::Greeting;
         let info = LearnerInfo {
-            serverid: ctx.config.id.0,
+            serverid: ctx.config.id,
             protocol_version: PROTOCOL_VERSION,
             config_version: ctx.configs.committed().version,
         };
@@ -32,7 +32,7 @@ impl Learner {
             PacketKind::FOLLOWERINFO
         };
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
-        let greeting = QuorumPacket::with_data(kind, accepted.0, info.encode());
+        let greeting = QuorumPacket::with_data(kind, accepted, info.encode());
         let mut trailer = ctx.disk.trailer();
         trailer.takes_early_commits =
             ctx.config.early_commits && !self.is_observer && !ctx.config.serves_observers;
@@ -55,12 +55,12 @@ impl Learner {
             return Err(End::LookLater(identity::belongs_to(self.leader, other)));
         }
         self.is_upstream_ferrokeeper = packet.trailer().is_some();
-        let epoch = Zxid(packet.zxid).epoch();
+        let epoch = packet.zxid.epoch();
         let accepted = ctx.disk.accepted_epoch();
         if epoch < accepted {
             return Err(End::LookLater(format!(
                 "the leader proposes epoch {}, but acceptedEpoch is {}",
-                epoch.0, accepted.0
+                epoch, accepted
             )));
         }
         if epoch > accepted {
@@ -89,11 +89,15 @@ impl Learner {
         let is_from_backup = ctx.disk.is_from_backup(last);
         let prefers_snapshot = self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup;
         self.wants_snapshot = ctx.disk.may_have_lost_data() || (prefers_snapshot && !may_count);
-        let last = if self.wants_snapshot { Zxid(-1) } else { last };
+        let last = if self.wants_snapshot {
+            Zxid::NONE
+        } else {
+            last
+        };
         self.phase = Phase::Asking(epoch);
         ctx.send(
             link,
-            QuorumPacket::with_number(PacketKind::ACKEPOCH, last.0, current),
+            QuorumPacket::with_number(PacketKind::ACKEPOCH, last, current),
         );
     }
 }
@@ -106,7 +110,7 @@ pub(super) fn begin_sync(
     packet: &QuorumPacket,
     ctx: &mut Ctx<'_>,
 ) -> Result<Phase, End> {
-    let zxid = Zxid(packet.zxid);
+    let zxid = packet.zxid;
     let last = ctx.disk.log().last();
     tracing::info!(
         "the leader sends {} to zxid {zxid}, this server is at {last}",
@@ -114,7 +118,7 @@ pub(super) fn begin_sync(
     );
     match packet.kind {
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
-            return End::look(format!("invalid SNAP zxid {zxid} in epoch {}", epoch.0));
+            return End::look(format!("invalid SNAP zxid {zxid} in epoch {epoch}"));
         }
         PacketKind::SNAP => {
             ctx.disk.receive_snapshot(link, ctx.out);

@@ -1,6 +1,6 @@
 //! The learner's heartbeats: when the [`Monitor`] applies. See [`crate::heartbeat`].
 
-use base::ids::{LinkId, Zxid};
+use base::ids::LinkId;
 use base::time::PeerTime;
 use proto::additions::lease::Lease;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -18,12 +18,12 @@ impl Learner {
         let is_lease = packet.kind == PacketKind::LEASE;
         let lease = is_lease.then(|| Lease::from_packet(packet)).flatten();
         let is_ping = packet.kind == PacketKind::PING && matches!(self.phase, Phase::Serving(_));
-        let pinged = Zxid(packet.zxid);
+        let pinged = packet.zxid;
         let last = ctx.disk.log().last();
         let is_ahead =
             is_ping && self.is_upstream_ferrokeeper && pinged.counter() != 0 && pinged > last;
         if is_ahead {
-            packet.zxid = last.0;
+            packet.zxid = last;
         }
         if let Some(monitor) = &mut self.monitor {
             monitor.heard(ctx);

@@ -139,10 +139,10 @@ impl Learner {
                 sync.unacked.push_back(zxid);
                 take(txn, sync.epoch, ctx)
             }
-            PacketKind::COMMIT => sync.commit(Zxid(packet.zxid), ctx),
+            PacketKind::COMMIT => sync.commit(packet.zxid, ctx),
             PacketKind::INFORM => {
                 let txn = txn_of(&packet)?;
-                take(txn, sync.epoch, ctx).and_then(|()| sync.commit(Zxid(packet.zxid), ctx))
+                take(txn, sync.epoch, ctx).and_then(|()| sync.commit(packet.zxid, ctx))
             }
             PacketKind::COMMITANDACTIVATE | PacketKind::INFORMANDACTIVATE => {
                 return End::look("the ensemble was reconfigured during sync");
@@ -173,7 +173,7 @@ impl Learner {
         let Phase::Syncing(sync) = &mut self.phase else {
             return packet_out_of_place(packet, "not syncing");
         };
-        if Zxid(packet.zxid) != Zxid::new(sync.epoch, 0) {
+        if packet.zxid != Zxid::new(sync.epoch, 0) {
             return End::look("NEWLEADER of another epoch");
         }
         let text = packet.data_or_empty();
@@ -212,7 +212,7 @@ impl Learner {
         // commits. The initial configuration has no transaction, and one from an earlier epoch became active with this
         // epoch.
         let is_settled = |config: &Membership| {
-            let version = Zxid(config.version);
+            let version = config.version;
             version.epoch() < epoch || version.counter() == 0 || version <= sync.committed
         };
         if let Some(config) = sync.config.filter(is_settled) {
@@ -252,7 +252,7 @@ impl Learner {
 
 impl Comparison {
     pub(super) fn take(&mut self, packet: QuorumPacket, ctx: &Ctx<'_>) {
-        let zxid = Zxid(packet.zxid);
+        let zxid = packet.zxid;
         let is_history = matches!(packet.kind, PacketKind::PROPOSAL | PacketKind::INFORM);
         if is_history && ctx.disk.log().contains(zxid) {
             self.common = Some(zxid);

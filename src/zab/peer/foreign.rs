@@ -80,8 +80,8 @@ impl Peer {
         self.foreign.remove(&from);
         // A notification that is not foreign shows that the server with this id is no clone.
         self.end_abstention_if(|server, _| server == from, now, out);
-        if self.is_foreign(ServerId(said.leader)) {
-            said.leader = Vote::NOBODY.0;
+        if self.is_foreign(said.leader) {
+            said.leader = Vote::NOBODY;
         }
         Ok(!is_refusal)
     }
@@ -93,10 +93,10 @@ impl Peer {
         };
         Notification {
             state: PeerState::Looking,
-            leader: Vote::NOBODY.0,
-            zxid: Vote::NO_HISTORY.0,
+            leader: Vote::NOBODY,
+            zxid: Vote::NO_HISTORY,
             election_epoch: 0,
-            peer_epoch: Vote::NO_EPOCH.0,
+            peer_epoch: Vote::NO_EPOCH,
             version: Notification::VERSION,
             config: Some(bytes::Bytes::new()),
             trailer: Some(Box::new(trailer)),

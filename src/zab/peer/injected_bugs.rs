@@ -4,7 +4,7 @@
 use base::ids::{LinkId, Zxid};
 use base::injected_bug::InjectedBug;
 use base::time::PeerTime;
-use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::{Peer, Role};
 use crate::role::simple;
@@ -20,7 +20,7 @@ impl Peer {
     ) {
         let out = &mut Vec::new();
         let arrived = match &input {
-            Input::Packet(link, packet) => Some((*link, packet.kind, Zxid(packet.zxid))),
+            Input::Packet(link, packet) => Some((*link, packet.kind, packet.zxid)),
             _ => None,
         };
         let serves = self.serving().is_some();
@@ -95,7 +95,7 @@ impl Peer {
             }
             // Any packet after SNAP means that the snapshot is complete.
             (InjectedBug::SnapshotInPart, PacketKind::SNAP) => {
-                let next = QuorumPacket::new(PacketKind::PING, NO_ZXID);
+                let next = QuorumPacket::new(PacketKind::PING, Zxid::NONE);
                 self.step_correctly(now, Input::Packet(link, next), out);
             }
             _ => {}

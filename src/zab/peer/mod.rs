@@ -151,7 +151,7 @@ impl Peer {
             status: Status::Looking,
             lost: None,
             last_end: None,
-            accepted_elsewhere: Epoch(0),
+            accepted_elsewhere: Epoch::ZERO,
             stepped_down: None,
             deserted: 0,
             attempts: 0,
@@ -419,7 +419,7 @@ impl Peer {
         self.election.set_configs(committed, newer);
     }
 
-    fn config_versions(&self) -> (i64, i64) {
+    fn config_versions(&self) -> (Zxid, Zxid) {
         let configs = &self.configs;
         (configs.committed().version, configs.last_seen().version)
     }
@@ -606,9 +606,9 @@ impl Peer {
             disk.write(Write::CurrentEpoch(last), out);
             return false;
         }
-        let accepted = disk.accepted_epoch().0;
+        let accepted = disk.accepted_epoch();
         self.role = Role::Stopped;
-        let last = last.0;
+
         out.push(Output::Stop(format!(
             "the log ends in epoch {last}, and no epoch above {accepted} was accepted"
         )));

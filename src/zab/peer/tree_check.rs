@@ -160,7 +160,7 @@ impl Peer {
         let Some(upstream) = self.upstream() else {
             return self.count_digests(now, out);
         };
-        let response = TreeCheck::Response(digest).to_packet(zxid.0);
+        let response = TreeCheck::Response(digest).to_packet(zxid);
         out.push(Output::Send(upstream, response));
         self.apply_tally(now, out)
     }
@@ -172,7 +172,7 @@ impl Peer {
         packet: &QuorumPacket,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
-        let zxid = Zxid(packet.zxid);
+        let zxid = packet.zxid;
         let is_from_upstream = self.upstream() == Some(link);
         let is_not_passed =
             |committed: Zxid| committed <= zxid && committed.epoch() == zxid.epoch();
@@ -279,7 +279,7 @@ impl Peer {
 
     fn send_to_learners(&self, check: TreeCheck, zxid: Zxid, out: &mut Vec<Output>) {
         let links = self.synced_ferrokeepers().into_keys();
-        out.extend(links.map(|link| Output::Send(link, check.to_packet(zxid.0))));
+        out.extend(links.map(|link| Output::Send(link, check.to_packet(zxid))));
     }
 
     pub(super) fn synced_ferrokeepers(&self) -> BTreeMap<LinkId, ServerId> {

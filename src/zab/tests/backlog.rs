@@ -44,7 +44,7 @@ fn commit(script: &mut Script, counter: u32) {
             script.up(PacketKind::COMMIT, zxid);
         }
         _ => {
-            let inform = QuorumPacket::with_data(PacketKind::INFORM, zxid.0, txn(zxid).bytes);
+            let inform = QuorumPacket::with_data(PacketKind::INFORM, zxid, txn(zxid).bytes);
             script.step(Input::Packet(UP, inform));
         }
     }

@@ -377,7 +377,7 @@ impl Cluster {
                         .unwrap()
                         .snapshots
                         .insert(other, tree);
-                    self.send(link, QuorumPacket::new(PacketKind::SNAP, of.0));
+                    self.send(link, QuorumPacket::new(PacketKind::SNAP, of));
                     self.push(id, Channel::Here, Input::SentSnapshot(link, of));
                 }
             }
@@ -469,12 +469,12 @@ impl Cluster {
             .iter()
             .filter(|txn| txn.zxid > after && txn.zxid <= up_to)
         {
-            let with = |kind| QuorumPacket::with_data(kind, txn.zxid.0, txn.bytes.clone());
+            let with = |kind| QuorumPacket::with_data(kind, txn.zxid, txn.bytes.clone());
             match form {
                 HistoryForm::Inform => self.send(link, with(PacketKind::INFORM)),
                 HistoryForm::Committed => {
                     self.send(link, with(PacketKind::PROPOSAL));
-                    self.send(link, QuorumPacket::new(PacketKind::COMMIT, txn.zxid.0));
+                    self.send(link, QuorumPacket::new(PacketKind::COMMIT, txn.zxid));
                 }
             }
         }

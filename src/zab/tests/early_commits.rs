@@ -54,7 +54,7 @@ fn followers_commit_while_the_disk_of_the_leader_stalls() {
 fn reconfiguration_is_not_committed_early() {
     let mut script = leading();
     let mut config = members(3, 1);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     script.step(Input::Propose(vec![reconfig_txn(z(2, 1), &config)]));
     script.propose([z(2, 2)]);
     assert_eq!(script.persist_all(), NONE);

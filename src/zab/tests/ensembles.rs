@@ -244,7 +244,7 @@ fn an_idle_ensemble_stays_as_it_is() {
 fn the_first_configuration_gets_the_epoch_as_its_version() {
     let cluster = running(3, 0);
     for node in cluster.nodes.values() {
-        assert_eq!(node.store.committed.version, z(1, 0).0);
+        assert_eq!(node.store.committed.version, z(1, 0));
     }
 }
 
@@ -257,7 +257,7 @@ fn reconfigure(cluster: &mut Cluster, mut config: Membership) {
         .last()
         .max(Zxid::new(epoch, 0))
         .next();
-    config.version = zxid.0;
+    config.version = zxid;
     let txn = reconfig_txn(zxid, &config);
     cluster.input(leader, Input::Propose(vec![txn]));
 }
@@ -275,7 +275,7 @@ fn server_joins_as_non_voter_and_becomes_voter() {
     cluster.until_served_by(&[1, 2, 3, 4]);
     for node in cluster.nodes.values() {
         assert!(node.store.committed.is_voter(ServerId(4)));
-        assert_eq!(node.store.committed.version, z(1, 3).0);
+        assert_eq!(node.store.committed.version, z(1, 3));
     }
     cluster.commit(1);
     cluster.crash(1);

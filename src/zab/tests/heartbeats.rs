@@ -333,11 +333,11 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     script.up(PacketKind::PING, z(2, 0));
     script.step(lease(1));
     let info = LearnerInfo {
-        serverid: 4,
+        serverid: ServerId(4),
         protocol_version: PROTOCOL_VERSION,
-        config_version: 0,
+        config_version: Zxid::ZERO,
     };
-    let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, info.encode());
+    let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, Zxid::ZERO, info.encode());
     script.step(Input::Accepted(OBSERVER));
     script.step(Input::Packet(
         OBSERVER,

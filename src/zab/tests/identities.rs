@@ -38,12 +38,11 @@ fn vote(from: i64, leader: i64, text: &str) -> Input {
 
 fn greet(script: &mut Script, id: i64, accepted: i64, text: &str) -> Vec<String> {
     let info = LearnerInfo {
-        serverid: id,
+        serverid: ServerId(id),
         protocol_version: PROTOCOL_VERSION,
-        config_version: 0,
+        config_version: Zxid::ZERO,
     };
-    let greeting =
-        QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(accepted, 0).0, info.encode());
+    let greeting = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(accepted, 0), info.encode());
     let link = LinkId(id as u64);
     script.step(Input::Accepted(link));
     script.step(Input::Packet(link, greeting.with_trailer(&trailer(text))))
@@ -170,7 +169,7 @@ fn foreign_greeting_does_not_depose_the_leader() {
 fn learner_promises_nothing_to_a_foreign_leader() {
     let mut script = Script::following(disk(OURS));
     script.step(Input::Connected(ServerId(2), UP));
-    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, z(50, 0).0, PROTOCOL_VERSION);
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, z(50, 0), PROTOCOL_VERSION);
     let out = script.step(Input::Packet(UP, info.with_trailer(&trailer(OTHERS))));
     assert_eq!(out, ["foreign 2", "9 close", "became Looking"]);
 }

@@ -1,6 +1,6 @@
 //! Rules for leaders, one per test. Learner N is on link N, and learner 4 is an observer.
 
-use proto::quorum::{NO_ZXID, PacketKind};
+use proto::quorum::PacketKind;
 
 use super::script::*;
 use super::*;
@@ -448,7 +448,7 @@ fn a_sync_is_answered_when_a_quorum_still_follows() {
 fn session_report_does_not_count_as_ping_response() {
     let mut script = Script::leading_two(used(3, 3));
     assert_eq!(script.step(Input::SyncHere(z(2, 0))).len(), 2);
-    let out = script.from(1, PacketKind::PING, Zxid(NO_ZXID));
+    let out = script.from(1, PacketKind::PING, Zxid::NONE);
     assert_eq!(out, ["1 upward PING"]);
     let out = script.from(1, PacketKind::PING, z(2, 0));
     assert_eq!(out, ["1 upward PING", "synced here"]);
@@ -678,16 +678,19 @@ fn invalid_learner_info_is_rejected() {
             protocol_version,
             config_version,
         };
-        QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, info.encode())
+        QuorumPacket::with_data(PacketKind::FOLLOWERINFO, Zxid::ZERO, info.encode())
     };
     let cases = [
-        ("an old protocol", greeting(1, 1, 0)),
-        ("a newer configuration", greeting(1, 0x10000, 1)),
-        ("my number", greeting(3, 0x10000, 0)),
+        ("an old protocol", greeting(ServerId(1), 1, Zxid::ZERO)),
+        (
+            "a newer configuration",
+            greeting(ServerId(1), 0x10000, Zxid(1)),
+        ),
+        ("my number", greeting(ServerId(3), 0x10000, Zxid::ZERO)),
         ("no greeting", packet(PacketKind::ACK, Zxid::ZERO)),
         (
             "half a greeting",
-            QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, vec![1, 2, 3]),
+            QuorumPacket::with_data(PacketKind::FOLLOWERINFO, Zxid::ZERO, vec![1, 2, 3]),
         ),
     ];
     for (name, greeting) in cases {
@@ -706,11 +709,11 @@ fn connect_again() -> (Script, Vec<String>) {
     let mut script = Script::leading_two(used(3, 3));
     script.step(Input::Accepted(LinkId(7)));
     let info = proto::quorum::LearnerInfo {
-        serverid: 1,
+        serverid: ServerId(1),
         protocol_version: 0x10000,
-        config_version: 0,
+        config_version: Zxid::ZERO,
     };
-    let greeting = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(2, 0).0, info.encode());
+    let greeting = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(2, 0), info.encode());
     let out = script.step(Input::Packet(LinkId(7), greeting));
     (script, out)
 }

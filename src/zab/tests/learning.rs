@@ -10,7 +10,7 @@ const NONE: [&str; 0] = [];
 const LOOKING: [&str; 2] = ["9 close", "became Looking"];
 
 fn leader_info(epoch: i64) -> QuorumPacket {
-    QuorumPacket::with_number(PacketKind::LEADERINFO, z(epoch, 0).0, 0x10000)
+    QuorumPacket::with_number(PacketKind::LEADERINFO, z(epoch, 0), 0x10000)
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn uncommitted_proposals_from_sync_are_acked_after_uptodate() {
     script.up_proposal(z(1, 5));
     script.up(PacketKind::NEWLEADER, z(2, 0));
     script.persist_all();
-    let up_to_date = Input::Packet(UP, QuorumPacket::new(PacketKind::UPTODATE, -1));
+    let up_to_date = Input::Packet(UP, QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)));
     let expected = ["deliver 1.4", "9 <- ACK 2.0", "serve 2", "9 <- ACK 1.5"];
     assert_eq!(script.step(up_to_date), expected);
 }
@@ -112,7 +112,7 @@ fn zookeeper_4394_commit_may_follow_newleader() {
     script.persist_all();
     let out = script.step(Input::Packet(
         UP,
-        QuorumPacket::new(PacketKind::UPTODATE, -1),
+        QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)),
     ));
     assert_eq!(
         out,
@@ -127,9 +127,9 @@ fn uptodate_does_not_activate_uncommitted_config() {
         let mut script = Script::asking(used(3, 3), 2);
         script.up(PacketKind::DIFF, z(1, 3));
         let mut config = members(3, 1);
-        config.version = version.0;
+        config.version = version;
         let text = config.to_string().into_bytes();
-        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, z(2, 0).0, text);
+        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, z(2, 0), text);
         script.step(Input::Packet(UP, packet));
         script.persist_all();
         script.up(PacketKind::UPTODATE, Zxid(-1));
@@ -257,7 +257,7 @@ fn server_without_its_tree_neither_votes_nor_delivers() {
     script.now += millis(60_000);
     script.peer.step(script.now, reloaded, &mut out);
     let is_vote =
-        |output: &Output| matches!(output, Output::Notify(_, vote) if vote.zxid == z(1, 5).0);
+        |output: &Output| matches!(output, Output::Notify(_, vote) if vote.zxid == z(1, 5));
     assert!(out.iter().any(is_vote), "{out:?}");
     assert_eq!(script.step(Input::WasCommitted(z(1, 4))), ["deliver 1.4"]);
 }
@@ -282,7 +282,7 @@ fn snapshot_does_not_discard_entries_shared_with_leader() {
     assert_eq!(script.persist_all(), ["9 <- ACK 3.0"]);
     let out = script.step(Input::Packet(
         UP,
-        QuorumPacket::new(PacketKind::UPTODATE, -1),
+        QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)),
     ));
     assert_eq!(out, ["deliver 2.1", "9 <- ACK 3.0", "serve 3"]);
 }
@@ -325,7 +325,7 @@ fn txns_already_in_snapshot_are_ignored() {
     assert_eq!(script.persist_all(), ["9 <- ACK 2.0"]);
     let out = script.step(Input::Packet(
         UP,
-        QuorumPacket::new(PacketKind::UPTODATE, -1),
+        QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)),
     ));
     assert_eq!(out, ["deliver 1.10", "9 <- ACK 2.0", "serve 2"]);
 }
@@ -343,7 +343,7 @@ fn zookeeper_4925_what_came_in_the_synchronisation_is_in_the_log() {
     script.persist_all();
     script.step(Input::Packet(
         UP,
-        QuorumPacket::new(PacketKind::UPTODATE, -1),
+        QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)),
     ));
     script.up_proposal(z(2, 1));
     assert_eq!(script.peer.log().count_after(z(1, 3)), 3);
@@ -364,7 +364,7 @@ fn zookeeper_4712_no_election_before_the_disk_is_done() {
     let Some(Output::Notify(_, vote)) = out.first() else {
         panic!("{out:?}");
     };
-    assert_eq!((vote.zxid, vote.peer_epoch), (z(2, 1).0, 2));
+    assert_eq!((vote.zxid, vote.peer_epoch), (z(2, 1), Epoch(2)));
 }
 
 #[test]
@@ -579,7 +579,7 @@ fn a_server_that_may_have_lost_data_does_not_vote_and_gets_a_snapshot() {
     let zxids: Vec<i64> = out
         .iter()
         .filter_map(|output| match output {
-            Output::Notify(_, vote) => Some(vote.zxid),
+            Output::Notify(_, vote) => Some(vote.zxid.0),
             _ => None,
         })
         .collect();
@@ -720,13 +720,13 @@ fn an_observer_is_informed_and_acknowledges_nothing() {
     script.up_proposal(z(1, 4));
     script.up(PacketKind::COMMIT, z(1, 4));
     let inform =
-        |zxid| QuorumPacket::with_data(PacketKind::INFORM, z(1, zxid).0, txn(z(1, zxid)).bytes);
+        |zxid| QuorumPacket::with_data(PacketKind::INFORM, z(1, zxid), txn(z(1, zxid)).bytes);
     assert_eq!(script.step(Input::Packet(UP, inform(5))), ["write log 1.5"]);
     script.up(PacketKind::NEWLEADER, z(2, 0));
     assert_eq!(script.persist_all(), ["9 <- ACK 2.0"]);
     let out = script.step(Input::Packet(
         UP,
-        QuorumPacket::new(PacketKind::UPTODATE, -1),
+        QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)),
     ));
     assert_eq!(out, ["deliver 1.5", "9 <- ACK 2.0", "serve 2"]);
     assert_eq!(
@@ -754,31 +754,39 @@ fn an_observer_pauses_before_it_looks_again() {
 fn config_is_stored_on_proposal_and_activated_on_commit() {
     let mut script = Script::serving(used(3, 3));
     let mut config = members(3, 1);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     let txn = reconfig_txn(z(2, 1), &config);
-    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1).0, txn.bytes);
+    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1), txn.bytes);
     let out = script.step(Input::Packet(UP, proposal));
     assert_eq!(out, ["write seen 2.1", "write log 2.1"]);
-    assert_eq!(script.peer.last_seen_config().version, z(2, 1).0);
+    assert_eq!(script.peer.last_seen_config().version, z(2, 1));
     script.persist_all();
-    let activate =
-        QuorumPacket::with_designated_leader(PacketKind::COMMITANDACTIVATE, z(2, 1).0, 2, &[]);
+    let activate = QuorumPacket::with_designated_leader(
+        PacketKind::COMMITANDACTIVATE,
+        z(2, 1),
+        ServerId(2),
+        &[],
+    );
     let out = script.step(Input::Packet(UP, activate));
     assert_eq!(out, ["deliver 2.1", "write config 2.1"]);
-    assert_eq!(script.peer.committed_config().version, z(2, 1).0);
+    assert_eq!(script.peer.committed_config().version, z(2, 1));
 }
 
 #[test]
 fn a_configuration_with_another_leader_ends_the_role_and_names_the_next() {
     let mut script = Script::serving(used(3, 3));
     let mut config = members(3, 1);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     let txn = reconfig_txn(z(2, 1), &config);
-    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1).0, txn.bytes);
+    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1), txn.bytes);
     script.step(Input::Packet(UP, proposal));
     script.persist_all();
-    let activate =
-        QuorumPacket::with_designated_leader(PacketKind::COMMITANDACTIVATE, z(2, 1).0, 3, &[]);
+    let activate = QuorumPacket::with_designated_leader(
+        PacketKind::COMMITANDACTIVATE,
+        z(2, 1),
+        ServerId(3),
+        &[],
+    );
     let out = script.step(Input::Packet(UP, activate));
     assert_eq!(
         out,
@@ -801,7 +809,7 @@ fn the_vote_that_brings_a_newer_configuration_counts() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
     script.tick();
     let mut newer = members(3, 1);
-    newer.version = z(1, 3).0;
+    newer.version = z(1, 3);
     let vote = Notification {
         config: Some(newer.to_string().into()),
         ..said(PeerState::Looking, 3, z(1, 3), 1)
@@ -813,7 +821,7 @@ fn the_vote_that_brings_a_newer_configuration_counts() {
 }
 
 fn very_long_proposal(zxid: Zxid) -> Input {
-    let packet = QuorumPacket::with_data(PacketKind::PROPOSAL, zxid.0, vec![0; 17 << 20]);
+    let packet = QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, vec![0; 17 << 20]);
     Input::Packet(UP, packet)
 }
 

@@ -309,7 +309,7 @@ fn reconfiguration_forgets_removed_members_and_notes_added_ones() {
         let zxid = Zxid(cluster.peer(4).log().last().0 + 1);
         let mut config = members(4, 0);
         config.servers.retain(|id, _| Some(id.0) != without);
-        config.version = zxid.0;
+        config.version = zxid;
         cluster.input(4, Input::Propose(vec![reconfig_txn(zxid, &config)]));
         cluster.pass(millis(20_000));
     };
@@ -373,7 +373,7 @@ fn all_voters_include_an_observer_that_a_proposed_configuration_promotes() {
     cluster.wipe(3);
     let survivor = &mut cluster.nodes.get_mut(&1).unwrap().store;
     let mut proposed = members(3, 0);
-    proposed.version = survivor.log.last().unwrap().zxid.0;
+    proposed.version = survivor.log.last().unwrap().zxid;
     survivor.last_seen = Some(proposed);
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3]);

@@ -20,6 +20,7 @@ mod script;
 mod tree_check;
 mod yielding;
 
+use base::ids::SessionId;
 use base::time::PeerTime;
 use bytes::Bytes;
 
@@ -83,9 +84,9 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
 pub(super) fn reconfig_txn(zxid: Zxid, config: &Membership) -> Txn {
     use proto::txn::{SetDataTxn, TxnHeader};
     let header = TxnHeader {
-        client_id: 1,
+        client_id: SessionId(1),
         cxid: 2,
-        zxid: zxid.0,
+        zxid: zxid,
         time: 3,
         op: proto::OpCode::RECONFIG,
     };

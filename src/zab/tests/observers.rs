@@ -117,7 +117,7 @@ fn observers_are_accepted_once_earlier_proposals_are_readable_from_log() {
     script.up(PacketKind::NEWLEADER, z(2, 0));
     script.persist_all();
     script.up_proposal(z(1, 4));
-    let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+    let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
     script.step(Input::Packet(UP, up_to_date));
     assert_eq!(script.step(Input::Accepted(LinkId(4))), ["4 close"]);
     script.persist();
@@ -194,11 +194,11 @@ fn duplicate_id_of_live_observer_is_rejected() {
         let mut script = with_observer();
         script.step(Input::Accepted(LinkId(7)));
         let info = proto::quorum::LearnerInfo {
-            serverid: 4,
+            serverid: ServerId(4),
             protocol_version: proto::quorum::PROTOCOL_VERSION,
-            config_version: 0,
+            config_version: Zxid::ZERO,
         };
-        let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, info.encode());
+        let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, Zxid::ZERO, info.encode());
         assert_eq!(script.step(Input::Packet(LinkId(7), greeting)), NONE);
         script.pass(millis(500));
         if is_alive {
@@ -226,12 +226,16 @@ fn observer_disconnect_does_not_affect_follower() {
 /// The leader commits a new configuration with (2, 1).
 fn activate(script: &mut Script) -> Vec<String> {
     let mut config = members(3, 1);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     let txn = reconfig_txn(z(2, 1), &config);
-    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1).0, txn.bytes.clone());
+    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1), txn.bytes.clone());
     script.step(Input::Packet(UP, proposal));
-    let commit =
-        QuorumPacket::with_designated_leader(PacketKind::COMMITANDACTIVATE, z(2, 1).0, 2, &[]);
+    let commit = QuorumPacket::with_designated_leader(
+        PacketKind::COMMITANDACTIVATE,
+        z(2, 1),
+        ServerId(2),
+        &[],
+    );
     script.step(Input::Packet(UP, commit))
 }
 
@@ -259,13 +263,13 @@ fn observer_joining_during_reconfig_is_disconnected() {
 fn joining_observer_gets_committed_config() {
     let mut script = master();
     let mut config = members(2, 1);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     let txn = reconfig_txn(z(2, 1), &config);
-    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1).0, txn.bytes);
+    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1), txn.bytes);
     script.step(Input::Packet(UP, proposal));
     assert_eq!(script.peer.last_seen_config().version, config.version);
     script.greet(4, 1);
-    let promise = QuorumPacket::with_number(PacketKind::ACKEPOCH, z(1, 3).0, 1);
+    let promise = QuorumPacket::with_number(PacketKind::ACKEPOCH, z(1, 3), 1);
     let mut out = Vec::new();
     let input = Input::Packet(LinkId(4), promise);
     script.peer.step(script.now, input, &mut out);

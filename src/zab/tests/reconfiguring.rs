@@ -13,17 +13,17 @@ fn growing() -> Script {
     for id in [4, 5] {
         script.step(Input::Accepted(LinkId(id)));
         let info = proto::quorum::LearnerInfo {
-            serverid: id as i64,
+            serverid: ServerId(id as i64),
             protocol_version: 0x10000,
-            config_version: 0,
+            config_version: Zxid::ZERO,
         };
-        let info = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, info.encode());
+        let info = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, Zxid::ZERO, info.encode());
         script.step(Input::Packet(LinkId(id), info));
         script.ack_epoch(id as i64, 1, z(1, 3));
         script.from(id as i64, PacketKind::ACK, z(2, 0));
     }
     let mut config = members(5, 0);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     let out = script.step(Input::Propose(vec![
         reconfig_txn(z(2, 1), &config),
         txn(z(2, 2)),
@@ -95,13 +95,16 @@ fn old_member_reconnecting_with_new_config_is_not_awaited() {
             protocol_version: 0x10000,
             config_version,
         };
-        let info = QuorumPacket::with_data(PacketKind::OBSERVERINFO, z(2, 0).0, info.encode());
+        let info = QuorumPacket::with_data(PacketKind::OBSERVERINFO, z(2, 0), info.encode());
         let out = script.step(Input::Packet(LinkId(7), info));
         out.contains(&"deliver 2.2".to_owned())
     };
-    assert!(delivers(1, z(2, 1).0));
-    assert!(!delivers(1, z(2, 0).0), "it does not know of the commit");
-    assert!(!delivers(6, z(2, 1).0), "it is no old member");
+    assert!(delivers(ServerId(1), z(2, 1)));
+    assert!(
+        !delivers(ServerId(1), z(2, 0)),
+        "it does not know of the commit"
+    );
+    assert!(!delivers(ServerId(6), z(2, 1)), "it is no old member");
 }
 
 /// Old members that observe through a follower never reconnect to the leader.
@@ -148,7 +151,7 @@ fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
 fn outgoing_leader_applies_commits_before_handover() {
     let mut script = Script::leading_two(used(3, 3));
     let mut config = members(2, 0);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     script.step(Input::Propose(vec![reconfig_txn(z(2, 1), &config)]));
     script.from(1, PacketKind::ACK, z(2, 1));
     let out = script.from(2, PacketKind::ACK, z(2, 1));
@@ -181,12 +184,12 @@ fn learner_joining_during_reconfig_gets_committed_config() {
     let mut script = Script::leading_two(used(3, 3));
     let in_force = script.peer.committed_config().clone();
     let mut config = members(2, 0);
-    config.version = z(2, 1).0;
+    config.version = z(2, 1);
     script.step(Input::Propose(vec![reconfig_txn(z(2, 1), &config)]));
     assert_eq!(script.peer.last_seen_config(), &config);
     script.greet(4, 1);
     let mut out = Vec::new();
-    let ack = QuorumPacket::with_number(PacketKind::ACKEPOCH, z(1, 3).0, 1);
+    let ack = QuorumPacket::with_number(PacketKind::ACKEPOCH, z(1, 3), 1);
     script
         .peer
         .step(script.now, Input::Packet(LinkId(4), ack), &mut out);
@@ -205,7 +208,7 @@ fn promoted_observer_counts_towards_new_quorum() {
     let mut newer = members(3, 0);
     newer.servers = members(5, 0).servers;
     newer.servers.retain(|id, _| id.0 > 2 && id.0 < 5);
-    newer.version = z(1, 3).0;
+    newer.version = z(1, 3);
     config.last_seen = Some(newer);
     let mut script = Script::elected_with(config, used(3, 2), &[1, 2, 4]);
     for id in [1, 2, 4] {
@@ -229,7 +232,7 @@ fn a_configuration_from_the_election_is_durable_before_the_learner_dials() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
     script.tick();
     let mut newer = members(3, 1);
-    newer.version = z(1, 3).0;
+    newer.version = z(1, 3);
     let mut out = Vec::new();
     for (id, state) in [(2, PeerState::Leading), (3, PeerState::Following)] {
         let mut notification = said(state, 2, z(1, 3), 1);

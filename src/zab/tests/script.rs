@@ -51,20 +51,20 @@ pub(super) fn used(last: u32, delivered: u32) -> Durable {
 }
 
 pub(super) fn packet(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
-    QuorumPacket::new(kind, zxid.0)
+    QuorumPacket::new(kind, zxid)
 }
 
 pub(super) fn proposal(zxid: Zxid) -> QuorumPacket {
-    QuorumPacket::with_data(PacketKind::PROPOSAL, zxid.0, txn(zxid).bytes)
+    QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, txn(zxid).bytes)
 }
 
 pub(super) fn said(state: PeerState, leader: i64, zxid: Zxid, peer_epoch: i64) -> Notification {
     Notification {
         state,
-        leader,
-        zxid: zxid.0,
+        leader: ServerId(leader),
+        zxid: zxid,
         election_epoch: 1,
-        peer_epoch,
+        peer_epoch: Epoch(peer_epoch),
         version: 2,
         config: None,
         trailer: None,
@@ -116,7 +116,7 @@ impl Script {
     pub(super) fn ask(&mut self, epoch: i64) {
         self.step(Input::Connected(ServerId(2), UP));
         let number = PROTOCOL_VERSION;
-        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, z(epoch, 0).0, number);
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, z(epoch, 0), number);
         self.step(Input::Packet(UP, info));
         self.persist_all();
     }
@@ -135,7 +135,7 @@ impl Script {
         self.persist_all();
         let out = self.step(Input::Packet(
             UP,
-            QuorumPacket::new(PacketKind::UPTODATE, -1),
+            QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1)),
         ));
         assert!(out.iter().any(|line| line == "serve 2"), "{out:?}");
     }
@@ -192,16 +192,16 @@ impl Script {
     pub(super) fn greet(&mut self, id: i64, accepted: i64) -> Vec<String> {
         self.step(Input::Accepted(LinkId(id as u64)));
         let info = LearnerInfo {
-            serverid: id,
+            serverid: ServerId(id),
             protocol_version: PROTOCOL_VERSION,
-            config_version: 0,
+            config_version: Zxid::ZERO,
         };
         let kind = if id > 3 {
             PacketKind::OBSERVERINFO
         } else {
             PacketKind::FOLLOWERINFO
         };
-        let mut info = QuorumPacket::with_data(kind, z(accepted, 0).0, info.encode());
+        let mut info = QuorumPacket::with_data(kind, z(accepted, 0), info.encode());
         if self.takes_early_commits.contains(&id) {
             info = info.with_trailer(&Trailer::decode("identity=7\nearly-commits=true").unwrap());
         }
@@ -209,7 +209,7 @@ impl Script {
     }
 
     pub(super) fn ack_epoch(&mut self, id: i64, current: i64, last: Zxid) -> Vec<String> {
-        let ack = QuorumPacket::with_number(PacketKind::ACKEPOCH, last.0, current as i32);
+        let ack = QuorumPacket::with_number(PacketKind::ACKEPOCH, last, current as i32);
         self.step(Input::Packet(LinkId(id as u64), ack))
     }
 
@@ -294,7 +294,7 @@ fn line(output: &Output) -> Option<String> {
                 }
                 PacketKind::TREECHECK => {
                     let check = TreeCheck::from_packet(packet).unwrap();
-                    return Some(format!("{} <- {check:?} {}", link.0, zxid(packet.zxid)));
+                    return Some(format!("{} <- {check:?} {}", link.0, zxid(packet.zxid.0)));
                 }
                 _ => String::new(),
             };
@@ -302,7 +302,7 @@ fn line(output: &Output) -> Option<String> {
                 "{} <- {} {}{number}",
                 link.0,
                 packet.kind,
-                zxid(packet.zxid)
+                zxid(packet.zxid.0)
             )
         }
         Output::SendHistory {
@@ -330,8 +330,8 @@ fn line(output: &Output) -> Option<String> {
             Mark::Truncate(to) => format!("write cut {}", zxid(to.0)),
             Mark::Snapshot(of) => format!("write snapshot {}", zxid(of.0)),
             Mark::DropSnapshot(link) => format!("{} drop snapshot", link.0),
-            Mark::SeenConfig(version) => format!("write seen {}", zxid(version)),
-            Mark::CommittedConfig(version) => format!("write config {}", zxid(version)),
+            Mark::SeenConfig(version) => format!("write seen {}", zxid(version.0)),
+            Mark::CommittedConfig(version) => format!("write config {}", zxid(version.0)),
             Mark::Record => "write record".to_owned(),
         },
         Output::Deliver(to) => format!("deliver {}", zxid(to.0)),

@@ -20,7 +20,7 @@ fn sweep(script: &mut Script, may_repair: bool) -> Vec<String> {
 }
 
 fn receive(script: &mut Script, link: LinkId, check: TreeCheck) -> Vec<String> {
-    script.step(Input::Packet(link, check.to_packet(start().0)))
+    script.step(Input::Packet(link, check.to_packet(start())))
 }
 
 /// Server 3 leads in epoch 2. Of the followers 1 and 2, those in `ferrokeepers` have sent a trailer.
@@ -29,12 +29,12 @@ fn leading(ferrokeepers: &[i64]) -> Script {
     for id in [1, 2] {
         let link = LinkId(id as u64);
         let info = LearnerInfo {
-            serverid: id,
+            serverid: ServerId(id),
             protocol_version: PROTOCOL_VERSION,
-            config_version: 0,
+            config_version: Zxid::ZERO,
         };
         let mut greeting =
-            QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(1, 0).0, info.encode());
+            QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(1, 0), info.encode());
         if ferrokeepers.contains(&id) {
             greeting = greeting.with_trailer(&Trailer::default());
         }
@@ -111,7 +111,7 @@ fn learner_measures_between_the_same_commits_as_the_leader() {
         NONE,
         "another zxid"
     );
-    let request = Input::Packet(UP, TreeCheck::Request.to_packet(z(2, 1).0));
+    let request = Input::Packet(UP, TreeCheck::Request.to_packet(z(2, 1)));
     assert_eq!(script.step(request), ["measure 2.1"]);
     assert_eq!(script.up(PacketKind::COMMIT, z(2, 2)), ["deliver 2.2"]);
 }
@@ -123,7 +123,7 @@ fn partner_measures_at_an_early_commit_that_is_not_durable_yet() {
     script.up_proposal(z(2, 1));
     script.up_proposal(z(2, 2));
     script.up(PacketKind::EARLYCOMMIT, z(2, 1));
-    script.step(Input::Packet(UP, TreeCheck::Request.to_packet(z(2, 1).0)));
+    script.step(Input::Packet(UP, TreeCheck::Request.to_packet(z(2, 1))));
     script.up(PacketKind::EARLYCOMMIT, z(2, 2));
     script.writes.clear();
     let out = script.step(Input::Persisted(Mark::Log(z(2, 2))));
@@ -183,7 +183,7 @@ fn wrong_learner_takes_a_snapshot_and_serves_again() {
         "{out:?}"
     );
     script.step(Input::Connected(ServerId(2), UP));
-    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, start().0, PROTOCOL_VERSION);
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, start(), PROTOCOL_VERSION);
     assert_eq!(
         script.step(Input::Packet(UP, info)),
         ["9 <- ACKEPOCH -1 -1"]

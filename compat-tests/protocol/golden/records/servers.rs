@@ -1,5 +1,6 @@
 //! Messages between servers encode to the same bytes as in Java.
 
+use base::ids::{Epoch, ServerId, Zxid};
 use bytes::BytesMut;
 use proto::election::{Greeting, GreetingVersion, Notification, PeerState};
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -31,7 +32,7 @@ fn quorum_packets() {
         let schema: SchemaPacket = fill::record("QuorumPacket", &mut source);
         let expected = QuorumPacket {
             kind: PacketKind(schema.kind),
-            zxid: schema.zxid,
+            zxid: Zxid(schema.zxid),
             data: schema
                 .data
                 .into_inner()
@@ -67,7 +68,7 @@ fn greetings() {
                 vec![first, "[0:0:0:0:0:0:0:1]:3889".to_owned()],
             ),
         };
-        let server_id = words[2].parse().unwrap();
+        let server_id = ServerId(words[2].parse().unwrap());
         let expected = Greeting {
             server_id,
             addresses,
@@ -87,10 +88,10 @@ fn greetings() {
 fn notifications() {
     let current = Notification {
         state: PeerState::Following,
-        leader: 3,
-        zxid: 0x2_0000_0005,
+        leader: ServerId(3),
+        zxid: Zxid(0x2_0000_0005),
         election_epoch: 9,
-        peer_epoch: 4,
+        peer_epoch: Epoch(4),
         version: Notification::VERSION,
         config: Some("server.1=h:1:2:participant\nversion=0".into()),
         trailer: None,
@@ -109,10 +110,10 @@ fn notifications() {
             },
             _ => Notification {
                 state: PeerState::Looking,
-                leader: i64::MIN,
-                zxid: i64::MIN,
+                leader: ServerId(i64::MIN),
+                zxid: Zxid(i64::MIN),
                 election_epoch: 1,
-                peer_epoch: i64::MIN,
+                peer_epoch: Epoch(i64::MIN),
                 config: Some("".into()),
                 ..current.clone()
             },

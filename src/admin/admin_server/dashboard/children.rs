@@ -7,6 +7,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::ids::Zxid;
 use base::time_slice::TimeSlice;
 use datatree::tree::first_names::FirstNames;
 use datatree::tree::{Node, NodeId, Tree, path};
@@ -32,7 +33,7 @@ struct Search {
     first: FirstNames,
     found: i64,
     /// The last name of the previous chunk, and that child's czxid: a recreated child has a different position.
-    seen: Option<(String, i64)>,
+    seen: Option<(String, Zxid)>,
 }
 
 impl Search {
@@ -106,7 +107,7 @@ fn look(
                 tree.siblings_after(seen.filter(|seen| tree.node(*seen).czxid == *czxid)?)
             }
         };
-        let mut czxid = 0;
+        let mut czxid = Zxid::ZERO;
         let mut piece = piece(rest.by_ref().map(|(_, child)| {
             czxid = child.czxid;
             child.name()

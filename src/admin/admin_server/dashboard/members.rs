@@ -278,7 +278,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     out["verdict"] = json!({ "health": verdict.health, "summary": verdict.summary });
     let shown = members.iter().map(|view| {
         let mut one = json!({
-            "id": view.id.0,
+            "id": view.id,
             "self": view.is_self,
             "voter": view.is_voter,
             "host": view.host,

@@ -32,7 +32,7 @@ use serde_json::{Value, json};
 use view_request::ViewRequest;
 
 use super::auth;
-use super::response::{HTML, error, hex, json};
+use super::response::{HTML, error, json};
 use crate::ensemble::responses::{Members, NoResponse};
 use crate::events::{self, Period, Timeline};
 use crate::report::Role;
@@ -369,16 +369,17 @@ fn node(asked: &ViewRequest) -> Value {
     }
     let providers = &asked.status.pipeline.rules().providers;
     let stat = tree.stat(node);
+    // Ids are strings, because JavaScript numbers would lose precision.
     let stat = json!({
-        "czxid": hex(stat.czxid),
-        "mzxid": hex(stat.mzxid),
-        "pzxid": hex(stat.pzxid),
+        "czxid": stat.czxid.to_string(),
+        "mzxid": stat.mzxid.to_string(),
+        "pzxid": stat.pzxid.to_string(),
         "ctime": stat.ctime,
         "mtime": stat.mtime,
         "version": stat.version,
         "cversion": stat.cversion,
         "aversion": stat.aversion,
-        "ephemeral_owner": hex(stat.ephemeral_owner),
+        "ephemeral_owner": format!("{:#x}", stat.ephemeral_owner),
         "data_length": stat.data_length,
         "children": stat.num_children,
     });
@@ -436,7 +437,7 @@ fn transactions(asked: &ViewRequest) -> Value {
     let shows_paths = asked.may_operate();
     let applied = status.pipeline.tree().applied_zxid();
     let epoch_begin = Zxid::new(applied.epoch(), 1);
-    let from = (applied.0 - TXNS_MAX + 1).max(epoch_begin.0);
+    let from = Zxid(applied.0 - TXNS_MAX + 1).max(epoch_begin);
     let mut all = Vec::new();
     let mut reader = status.log.read_from(from);
     while let Ok(Some((zxid, bytes))) = reader.next() {
@@ -444,13 +445,13 @@ fn transactions(asked: &ViewRequest) -> Value {
         let Ok(header) = jute::read::<TxnHeader>(&mut body) else {
             break;
         };
-        if zxid > applied.0 || all.len() as i64 >= TXNS_MAX {
+        if zxid > applied || all.len() as i64 >= TXNS_MAX {
             break;
         }
         let mut one = json!({
-            "zxid": hex(zxid),
+            "zxid": zxid.to_string(),
             "time": header.time,
-            "session": hex(header.client_id),
+            "session": header.client_id.to_string(),
             "op": header.op.0,
             "bytes": bytes.len(),
         });

@@ -83,7 +83,7 @@ impl Request {
 async fn ask(status: Arc<Status>, member: Member, request: Request) -> Result<Vec<u8>, AskError> {
     member.check_not_java()?;
     member.report?;
-    let other = member.id.filter(|id| id.0 != status.server_id());
+    let other = member.id.filter(|id| *id != status.server_id());
     let response = match status.member.as_ref().zip(other) {
         Some((peer, id)) => {
             let request = crate::json::encode(request);

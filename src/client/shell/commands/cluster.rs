@@ -1,5 +1,6 @@
 //! The `config`, `reconfig` and `version` commands.
 
+use base::ids::Zxid;
 use proto::ErrorCode;
 use serde_json::{Value, json};
 
@@ -68,9 +69,9 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
         return Err(call.wrong());
     }
     let version = match given.value("v") {
-        None => -1,
-        Some(text) => i64::from_str_radix(text, 16)
-            .map_err(|_| Failed::new("-v must be followed by a long (configuration version)"))?,
+        None => Zxid::NONE,
+        Some(text) => Zxid::from_hex(text)
+            .ok_or_else(|| Failed::new("-v must be followed by a long (configuration version)"))?,
     };
     if whole && parts {
         return Err(Failed::new(

@@ -128,8 +128,8 @@ pub(crate) fn check(
 /// Whether a stat has the expected values; -1 matches any value.
 fn matches(stat: &Stat, expected: &Stat) -> bool {
     let is = |value: i64, expected: i64| expected == -1 || value == expected;
-    is(stat.czxid, expected.czxid)
-        && is(stat.mzxid, expected.mzxid)
+    is(stat.czxid.0, expected.czxid.0)
+        && is(stat.mzxid.0, expected.mzxid.0)
         && is(stat.ctime, expected.ctime)
         && is(stat.mtime, expected.mtime)
         && is(stat.version.into(), expected.version.into())
@@ -138,7 +138,7 @@ fn matches(stat: &Stat, expected: &Stat) -> bool {
         && is(stat.ephemeral_owner, expected.ephemeral_owner)
         && is(stat.data_length.into(), expected.data_length.into())
         && is(stat.num_children.into(), expected.num_children.into())
-        && is(stat.pzxid, expected.pzxid)
+        && is(stat.pzxid.0, expected.pzxid.0)
 }
 
 /// Transaction overhead: per deleted znode (excluding the path), and fixed.

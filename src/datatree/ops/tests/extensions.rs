@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use base::ids::Zxid;
 use base::time::WallTime;
 use proto::client::{CheckStatRequest, RemoveRecursiveRequest};
 use proto::{ErrorCode, Stat};
@@ -33,8 +34,8 @@ fn check_stat(path: &str, stat: Stat) -> Vec<u8> {
 }
 
 const ANY: Stat = Stat {
-    czxid: -1,
-    mzxid: -1,
+    czxid: Zxid(-1),
+    mzxid: Zxid(-1),
     ctime: -1,
     mtime: -1,
     version: -1,
@@ -43,7 +44,7 @@ const ANY: Stat = Stat {
     ephemeral_owner: -1,
     data_length: -1,
     num_children: -1,
-    pzxid: -1,
+    pzxid: Zxid(-1),
 };
 
 /// The error codes of a multi's operations, or the error of a single request.
@@ -73,7 +74,7 @@ impl Server {
             session_error: None,
             ephemeral_error: None,
             ids: &[],
-            zxid: self.zxid,
+            zxid: Zxid(self.zxid),
             time: WallTime::from_millis(1_700_000_000_000 + self.zxid),
             work_meter: Default::default(),
         };

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::ids::Zxid;
 use base::time::{WallTime, millis};
 use proto::client::{FilteredListRequest, GetChildrenRequest, GetDataRequest};
 use proto::txn::ErrorTxn;
@@ -25,7 +26,7 @@ fn submit_as(server: &mut Server, ids: &[auth::Id], op: OpCode, body: &[u8]) -> 
         session_error: None,
         ephemeral_error: None,
         ids,
-        zxid: server.zxid,
+        zxid: Zxid(server.zxid),
         time: WallTime::from_millis(5),
         work_meter: Default::default(),
     };
@@ -116,10 +117,10 @@ fn truncated_close_session_list_covers_every_parent() {
     server.apply(usize::MAX);
     server.submit(1, OpCode::CLOSE_SESSION, &[]);
     for id in server.tree.ephemerals_of(SessionId(1)).collect::<Vec<_>>() {
-        server.tree.delete(id, 0);
+        server.tree.delete(id, Zxid::ZERO);
     }
     server.apply(usize::MAX);
-    assert_eq!(server.tree.get("/z").unwrap().pzxid(), server.zxid);
+    assert_eq!(server.tree.get("/z").unwrap().pzxid(), Zxid(server.zxid));
     assert_eq!(server.tree.digest().unwrap().mismatches(), 0);
 }
 
@@ -595,7 +596,7 @@ fn listing_bytes_matches_encoded_listing() {
     }
     server.apply(usize::MAX);
     let tree = &mut server.tree;
-    tree.delete(tree.find("/d/gone").unwrap(), 9);
+    tree.delete(tree.find("/d/gone").unwrap(), Zxid(9));
     let id = tree.find("/d").unwrap();
     assert_eq!(tree.listing(id).unwrap().len(), tree.listing_bytes(id));
 }

@@ -9,7 +9,7 @@ mod memory;
 
 use std::collections::VecDeque;
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use jute::{Buffer, Text};
 use proptest::prelude::*;
@@ -69,7 +69,7 @@ impl Server {
             session_error: None,
             ephemeral_error: None,
             ids: &[],
-            zxid: self.zxid,
+            zxid: Zxid(self.zxid),
             time: WallTime::from_millis(1_700_000_000_000 + self.zxid),
             work_meter: Default::default(),
         };
@@ -391,7 +391,7 @@ mod reconfig {
                 session_error: self.session_error,
                 ephemeral_error: self.session_error,
                 ids: &self.ids,
-                zxid: server.zxid,
+                zxid: Zxid(server.zxid),
                 time: WallTime::from_millis(5),
                 work_meter: Default::default(),
             };
@@ -426,7 +426,7 @@ mod reconfig {
             joining_servers: None::<&str>.into(),
             leaving_servers: servers.into(),
             new_members: None::<&str>.into(),
-            cur_config_id: -1,
+            cur_config_id: Zxid(-1),
         }
     }
 
@@ -459,7 +459,7 @@ mod reconfig {
         let mut leader = Leader::new(false);
         // This request has every possible error. The test fixes them one at a time.
         let mut request = leaving("x");
-        request.cur_config_id = 7;
+        request.cur_config_id = Zxid(7);
         let pending = leader.members.take();
         leader.server.rules.reconfig_enabled = false;
         leader.session_error = Some(ErrorCode::SESSION_EXPIRED);
@@ -470,7 +470,7 @@ mod reconfig {
         assert_eq!(leader.code(&request), -6, "alone");
         leader.members = pending;
         let newer = Membership {
-            version: 0x1_0000_0003,
+            version: Zxid(0x1_0000_0003),
             ..three()
         };
         leader.members.as_mut().unwrap().propose(newer.clone());
@@ -509,7 +509,7 @@ mod reconfig {
         let all = ReconfigRequest {
             leaving_servers: None::<&str>.into(),
             new_members: "server.2=b:1:2,server.1=a:1:2:participant;3".into(),
-            cur_config_id: 0x1_0000_0005,
+            cur_config_id: Zxid(0x1_0000_0005),
             ..leaving("")
         };
         let text = leader.ask(&all).unwrap();
@@ -545,7 +545,7 @@ mod reconfig {
             session_error: None,
             ephemeral_error: None,
             ids: &ids,
-            zxid: server.zxid,
+            zxid: Zxid(server.zxid),
             time: WallTime::from_millis(5),
             work_meter: Default::default(),
         };

@@ -27,7 +27,7 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     for count in 0..150 {
         let write = requests::set(PATH, &[count; LARGE_BYTES], -1);
         let zxid = session.ask(OpCode::SET_DATA, write)?;
-        moments.extend([Target::Zxid(zxid.0), Target::Time(WallTime::now())].map(|at| (at, count)));
+        moments.extend([Target::Zxid(zxid), Target::Time(WallTime::now())].map(|at| (at, count)));
         threads::sleep(20 * MS);
         // First a long pause, in which the server could purge its log, and then many backups.
         if count >= 110 {

@@ -113,7 +113,7 @@ impl Session {
         session.send(&[session.greeting()])?;
         let frame = session.frame()?;
         let welcome: ConnectResponse<'_> = jute::from_slice(&frame)?;
-        session.id = SessionId(welcome.session_id);
+        session.id = welcome.session_id;
         session
             .passwords
             .insert(session.id, welcome.passwd.or_empty().to_vec());
@@ -172,7 +172,7 @@ impl Session {
     fn ask(&mut self, op: OpCode, body: Vec<u8>) -> Outcome<Zxid> {
         let response = self.try_ask(op, body)?;
         match response.err {
-            ErrorCode::OK => Ok(Zxid(response.zxid)),
+            ErrorCode::OK => Ok(response.zxid),
             error => Err(format!("{} gets {error} for {op}", self.name).into()),
         }
     }

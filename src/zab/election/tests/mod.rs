@@ -72,10 +72,10 @@ impl Server {
             Output::Notify(to, n) => (
                 to.0,
                 n.state,
-                n.leader,
-                n.zxid,
+                n.leader.0,
+                n.zxid.0,
                 n.election_epoch,
-                n.peer_epoch,
+                n.peer_epoch.0,
             ),
             other => panic!("{other:?}"),
         };
@@ -86,10 +86,10 @@ impl Server {
 fn told(state: PeerState, leader: i64, zxid: i64, round: i64, epoch: i64) -> Notification {
     Notification {
         state,
-        leader,
-        zxid,
+        leader: ServerId(leader),
+        zxid: Zxid(zxid),
         election_epoch: round,
-        peer_epoch: epoch,
+        peer_epoch: Epoch(epoch),
         version: Notification::VERSION,
         config: Some(three().to_string().into()),
         trailer: None,
