@@ -185,6 +185,14 @@ pub struct ConnId(pub u32);
 #[serde(transparent)]
 pub struct ServerId(pub i64);
 
+impl ServerId {
+    /// `1, 2, 3`.
+    pub fn list(ids: impl Iterator<Item = ServerId>) -> String {
+        let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
+        ids.join(", ")
+    }
+}
+
 impl fmt::Display for ServerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

@@ -3,6 +3,7 @@
 use base::ids::Zxid;
 use std::time::Duration;
 
+use datatree::tree::path::CONFIG;
 use jute::Text;
 use proto::additions::admin::{self, AdminCommand, AdminError};
 use proto::additions::hand_over::{HandOverRequest, HandOverResponse};
@@ -125,7 +126,6 @@ impl Client {
 
     /// The chroot does not apply to the config znode.
     pub fn get_config(&self, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
-        const CONFIG: &str = "/zookeeper/config";
         let response = self.read(OpCode::GET_DATA, CONFIG.into(), watch, data_and_stat);
         response.wait_at(CONFIG)
     }

@@ -12,9 +12,10 @@ use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use clap::Args;
 use config::Config;
+use datatree::auth::acl_without_hashes;
 use jute::{Text, from_slice};
+use proto::OpCode;
 use proto::txn::*;
-use proto::{Acl, OpCode};
 use serde_json::json;
 use storage::java::{self, JavaError};
 
@@ -384,7 +385,7 @@ fn change(op: OpCode, body: &[u8]) -> Result<Change, jute::Error> {
         }
         OpCode::SET_ACL => {
             let SetAclTxn { path, acl, version } = from_slice(body)?;
-            let acl = acl_text(&acl.unwrap_or_default());
+            let acl = acl_without_hashes(&acl.unwrap_or_default());
             told("setAcl", path, format!("version {version}, {acl}"))
         }
         OpCode::CHECK => {
@@ -400,27 +401,10 @@ fn change(op: OpCode, body: &[u8]) -> Result<Change, jute::Error> {
     })
 }
 
-/// `digest` ids contain password hashes, so show only the user name.
-fn acl_text(acl: &[Acl<'_>]) -> String {
-    let entry = |entry: &Acl<'_>| {
-        let scheme = entry.id.scheme.or_empty();
-        let id = entry.id.id.or_empty();
-        let id = match (scheme, id.split_once(':')) {
-            ("digest", Some((user, _))) => user,
-            _ => id,
-        };
-        format!(
-            "{scheme}:{id}:{}",
-            datatree::auth::perm::letters(entry.perms)
-        )
-    };
-    acl.iter().map(entry).collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use proto::Id;
+    use proto::{Acl, Id};
 
     use super::*;
 

@@ -93,6 +93,16 @@ impl Id {
     }
 }
 
+/// An ACL as logs may show it: `digest:bob:cdrwa,world:anyone:r`.
+pub fn acl_without_hashes(acl: &[proto::Acl<'_>]) -> String {
+    let entry = |entry: &proto::Acl<'_>| {
+        let scheme = entry.id.scheme.or_empty();
+        let id = without_hash(scheme, entry.id.id.or_empty());
+        format!("{scheme}:{id}:{}", perm::letters(entry.perms))
+    };
+    acl.iter().map(entry).collect::<Vec<_>>().join(",")
+}
+
 /// An id as logs may show it: a digest id loses the hash of its password.
 pub fn without_hash<'a>(scheme: &str, id: &'a str) -> &'a str {
     match scheme {

@@ -108,7 +108,7 @@ fn requester(ctx: &WriteContext<'_>) -> String {
 
 fn log_proposal(members: &Members, next: &Membership, requester: &str) {
     let last = members.last_seen();
-    let voters = |of: &Membership| list(of.voters().map(|voter| voter.id));
+    let voters = |of: &Membership| ServerId::list(of.voters().map(|voter| voter.id));
     tracing::info!(
         "reconfig by {requester} {}. Version {:x} has the voters {}, and version {:x} is proposed with the voters {}",
         change::describe(last, next),
@@ -118,19 +118,15 @@ fn log_proposal(members: &Members, next: &Membership, requester: &str) {
         voters(next),
     );
     let new_voters = next.voters().map(|voter| voter.id);
-    let absent =
-        list(new_voters.filter(|id| !last.servers.contains_key(id) && !members.is_synced(*id)));
+    let absent = ServerId::list(
+        new_voters.filter(|id| !last.servers.contains_key(id) && !members.is_synced(*id)),
+    );
     if !absent.is_empty() {
         tracing::warn!(
             "reconfig adds voters that do not follow the leader ({absent}), so the ensemble survives fewer failures: \
              start those servers, or undo the change with `ferrokeeper ensemble remove`"
         );
     }
-}
-
-fn list(ids: impl Iterator<Item = ServerId>) -> String {
-    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
-    ids.join(", ")
 }
 
 fn next_members(

@@ -430,10 +430,6 @@ impl Tree {
         }
     }
 
-    pub fn extended_types(&self) -> bool {
-        self.extended_types
-    }
-
     pub fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = NodeId> + '_ {
         let owned = self.ephemerals.get(&session);
         owned.into_iter().flat_map(|owned| &owned.nodes).copied()

@@ -12,14 +12,14 @@ use std::sync::{Arc, OnceLock};
 
 use base::ids::SessionId;
 use base::locks::Mutex;
-use datatree::auth::{Id, perm, without_hash};
+use datatree::auth::{Id, acl_without_hashes, without_hash};
 use datatree::ops::{self, Applied, Write};
 use jute::Text;
+use proto::OpCode;
 use proto::client::{
     CheckStatRequest, CreateRequest, DeleteRequest, MultiHeader, RemoveRecursiveRequest,
     SetAclRequest, SetDataRequest,
 };
-use proto::{Acl, OpCode};
 
 use crate::admin::AdminRequest;
 use crate::connection::client::Client;
@@ -345,7 +345,7 @@ impl Asked {
             }
             OpCode::SET_ACL => {
                 let request: SetAclRequest<'_> = jute::read(body).ok()?;
-                let acl = request.acl.as_deref().map(acl_text);
+                let acl = request.acl.as_deref().map(acl_without_hashes);
                 Asked {
                     acl,
                     ..asked("setAcl", &request.path)
@@ -446,20 +446,10 @@ fn create_mode(flags: i32) -> Option<&'static str> {
     modes.get(usize::try_from(flags).ok()?).copied()
 }
 
-fn acl_text(acl: &[Acl<'_>]) -> String {
-    let entry = |entry: &Acl<'_>| {
-        let scheme = entry.id.scheme.or_empty();
-        let id = entry.id.id.or_empty();
-        let id = without_hash(scheme, id);
-        format!("{scheme}:{id}:{}", perm::letters(entry.perms))
-    };
-    acl.iter().map(entry).collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use proto::ErrorCode;
+    use proto::{Acl, ErrorCode};
 
     use super::*;
 

@@ -73,14 +73,13 @@ impl Monitor {
 fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
     match exclusion {
         Exclusion::Outnumbered(servers) => {
-            let servers: Vec<String> = servers.iter().map(ServerId::to_string).collect();
             format!(
                 "this server has the data of ensemble {own}, and these voters have other data: {}. This server stays \
                  out and keeps its data. Check the addresses and the data directories. If the other voters have the \
                  right data, stop this server, run `ferrokeeper recover zoo.cfg --empty`, and \
                  start the server again. If this server has the right data, keep that data: see `ferrokeeper help \
                  recovery`",
-                servers.join(", ")
+                ServerId::list(servers.iter().copied())
             )
         }
         Exclusion::Superseded(server) => format!(

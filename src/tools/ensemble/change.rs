@@ -277,7 +277,7 @@ pub(super) fn check_member(membership: &Membership, id: ServerId) -> Result<(), 
     if membership.servers.contains_key(&id) {
         return Ok(());
     }
-    let ids = list(membership.servers.keys().copied());
+    let ids = ServerId::list(membership.servers.keys().copied());
     bail!("server {id} is not a member: the members are {ids}")
 }
 
@@ -291,15 +291,10 @@ pub(super) fn check_no_groups(membership: &Membership) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn list(ids: impl Iterator<Item = ServerId>) -> String {
-    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
-    ids.join(", ")
-}
-
 /// The voters after a change, and how many of them may fail.
 pub(super) fn describe_voters(membership: &Membership) -> String {
     let count = membership.voters().count();
-    let ids = list(membership.voters().map(|voter| voter.id));
+    let ids = ServerId::list(membership.voters().map(|voter| voter.id));
     let spare = count.saturating_sub(1) / 2;
     let advice = if count.is_multiple_of(2) {
         ". An odd number is better"

@@ -4,7 +4,7 @@ use base::ids::ServerId;
 use datatree::auth::digest::{self, Algorithm};
 use serde_json::{Value, json};
 
-use super::change::{Ensemble, list, may_reconfigure};
+use super::change::{Ensemble, may_reconfigure};
 use crate::digest::random_password;
 use crate::error::{Error, Result};
 
@@ -20,7 +20,7 @@ pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Error {
         steps(ensemble, &order).unwrap_or_else(|error| format!("cannot show the steps: {error}"));
     Error::failed(format!(
         "nothing was changed, because reconfiguration is off, or not known to be on, at these members: {}\n{steps}",
-        list(order.into_iter())
+        ServerId::list(order.into_iter())
     ))
 }
 
@@ -56,7 +56,7 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
          {settings}{notes}\
          # 2. Restart the members one at a time, in the order {}. After each, run `ferrokeeper ensemble --wait 5m`.\n\
          # 3. Run this command again.",
-        list(order.iter().copied())
+        ServerId::list(order.iter().copied())
     );
     if !ensemble.remote.output.is_json() {
         return Ok(text);

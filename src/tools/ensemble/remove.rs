@@ -92,8 +92,8 @@ fn check(
         bail!(
             "removing server {id} would leave no quorum: of the remaining voters ({}), these are down, lagging or \
              drained: {}. Bring them back, or remove them first",
-            change::list(voters()),
-            change::list(voters().filter(|id| !is_available(*id))),
+            ServerId::list(voters()),
+            ServerId::list(voters().filter(|id| !is_available(*id))),
         );
     }
     Ok(())

@@ -318,12 +318,11 @@ impl fmt::Display for Proposal {
             }
         }
         if let Some(kept) = &self.kept {
-            let ids: Vec<String> = kept.servers.keys().map(ServerId::to_string).collect();
             writeln!(
                 f,
                 "The only members will be {}. The others must not start again with their data: they could form a \
                  quorum of their own.",
-                ids.join(", ")
+                ServerId::list(kept.servers.keys().copied())
             )?;
         }
         Ok(())
