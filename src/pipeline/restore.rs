@@ -109,7 +109,7 @@ pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
             session_error: None,
             ephemeral_error: None,
             ids: &[],
-            zxid: zxid,
+            zxid,
             time: WallTime::now(),
             is_remote: true,
             members: None,

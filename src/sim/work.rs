@@ -95,7 +95,7 @@ impl Leader {
                 session_error: None,
                 ephemeral_error: None,
                 ids: &[Id::new("super", "")],
-                zxid: zxid,
+                zxid,
                 time,
                 work_meter: Default::default(),
             };

@@ -91,7 +91,7 @@ pub(crate) fn entries(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let of_java = golden("log").remove(0);
     let mut linked = of_java.clone();
-    linked[8..HEADER_BYTES].copy_from_slice(&(BEFORE + 1).to_be_bytes());
+    linked[8..HEADER_BYTES].copy_from_slice(&BEFORE.next().0.to_be_bytes());
     let with_tails = |whole: Vec<u8>| {
         let interrupted = whole[..SECTOR_BYTES].to_vec();
         let padded = [&whole[..], &[0; SECTOR_BYTES]].concat();

@@ -1,5 +1,6 @@
 //! However a stream is chunked, it yields the same quorum packets, and no payload makes a decoder panic.
 
+use base::ids::Zxid;
 use bytes::BytesMut;
 use proto::additions::hand_over::HandOverMessage;
 use proto::additions::lease::{Lease, SessionUpdate};
@@ -61,11 +62,11 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         .chain(PacketKind::ADDED)
         .map(|(kind, _)| *kind);
     let mut packets: Vec<_> = kinds
-        .map(|kind| QuorumPacket::with_data(kind, 1, vec![1; 24]))
+        .map(|kind| QuorumPacket::with_data(kind, Zxid(1), vec![1; 24]))
         .collect();
     packets.extend([
-        QuorumPacket::new(PacketKind::PING, 1).with_trailer(&crate::election::trailer()),
-        TreeCheck::Request.to_packet(1),
+        QuorumPacket::new(PacketKind::PING, Zxid(1)).with_trailer(&crate::election::trailer()),
+        TreeCheck::Request.to_packet(Zxid(1)),
         SessionUpdate::default().to_packet(),
     ]);
     let seed = |packet: &QuorumPacket| {

@@ -54,7 +54,7 @@ fn describe(pipeline: &Pipeline, client: &Client) -> Option<TopConnection> {
     let (ephemerals, _) = pipeline.tree().ephemerals_size(session);
     Some(TopConnection {
         address: client.remote.to_string(),
-        session: session,
+        session,
         users: users(&client.ids()),
         received: client.stats.received.load(Ordering::Relaxed) as i64,
         queued: client.queued() as i64,

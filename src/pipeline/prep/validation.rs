@@ -123,7 +123,7 @@ impl Prep {
             session_error: request.session_error,
             ephemeral_error: request.ephemeral_error,
             ids: request.ids,
-            zxid: zxid,
+            zxid,
             time,
             is_remote: request.is_remote,
             members: self.members.as_mut(),

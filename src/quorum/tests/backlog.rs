@@ -176,7 +176,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data);
     let session_id = SESSION;
     let question = Touch {
-        session_id: session_id,
+        session_id,
         timeout_ms: 4000,
     };
     new.say(revalidate(Touch::encode_all(&[question]))).await;
@@ -184,7 +184,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     old.flood(&member, 80, is_heard).await;
     let answer = Revalidated {
-        session_id: session_id,
+        session_id,
         is_valid: true,
     };
     follower.say(&[revalidate(answer.encode())]).await;

@@ -605,7 +605,7 @@ fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
     let header = TxnHeader {
         client_id: SessionId::NONE,
         cxid: 0,
-        zxid: zxid,
+        zxid,
         time: 0,
         op: OpCode::RECONFIG,
     };

@@ -132,7 +132,7 @@ impl LogFile {
         };
         self.offset = start + len as u64 + 1;
         Ok(Some(Entry {
-            zxid: zxid,
+            zxid,
             checksum,
             offset,
             end: self.offset,

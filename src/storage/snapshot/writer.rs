@@ -73,7 +73,7 @@ impl SnapshotWriter {
 
     fn new(tree: &Tree, form: Form) -> SnapshotWriter {
         let sessions = tree.sessions().map(|(id, timeout)| SessionRecord {
-            id: id,
+            id,
             timeout_ms: timeout.millis_i32(),
         });
         let mut acls: Vec<(u32, AclList)> =

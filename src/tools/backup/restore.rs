@@ -112,7 +112,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     Ok(Plan {
         base,
         segments,
-        up_to: up_to,
+        up_to,
     })
 }
 

@@ -86,7 +86,7 @@ pub(super) fn reconfig_txn(zxid: Zxid, config: &Membership) -> Txn {
     let header = TxnHeader {
         client_id: SessionId(1),
         cxid: 2,
-        zxid: zxid,
+        zxid,
         time: 3,
         op: proto::OpCode::RECONFIG,
     };

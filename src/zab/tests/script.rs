@@ -62,7 +62,7 @@ pub(super) fn said(state: PeerState, leader: i64, zxid: Zxid, peer_epoch: i64) -
     Notification {
         state,
         leader: ServerId(leader),
-        zxid: zxid,
+        zxid,
         election_epoch: 1,
         peer_epoch: Epoch(peer_epoch),
         version: 2,
