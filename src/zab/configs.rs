@@ -61,10 +61,6 @@ impl Configs {
         self.newer.as_ref().map(|newer| &newer.membership)
     }
 
-    pub(super) fn reconfig_enabled(&self) -> bool {
-        self.reconfig_enabled
-    }
-
     pub(super) fn quorum(&self) -> &Quorum {
         &self.committed.quorum
     }

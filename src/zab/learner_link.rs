@@ -18,12 +18,12 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{AsMillis, PeerTime};
 use proto::additions::identity::Trailer;
 use proto::additions::lease::{Lease, Lessee};
+use proto::membership::Membership;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
 use crate::role::{Ctx, simple};
-use crate::sync_plan::SyncPlan;
-use crate::{Heartbeat, LearnerStatus, Output, PeerConfig};
+use crate::{Heartbeat, HistoryForm, LearnerStatus, Output, PeerConfig};
 
 /// A learner is silent once this many heartbeat intervals pass without a response.
 const SILENT_INTERVALS: u32 = 4;
@@ -130,6 +130,48 @@ impl LearnerLink {
         ctx.send(link, self.stamped(packet, ctx.disk));
     }
 
+    /// Sends the transactions (after, up_to] from the log, if there are any. Returns the zxid after which the rest
+    /// has to come from memory.
+    pub(super) fn send_from_log(
+        &mut self,
+        link: LinkId,
+        after: Zxid,
+        up_to: Zxid,
+        form: HistoryForm,
+        ctx: &mut Ctx<'_>,
+    ) -> Zxid {
+        if after < up_to {
+            self.receiving += 1;
+            ctx.out.push(Output::SendHistory {
+                link,
+                after,
+                up_to,
+                form,
+            });
+        }
+        after.max(up_to)
+    }
+
+    /// The NEWLEADER for a learner that was sent everything up to `position`.
+    pub(super) fn new_leader(
+        &mut self,
+        epoch: Epoch,
+        config: &Membership,
+        position: Zxid,
+        disk: &Disk,
+    ) -> QuorumPacket {
+        self.phase = Phase::Syncing {
+            position,
+            by_snapshot: self.phase == Phase::Receiving,
+        };
+        let zxid = Zxid::new(epoch, 0);
+        let config = config.to_string().into_bytes();
+        self.stamped(
+            QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config),
+            disk,
+        )
+    }
+
     /// A first LEASE announces the heartbeats, so that the learner never serves without knowing of them.
     pub(super) fn send_up_to_date(
         &mut self,
@@ -179,7 +221,7 @@ impl LearnerLink {
     }
 
     /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer only after a change.
-    pub(super) fn stamped(&mut self, packet: QuorumPacket, disk: &Disk) -> QuorumPacket {
+    fn stamped(&mut self, packet: QuorumPacket, disk: &Disk) -> QuorumPacket {
         let is_known = packet.kind == PacketKind::PING && self.record_sent == disk.record_changes();
         if self.trailer.is_none() || is_known {
             return packet;
@@ -307,10 +349,6 @@ pub(super) struct IdConflict {
     pub(super) is_rejected: bool,
 }
 
-impl IdConflict {
-    pub(super) const WHY: &str = "another server with its id is running: two have the same myid";
-}
-
 /// A server that reconnects has usually lost its older connection. But if the older connection shows activity, two
 /// servers have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
 pub(super) fn decided_id_conflicts(
@@ -368,43 +406,4 @@ pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), St
         return Err("its configuration is newer than this server's".to_owned());
     }
     Ok(())
-}
-
-/// Sends DIFF, TRUNC or the snapshot. Returns the zxid after which the learner needs transactions, or `None` for a
-/// snapshot, whose zxid is only known once it has been sent.
-///
-/// Only observers are throttled, because all other learners are needed. Corresponds to Java's `LearnerSyncThrottler`.
-pub(super) fn open_sync(
-    links: &mut Links,
-    link: LinkId,
-    plan: SyncPlan,
-    end: Zxid,
-    ctx: &mut Ctx<'_>,
-) -> Result<Option<Zxid>, String> {
-    let with_snapshot = plan == SyncPlan::Snap;
-    let (name, max) = if with_snapshot {
-        ("snapshots", ctx.config.snapshot_syncs_max)
-    } else {
-        ("transactions", ctx.config.diff_syncs_max)
-    };
-    let under_way = syncs_under_way(links, with_snapshot);
-    let learner = links.get_mut(&link).expect("the plan is for this learner");
-    if learner.is_observer && under_way >= max {
-        return Err(format!(
-            "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
-        ));
-    }
-    tracing::info!("{learner} joins, and {}", plan.told(end));
-    let (packet, after) = match plan {
-        SyncPlan::Diff { after } => (simple(PacketKind::DIFF, end), after),
-        SyncPlan::Trunc { to } => (simple(PacketKind::TRUNC, to), to),
-        SyncPlan::Snap => {
-            learner.phase = Phase::Receiving;
-            learner.receiving = 1;
-            ctx.out.push(Output::SendSnapshot(link));
-            return Ok(None);
-        }
-    };
-    ctx.send(link, packet);
-    Ok(Some(after))
 }

@@ -76,7 +76,7 @@ pub(super) fn activate(
     let Some(config) = config else {
         return End::look("a configuration was activated that was not proposed here");
     };
-    if !ctx.configs.reconfig_enabled() {
+    if !ctx.config.reconfig_enabled {
         return Ok(());
     }
     let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);

@@ -22,6 +22,7 @@ pub mod identity;
 mod leader;
 mod learner;
 mod learner_link;
+mod learner_master;
 mod learning;
 mod log_shape;
 mod observer;

@@ -10,16 +10,14 @@
 //! - NEWLEADER carries the committed configuration, not a proposed one.
 //! - There is no packet queue: transactions that are no longer in memory are read from the log.
 
-use std::collections::BTreeMap;
-
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
 use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
 use crate::learner_link::{
-    IdConflict, LearnerLink, Phase, check_versions, decided_id_conflicts, links_where, of_server,
-    open_sync, syncs_under_way,
+    LearnerLink, Links, Phase, check_versions, decided_id_conflicts, links_where,
 };
+use crate::learner_master::{CloseReason, LearnerMaster};
 use crate::proposals::Proposals;
 use crate::role::{Ctx, simple};
 use crate::{HistoryForm, LearnerStatus, Output, Txn, identity};
@@ -27,7 +25,7 @@ use crate::{HistoryForm, LearnerStatus, Output, Txn, identity};
 #[derive(Debug)]
 pub(super) struct ObserverMaster {
     epoch: Epoch,
-    links: BTreeMap<LinkId, LearnerLink>,
+    links: Links,
     /// Proposals received since the observer master started. Each is kept until it has been forwarded and can be read
     /// from the log.
     recent: Proposals,
@@ -44,15 +42,13 @@ pub(super) struct ObserverMaster {
     anonymous: i64,
 }
 
-type CloseReason = String;
-
 impl ObserverMaster {
     /// Called when the follower starts serving.
     pub(super) fn new(epoch: Epoch, ctx: &Ctx<'_>) -> ObserverMaster {
         let last = ctx.disk.log().last();
         ObserverMaster {
             epoch,
-            links: BTreeMap::new(),
+            links: Links::new(),
             recent: Proposals::after(last),
             recent_after: last,
             told: ctx.disk.committed(),
@@ -68,17 +64,6 @@ impl ObserverMaster {
         next_heartbeat.fold(self.next_pass, PeerTime::min)
     }
 
-    pub(super) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
-        self.links.iter().map(|(link, observer)| LearnerStatus {
-            is_observer: true,
-            ..observer.status(*link, self.told)
-        })
-    }
-
-    pub(super) fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
-        syncs_under_way(&self.links, with_snapshot)
-    }
-
     pub(super) fn accepted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         // Proposals from before the observer master started can only be read from the log.
         if ctx.disk.durable() < self.recent_after {
@@ -86,21 +71,6 @@ impl ObserverMaster {
         } else {
             self.links.insert(link, LearnerLink::new(ctx.now));
         }
-    }
-
-    pub(super) fn down(&mut self, link: LinkId) {
-        self.links.remove(&link);
-    }
-
-    pub(super) fn close(self, out: &mut Vec<Output>) {
-        out.extend(self.links.into_keys().map(Output::Close));
-    }
-
-    fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
-        if let Some(observer) = self.links.remove(&link) {
-            tracing::warn!("closing the connection to {observer}: {why}");
-        }
-        ctx.out.push(Output::Close(link));
     }
 
     /// Records a proposal from the leader that is being appended to the log.
@@ -156,7 +126,11 @@ impl ObserverMaster {
 
     /// Sends the transactions (after, up_to], reading from the log those that are no longer in memory.
     fn inform(&mut self, link: LinkId, after: Zxid, up_to: Zxid, ctx: &mut Ctx<'_>) {
-        let from_memory = self.send_from_log(link, after, up_to, HistoryForm::Inform, ctx);
+        let Some(observer) = self.links.get_mut(&link) else {
+            return;
+        };
+        let in_log = self.recent_after.min(up_to);
+        let from_memory = observer.send_from_log(link, after, in_log, HistoryForm::Inform, ctx);
         for txn in self.recent.between(from_memory, up_to) {
             let bytes = txn.bytes.clone();
             let packet = match self.activated.filter(|(zxid, _)| *zxid == txn.zxid) {
@@ -169,36 +143,6 @@ impl ObserverMaster {
                 None => QuorumPacket::with_data(PacketKind::INFORM, txn.zxid, bytes),
             };
             ctx.send(link, packet);
-        }
-    }
-
-    /// Sends the part of (after, up_to] that is not in memory. Returns where that part ends.
-    fn send_from_log(
-        &mut self,
-        link: LinkId,
-        after: Zxid,
-        up_to: Zxid,
-        form: HistoryForm,
-        ctx: &mut Ctx<'_>,
-    ) -> Zxid {
-        let end = self.recent_after.min(up_to);
-        if after < end {
-            ctx.out.push(Output::SendHistory {
-                link,
-                after,
-                up_to: end,
-                form,
-            });
-            if let Some(observer) = self.links.get_mut(&link) {
-                observer.receiving += 1;
-            }
-        }
-        after.max(end)
-    }
-
-    pub(super) fn heard(&mut self, link: LinkId, now: PeerTime) {
-        if let Some(observer) = self.links.get_mut(&link) {
-            observer.note_activity(now);
         }
     }
 
@@ -236,60 +180,6 @@ impl ObserverMaster {
         }
     }
 
-    fn greeted(
-        &mut self,
-        link: LinkId,
-        packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
-    ) -> Result<(), CloseReason> {
-        if packet.kind != PacketKind::OBSERVERINFO {
-            return Err(format!("{}: only observers are served here", packet.kind));
-        }
-        let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
-        let server = match info {
-            Some(info) => {
-                check_versions(&info, ctx)?;
-                info.serverid
-            }
-            None => {
-                self.anonymous -= 1;
-                ServerId(self.anonymous)
-            }
-        };
-        identity::check_greeting(link, server, packet, ctx)?;
-        if let Some((older, old)) = of_server(&self.links, server) {
-            if old.is_live()
-                && let Some(observer) = self.links.get_mut(&link)
-            {
-                observer.server = server;
-                observer.conflict_since = Some((ctx.now, packet.clone()));
-                return Ok(());
-            }
-            self.disconnect(older, "replaced by a new connection", ctx);
-        }
-        if let Some(observer) = self.links.get_mut(&link) {
-            observer.greeted(server, packet);
-            observer.send_leader_info(link, self.epoch, ctx);
-        }
-        Ok(())
-    }
-
-    /// Resolves conflicts where a new observer has the same server id as an older connection.
-    fn resolve_id_conflicts(&mut self, ctx: &mut Ctx<'_>) {
-        for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
-            if conflict.is_rejected {
-                self.disconnect(conflict.link, IdConflict::WHY, ctx);
-                continue;
-            }
-            if let Some(older) = conflict.older {
-                self.disconnect(older, "replaced by a new connection", ctx);
-            }
-            if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
-                self.disconnect(conflict.link, &why, ctx);
-            }
-        }
-    }
-
     /// Sends all committed transactions that the observer lacks, then NEWLEADER.
     fn promised(
         &mut self,
@@ -306,55 +196,7 @@ impl ObserverMaster {
             return Ok(());
         };
         let plan = ctx.plan_sync(observer, zxid, end);
-        if let Some(after) = open_sync(&mut self.links, link, plan, end, ctx)? {
-            self.complete_sync(link, after, false, ctx);
-        }
-        Ok(())
-    }
-
-    /// The snapshot was sent. The transactions committed since it started follow, as they would from a leader.
-    pub(super) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
-        let is_receiving = |observer: &&LearnerLink| observer.phase == Phase::Receiving;
-        if self.links.get(&link).filter(is_receiving).is_some() {
-            self.sent(link, ctx.now);
-            self.complete_sync(link, of, true, ctx);
-        }
-    }
-
-    /// Sends all transactions after `after`, then NEWLEADER.
-    fn complete_sync(&mut self, link: LinkId, after: Zxid, by_snapshot: bool, ctx: &mut Ctx<'_>) {
-        let end = self.told;
-        let form = HistoryForm::Committed;
-        let from_memory = self.send_from_log(link, after, end, form, ctx);
-        for txn in self.recent.between(from_memory, end) {
-            ctx.send_committed(link, txn, form);
-        }
-        // Java observers activate this configuration. One that is only proposed follows when it is committed.
-        let config = ctx.configs.committed().to_string().into_bytes();
-        let zxid = Zxid::new(self.epoch, 0);
-        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
-        if let Some(observer) = self.links.get_mut(&link) {
-            ctx.send(link, observer.stamped(packet, ctx.disk));
-            observer.phase = Phase::Syncing {
-                position: end,
-                by_snapshot,
-            };
-        }
-    }
-
-    /// The transfer is complete. The observer's timeout applies from now on.
-    pub(super) fn sent(&mut self, link: LinkId, now: PeerTime) {
-        if let Some(observer) = self.links.get_mut(&link) {
-            observer.sent(now);
-        }
-    }
-
-    pub(super) fn needs_log(&self) -> bool {
-        self.links.values().any(LearnerLink::needs_log)
-    }
-
-    pub(super) fn proposal_bytes(&self) -> usize {
-        self.recent.bytes()
+        self.open_sync(link, plan, end, ctx)
     }
 
     fn synced(
@@ -386,10 +228,10 @@ impl ObserverMaster {
             return;
         }
         self.next_pass = ctx.now + ctx.config.half_tick();
-        for link in links_where(&self.links, |one| one.is_silent(ctx.now, ctx.config)) {
-            self.disconnect(link, "read timed out", ctx);
+        self.disconnect_silent(ctx);
+        for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
+            self.resolve_id_conflict(&conflict, ctx);
         }
-        self.resolve_id_conflicts(ctx);
         self.ping(LearnerLink::is_pinged, ctx);
     }
 
@@ -407,6 +249,83 @@ impl ObserverMaster {
     fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut Ctx<'_>) {
         for (link, observer) in self.links.iter_mut().filter(|(_, observer)| whom(observer)) {
             observer.ping(*link, self.told, ctx);
+        }
+    }
+}
+
+impl LearnerMaster for ObserverMaster {
+    fn links(&self) -> &Links {
+        &self.links
+    }
+
+    fn links_mut(&mut self) -> &mut Links {
+        &mut self.links
+    }
+
+    fn learners(&self) -> Vec<LearnerStatus> {
+        let all = self.links.iter().map(|(link, observer)| LearnerStatus {
+            is_observer: true,
+            ..observer.status(*link, self.told)
+        });
+        all.collect()
+    }
+
+    fn proposal_bytes(&self) -> usize {
+        self.recent.bytes()
+    }
+
+    fn forget(&mut self, link: LinkId) {
+        self.links.remove(&link);
+    }
+
+    fn greeted(
+        &mut self,
+        link: LinkId,
+        packet: &QuorumPacket,
+        ctx: &mut Ctx<'_>,
+    ) -> Result<(), CloseReason> {
+        if packet.kind != PacketKind::OBSERVERINFO {
+            return Err(format!("{}: only observers are served here", packet.kind));
+        }
+        let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
+        let server = match info {
+            Some(info) => {
+                check_versions(&info, ctx)?;
+                info.serverid
+            }
+            None => {
+                self.anonymous -= 1;
+                ServerId(self.anonymous)
+            }
+        };
+        identity::check_greeting(link, server, packet, ctx)?;
+        if self.admit(link, server, packet, ctx)
+            && let Some(observer) = self.links.get_mut(&link)
+        {
+            observer.send_leader_info(link, self.epoch, ctx);
+        }
+        Ok(())
+    }
+
+    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>) {
+        let Some(observer) = self.links.get_mut(&link) else {
+            return;
+        };
+        let end = self.told;
+        let form = HistoryForm::Committed;
+        let from_memory =
+            observer.send_from_log(link, after, self.recent_after.min(end), form, ctx);
+        for txn in self.recent.between(from_memory, end) {
+            ctx.send_committed(link, txn, form);
+        }
+        // Java observers activate this configuration. One that is only proposed follows when it is committed.
+        let config = ctx.configs.committed();
+        ctx.send(link, observer.new_leader(self.epoch, config, end, ctx.disk));
+    }
+
+    fn sent(&mut self, link: LinkId, now: PeerTime) {
+        if let Some(observer) = self.links.get_mut(&link) {
+            observer.sent(now);
         }
     }
 }

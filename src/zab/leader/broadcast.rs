@@ -7,8 +7,9 @@
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
 
-use super::{CloseReason, Leader, Phase};
+use super::{Leader, Phase};
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where};
+use crate::learner_master::CloseReason;
 use crate::role::{Ctx, End, simple, with_txn};
 use crate::{Output, Txn};
 
@@ -42,10 +43,6 @@ impl Leader {
         } else {
             Ok(())
         }
-    }
-
-    pub(crate) fn proposal_bytes(&self) -> usize {
-        self.proposals.bytes()
     }
 
     /// Handles an ACK. One with counter 0 is not for a proposal. ACKs are cumulative, because zxids increase.

@@ -23,6 +23,7 @@ use proto::additions::hand_over::{HandOverMessage, Refusal};
 use super::Leader;
 use crate::configs::Configs;
 use crate::learner_link::{LearnerLink, links_where, of_server};
+use crate::learner_master::LearnerMaster;
 use crate::role::{Ctx, End};
 use crate::{Output, PeerConfig};
 

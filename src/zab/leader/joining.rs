@@ -5,17 +5,40 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
 use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
-use super::{CloseReason, Leader, Phase};
+use super::{Leader, Phase};
 use crate::election::Counting;
 use crate::learner_link::{
-    IdConflict, LearnerLink, Phase as LinkPhase, check_versions, decided_id_conflicts, of_server,
-    open_sync,
+    Links, Phase as LinkPhase, check_versions, decided_id_conflicts, of_server,
 };
+use crate::learner_master::{CloseReason, LearnerMaster};
 use crate::role::{Ctx, End, with_txn};
-use crate::{HistoryForm, Output, identity, vote};
+use crate::{HistoryForm, LearnerStatus, identity, vote};
 
-impl Leader {
-    pub(super) fn greeted(
+impl LearnerMaster for Leader {
+    fn links(&self) -> &Links {
+        &self.links
+    }
+
+    fn links_mut(&mut self) -> &mut Links {
+        &mut self.links
+    }
+
+    fn learners(&self) -> Vec<LearnerStatus> {
+        let links = self.links.iter();
+        let all = links.map(|(link, learner)| learner.status(*link, self.committed_for(*link)));
+        all.collect()
+    }
+
+    fn proposal_bytes(&self) -> usize {
+        self.proposals.bytes()
+    }
+
+    fn forget(&mut self, link: LinkId) {
+        self.links_changed |= self.links.remove(&link).is_some();
+        self.syncs.forget(link);
+    }
+
+    fn greeted(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
@@ -43,18 +66,8 @@ impl Leader {
         if let Some(info) = &info {
             check_versions(info, ctx)?;
         }
-        if let Some((older, old)) = of_server(&self.links, server) {
-            if old.is_live()
-                && let Some(learner) = self.links.get_mut(&link)
-            {
-                learner.server = server;
-                learner.conflict_since = Some((ctx.now, packet.clone()));
-                return Ok(());
-            }
-            self.disconnect(older, "replaced by a new connection", ctx);
-        }
-        if let Some(learner) = self.links.get_mut(&link) {
-            learner.greeted(server, packet);
+        if !self.admit(link, server, packet, ctx) {
+            return Ok(());
         }
         if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(accepted.next());
@@ -70,19 +83,45 @@ impl Leader {
         Ok(())
     }
 
+    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>) {
+        let readable = self.readable(ctx);
+        let end = self.committed_for(link);
+        let Some(learner) = self.links.get_mut(&link) else {
+            return;
+        };
+        let form = HistoryForm::Committed;
+        let from_memory = learner.send_from_log(link, after, readable, form, ctx);
+        // These are early commits, or not yet durable on the leader's disk. A learner that has them must not drop them.
+        for txn in self.proposals.between(from_memory, end) {
+            ctx.send_committed(link, txn, form);
+        }
+        // The learner activates this configuration at UPTODATE. Once the leader is serving, an uncommitted
+        // configuration is left out here and follows as a proposal.
+        let config = match self.phase {
+            Phase::Serving => ctx.configs.committed(),
+            _ => ctx.configs.last_seen(),
+        };
+        ctx.send(link, learner.new_leader(self.epoch, config, end, ctx.disk));
+        learner.heard = ctx.now;
+    }
+
+    fn sent(&mut self, link: LinkId, now: PeerTime) {
+        if let Some(learner) = self.links.get_mut(&link) {
+            learner.sent(now);
+            // Extends the wait for a quorum, but only for a voter. Observers that come and go must not keep the leader
+            // from giving up.
+            if self.phase == Phase::Synchronising && !learner.is_observer {
+                self.since = now;
+            }
+        }
+    }
+}
+
+impl Leader {
     /// Resolves conflicts where a new learner has the same server id as an older connection.
     pub(super) fn resolve_id_conflicts(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
-            if conflict.is_rejected {
-                self.disconnect(conflict.link, IdConflict::WHY, ctx);
-                continue;
-            }
-            if let Some(older) = conflict.older {
-                self.disconnect(older, "replaced by a new connection", ctx);
-            }
-            if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
-                self.disconnect(conflict.link, &why, ctx);
-            }
+            self.resolve_id_conflict(&conflict, ctx);
             self.check_epoch(conflict.link, conflict.greeting.zxid.epoch(), ctx)?;
         }
         Ok(())
@@ -210,70 +249,7 @@ impl Leader {
         let trailer = learner.trailer.as_ref();
         let is_serving = self.phase == Phase::Serving;
         identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
-        if let Some(after) = open_sync(&mut self.links, link, plan, end, ctx)? {
-            self.complete_sync(link, after, false, ctx);
-        }
-        Ok(())
-    }
-
-    /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner serving from that
-    /// state could expose half of a multi. Those transactions therefore follow before NEWLEADER.
-    pub(crate) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
-        let is_receiving = |learner: &&LearnerLink| learner.phase == LinkPhase::Receiving;
-        if self.links.get(&link).filter(is_receiving).is_some() {
-            self.sent(link, ctx.now);
-            self.complete_sync(link, of, true, ctx);
-        }
-    }
-
-    /// Sends all transactions after `after`, then NEWLEADER.
-    fn complete_sync(&mut self, link: LinkId, after: Zxid, by_snapshot: bool, ctx: &mut Ctx<'_>) {
-        let readable = self.readable(ctx);
-        let end = self.committed_for(link);
-        let mut receiving = 0;
-        if after < readable {
-            receiving = 1;
-            ctx.out.push(Output::SendHistory {
-                link,
-                after,
-                up_to: readable,
-                form: HistoryForm::Committed,
-            });
-        }
-        // These are early commits, or not yet durable on the leader's disk. A learner that has them must not drop them.
-        for txn in self.proposals.between(after.max(readable), end) {
-            ctx.send_committed(link, txn, HistoryForm::Committed);
-        }
-        // The learner activates this configuration at UPTODATE. Once the leader is serving, an uncommitted
-        // configuration is left out here and follows as a proposal.
-        let config = match self.phase {
-            Phase::Serving => ctx.configs.committed(),
-            _ => ctx.configs.last_seen(),
-        };
-        let config = config.to_string().into_bytes();
-        let zxid = Zxid::new(self.epoch, 0);
-        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
-        if let Some(learner) = self.links.get_mut(&link) {
-            ctx.send(link, learner.stamped(packet, ctx.disk));
-            learner.heard = ctx.now;
-            learner.receiving = receiving;
-            learner.phase = LinkPhase::Syncing {
-                position: end,
-                by_snapshot,
-            };
-        }
-    }
-
-    /// The transfer is complete. The learner's timeout applies from now on.
-    pub(crate) fn sent(&mut self, link: LinkId, now: PeerTime) {
-        if let Some(learner) = self.links.get_mut(&link) {
-            learner.sent(now);
-            // Extends the wait for a quorum, but only for a voter. Observers that come and go must not keep the leader
-            // from giving up.
-            if self.phase == Phase::Synchronising && !learner.is_observer {
-                self.since = now;
-            }
-        }
+        self.open_sync(link, plan, end, ctx)
     }
 
     pub(super) fn syncing(
@@ -338,17 +314,9 @@ impl Leader {
         } else {
             HistoryForm::Committed
         };
-        if position < readable {
-            learner.receiving += 1;
-            ctx.out.push(Output::SendHistory {
-                link,
-                after: position,
-                up_to: readable,
-                form,
-            });
-        }
+        let from_memory = learner.send_from_log(link, position, readable, form, ctx);
         let committed = self.proposals.committed();
-        for txn in self.proposals.between(position.max(readable), committed) {
+        for txn in self.proposals.between(from_memory, committed) {
             ctx.send_committed(link, txn, form);
         }
         if !is_observer {

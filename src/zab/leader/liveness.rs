@@ -9,6 +9,7 @@ use base::time::{PeerTime, millis};
 use super::{Leader, Phase};
 use crate::heartbeat::Heartbeat;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, of_server};
+use crate::learner_master::LearnerMaster;
 use crate::role::{Ctx, End};
 
 /// A connected follower is missing after this many failure timeouts of silence. The leader can afford more
@@ -99,12 +100,6 @@ impl Leader {
                 _ => continue,
             };
             learner.ping(*link, sent, ctx);
-        }
-    }
-
-    pub(super) fn disconnect_silent(&mut self, ctx: &mut Ctx<'_>) {
-        for link in links_where(&self.links, |one| one.is_silent(ctx.now, ctx.config)) {
-            self.disconnect(link, "read timed out", ctx);
         }
     }
 

@@ -35,10 +35,11 @@ use reconfig::Overlap;
 use syncs::Syncs;
 
 use crate::election::Counting;
-use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, syncs_under_way};
+use crate::learner_link::{LearnerLink, Links, Phase as LinkPhase, links_where};
+use crate::learner_master::LearnerMaster;
 use crate::proposals::Proposals;
 use crate::role::{Ctx, End};
-use crate::{LearnerStatus, Mark, Output, PeerConfig, Write, identity, recovery};
+use crate::{Mark, Output, PeerConfig, Write, identity, recovery};
 
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -64,7 +65,7 @@ pub(super) struct Leader {
     newer_history_at: Option<PeerTime>,
     /// How long to wait for a quorum after either of these.
     grace: Duration,
-    links: BTreeMap<LinkId, LearnerLink>,
+    links: Links,
     /// Learners have synced or disconnected since the last [`Output::Synced`].
     links_changed: bool,
     proposals: Proposals,
@@ -100,8 +101,6 @@ enum Phase {
     Synchronising,
     Serving,
 }
-
-type CloseReason = String;
 
 /// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A leader that needs
 /// them skips this many epochs, so as not to reuse zxids that observers and clients have seen.
@@ -162,28 +161,14 @@ impl Leader {
         (self.phase == Phase::Serving).then_some(self.epoch)
     }
 
-    pub(super) fn learners(&self) -> Vec<LearnerStatus> {
-        let links = self.links.iter();
-        let all = links.map(|(link, learner)| learner.status(*link, self.committed_for(*link)));
-        all.collect()
-    }
-
     /// No member has applied more than this.
     pub(super) fn last_commit_sent(&self) -> Zxid {
         let early = self.early_commits.values().copied();
         early.fold(self.proposals.committed(), Zxid::max)
     }
 
-    pub(super) fn needs_log(&self) -> bool {
-        self.links.values().any(LearnerLink::needs_log)
-    }
-
     pub(super) fn pending_sync_count(&self) -> usize {
         self.syncs.len()
-    }
-
-    pub(super) fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
-        syncs_under_way(&self.links, with_snapshot)
     }
 
     pub(super) fn deadline(&self, config: &PeerConfig) -> PeerTime {
@@ -208,10 +193,6 @@ impl Leader {
         }
     }
 
-    pub(super) fn close(self, out: &mut Vec<Output>) {
-        out.extend(self.links.into_keys().map(Output::Close));
-    }
-
     pub(super) fn accepted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         self.links.insert(link, LearnerLink::new(ctx.now));
     }
@@ -220,25 +201,6 @@ impl Leader {
         self.forget(link);
         self.resolve_id_conflicts(ctx)?;
         self.end()
-    }
-
-    fn forget(&mut self, link: LinkId) {
-        self.links_changed |= self.links.remove(&link).is_some();
-        self.syncs.forget(link);
-    }
-
-    fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
-        if let Some(learner) = self.links.get(&link) {
-            tracing::warn!("closing the connection to {learner}: {why}");
-        }
-        self.forget(link);
-        ctx.out.push(Output::Close(link));
-    }
-
-    pub(super) fn heard(&mut self, link: LinkId, now: PeerTime) {
-        if let Some(learner) = self.links.get_mut(&link) {
-            learner.note_activity(now);
-        }
     }
 
     pub(super) fn packet(

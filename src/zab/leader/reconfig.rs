@@ -10,6 +10,7 @@ use proto::quorum::{PacketKind, QuorumPacket};
 use super::Leader;
 use crate::configs::stays;
 use crate::learner_link::{LearnerLink, links_where};
+use crate::learner_master::LearnerMaster;
 use crate::quorum::Quorum;
 use crate::role::{Ctx, End, reconfig_of};
 use crate::{Output, Txn};
@@ -57,7 +58,7 @@ impl Leader {
     /// Looks for a reconfiguration among new proposals. The configuration is written before its transaction, so a
     /// server that acknowledges the transaction knows that two quorums are needed from then on.
     pub(super) fn see_config(&mut self, txns: &[Txn], ctx: &mut Ctx<'_>) {
-        if !ctx.configs.reconfig_enabled() {
+        if !ctx.config.reconfig_enabled {
             return;
         }
         let of = |txn: &Txn| Some((txn.zxid, reconfig_of(txn)?));

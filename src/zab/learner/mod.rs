@@ -26,10 +26,11 @@ use syncing::{Comparison, Sync};
 use crate::disk::Disk;
 use crate::follower::Follower;
 use crate::heartbeat::Monitor;
+use crate::learner_master::LearnerMaster;
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, packet_out_of_place, simple};
-use crate::{LearnerStatus, Mark, Output, Write, identity};
+use crate::{Mark, Output, Write, identity};
 
 #[derive(Debug)]
 pub(super) struct Learner {
@@ -52,7 +53,7 @@ pub(super) struct Learner {
     /// The configuration that the leader proposed last.
     reconfig: Option<(Zxid, Membership)>,
     /// Present if this server is a follower and is configured to serve observers.
-    observers: Option<ObserverMaster>,
+    pub(super) observers: Option<ObserverMaster>,
 }
 
 #[derive(Debug)]
@@ -117,28 +118,6 @@ impl Learner {
         }
     }
 
-    pub(super) fn sent(&mut self, link: LinkId, now: PeerTime) {
-        if let Some(observers) = &mut self.observers {
-            observers.sent(link, now);
-        }
-    }
-
-    pub(super) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
-        if let Some(observers) = &mut self.observers {
-            observers.sent_snapshot(link, of, ctx);
-        }
-    }
-
-    pub(super) fn needs_log(&self) -> bool {
-        let observers = self.observers.as_ref();
-        observers.is_some_and(ObserverMaster::needs_log)
-    }
-
-    pub(super) fn proposal_bytes(&self) -> usize {
-        let observers = self.observers.as_ref();
-        observers.map_or(0, ObserverMaster::proposal_bytes)
-    }
-
     pub(super) fn heard(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         match &mut self.observers {
             _ if self.link == Some(link) => self.heard_from_leader(ctx),
@@ -160,19 +139,6 @@ impl Learner {
         if let Some(observers) = &mut self.observers {
             observers.answered(observer, ctx);
         }
-    }
-
-    /// The observers that this follower serves.
-    pub(super) fn observers(&self) -> Vec<LearnerStatus> {
-        let observers = self.observers.iter();
-        observers.flat_map(ObserverMaster::learners).collect()
-    }
-
-    pub(super) fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
-        let observers = self.observers.iter();
-        observers
-            .map(|master| master.syncs_under_way(with_snapshot))
-            .sum()
     }
 
     pub(super) fn leader(&self) -> ServerId {
@@ -253,7 +219,7 @@ impl Learner {
             End::no_contact("the connection to the leader is lost")
         } else {
             if let Some(observers) = &mut self.observers {
-                observers.down(link);
+                observers.forget(link);
             }
             Ok(())
         }

@@ -30,6 +30,8 @@ use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
 use crate::heartbeat::FailureDetector;
 use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
+use crate::learner_link::{LearnerLink, syncs_under_way};
+use crate::learner_master::LearnerMaster;
 use crate::recovery;
 use crate::role::{Ctx, End, RoleEnd};
 use crate::vote::Vote;
@@ -98,6 +100,25 @@ enum Role {
     Leading(Leader),
     Learning(Learner),
     Stopped,
+}
+
+impl Role {
+    /// The leader, or the part of a follower that serves observers.
+    fn master(&self) -> Option<&dyn LearnerMaster> {
+        match self {
+            Role::Leading(leader) => Some(leader),
+            Role::Learning(learner) => Some(learner.observers.as_ref()?),
+            _ => None,
+        }
+    }
+
+    fn master_mut(&mut self) -> Option<&mut dyn LearnerMaster> {
+        match self {
+            Role::Leading(leader) => Some(leader),
+            Role::Learning(learner) => Some(learner.observers.as_mut()?),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -345,10 +366,6 @@ impl Peer {
             (Role::Leading(leader), Input::Sync(link, after)) => leader.sync(link, after, ctx),
             (Role::Leading(leader), Input::SyncHere(after)) => leader.sync_here(after, ctx),
             (Role::Leading(leader), Input::PrepPaused(last)) => leader.prep_paused(last),
-            (Role::Leading(leader), Input::Sent(link)) => leader.sent(link, now),
-            (Role::Leading(leader), Input::SentSnapshot(link, of)) => {
-                leader.sent_snapshot(link, of, ctx);
-            }
             (Role::Learning(learner), Input::Connected(to, link)) => {
                 learner.connected(to, link, ctx);
             }
@@ -361,9 +378,15 @@ impl Peer {
             (Role::Learning(learner), Input::Synced(observer)) => learner.synced(observer, ctx),
             (Role::Learning(learner), Input::Down(link)) => return learner.down(link, ctx),
             (Role::Learning(learner), Input::Accepted(link)) => learner.accepted(link, ctx),
-            (Role::Learning(learner), Input::Sent(link)) => learner.sent(link, now),
-            (Role::Learning(learner), Input::SentSnapshot(link, of)) => {
-                learner.sent_snapshot(link, of, ctx);
+            (role, Input::Sent(link)) => {
+                if let Some(master) = role.master_mut() {
+                    master.sent(link, now);
+                }
+            }
+            (role, Input::SentSnapshot(link, of)) => {
+                if let Some(master) = role.master_mut() {
+                    master.sent_snapshot(link, of, ctx);
+                }
             }
             (_, Input::Accepted(link) | Input::Connected(_, link)) => {
                 ctx.out.push(Output::Close(link));
@@ -740,11 +763,9 @@ impl Peer {
 
     /// The connected learners of a leader, or the connected observers of a follower.
     pub fn learners(&self) -> Vec<LearnerStatus> {
-        match &self.role {
-            Role::Leading(leader) => leader.learners(),
-            Role::Learning(learner) => learner.observers(),
-            _ => Vec::new(),
-        }
+        self.role
+            .master()
+            .map_or(Vec::new(), LearnerMaster::learners)
     }
 
     /// The followers that have this leader's initial history.
@@ -756,20 +777,13 @@ impl Peer {
 
     /// Whether a learner is being synchronised from the log.
     pub fn needs_log(&self) -> bool {
-        match &self.role {
-            Role::Leading(leader) => leader.needs_log(),
-            Role::Learning(learner) => learner.needs_log(),
-            _ => false,
-        }
+        let master = self.role.master();
+        master.is_some_and(|master| master.links().values().any(LearnerLink::needs_log))
     }
 
     /// The size of the proposals that a leader or an observer master holds in memory for its learners.
     pub fn proposal_bytes(&self) -> usize {
-        match &self.role {
-            Role::Leading(leader) => leader.proposal_bytes(),
-            Role::Learning(learner) => learner.proposal_bytes(),
-            _ => 0,
-        }
+        self.role.master().map_or(0, LearnerMaster::proposal_bytes)
     }
 
     /// How many sync requests are pending at this leader.
@@ -782,11 +796,8 @@ impl Peer {
 
     /// How many learners this server is synchronising, with or without a snapshot as given.
     pub fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
-        match &self.role {
-            Role::Leading(leader) => leader.syncs_under_way(with_snapshot),
-            Role::Learning(learner) => learner.syncs_under_way(with_snapshot),
-            _ => 0,
-        }
+        let master = self.role.master();
+        master.map_or(0, |master| syncs_under_way(master.links(), with_snapshot))
     }
 }
 

@@ -1,0 +1,157 @@
+//! What a leader and an observer master do alike for their learners: admit them, start their synchronisation, and
+//! disconnect them. Corresponds to Java's `LearnerMaster`.
+
+use base::ids::{LinkId, ServerId, Zxid};
+use base::time::PeerTime;
+use proto::quorum::{PacketKind, QuorumPacket};
+
+use crate::learner_link::{IdConflict, Links, Phase, links_where, of_server, syncs_under_way};
+use crate::role::{Ctx, simple};
+use crate::sync_plan::SyncPlan;
+use crate::{LearnerStatus, Output};
+
+pub(super) type CloseReason = String;
+
+const REPLACED: &str = "replaced by a new connection";
+
+pub(super) trait LearnerMaster {
+    fn links(&self) -> &Links;
+
+    fn links_mut(&mut self) -> &mut Links;
+
+    fn learners(&self) -> Vec<LearnerStatus>;
+
+    /// The size of the proposals that are held in memory for the learners.
+    fn proposal_bytes(&self) -> usize;
+
+    /// Removes the link, and whatever else is kept for the learner.
+    fn forget(&mut self, link: LinkId);
+
+    /// Handles FOLLOWERINFO or OBSERVERINFO.
+    fn greeted(
+        &mut self,
+        link: LinkId,
+        packet: &QuorumPacket,
+        ctx: &mut Ctx<'_>,
+    ) -> Result<(), CloseReason>;
+
+    /// Sends all transactions after `after`, then NEWLEADER.
+    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>);
+
+    /// A transfer is complete. The learner's timeout applies from now on.
+    fn sent(&mut self, link: LinkId, now: PeerTime);
+
+    fn heard(&mut self, link: LinkId, now: PeerTime) {
+        if let Some(learner) = self.links_mut().get_mut(&link) {
+            learner.note_activity(now);
+        }
+    }
+
+    /// The role ends.
+    fn close(&self, out: &mut Vec<Output>) {
+        out.extend(self.links().keys().copied().map(Output::Close));
+    }
+
+    fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
+        if let Some(learner) = self.links().get(&link) {
+            tracing::warn!("closing the connection to {learner}: {why}");
+        }
+        self.forget(link);
+        ctx.out.push(Output::Close(link));
+    }
+
+    fn disconnect_silent(&mut self, ctx: &mut Ctx<'_>) {
+        for link in links_where(self.links(), |one| one.is_silent(ctx.now, ctx.config)) {
+            self.disconnect(link, "read timed out", ctx);
+        }
+    }
+
+    /// Gives the link to this server. Returns false if the server has a live link already. Then the greeting is held
+    /// until [`Self::resolve_id_conflict`].
+    fn admit(
+        &mut self,
+        link: LinkId,
+        server: ServerId,
+        greeting: &QuorumPacket,
+        ctx: &mut Ctx<'_>,
+    ) -> bool {
+        if let Some((older, old)) = of_server(self.links(), server) {
+            if old.is_live()
+                && let Some(learner) = self.links_mut().get_mut(&link)
+            {
+                learner.server = server;
+                learner.conflict_since = Some((ctx.now, greeting.clone()));
+                return false;
+            }
+            self.disconnect(older, REPLACED, ctx);
+        }
+        if let Some(learner) = self.links_mut().get_mut(&link) {
+            learner.greeted(server, greeting);
+        }
+        true
+    }
+
+    /// Closes one of two links with the same server id.
+    fn resolve_id_conflict(&mut self, conflict: &IdConflict, ctx: &mut Ctx<'_>) {
+        if conflict.is_rejected {
+            let why = "another server with its id is running: two have the same myid";
+            return self.disconnect(conflict.link, why, ctx);
+        }
+        if let Some(older) = conflict.older {
+            self.disconnect(older, REPLACED, ctx);
+        }
+        if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
+            self.disconnect(conflict.link, &why, ctx);
+        }
+    }
+
+    /// Sends DIFF or TRUNC and completes the synchronisation up to `end`, or starts a snapshot.
+    ///
+    /// Only observers are throttled, because all other learners are needed. Corresponds to Java's `LearnerSyncThrottler`.
+    fn open_sync(
+        &mut self,
+        link: LinkId,
+        plan: SyncPlan,
+        end: Zxid,
+        ctx: &mut Ctx<'_>,
+    ) -> Result<(), CloseReason> {
+        let with_snapshot = plan == SyncPlan::Snap;
+        let (name, max) = if with_snapshot {
+            ("snapshots", ctx.config.snapshot_syncs_max)
+        } else {
+            ("transactions", ctx.config.diff_syncs_max)
+        };
+        let links = self.links_mut();
+        let under_way = syncs_under_way(links, with_snapshot);
+        let learner = links.get_mut(&link).expect("the plan is for this learner");
+        if learner.is_observer && under_way >= max {
+            return Err(format!(
+                "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
+            ));
+        }
+        tracing::info!("{learner} joins, and {}", plan.told(end));
+        let (packet, after) = match plan {
+            SyncPlan::Diff { after } => (simple(PacketKind::DIFF, end), after),
+            SyncPlan::Trunc { to } => (simple(PacketKind::TRUNC, to), to),
+            SyncPlan::Snap => {
+                learner.phase = Phase::Receiving;
+                learner.receiving = 1;
+                ctx.out.push(Output::SendSnapshot(link));
+                return Ok(());
+            }
+        };
+        ctx.send(link, packet);
+        self.complete_sync(link, after, ctx);
+        Ok(())
+    }
+
+    /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner serving from that
+    /// state could expose half of a multi. Those transactions therefore follow before NEWLEADER.
+    fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
+        let learner = self.links().get(&link);
+        if learner.is_some_and(|learner| learner.phase == Phase::Receiving) {
+            self.sent(link, ctx.now);
+            self.complete_sync(link, of, ctx);
+        }
+    }
+}
