@@ -4,7 +4,6 @@
 //! the sockets from Java's `UnifiedServerSocket` and `X509Util.createSSLSocket`.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -126,10 +125,6 @@ impl PeerStream {
 
     pub fn tcp(&self) -> &TcpStream {
         &self.0.tcp
-    }
-
-    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.0.tcp.peer_addr()
     }
 
     /// Writes as many bytes as the socket accepts now. After `WouldBlock`, the next write must begin with the same

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
@@ -74,7 +73,7 @@ pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
             return;
         }
         let began = Instant::now();
-        while began.elapsed() < TRIED_FOR && !shared.is_stopped.load(Ordering::Relaxed) {
+        while began.elapsed() < TRIED_FOR {
             pause.await;
             pause = tokio::time::sleep(PAUSE);
             if try_configured(&shared, peer).await {

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::logging::RepeatFilter;
@@ -76,7 +75,6 @@ pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
             ..shared.config.clone()
         };
         if let Ok(listeners) = bind_all(&own, &for_ever).await
-            && !shared.is_stopped.load(Ordering::Relaxed)
             // The address may have changed again in the meantime.
             && shared.configs.lock().listens == own
         {

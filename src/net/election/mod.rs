@@ -17,7 +17,6 @@ mod relay;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -110,7 +109,6 @@ struct Shared {
     handshakes: Arc<ConnectionSlots>,
     /// Stop signals for the current listeners.
     listening: Mutex<Vec<Arc<Notify>>>,
-    is_stopped: AtomicBool,
     about: OnceLock<Arc<About>>,
     /// Limits concurrent calls of `about`.
     answering: FairSemaphore,
@@ -164,7 +162,6 @@ impl ElectionNet {
             inbox: inbox.shared.clone(),
             handshakes: ConnectionSlots::new(HANDSHAKES_MAX),
             listening: Mutex::default(),
-            is_stopped: AtomicBool::new(false),
             about: OnceLock::new(),
             answering: FairSemaphore::new(ask::ANSWERING_MAX, 0),
             executor: OnceLock::new(),
@@ -180,9 +177,6 @@ impl ElectionNet {
     /// Queues a notification for a server, replacing any that is still pending. Dials if there is no connection.
     pub fn send(&self, to: ServerId, notification: &Notification) {
         let shared = &self.shared;
-        if shared.is_stopped.load(Ordering::Relaxed) {
-            return;
-        }
         if to == shared.config.id {
             shared.inbox.put(to, notification.clone(), true);
             return;
@@ -222,13 +216,6 @@ impl ElectionNet {
             listen::rebind(self.shared.clone(), own.addresses.clone());
         }
     }
-
-    /// Closes all connections, and stops sending and receiving.
-    pub fn stop(&self) {
-        self.shared.is_stopped.store(true, Ordering::Relaxed);
-        self.shared.accept_on(Vec::new());
-        self.shared.peers.lock().stop();
-    }
 }
 
 impl Shared {
@@ -248,9 +235,6 @@ impl Shared {
 
     /// Uses the stream as the connection to `peer`.
     fn connected(self: &Arc<Self>, peer: ServerId, stream: PeerStream, read_ahead: BytesMut) {
-        if self.is_stopped.load(Ordering::Relaxed) {
-            return;
-        }
         let is_listed = self.configs.lock().is_listed(peer);
         let (worker, is_back) = {
             let mut peers = self.peers.lock();

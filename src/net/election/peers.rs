@@ -198,12 +198,6 @@ impl Peers {
         Some(frame)
     }
 
-    pub(super) fn stop(&mut self) {
-        for worker in self.slots.values().filter_map(|slot| slot.worker.as_ref()) {
-            worker.stop.notify_one();
-        }
-    }
-
     /// `None` if the connection has been closed or replaced.
     fn slot_of(&mut self, peer: ServerId, worker: &Worker) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(&peer)?;

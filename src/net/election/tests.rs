@@ -345,20 +345,6 @@ async fn a_port_that_is_taken_is_an_error() {
 }
 
 #[tokio::test]
-async fn stopping_closes_everything() {
-    let [own] = ports();
-    let (net, mut inbox) = start(1, &membership(&[own, 1])).await;
-    let mut peer = greet(own, 2, 1).await;
-    peer.write_all(&frame(&notification(1))).await.unwrap();
-    inbox.recv().await;
-    net.stop();
-    assert!(is_closed(peer).await);
-    while TcpStream::connect(("127.0.0.1", own)).await.is_ok() {
-        tokio::task::yield_now().await;
-    }
-}
-
-#[tokio::test]
 async fn any_thread_may_send() {
     let committed = membership(&ports::<2>());
     let (net, _inbox) = start(1, &committed).await;
