@@ -21,7 +21,7 @@ pub(crate) async fn watch(status: Arc<Status>) {
     };
     let id = status.server_id();
     loop {
-        let response = tokio::time::timeout(INTERVAL, member.ask(id)).await;
+        let response = tokio::time::timeout(INTERVAL, member.election_net().ask(id)).await;
         let response = response.ok().and_then(Result::ok).unwrap_or_default();
         let namesake = Report::from_lines(&response).filter(|report| report.member.id == Some(id));
         let instance = namesake.and_then(|report| report.process.instance);

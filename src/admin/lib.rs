@@ -49,7 +49,8 @@ pub fn serve(status: &Arc<Status>) {
             report.member.history = Some(status.member.as_ref()?.history_report());
             Some(report.to_lines())
         };
-        member.respond_with(Arc::new(move || response().unwrap_or_default()));
+        let net = member.election_net();
+        net.respond_with(Arc::new(move || response().unwrap_or_default()));
     }
     requests::serve(status);
     admin_server::relay::serve(status);

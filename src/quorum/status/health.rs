@@ -134,7 +134,9 @@ impl QuorumPeer {
     /// Notes which election connections have begun or ended. Call about once a second.
     pub fn poll_connections(&self) {
         let members = self.members().into_iter().map(|member| member.id);
-        let connected = members.filter(|id| self.is_connected(*id)).collect();
+        let connected = members
+            .filter(|id| self.election.net.is_connected(*id))
+            .collect();
         let recorder = &mut self.core.lock().monitor.recorder;
         recorder.connections_are(connected);
     }

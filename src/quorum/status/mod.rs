@@ -9,14 +9,13 @@ mod monitor;
 pub(crate) mod tree_check;
 pub mod view;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use acks::Acks;
 use base::ids::ServerId;
 pub(crate) use metrics::{Heard, LearnerQueueMetrics};
 pub(crate) use monitor::Monitor;
-use net::election::{About, Executor};
+use net::election::ElectionNet;
 use proto::membership::ServerLine;
 use zab::Status;
 
@@ -113,26 +112,8 @@ impl QuorumPeer {
         servers.values().map(view).collect()
     }
 
-    /// Queries another member's status. See [`ElectionNet::ask`](net::election::ElectionNet::ask).
-    pub async fn ask(&self, other: ServerId) -> std::io::Result<String> {
-        self.election.net.ask(other).await
-    }
-
-    pub fn is_connected(&self, other: ServerId) -> bool {
-        self.election.net.is_connected(other)
-    }
-
-    /// Sets the callback that responds to other members' status queries.
-    pub fn respond_with(&self, about: Arc<About>) {
-        self.election.net.respond_with(about);
-    }
-
-    /// See [`ElectionNet::relay`](net::election::ElectionNet::relay).
-    pub async fn relay(&self, other: ServerId, request: Vec<u8>) -> std::io::Result<Vec<u8>> {
-        self.election.net.relay(other, request).await
-    }
-
-    pub fn execute_relayed_with(&self, executor: Arc<Executor>) {
-        self.election.net.execute_relayed_with(executor);
+    /// For status queries and relayed requests.
+    pub fn election_net(&self) -> &ElectionNet {
+        &self.election.net
     }
 }

@@ -234,12 +234,12 @@ async fn ask(
         }
         if let Some(QueryMethod::Neither(since)) = before
             && since.elapsed() < QUESTION_AGAIN
-            && own.is_connected(view.id)
+            && own.election_net().is_connected(view.id)
         {
             return Ok((QueryMethod::Neither(since), Report::default()));
         }
     }
-    let answer = timeout(RESPONSE_TIMEOUT, own.ask(view.id)).await??;
+    let answer = timeout(RESPONSE_TIMEOUT, own.election_net().ask(view.id)).await??;
     Ok(match parse(&answer) {
         Some(report) => (QueryMethod::ElectionPort, report),
         None => (QueryMethod::Neither(Instant::now()), Report::default()),

@@ -87,7 +87,7 @@ async fn ask(status: Arc<Status>, member: Member, request: Request) -> Result<Ve
     let response = match status.member.as_ref().zip(other) {
         Some((peer, id)) => {
             let request = crate::json::encode(request);
-            read_response(&peer.relay(id, request).await?)
+            read_response(&peer.election_net().relay(id, request).await?)
         }
         None => execute(status, request).await,
     };
@@ -100,7 +100,8 @@ pub(crate) fn serve(status: &Arc<Status>) {
         return;
     };
     let status = Arc::downgrade(status);
-    peer.execute_relayed_with(Arc::new(move |request| {
+    let net = peer.election_net();
+    net.execute_relayed_with(Arc::new(move |request| {
         let understood = status.upgrade().zip(serde_json::from_slice(&request).ok());
         Box::pin(async move {
             let mut response = Vec::new();
