@@ -304,7 +304,6 @@ pub fn data_identity(config: &StorageConfig) -> Result<Option<EnsembleId>, Stora
 }
 
 fn identity_in(record: &MemberRecord) -> Option<EnsembleId> {
-    let confirmed = record.identity.filter(|identity| identity.is_confirmed);
     let of_standalone = record.standalone.map(|run| run.id);
-    of_standalone.or(confirmed.map(|identity| identity.id))
+    of_standalone.or(record.confirmed_identity())
 }

@@ -43,7 +43,7 @@ pub fn foreign(own: &MemberRecord, other: Option<&Trailer>) -> Option<Identity> 
 }
 
 pub(super) fn is_foreign(own: &MemberRecord, other: Identity) -> bool {
-    confirmed(own).is_some() && contradicts(own, other)
+    own.confirmed_identity().is_some() && contradicts(own, other)
 }
 
 /// Whether `other` is confirmed, and is not the identity in the record.
@@ -51,10 +51,6 @@ fn contradicts(own: &MemberRecord, other: Identity) -> bool {
     other.is_confirmed
         && own.identity.is_some_and(|own| own.id != other.id)
         && !is_enabled(InjectedBug::IdentityIgnored)
-}
-
-fn confirmed(record: &MemberRecord) -> Option<Identity> {
-    record.identity.filter(|identity| identity.is_confirmed)
 }
 
 /// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A recovery always

@@ -106,6 +106,11 @@ pub struct ClientAddresses {
 }
 
 impl MemberRecord {
+    pub fn confirmed_identity(&self) -> Option<EnsembleId> {
+        let confirmed = self.identity.filter(|identity| identity.is_confirmed);
+        confirmed.map(|identity| identity.id)
+    }
+
     pub fn encode(&self) -> String {
         let mut lines = Lines::default();
         self.write(&mut lines);

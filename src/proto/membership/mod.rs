@@ -19,7 +19,7 @@ pub use server_line::{PeerAddress, Role, ServerLine};
 
 /// The members and the weights of their votes. `Display` gives the text that servers exchange, as Java prints it.
 ///
-/// `==` compares everything. Java's comparison is [`Membership::agrees_with`].
+/// `==` compares everything, unlike [`Membership::has_same_members`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
     pub servers: BTreeMap<ServerId, ServerLine>,
@@ -63,11 +63,6 @@ impl Membership {
     /// Whether this server runs the quorum protocol: there is more than one voter, or standalone mode is off.
     pub fn is_distributed(&self, standalone_enabled: bool) -> bool {
         self.voters().count() > usize::from(standalone_enabled)
-    }
-
-    /// Java's comparison: equal versions are enough, and so are equal members.
-    pub fn agrees_with(&self, other: &Membership) -> bool {
-        self.version == other.version || self.has_same_members(other)
     }
 
     /// Whether both have the same servers with the same addresses, roles and weights. Hosts are compared as text: two

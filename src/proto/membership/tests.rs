@@ -78,13 +78,10 @@ fn errors_name_the_problem() {
 }
 
 #[test]
-fn equal_versions_agree_and_so_do_equal_members() {
+fn members_are_compared_without_the_version() {
     let base = parse("server.1=a:1:2;2181\nserver.2=b:1:2\nversion=5");
-    let agrees = |text: &str| base.agrees_with(&parse(text));
-    assert!(
-        agrees("server.3=c:1:2\nversion=5"),
-        "the version is the same"
-    );
+    let agrees = |text: &str| base.has_same_members(&parse(text));
+    assert!(!agrees("server.3=c:1:2\nversion=5"));
     assert!(agrees("server.2=b:1:2\nserver.1=a:1:2;2181\nversion=6"));
     for other in [
         "server.1=a:1:2;2181",
@@ -104,9 +101,9 @@ fn comparison_includes_groups_and_weights() {
     let with = |rest: &str| parse(&format!("{servers}{rest}"));
     let mut base = with("group.1=1:2");
     base.version = Zxid(9);
-    assert!(base.agrees_with(&with("group.1=2:1\nweight.1=1")));
-    assert!(!base.agrees_with(&with("group.1=1:2\nweight.1=0")));
-    assert!(!base.agrees_with(&with("group.1=1\ngroup.2=2")));
+    assert!(base.has_same_members(&with("group.1=2:1\nweight.1=1")));
+    assert!(!base.has_same_members(&with("group.1=1:2\nweight.1=0")));
+    assert!(!base.has_same_members(&with("group.1=1\ngroup.2=2")));
 }
 
 #[test]

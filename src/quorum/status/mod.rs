@@ -46,7 +46,6 @@ impl QuorumPeer {
             Status::Observing(leader) => Some((Role::Observer, leader)),
         }
         .unzip();
-        let identity = peer.record().identity.filter(|own| own.is_confirmed);
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
         let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));
         Position {
@@ -56,7 +55,7 @@ impl QuorumPeer {
             epoch: peer.serving(),
             contact_age: core.sessions.contact().map(|at| self.clock.now() - at),
             snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
-            ensemble: identity.map(|identity| identity.id),
+            ensemble: peer.record().confirmed_identity(),
             membership: peer.committed_config().clone(),
             is_reconfig_enabled: self.records.is_reconfig_enabled(),
             observers: observers.collect(),

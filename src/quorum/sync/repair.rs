@@ -90,8 +90,8 @@ impl Synchroniser {
         );
         install.keep_old(Reason::Replaced, &why)?;
         // Beside Java and with imported data, this member's idea of what was committed may be wrong.
-        let identity = epochs.read(|epochs| epochs.record().identity);
-        if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
+        let identity = epochs.read(|epochs| epochs.record().confirmed_identity());
+        if has == Some(false) && identity.is_some() {
             let text = format!(
                 "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper history` \
                  whether the applications need any of those writes"
