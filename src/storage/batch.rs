@@ -21,7 +21,6 @@ const PAGE_BYTES: usize = 4 << 10;
 #[derive(Default)]
 pub struct CheckpointBatch {
     zxid: Zxid,
-    installs: u64,
     /// Keys and values, concatenated.
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` whose pages are already faulted in.
@@ -45,13 +44,6 @@ impl CheckpointBatch {
             zxid,
             ..Self::default()
         }
-    }
-
-    /// Tags the batch with the number of snapshot installs that preceded its tree since startup.
-    #[must_use]
-    pub fn behind(mut self, installs: u64) -> Self {
-        self.installs = installs;
-        self
     }
 
     /// Clears the batch for reuse by another checkpoint, keeping the allocations.
@@ -86,10 +78,6 @@ impl CheckpointBatch {
 
     pub fn zxid(&self) -> Zxid {
         self.zxid
-    }
-
-    pub(super) fn installs(&self) -> u64 {
-        self.installs
     }
 
     pub fn len(&self) -> usize {

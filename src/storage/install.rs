@@ -47,10 +47,6 @@ impl Files {
 }
 
 impl Install {
-    pub fn zxid(&self) -> Zxid {
-        self.zxid
-    }
-
     /// Keeps the old files in the quarantine. `why` follows the word "because".
     pub fn keep_old(&self, reason: Reason, why: &str) -> Result<(), StorageError> {
         quarantine::keep(&self.files.0.config, reason, why).map(drop)

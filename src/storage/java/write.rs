@@ -69,12 +69,7 @@ pub fn write_epochs(
 /// Durably removes a `currentEpoch` file left over from data that no longer exists.
 pub fn remove_current_epoch(data_dir: &Path) -> Result<(), JavaError> {
     let path = data_dir.join(VERSION_DIR).join("currentEpoch");
-    match fs::remove_file(&path) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed
-            .and_then(|()| atomic_file::sync_parent(&path))
-            .map_err(io("removing", &path)),
-    }
+    atomic_file::remove(&path).map_err(io("removing", &path))
 }
 
 /// Writes one `log.<zxid>`, named after its first transaction.

@@ -226,9 +226,9 @@ impl State {
         })
     }
 
-    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree has since been replaced.
+    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree was replaced since startup.
     pub fn write(&self, mut batch: CheckpointBatch) -> Result<bool, StorageError> {
-        let mut checkpoint = self.begin(batch.zxid(), batch.installs())?;
+        let mut checkpoint = self.begin(batch.zxid(), 0)?;
         checkpoint.put(&mut batch)?;
         checkpoint.finish()
     }

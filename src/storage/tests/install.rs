@@ -66,7 +66,7 @@ fn background_work_on_a_tree_that_was_replaced_is_dropped() {
     assert!(
         storage
             .state
-            .write(batch_of(&tree_of([2])).behind(1))
+            .write_after(1, batch_of(&tree_of([2])))
             .unwrap()
     );
     drop(storage);

@@ -176,7 +176,7 @@ fn run(steps: Vec<(Step, usize)>) {
                 assert!(
                     storage
                         .state
-                        .write(batch_of(&storage.tree_at(zxid)).behind(installs))
+                        .write_after(installs, batch_of(&storage.tree_at(zxid)))
                         .unwrap()
                 );
             }
