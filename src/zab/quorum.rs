@@ -74,28 +74,22 @@ impl Quorum {
 
     /// The highest value that a quorum has reached. `None` without voters.
     pub fn highest_reached<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
-        let highest_first = |values: &mut Vec<T>| values.sort_unstable_by(|a, b| b.cmp(a));
-        let mut values: Vec<T> = match &self.groups {
-            Groups::None => self.voters.iter().map(|id| reached(*id)).collect(),
+        match &self.groups {
+            Groups::None => reached_by_most(self.voters.iter().map(|id| reached(*id))),
+            // A group whose voters cannot exceed half of the group's weight never agrees. The group still counts, with
+            // `None`, which is below every value.
             Groups::Weighted(groups) => {
-                let mut of_groups = Vec::with_capacity(groups.len());
-                for group in groups {
-                    // A group whose voters cannot exceed half of the group's weight never agrees. The group still
-                    // counts, as a group that has reached nothing.
-                    of_groups.push(group.highest_reached(&reached));
-                }
-                return enough_groups(of_groups);
+                reached_by_most(groups.iter().map(|group| group.highest_reached(&reached)))?
             }
-        };
-        highest_first(&mut values);
-        values.get(values.len() / 2).copied()
+        }
     }
 }
 
-/// The value that more than half of the groups have reached. `None` is below every value.
-fn enough_groups<T: Ord + Copy>(mut of_groups: Vec<Option<T>>) -> Option<T> {
-    of_groups.sort_unstable_by(|a, b| b.cmp(a));
-    of_groups.get(of_groups.len() / 2).copied().flatten()
+/// The highest value that more than half of these have reached.
+fn reached_by_most<T: Ord + Copy>(values: impl Iterator<Item = T>) -> Option<T> {
+    let mut values: Vec<T> = values.collect();
+    values.sort_unstable_by(|a, b| b.cmp(a));
+    values.get(values.len() / 2).copied()
 }
 
 impl Group {

@@ -67,7 +67,7 @@ pub(super) struct Leader {
     grace: Duration,
     links: Links,
     /// Learners have synced or disconnected since the last [`Output::Synced`].
-    links_changed: bool,
+    pub(super) links_changed: bool,
     proposals: Proposals,
     /// The last early commit that each follower was sent. Outlives the link, because the follower may have applied it.
     early_commits: BTreeMap<ServerId, Zxid>,

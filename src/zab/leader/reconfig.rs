@@ -32,17 +32,6 @@ pub(super) struct Overlap {
 }
 
 impl Leader {
-    /// Reports the synced followers if they changed.
-    pub(crate) fn report_synced(&mut self, out: &mut Vec<Output>) {
-        if std::mem::take(&mut self.links_changed) {
-            let synced = self.links.values();
-            let synced = synced.filter(|learner| learner.is_synced() && !learner.is_observer);
-            out.push(Output::Synced(
-                synced.map(|learner| learner.server).collect(),
-            ));
-        }
-    }
-
     /// Assigns a version to the initial, operator-written configuration.
     pub(super) fn number_first_config(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.configs.last_seen().version == Zxid::ZERO {

@@ -215,8 +215,10 @@ impl Peer {
         if self.config_versions() != versions {
             self.tell_election();
         }
-        if let Role::Leading(leader) = &mut self.role {
-            leader.report_synced(out);
+        if let Role::Leading(leader) = &mut self.role
+            && std::mem::take(&mut leader.links_changed)
+        {
+            out.push(Output::Synced(self.synced_followers()));
         }
         if let Some(epoch) = self.serving() {
             self.election.joined(epoch);
