@@ -39,19 +39,18 @@ impl QuorumPeer {
         let core = self.core.lock();
         let peer = &core.peer;
         let learners = core.peer.learners();
-        let (role, leader) = match peer.status() {
+        let role = match peer.status() {
             Status::Looking => None,
-            Status::Leading => Some((Role::Leader, self.settings.id)),
-            Status::Following(leader) => Some((Role::Follower, leader)),
-            Status::Observing(leader) => Some((Role::Observer, leader)),
-        }
-        .unzip();
+            Status::Leading => Some(Role::Leader),
+            Status::Following(_) => Some(Role::Follower),
+            Status::Observing(_) => Some(Role::Observer),
+        };
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
         let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));
         Position {
             role,
             is_serving: peer.serving().is_some() && !peer.withholds_tree(),
-            leader,
+            leader: peer.leader(),
             epoch: peer.serving(),
             contact_age: core.sessions.contact().map(|at| self.clock.now() - at),
             snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
