@@ -147,7 +147,9 @@ impl<W: Workload> Run<'_, W> {
         let mut ready = Vec::new();
         let mut scratch = vec![0; SCRATCH_BYTES];
         while self.sending || self.in_flight > 0 {
-            if let (true, Some(rate)) = (self.sending, self.limits.rate) {
+            if self.sending
+                && let Some(rate) = self.limits.rate
+            {
                 let interval_ns = 1e9 / rate;
                 let mut to_flush = Vec::new();
                 loop {

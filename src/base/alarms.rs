@@ -168,7 +168,8 @@ impl Alarms {
         let mut all = self.raised.lock();
         if let Some(raised) = all.get_mut(&key) {
             alarm.since = raised.alarm.since;
-            (raised.alarm, raised.raised_at) = (alarm, now);
+            raised.alarm = alarm;
+            raised.raised_at = now;
         } else if all.keys().filter(|(kind, _)| *kind == alarm.kind).count() < PER_KIND_MAX {
             alarm.log();
             self.events.record(Event::AlarmRaised {

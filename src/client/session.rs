@@ -286,7 +286,8 @@ impl Session {
                 }
                 why = silence => return Err(why.into()),
                 (at, address) = &mut writer, if handshake.read_only && self.pending.is_empty() => {
-                    (self.next, self.writer) = (at, Some(address));
+                    self.next = at;
+                    self.writer = Some(address);
                     return Err(End::Lost("found a read-write server".to_owned()));
                 }
             }

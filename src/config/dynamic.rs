@@ -65,9 +65,7 @@ pub fn with_members(entries: &[Entry], members: &Membership) -> String {
 /// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have version 0.
 pub(super) fn version_of(file_name: &str) -> Zxid {
     let suffix = file_name.rsplit_once('.').map(|(_, suffix)| suffix);
-    suffix
-        .and_then(|suffix| Zxid::from_hex(suffix))
-        .unwrap_or(Zxid::ZERO)
+    suffix.and_then(Zxid::from_hex).unwrap_or(Zxid::ZERO)
 }
 
 /// The path prefix of the membership files when zoo.cfg cannot be replaced.

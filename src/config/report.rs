@@ -84,7 +84,7 @@ fn as_a_member(
     let is_missed = |e: &ConfigError| e.line.is_none() && e.key.as_deref() == Some(MY_ID);
     let is_unknown = matches!(&result, Err(invalid) if invalid.errors.iter().any(is_missed));
     let first = settings.family("server.").next().map(|(id, _)| id);
-    let (Some(first), true) = (first, is_unknown) else {
+    let Some(first) = first.filter(|_| is_unknown) else {
         return result;
     };
     let data_dir = settings.get("dataDir").map_or("", |dir| &dir.value);

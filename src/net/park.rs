@@ -111,7 +111,8 @@ impl ParkPolicy {
 
     fn judge(&mut self, now: Instant, work: u64, cpu: Duration) {
         let done = std::mem::take(&mut self.window);
-        (self.window.cpu, self.window.work) = (cpu, work);
+        self.window.cpu = cpu;
+        self.window.work = work;
         let cost = Cost {
             time: cpu.saturating_sub(done.cpu),
             work: work.saturating_sub(done.work),

@@ -38,7 +38,10 @@ impl Pipeline {
         self.connections.enforce_response_budget();
         let tree = self.context.tree.read();
         let mut state = client.state();
-        let (true, Some(&Waiting::Job { xid, .. })) = (state.is_open(), state.queue.front()) else {
+        if !state.is_open() {
+            return;
+        }
+        let Some(&Waiting::Job { xid, .. }) = state.queue.front() else {
             return;
         };
         state.queue.pop_front();

@@ -163,7 +163,8 @@ impl QuorumPacket {
             }
             Err(Stop::Wrong(error)) => return Err(error),
         };
-        (progress.ids, progress.bytes) = (0, 0);
+        progress.ids = 0;
+        progress.bytes = 0;
         let authinfo = shape.ids.map(|at| progress.last.ids(&src[at..shape.end]));
         let behind_data = shape.end - shape.data.as_ref().map_or(0, |data| data.end);
         let data = shape.data.map(|data| {
@@ -704,67 +705,67 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn packets_round_trip_in_chunks(packets in vec(packets(), 0..4), piece in 1..40_usize) {
-                let mut wire = BytesMut::new();
-                for packet in &packets {
-                    packet.encode(&mut wire);
-                }
-    let mut src = BytesMut::new();
-    let mut decoded = Vec::new();
-                let mut progress = Progress::default();
-                for piece in wire.chunks(piece) {
-                    src.put_slice(piece);
-                    while let Some(packet) = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress).unwrap() {
-                        decoded.push(packet);
-                    }
-                }
-                prop_assert_eq!(decoded, packets);
-                prop_assert!(src.is_empty());
+        #[test]
+        fn packets_round_trip_in_chunks(packets in vec(packets(), 0..4), piece in 1..40_usize) {
+            let mut wire = BytesMut::new();
+            for packet in &packets {
+                packet.encode(&mut wire);
             }
-
-            #[test]
-            fn incomplete_packet_consumes_nothing(packet in packets()) {
-                let wire = encoded(&packet);
-                for end in 0..wire.len() {
-                    let mut src = BytesMut::from(&wire[..end]);
-                    prop_assert_eq!(QuorumPacket::decode(&mut src, LENGTH_MAX).unwrap(), None);
-                    prop_assert_eq!(src.len(), end);
+            let mut src = BytesMut::new();
+            let mut decoded = Vec::new();
+            let mut progress = Progress::default();
+            for piece in wire.chunks(piece) {
+                src.put_slice(piece);
+                while let Some(packet) = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress).unwrap() {
+                    decoded.push(packet);
                 }
             }
+            prop_assert_eq!(decoded, packets);
+            prop_assert!(src.is_empty());
+        }
 
-            #[test]
-            fn garbage_does_not_panic_or_overallocate(bytes in vec(any::<u8>(), 0..80), kind in 0..20) {
-                let mut src = BytesMut::from(&bytes[..]);
-                let _ = QuorumPacket::decode(&mut src, LENGTH_MAX);
-                prop_assert!(src.capacity() < 80 + 2 * LENGTH_MAX + 64, "{} reserved", src.capacity());
-                let packet = QuorumPacket::with_data(PacketKind(kind), Zxid::ZERO, bytes);
-                let _ = (LearnerInfo::decode(&packet), ForwardedRequest::decode(&packet), Touch::decode_all(&packet));
-                let _ = (Touch::decode_one(&packet), Revalidated::decode(&packet), packet.number(), packet.designated_leader());
-            }
-
-            #[test]
-            fn packet_data_round_trips(session_id: i64, number: i32, flag: bool, record in vec(any::<u8>(), 0..30)) {
-                let of = |data: Bytes| QuorumPacket::with_data(PacketKind::REQUEST, Zxid(-1), data);
-                let request = ForwardedRequest { session_id: SessionId(session_id), cxid: number, op: OpCode(number), record: record.clone().into() };
-                let mut whole = BytesMut::new();
-                ForwardedRequest::put(&mut whole, Zxid::NONE, SessionId(session_id), number, OpCode(number), &record, &[]);
-                let whole = QuorumPacket::decode(&mut whole, usize::MAX).unwrap().unwrap();
-                let encoded = QuorumPacket { authinfo: Some(Arc::default()), ..of(request.encode()) };
-                prop_assert_eq!(whole, encoded);
-                prop_assert_eq!(ForwardedRequest::decode(&of(request.encode())).unwrap(), request);
-                let touches: Vec<Touch> = (0..3).map(|n| Touch { session_id: SessionId(session_id), timeout_ms: n }).collect();
-                let packet = of(Touch::encode_all(&touches));
-                prop_assert_eq!(Touch::decode_all(&packet).unwrap(), touches.clone());
-                prop_assert_eq!(Touch::decode_one(&packet).unwrap(), touches[0]);
-                let revalidated = Revalidated { session_id: SessionId(session_id), is_valid: flag };
-                prop_assert_eq!(Revalidated::decode(&of(revalidated.encode())).unwrap(), revalidated);
-                let info = LearnerInfo { serverid: ServerId(session_id), protocol_version: number, config_version: Zxid(7) };
-                prop_assert_eq!(LearnerInfo::decode(&of(info.encode())).unwrap(), Some(info));
-                let packet = QuorumPacket::with_designated_leader(PacketKind::INFORMANDACTIVATE, Zxid(1), ServerId(session_id), &record);
-                prop_assert_eq!(packet.designated_leader().unwrap(), (ServerId(session_id), Bytes::from(record)));
+        #[test]
+        fn incomplete_packet_consumes_nothing(packet in packets()) {
+            let wire = encoded(&packet);
+            for end in 0..wire.len() {
+                let mut src = BytesMut::from(&wire[..end]);
+                prop_assert_eq!(QuorumPacket::decode(&mut src, LENGTH_MAX).unwrap(), None);
+                prop_assert_eq!(src.len(), end);
             }
         }
+
+        #[test]
+        fn garbage_does_not_panic_or_overallocate(bytes in vec(any::<u8>(), 0..80), kind in 0..20) {
+            let mut src = BytesMut::from(&bytes[..]);
+            let _ = QuorumPacket::decode(&mut src, LENGTH_MAX);
+            prop_assert!(src.capacity() < 80 + 2 * LENGTH_MAX + 64, "{} reserved", src.capacity());
+            let packet = QuorumPacket::with_data(PacketKind(kind), Zxid::ZERO, bytes);
+            let _ = (LearnerInfo::decode(&packet), ForwardedRequest::decode(&packet), Touch::decode_all(&packet));
+            let _ = (Touch::decode_one(&packet), Revalidated::decode(&packet), packet.number(), packet.designated_leader());
+        }
+
+        #[test]
+        fn packet_data_round_trips(session_id: i64, number: i32, flag: bool, record in vec(any::<u8>(), 0..30)) {
+            let of = |data: Bytes| QuorumPacket::with_data(PacketKind::REQUEST, Zxid(-1), data);
+            let request = ForwardedRequest { session_id: SessionId(session_id), cxid: number, op: OpCode(number), record: record.clone().into() };
+            let mut whole = BytesMut::new();
+            ForwardedRequest::put(&mut whole, Zxid::NONE, SessionId(session_id), number, OpCode(number), &record, &[]);
+            let whole = QuorumPacket::decode(&mut whole, usize::MAX).unwrap().unwrap();
+            let encoded = QuorumPacket { authinfo: Some(Arc::default()), ..of(request.encode()) };
+            prop_assert_eq!(whole, encoded);
+            prop_assert_eq!(ForwardedRequest::decode(&of(request.encode())).unwrap(), request);
+            let touches: Vec<Touch> = (0..3).map(|n| Touch { session_id: SessionId(session_id), timeout_ms: n }).collect();
+            let packet = of(Touch::encode_all(&touches));
+            prop_assert_eq!(Touch::decode_all(&packet).unwrap(), touches.clone());
+            prop_assert_eq!(Touch::decode_one(&packet).unwrap(), touches[0]);
+            let revalidated = Revalidated { session_id: SessionId(session_id), is_valid: flag };
+            prop_assert_eq!(Revalidated::decode(&of(revalidated.encode())).unwrap(), revalidated);
+            let info = LearnerInfo { serverid: ServerId(session_id), protocol_version: number, config_version: Zxid(7) };
+            prop_assert_eq!(LearnerInfo::decode(&of(info.encode())).unwrap(), Some(info));
+            let packet = QuorumPacket::with_designated_leader(PacketKind::INFORMANDACTIVATE, Zxid(1), ServerId(session_id), &record);
+            prop_assert_eq!(packet.designated_leader().unwrap(), (ServerId(session_id), Bytes::from(record)));
+        }
+    }
 
     #[test]
     fn invalid_length_is_rejected_early_and_names_field() {

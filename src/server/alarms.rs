@@ -169,7 +169,8 @@ struct SlowSyncs {
 impl SlowSyncs {
     fn recent(&mut self, total: u64, now: Instant) -> u64 {
         if total != self.total {
-            (self.total, self.last_at) = (total, Some(now));
+            self.total = total;
+            self.last_at = Some(now);
         } else if self.last_at.is_some_and(|at| now - at >= SLOW_DISK_MEMORY) {
             self.forgotten = total;
         }

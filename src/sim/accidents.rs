@@ -202,9 +202,13 @@ impl World {
         let mut data = Data::Lost;
         if let Some(copy) = self.take_copy_known_as_stale(node) {
             self.trace(|| format!("server {node} is restored from its copy"));
-            (new.accepted, new.current) = (new.accepted.max(copy.accepted), copy.current);
-            (new.log, new.checkpoint, new.record) = (copy.log, copy.checkpoint, copy.record);
-            (new.is_restored, data) = (copy.is_restored, Data::Stale);
+            new.accepted = new.accepted.max(copy.accepted);
+            new.current = copy.current;
+            new.log = copy.log;
+            new.checkpoint = copy.checkpoint;
+            new.record = copy.record;
+            new.is_restored = copy.is_restored;
+            data = Data::Stale;
         }
         let old = self.swap_disk(node, new, data);
         self.servers[node].former_disks.push(old);
@@ -324,7 +328,8 @@ impl World {
         // The operator's decision stands in for a quorum's acknowledgements of the survivor's history.
         let recovered = stable.clone();
         for server in &mut self.servers {
-            (server.former_disks, server.copy) = (vec![recovered.clone()], None);
+            server.former_disks = vec![recovered.clone()];
+            server.copy = None;
         }
     }
 }
@@ -332,7 +337,9 @@ impl World {
 /// Does what `ferrokeeper ensemble recover` does.
 fn recover_disk(stable: &mut Stable, fresh: EnsembleId, epoch: Epoch) {
     stable.record = zab::recovery::recovered(&stable.record, fresh, None);
-    (stable.accepted, stable.current, stable.is_restored) = (epoch, epoch, true);
+    stable.accepted = epoch;
+    stable.current = epoch;
+    stable.is_restored = true;
 }
 
 /// The configuration files are not in the data directory, so they stay. As in the real driver, their version is a lower

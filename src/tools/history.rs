@@ -112,7 +112,8 @@ fn read_clients(data_dir: &Path) -> HashMap<SessionId, KnownClient> {
     for entry in client_log::read(data_dir) {
         if let Some(address) = entry.address.filter(|_| entry.event != Event::Refused) {
             let client = clients.entry(entry.session).or_default();
-            (client.address, client.users) = (address.to_string(), entry.users.join(", "));
+            client.address = address.to_string();
+            client.users = entry.users.join(", ");
         } else if let Event::Session(record) = entry.event
             && let Some(client) = clients.get_mut(&entry.session)
         {

@@ -243,7 +243,8 @@ impl Remote {
         if let Some(settings) = config.client_tls.as_ref().filter(|_| needs_stores) {
             let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;
             let others = ClientTls::of_members(&settings.tls).map_err(Error::failed)?;
-            (self.given_tls, self.members_tls) = (Some(own.into()), Some(others.into()));
+            self.given_tls = Some(own.into());
+            self.members_tls = Some(others.into());
         }
         Ok(self)
     }

@@ -64,7 +64,10 @@ fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result
     let has_secure_port = listeners.iter().any(|at| at.is_secure);
     let uses_tls = is_secure || (has_secure_port && options.has_tls_options());
     let mut tls = if uses_tls { tls()? } else { None };
-    if let (true, None, Some(settings)) = (is_secure, &tls, &config.client_tls) {
+    if is_secure
+        && tls.is_none()
+        && let Some(settings) = &config.client_tls
+    {
         let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;
         tls = Some(own.into());
     }

@@ -116,7 +116,8 @@ impl Disk {
             has_lost_data: true,
             ..record
         };
-        (self.may_have_lost_data, self.is_record_provisional) = (true, true);
+        self.may_have_lost_data = true;
+        self.is_record_provisional = true;
     }
 
     /// Older positions remain true, so no write is requested. The driver stores the positions periodically.

@@ -395,7 +395,8 @@ impl Ensemble {
         if self.is(Wrong::EarlyCommitsForgotten) {
             leader.early[at] = 0;
         }
-        (state.members[at].accepted, state.members[at].role) = (epoch, Role::Joining);
+        state.members[at].accepted = epoch;
+        state.members[at].role = Role::Joining;
         Some(())
     }
 
@@ -424,8 +425,10 @@ impl Ensemble {
                 return Some(());
             }
             member.log = leader.log[..end].to_vec();
-            (member.current, member.position) = (leader.current, leader.position);
-            (member.volume, member.role) = (Volume::Intact, Role::Following);
+            member.current = leader.current;
+            member.position = leader.position;
+            member.volume = Volume::Intact;
+            member.role = Role::Following;
         }
         leader.leader()?.acked[at] = Some(member.log.len());
         Some(())
@@ -577,7 +580,8 @@ impl Ensemble {
             member.zxid_at(acked),
             member.zxid_at(committed),
         );
-        (state.members[of].position, state.members[at].position) = (position, position);
+        state.members[of].position = position;
+        state.members[at].position = position;
         Some(())
     }
 

@@ -292,7 +292,8 @@ impl Survey {
 
     /// Relates the members to the leader.
     pub fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
-        (self.membership, self.members) = (Some(membership), members);
+        self.membership = Some(membership);
+        self.members = members;
         let Some(leader) = self.leader() else {
             return self;
         };

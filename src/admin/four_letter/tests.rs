@@ -228,7 +228,8 @@ fn conf_and_dirs() {
     let mut server = Server::new(Rig::new(), &format!("{ALLOW_ALL}\ntickTime=2000"));
     let dir = server.dir.path();
     let config = &mut server.status.config;
-    (config.data_dir, config.data_log_dir) = (dir.join("a"), dir.join("b"));
+    config.data_dir = dir.join("a");
+    config.data_log_dir = dir.join("b");
     for (dir, bytes) in [(&config.data_dir, 671), (&config.data_log_dir, 672)] {
         std::fs::create_dir(dir).unwrap();
         std::fs::write(dir.join("file"), vec![0; bytes]).unwrap();

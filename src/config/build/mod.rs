@@ -311,7 +311,10 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let sasl_is_enforced = enforced_schemes.iter().any(|scheme| scheme == "sasl");
     let is_member = server_id.is_some() && is_distributed;
     let quorum_tls = tls::quorum(is_member, r);
-    if let (true, None, Some(id)) = (is_member, own, server_id) {
+    if is_member
+        && own.is_none()
+        && let Some(id) = server_id
+    {
         let message = format!("My id {id} not in the peer list: add a line server.{id}=...");
         r.diagnostics.general_error(message);
     }

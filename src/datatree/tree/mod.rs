@@ -321,7 +321,8 @@ impl Tree {
                     return None;
                 }
                 let node = self.slab.get(at);
-                (at, next) = (node.parent, node.next);
+                at = node.parent;
+                next = node.next;
             }
             Some(next)
         };
@@ -539,7 +540,6 @@ impl Tree {
         self.acls.release(node.acl);
         match self.kind(&node) {
             Kind::Ephemeral(session) => {
-                let session = session;
                 if let Some(owned) = self.ephemerals.get_mut(&session) {
                     assert!(
                         owned.nodes.remove(&id),

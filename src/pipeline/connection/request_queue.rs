@@ -132,7 +132,8 @@ impl Overrun {
     /// Adds `more` for a read that arrived at `came`, and returns the total.
     pub(crate) fn add(&mut self, more: usize, came: Instant) -> usize {
         if self.since.is_none_or(|since| came > since) {
-            (self.bytes, self.since) = (0, Some(Instant::now()));
+            self.bytes = 0;
+            self.since = Some(Instant::now());
         }
         self.bytes += more;
         self.bytes

@@ -220,7 +220,10 @@ fn enforce_resend_limits(stages: Stages<'_>) {
 
 fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut State) {
     // A closed connection has its queue until its task ends.
-    let (true, Some(session)) = (state.is_open(), &state.session) else {
+    if !state.is_open() {
+        return;
+    }
+    let Some(session) = &state.session else {
         return;
     };
     let mut requests = state.queue.resume();

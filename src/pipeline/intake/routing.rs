@@ -279,9 +279,10 @@ impl<'a, 'b> Router<'a, 'b> {
     fn forward(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
         let context = self.context;
         let Incoming { xid, body, large } = request;
-        let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
+        let Some(session) = &self.state.session else {
             return;
         };
+        let ids = &self.state.ids;
         let (number, is_extended) = self.batch.forward(session.id, xid, op, body, ids);
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
@@ -309,9 +310,10 @@ impl<'a, 'b> Router<'a, 'b> {
     /// On a leader or a standalone server: makes a transaction of a write.
     fn prepare(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
         let Incoming { xid, body, large } = request;
-        let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
+        let Some(session) = &self.state.session else {
             return;
         };
+        let ids = &self.state.ids;
         let seemed_open = is_enabled(InjectedBug::ClosingCheckedEarly) && !session.is_closing();
         let Some(prep) = self.batch.prep() else {
             // The role has ended, and the connection is about to be closed.

@@ -309,7 +309,8 @@ fn cancelled_fence_closes_its_connection() {
     let (mut members, old) = Members::with_client();
     let new = members.resume(session_of(&old));
     for (_, _, op, body) in &mut *members.learner.upstream.requests.lock() {
-        (*op, *body) = (OpCode::DELETE, delete(0, "/")[12..].to_vec());
+        *op = OpCode::DELETE;
+        *body = delete(0, "/")[12..].to_vec();
     }
     members.commit_all();
     assert!(has_ended(&new));

@@ -37,7 +37,8 @@ impl ZxidOrder {
             Output::Persist(Write::Truncate(zxid)) => {
                 let is_valid = (self.delivered..=self.appended).contains(zxid);
                 assert!(is_valid, "truncation to {zxid} at {self:?}");
-                (self.durable, self.appended) = (self.durable.min(*zxid), *zxid);
+                self.durable = self.durable.min(*zxid);
+                self.appended = *zxid;
             }
             Output::Persist(Write::Snapshot { zxid, .. }) => *self = ZxidOrder::new(*zxid, *zxid),
             Output::Deliver(zxid) => {

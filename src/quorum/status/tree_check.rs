@@ -18,7 +18,8 @@ impl Mismatches {
         if (count, applied) != (self.count, self.applied) {
             self.are_recent = count != self.count && count > 0;
         }
-        (self.count, self.applied) = (count, applied);
+        self.count = count;
+        self.applied = applied;
     }
 }
 

@@ -50,7 +50,10 @@ impl Current {
     /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
     /// certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
-        let (true, Some(trust)) = (session.is_resumed(), &self.trust) else {
+        if !session.is_resumed() {
+            return Ok(());
+        }
+        let Some(trust) = &self.trust else {
             return Ok(());
         };
         let chain = session.peer_certificates().unwrap_or_default();

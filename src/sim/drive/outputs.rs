@@ -127,7 +127,8 @@ impl World {
         let Some(process) = &mut server.process else {
             return;
         };
-        (server.data, server.disk.stable.is_restored) = (Data::Own, false);
+        server.data = Data::Own;
+        server.disk.stable.is_restored = false;
         process.upstream = upstream;
         let leads = process.status == Status::Leading;
         let leader = leads.then(|| {

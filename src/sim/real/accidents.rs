@@ -181,7 +181,8 @@ impl World {
 
     fn put_back(&mut self, at: usize, copy: &Path) {
         let node = &mut self.nodes[at];
-        (node.dir, node.applied) = (directories::next(&node.dir), Zxid::ZERO);
+        node.dir = directories::next(&node.dir);
+        node.applied = Zxid::ZERO;
         directories::copy_to(copy, &node.dir);
     }
 
@@ -243,7 +244,8 @@ impl World {
             zoo_cfg += &format!("standaloneEnabled=false\nserver.{id}={address}:{election_port}\n");
         }
         directories::prepare(&dir, victim + 1, &zoo_cfg);
-        (self.nodes[victim].dir, self.nodes[victim].starts_at) = (dir, Some(self.now));
+        self.nodes[victim].dir = dir;
+        self.nodes[victim].starts_at = Some(self.now);
         let script = self.spawn_script(victim, administrator::writes_once);
         self.nodes[victim].data = Data::Away(script, own);
     }
@@ -259,7 +261,8 @@ impl World {
         self.kill(victim);
         let node = &mut self.nodes[victim];
         let own = node.dir.clone();
-        (node.dir, node.starts_at) = (directories::copy(&own), Some(threads::NEVER));
+        node.dir = directories::copy(&own);
+        node.starts_at = Some(threads::NEVER);
         let script = self.spawn_script(victim, administrator::recovers_a_clone);
         self.nodes[victim].data = Data::Away(script, own);
     }
@@ -315,7 +318,8 @@ impl World {
         let returning = self.rng.index(2 * self.nodes.len());
         for at in 0..self.nodes.len() {
             self.kill(at);
-            (self.nodes[at].starts_at, self.nodes[at].copy) = (Some(threads::NEVER), None);
+            self.nodes[at].starts_at = Some(threads::NEVER);
+            self.nodes[at].copy = None;
             self.nodes[at].data = if at == survivor {
                 Data::Recovering(self.spawn_script(at, administrator::recovers))
             } else if at == returning && self.has_a_write(at) {

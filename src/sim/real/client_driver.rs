@@ -74,7 +74,8 @@ impl World {
                     .connection
                     .take()
                     .map(|old| (old, self.now + 3000 * MS));
-                (driver.moves_to, driver.wakes_at) = (Some(to), Some(self.now));
+                driver.moves_to = Some(to);
+                driver.wakes_at = Some(self.now);
             }
         }
     }

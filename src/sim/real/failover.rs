@@ -192,7 +192,8 @@ impl World {
                     HAND_OVER_MAX => "failover: hand-over",
                     _ => "failover: killed leader",
                 });
-                (round.epoch, round.limit) = (self.newest, None);
+                round.epoch = self.newest;
+                round.limit = None;
             } else if took > limit {
                 return wrong("the survivors do not serve under a new leader");
             }

@@ -57,7 +57,8 @@ impl World {
             if tree.is_placeholder() || node.data.is_foreign() {
                 continue;
             }
-            (node.applied, node.epoch) = (tree.applied_zxid(), tree.last_zxid().epoch());
+            node.applied = tree.applied_zxid();
+            node.epoch = tree.last_zxid().epoch();
             self.newest = self.newest.max(node.epoch);
             if compares && node.applied >= self.truth.last() && node.compared != node.applied {
                 node.compared = node.applied;

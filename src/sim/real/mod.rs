@@ -298,7 +298,8 @@ impl World {
                 Leave::Vanish
             });
             client.is_done &= client.role == Role::Worker;
-            (driver.wakes_at, driver.is_protected) = (Some(self.now), false);
+            driver.wakes_at = Some(self.now);
+            driver.is_protected = false;
         }
     }
 

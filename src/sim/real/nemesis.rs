@@ -53,7 +53,8 @@ impl World {
         match self.rng.below(4) {
             0 => {
                 trace!("the network is slow");
-                (self.wires.slow_until, self.wires.slow_by) = (until, 150 * MS);
+                self.wires.slow_until = until;
+                self.wires.slow_by = 150 * MS;
             }
             1 => {
                 trace!("all disks are slow");
@@ -105,8 +106,8 @@ impl World {
             }
             Fault::LagThenWipe => {
                 self.kill(victim);
-                (self.planned, self.nemesis_at) =
-                    (Some(Fault::KillAllAndWipe), self.within(100, 500));
+                self.planned = Some(Fault::KillAllAndWipe);
+                self.nemesis_at = self.within(100, 500);
             }
             Fault::KillAllAndWipe if !self.has_spare_copies(victim) => self.kill(victim),
             Fault::KillAllAndWipe => {
@@ -124,12 +125,14 @@ impl World {
             Fault::CutThenKill => {
                 self.wires
                     .block((0..self.nodes.len()).map(|to| (victim, to)).collect());
-                (self.planned, self.nemesis_at) = (Some(Fault::MoveClients), self.within(50, 300));
+                self.planned = Some(Fault::MoveClients);
+                self.nemesis_at = self.within(50, 300);
             }
             Fault::MoveClients => {
                 self.move_clients(victim);
                 self.nemesis_at = self.within(100, 300);
-                (self.planned, self.heal_at) = (Some(Fault::KillLeader), Some(self.nemesis_at));
+                self.planned = Some(Fault::KillLeader);
+                self.heal_at = Some(self.nemesis_at);
             }
             Fault::Cut => self.wires.cut(victim, || self.rng.chance(700)),
             Fault::SlowNetwork => {
@@ -248,12 +251,16 @@ impl World {
 
     pub(super) fn end_faults(&mut self) {
         self.heal_at = Some(self.now);
-        (self.wires.slow_until, self.wires.bandwidth_limit) = (0, None);
+        self.wires.slow_until = 0;
+        self.wires.bandwidth_limit = None;
         for at in 0..self.nodes.len() {
             threads::freeze(at, 0);
             let mut disk = disks::of(at);
-            (disk.slow_until, disk.hangs_until) = (0, 0);
-            (disk.sync_fault, disk.others_bytes, disk.counted) = (None, 0, None);
+            disk.slow_until = 0;
+            disk.hangs_until = 0;
+            disk.sync_fault = None;
+            disk.others_bytes = 0;
+            disk.counted = None;
         }
     }
 }

@@ -398,18 +398,26 @@ impl Scenario {
             (2000, 5)
         };
         self.behaviour.timeout_ms = (holders::TIMEOUT_MS_MIN, holders::TIMEOUT_MS_MIN);
-        (self.behaviour.moves, self.clients, self.holders) = (3, 4, 6);
+        self.behaviour.moves = 3;
+        self.clients = 4;
+        self.holders = 6;
         if self.kind == Kind::Sessions {
-            (self.behaviour.moves, self.clients) = (0, rng.between(1, 3) as usize);
-            (self.holders, self.faults_until) = (2 * self.servers(), 14_000 * MS);
+            self.behaviour.moves = 0;
+            self.clients = rng.between(1, 3) as usize;
+            self.holders = 2 * self.servers();
+            self.faults_until = 14_000 * MS;
             // A local session cannot move.
-            (self.local_sessions, self.request_bytes_max) = (false, 1 << 20);
+            self.local_sessions = false;
+            self.request_bytes_max = 1 << 20;
         }
         if self.kind != Kind::Slow {
-            (self.link_delay, self.disk_delay) = ((0, 2 * MS), (20, *rng.pick(&[200, 2 * MS])));
-            (self.cpu_slowdown, self.preemptions) = (1, self.preemptions.min(5));
+            self.link_delay = (0, 2 * MS);
+            self.disk_delay = (20, *rng.pick(&[200, 2 * MS]));
+            self.cpu_slowdown = 1;
+            self.preemptions = self.preemptions.min(5);
             // A survivor that needs a snapshot may close connections.
-            (self.shrinks_by, self.checkpoints) = (1, 0);
+            self.shrinks_by = 1;
+            self.checkpoints = 0;
             self.snapshot_txns = None;
         }
         if self.kind == Kind::Sessions && rng.chance(200) {

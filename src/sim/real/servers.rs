@@ -233,7 +233,9 @@ impl World {
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
         let may_be_torn = power_fails || node.pipeline.is_none();
-        (node.pipeline, node.compared, node.snapshots) = (None, Zxid::ZERO, 0);
+        node.pipeline = None;
+        node.compared = Zxid::ZERO;
+        node.snapshots = 0;
         let mut rng = Rng::new(self.now + at as u64);
         node.dir = directories::hand_over(&node.dir, power_fails.then_some(&mut rng));
         if matches!(node.data, Data::Deleted(_)) {

@@ -116,7 +116,8 @@ impl World {
             return self.begin_relay_script(fault, leader);
         }
         let until = self.disturb(disturbance, leader);
-        (self.heal_at, self.nemesis_at) = (Some(until), until + REST);
+        self.heal_at = Some(until);
+        self.nemesis_at = until + REST;
     }
 
     /// Returns when the disturbance ends.
@@ -227,7 +228,8 @@ impl World {
             trace!("the client of session {} dies", client.session);
             let service_max = 2 * client.timeout_ms as Time * MS;
             self.sessions.dead.push((client.session, service_max));
-            (client.leaving, driver.wakes_at) = (Some(Leave::Vanish), Some(self.now));
+            client.leaving = Some(Leave::Vanish);
+            driver.wakes_at = Some(self.now);
             self.add_client(Role::Holder);
         }
     }

@@ -356,7 +356,8 @@ impl Client {
 
     /// Handles a connection loss. Outstanding requests may still take effect.
     pub fn disconnected(&mut self) {
-        (self.link, self.pings_at) = (Link::Down, 0);
+        self.link = Link::Down;
+        self.pings_at = 0;
         self.is_in_doubt |= !self.outstanding.is_empty();
         self.outstanding.clear();
         self.recursive_watch = None;

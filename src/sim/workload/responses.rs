@@ -33,7 +33,8 @@ impl Client {
                 is_read_only,
             } => {
                 if session != SessionId::NONE {
-                    (self.timeout_ms, self.is_read_only) = (timeout_ms, is_read_only);
+                    self.timeout_ms = timeout_ms;
+                    self.is_read_only = is_read_only;
                 }
                 self.connected(now, session, acts);
             }

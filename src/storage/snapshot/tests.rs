@@ -553,8 +553,8 @@ proptest! {
         for txn in &history.txns[began..] {
             ops::apply(&mut tree, txn, &mut ops::Unwatched).unwrap();
         }
-let mut mended = content(&tree);
-let mut exact = content(&history.tree);
+        let mut mended = content(&tree);
+        let mut exact = content(&history.tree);
         if !lists_ephemerals {
             // Without that list, no transaction records a node that was deleted before it was written.
             for (_, stat, ..) in mended.0.values_mut().chain(exact.0.values_mut()) {

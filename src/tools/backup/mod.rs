@@ -223,7 +223,9 @@ impl Run<'_> {
             allowed -= bytes;
             writer.append(txn)?;
             let header: TxnHeader = jute::from_slice(txn)?;
-            (last, last_time, last_crc) = (zxid, header.time(), crc32fast::hash(txn));
+            last = zxid;
+            last_time = header.time();
+            last_crc = crc32fast::hash(txn);
             self.txns += 1;
             progress.add(1);
             Ok(())
@@ -586,7 +588,8 @@ mod tests {
         let mut config = server(from.path(), &golden_txns()[..5]);
         take(&config, to.path(), false).unwrap();
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
-        (config.data_dir, config.data_log_dir) = (new.path().into(), new.path().into());
+        config.data_dir = new.path().into();
+        config.data_log_dir = new.path().into();
         restore(&config, to.path(), Target::End).unwrap();
         let longest = start(&config)
             .1

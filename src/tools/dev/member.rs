@@ -123,7 +123,8 @@ impl Member {
         {
             listener.abort();
             let _ = listener.await;
-            (self.process, self.is_frozen) = (None, false);
+            self.process = None;
+            self.is_frozen = false;
             return Ok(true);
         }
         Ok(false)

@@ -125,7 +125,8 @@ impl Wanted {
         })?;
         line.role = Role::Observer;
         let [plain, secure] = ports.map(|port| Some(ListenAddress::new(None, port?)));
-        (line.client, line.secure_client) = (plain.or(line.client), secure.or(line.secure_client));
+        line.client = plain.or(line.client);
+        line.secure_client = secure.or(line.secure_client);
         Ok(Wanted { line, has_ports })
     }
 

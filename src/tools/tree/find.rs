@@ -145,7 +145,8 @@ fn glob_matches(pattern: &str, name: &str) -> bool {
                 if rest.next().is_none() {
                     return false;
                 }
-                (pattern, name) = (after_star.clone(), rest.clone());
+                pattern = after_star.clone();
+                name = rest.clone();
             }
         }
     }

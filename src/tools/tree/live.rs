@@ -132,7 +132,8 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
                 let mut names: Vec<String> = names.unwrap_or_default();
                 names.sort_unstable();
                 if let Some((data, stat)) = data {
-                    (znode.data, znode.stat) = (data, stat);
+                    znode.data = data;
+                    znode.stat = stat;
                     // A load relies on this count, and children may have changed between the responses.
                     znode.stat.num_children = znode.stat.num_children.max(names.len() as i32);
                 }

@@ -322,7 +322,8 @@ impl Election {
     pub(crate) fn designate(&mut self, vote: Vote, out_of: Status) {
         self.vote = vote;
         self.decided_by.clear();
-        (self.counting, self.invites) = (Counting::IntactVoters, false);
+        self.counting = Counting::IntactVoters;
+        self.invites = false;
         self.phase = Phase::Settled(peer_state(out_of));
     }
 
@@ -553,7 +554,9 @@ impl Election {
             return None;
         }
         if let Some((counting, is_lossless)) = invitation(from, notification) {
-            (self.clock, self.counting, self.is_lossless) = (vote.round, counting, is_lossless);
+            self.clock = vote.round;
+            self.counting = counting;
+            self.is_lossless = is_lossless;
             return Some(vote);
         }
         if let Wake::Settle(_) = round.wake

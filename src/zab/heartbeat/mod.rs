@@ -81,7 +81,8 @@ impl FailureDetector {
         is_leased: bool,
         now: PeerTime,
     ) {
-        (self.is_leased, self.role_timed_out) = (is_leased, false);
+        self.is_leased = is_leased;
+        self.role_timed_out = false;
         if self.leader.replace(leader) != Some(leader) {
             self.gap = (Duration::ZERO, now);
         }

@@ -222,7 +222,8 @@ impl Peer {
         }
         if let Some(epoch) = self.serving() {
             self.election.joined(epoch);
-            (self.attempts, self.superseded_by) = (0, None);
+            self.attempts = 0;
+            self.superseded_by = None;
             if self.disk.record().is_recovering {
                 self.disk
                     .update_record(|record| record.is_recovering = false, out);

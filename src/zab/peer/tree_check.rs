@@ -70,7 +70,9 @@ struct Poll {
 
 impl TreeChecker {
     pub(super) fn role_ended(&mut self) {
-        (self.own, self.poll, self.tally) = (None, None, None);
+        self.own = None;
+        self.poll = None;
+        self.tally = None;
         if !self.is_wrong() {
             self.verdict = TreeVerdict::Unknown;
         }

@@ -443,7 +443,9 @@ impl Cluster {
             Write::Snapshot { link, zxid } => {
                 let (of, tree) = node.snapshots.remove(&link).unwrap();
                 assert_eq!(of, zxid);
-                (store.base, store.tree_zxid, store.tree) = (zxid, zxid, tree);
+                store.base = zxid;
+                store.tree_zxid = zxid;
+                store.tree = tree;
                 store.log.clear();
             }
             Write::DropSnapshot(link) => drop(node.snapshots.remove(&link)),

@@ -39,7 +39,8 @@ fn run_until(cluster: &mut Cluster, holds: impl Fn(&Cluster) -> bool) {
 /// The server handles no input, and its links stay open.
 fn freeze(cluster: &mut Cluster, id: i64) {
     let node = cluster.nodes.get_mut(&id).unwrap();
-    (node.peer, node.serving) = (None, None);
+    node.peer = None;
+    node.serving = None;
 }
 
 #[test]

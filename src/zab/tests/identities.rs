@@ -64,7 +64,8 @@ fn stored(cluster: &Cluster, id: i64) -> Option<Identity> {
 fn restart_as(cluster: &mut Cluster, id: i64, identity: Identity) {
     cluster.crash(id);
     let store = &mut cluster.nodes.get_mut(&id).unwrap().store;
-    (store.accepted, store.current) = (Epoch(50), Epoch(50));
+    store.accepted = Epoch(50);
+    store.current = Epoch(50);
     store.record.identity = Some(identity);
     cluster.start(id);
 }

@@ -689,7 +689,8 @@ fn a_server_that_may_have_lost_data_does_not_vote_with_a_history_that_has_a_hole
 #[test]
 fn current_epoch_is_recovered_from_log_at_startup() {
     let mut durable = used(3, 3);
-    (durable.accepted_epoch, durable.current_epoch) = (Epoch(2), Epoch(0));
+    durable.accepted_epoch = Epoch(2);
+    durable.current_epoch = Epoch(0);
     let mut script = Script::new(config(1, members(3, 0)), durable);
     assert_eq!(script.tick(), ["write current 1"]);
     assert_eq!(script.persist(), NONE);
@@ -699,7 +700,8 @@ fn current_epoch_is_recovered_from_log_at_startup() {
 #[test]
 fn a_log_of_an_epoch_that_was_never_accepted_stops_the_server() {
     let mut durable = used(3, 3);
-    (durable.accepted_epoch, durable.current_epoch) = (Epoch(0), Epoch(0));
+    durable.accepted_epoch = Epoch(0);
+    durable.current_epoch = Epoch(0);
     let mut script = Script::new(config(1, members(3, 0)), durable);
     let expected = "stop: the log ends in epoch 1, and no epoch above 0 was accepted";
     assert_eq!(script.tick(), [expected]);

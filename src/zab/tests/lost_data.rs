@@ -346,7 +346,8 @@ fn member_with_a_shortened_history_does_not_vote() {
     for id in [1, 2, 3] {
         cluster.crash(id);
         let store = &mut cluster.nodes.get_mut(&id).unwrap().store;
-        (store.tree, store.tree_zxid) = (Vec::new(), Zxid::ZERO);
+        store.tree = Vec::new();
+        store.tree_zxid = Zxid::ZERO;
         store.is_restored = id == 1;
     }
     cluster.start(1);

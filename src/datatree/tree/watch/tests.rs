@@ -338,8 +338,8 @@ fn trigger(model: &mut Model, path: &str, table: Table) -> Vec<u32> {
 proptest! {
     #[test]
     fn matches_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
-let mut w = Watches::default();
-let mut model = Model::new();
+        let mut w = Watches::default();
+        let mut model = Model::new();
         // The model's connections get numbers in different words of a bit set.
         let spacers = (100..170).map(ConnId);
         add(&mut w, ConnId(0), "/spacer", Modes::DATA);

@@ -136,8 +136,11 @@ replace! {
         let free = threads::server().map_or(DISK_BYTES, |server| of(server).free_bytes().unwrap_or(0));
         about.write_bytes(0, 1);
         let about = &mut *about;
-        (about.f_bsize, about.f_frsize) = (1, 1);
-        (about.f_blocks, about.f_bfree, about.f_bavail) = (DISK_BYTES, free, free);
+        about.f_bsize = 1;
+        about.f_frsize = 1;
+        about.f_blocks = DISK_BYTES;
+        about.f_bfree = free;
+        about.f_bavail = free;
         0
     }
 }

@@ -88,7 +88,8 @@ pub(crate) fn begin(rng: Rng, preemptions: u64) {
     // SAFETY: the call has no precondition.
     add(unsafe { libc::pthread_self() }, Owner::World, baton);
     let mut scheduler = scheduler();
-    (scheduler.rng, scheduler.preemptions) = (rng, preemptions);
+    scheduler.rng = rng;
+    scheduler.preemptions = preemptions;
     ME.set(Some((Owner::World, baton)));
 }
 
@@ -196,7 +197,8 @@ pub(crate) fn freeze(server: usize, until: Time) {
 pub(super) fn wait(key: Option<Key>, until: Time) -> bool {
     let mut before = scheduler();
     let me = before.me();
-    (me.key, me.until) = (key, until);
+    me.key = key;
+    me.until = until;
     hand_over(before);
     scheduler().me().key.take() != key
 }
@@ -269,7 +271,8 @@ impl Scheduler {
         let waiting = self.threads.iter_mut().filter(|t| t.key == Some(key));
         let mut count = 0;
         for thread in waiting.take(count_max) {
-            (thread.key, thread.until) = (None, 0);
+            thread.key = None;
+            thread.until = 0;
             count += 1;
         }
         count
@@ -299,7 +302,9 @@ impl Scheduler {
             };
             let at = thread.until.max(frozen_until).max(now);
             if at < first {
-                (first, baton, candidates) = (at, thread.baton, 1);
+                first = at;
+                baton = thread.baton;
+                candidates = 1;
             } else if at == first {
                 candidates += 1;
                 if self.rng.below(candidates) == 0 {

@@ -26,8 +26,8 @@ replace! {
     ) -> c_int {
         // Rust always passes attributes, and C++ never does.
         let owner = threads::owner().filter(|_| !attributes.is_null()).unwrap_or(Owner::RocksDb);
-let baton = Baton::new();
-let bug = injected_bug::injected();
+        let baton = Baton::new();
+        let bug = injected_bug::injected();
         let start = Box::into_raw(Box::new(Start { owner, baton, bug, routine, argument }));
         let error = real::pthread_create(handle, attributes, run_thread, start.cast());
         assert_eq!(error, 0, "the machine has no thread left");

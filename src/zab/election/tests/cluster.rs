@@ -123,7 +123,8 @@ impl Cluster {
                     panic!("{outcome:?}")
                 };
                 let member = self.members.get_mut(&id).unwrap();
-                (member.status, member.since) = (status, self.now);
+                member.status = status;
+                member.since = self.now;
                 self.check_choice(status, id);
             }
         }
