@@ -28,8 +28,8 @@ pub fn runtime() -> io::Result<Runtime> {
     // Only the thread itself takes the lock.
     let idle = Arc::new(Mutex::new(IdleState {
         policy: ParkPolicy::new(Instant::now()),
-        wanted: false,
-        waker: None,
+        should_spin: false,
+        spin_waker: None,
     }));
     let parking = idle.clone();
     let waking = idle.clone();
@@ -63,26 +63,26 @@ pub fn worked() {
 struct IdleState {
     policy: ParkPolicy,
     /// Tells the `spin` task to spin.
-    wanted: bool,
-    waker: Option<Waker>,
+    should_spin: bool,
+    spin_waker: Option<Waker>,
 }
 
 impl IdleState {
     fn begin_idle(&mut self) {
         let now = Instant::now();
         if self.policy.begin_idle(now, WORK.get(), thread_cpu) {
-            self.wanted = true;
-            if let Some(waker) = &self.waker {
+            self.should_spin = true;
+            if let Some(waker) = &self.spin_waker {
                 waker.wake_by_ref();
             }
         }
     }
 
-    fn poll_wanted(&mut self, cx: &Context<'_>) -> Poll<()> {
-        if std::mem::take(&mut self.wanted) {
+    fn poll_should_spin(&mut self, cx: &Context<'_>) -> Poll<()> {
+        if std::mem::take(&mut self.should_spin) {
             return Poll::Ready(());
         }
-        self.waker.get_or_insert_with(|| cx.waker().clone());
+        self.spin_waker.get_or_insert_with(|| cx.waker().clone());
         Poll::Pending
     }
 }
@@ -90,7 +90,7 @@ impl IdleState {
 /// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most [`SPIN_TIME`].
 async fn spin(idle: Arc<Mutex<IdleState>>) {
     loop {
-        poll_fn(|cx| idle.lock().poll_wanted(cx)).await;
+        poll_fn(|cx| idle.lock().poll_should_spin(cx)).await;
         let began = Instant::now();
         let before = WORK.get();
         let in_vain = loop {

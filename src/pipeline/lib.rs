@@ -76,7 +76,7 @@ use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use storage::{LogHandle, State};
 
 use checkpoint::recovery::remove_orphans;
-use checkpoint::{Checkpointer, Checkpoints, Pending};
+use checkpoint::{Checkpointer, Checkpoints, StopReceiver};
 use client_log::Disconnects;
 use commit::{CommitProcessor, Quorum};
 use connection::client::Client;
@@ -134,7 +134,7 @@ enum NewRole {
 /// Wiring and roles. Corresponds to `setupRequestProcessors` in the subclasses of Java's `ZooKeeperServer`.
 impl Pipeline {
     /// Wires the stages of a standalone server. A member calls [`Pipeline::join`] next.
-    pub fn new(mut tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, Pending) {
+    pub fn new(mut tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, StopReceiver) {
         remove_orphans(&mut tree);
         let last_zxid = tree.last_zxid();
         let context = Arc::new(Context::new(tree, rules, settings));
@@ -148,7 +148,7 @@ impl Pipeline {
         let commit = Arc::new(CommitProcessor::new(context.clone(), finalize.clone()));
         let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone());
 
-        let (checkpoints, pending) = checkpoint::channel(context.stats.clone());
+        let (checkpoints, stop) = checkpoint::channel(context.stats.clone());
         let pipeline = Pipeline {
             stats: context.stats.clone(),
             alarms: Alarms::new(context.events.clone()),
@@ -166,7 +166,7 @@ impl Pipeline {
             large_nodes: LargeNodeScan::new(),
             context,
         };
-        (Arc::new(pipeline), pending)
+        (Arc::new(pipeline), stop)
     }
 
     /// Connects commit to the quorum and forward to the leader. Call before anything runs.

@@ -19,7 +19,7 @@ use proto::client::{
 };
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text, Trailing};
 
-use crate::checkpoint::Pending;
+use crate::checkpoint::StopReceiver;
 use crate::commit::Final;
 use crate::connection::client::{Client, Phase, Sink};
 use crate::{Pipeline, Settings};
@@ -56,11 +56,11 @@ pub struct Peer {
     pub wire: Wire,
 }
 
-pub fn pipeline_of(tree: Tree) -> (Arc<Pipeline>, Pending) {
+pub fn pipeline_of(tree: Tree) -> (Arc<Pipeline>, StopReceiver) {
     pipeline_with(tree, settings())
 }
 
-pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, Pending) {
+pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, StopReceiver) {
     let rules = Rules {
         providers: Providers::new(AuthSettings::default()).unwrap(),
         extended_types: true,

@@ -9,7 +9,7 @@ use config::Config;
 use datatree::ops::Rules;
 use datatree::tree::Tree;
 use pipeline::checkpoint::recovery::check_types;
-use pipeline::checkpoint::{Pending, raise_files_lost, stored_bytes};
+use pipeline::checkpoint::{StopReceiver, raise_files_lost, stored_bytes};
 use pipeline::{Pipeline, Settings};
 use quorum::Stores;
 use storage::snapshot::Limits;
@@ -21,7 +21,7 @@ use crate::error::ServerError;
 pub(crate) struct Writers {
     pub log: Log,
     pub state: Arc<State>,
-    pub checkpoints: Pending,
+    pub checkpoints: StopReceiver,
 }
 
 pub(crate) fn load(

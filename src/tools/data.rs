@@ -23,15 +23,15 @@ pub(crate) const FOREIGN_LIMITS: Limits = Limits {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct QuarantineArgs {
     /// Read this quarantined copy instead of the server's data, for example damaged or replaced-1
-    #[arg(long, value_name = "NAME")]
-    pub(crate) quarantine: Option<String>,
+    #[arg(id = "quarantine", long = "quarantine", value_name = "NAME")]
+    pub(crate) name: Option<String>,
 }
 
 impl QuarantineArgs {
     /// `config`, with the directories that are to be read.
-    pub fn select(&self, config: &Config) -> Config {
+    pub fn redirect(&self, config: &Config) -> Config {
         let mut config = config.clone();
-        if let Some(name) = &self.quarantine {
+        if let Some(name) = &self.name {
             for dir in [&mut config.data_dir, &mut config.data_log_dir] {
                 *dir = quarantine::dir(dir).join(name);
             }

@@ -24,11 +24,13 @@ pub struct ExportArgs {
     /// The new directory, for use as both dataDir and dataLogDir
     to: PathBuf,
     #[command(flatten)]
-    copy: QuarantineArgs,
+    quarantine: QuarantineArgs,
 }
 
 pub(crate) fn run(arguments: &ExportArgs, environment: &Environment) -> Result<()> {
-    let config = arguments.copy.select(&environment.load(&arguments.file)?);
+    let config = arguments
+        .quarantine
+        .redirect(&environment.load(&arguments.file)?);
     print_line(format!("exported: {}", export(&config, &arguments.to)?))
 }
 

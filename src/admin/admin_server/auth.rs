@@ -66,7 +66,7 @@ pub(super) fn identities(status: &Status, request: &Request) -> Result<Vec<Id>, 
 }
 
 /// Whether this user could connect to a client port. No one else may read or write data over HTTP.
-pub(super) fn serves(status: &Status, has_certificate: bool, ids: &[Id]) -> bool {
+pub(super) fn could_use_client_port(status: &Status, has_certificate: bool, ids: &[Id]) -> bool {
     let [plain_port, _] = status.client_ports();
     let only_tls = status.config.client_tls.as_ref().filter(|_| plain_port < 0);
     let needs_certificate = only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);

@@ -260,7 +260,7 @@ impl AdminServer {
         let pipeline = self.status.pipeline.clone();
         let ids = auth::identities(&self.status, request)?;
         let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
-        if !auth::serves(&self.status, !request.certificates.is_empty(), &ids) {
+        if !auth::could_use_client_port(&self.status, !request.certificates.is_empty(), &ids) {
             return refused;
         }
         let check = move || pipeline.user(&ids).authorize(right, pipeline.tree());
@@ -271,14 +271,14 @@ impl AdminServer {
 
     async fn snapshot(&self, command: &Command, request: &Request) -> Response {
         let metrics = &self.status.pipeline.stats.metrics;
-        let without_members = |status| bare(status, command.name(), None);
+        let bare_response = |status| bare(status, command.name(), None);
         if !self.status.config.admin.snapshot_enabled {
             tracing::warn!("Snapshot command is disabled");
-            return without_members(StatusCode::SERVICE_UNAVAILABLE);
+            return bare_response(StatusCode::SERVICE_UNAVAILABLE);
         }
         if !self.snapshots.allow() {
             metrics.snapshot_rate_limited_count.increment();
-            return without_members(StatusCode::TOO_MANY_REQUESTS);
+            return bare_response(StatusCode::TOO_MANY_REQUESTS);
         }
         let streaming = is_streaming(request);
         // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
@@ -288,7 +288,7 @@ impl AdminServer {
             None
         };
         if streaming && slot.is_none() {
-            return without_members(StatusCode::SERVICE_UNAVAILABLE);
+            return bare_response(StatusCode::SERVICE_UNAVAILABLE);
         }
         let backup = self.status.backup.clone();
         let released = || self.status.pipeline.tree().released_protected_acls();
@@ -312,7 +312,7 @@ impl AdminServer {
                         headers: vec![("Content-Type", "application/octet-stream".to_owned())],
                         content: Content::File(file, taken.bytes, slot),
                     },
-                    None => without_members(StatusCode::OK),
+                    None => bare_response(StatusCode::OK),
                 };
                 response
                     .with("last_zxid", taken.zxid.to_string())
@@ -321,24 +321,24 @@ impl AdminServer {
             Err(e) => {
                 metrics.snapshot_error_count.increment();
                 tracing::error!("cannot take a snapshot for the AdminServer: {e}");
-                without_members(StatusCode::INTERNAL_SERVER_ERROR)
+                bare_response(StatusCode::INTERNAL_SERVER_ERROR)
             }
         }
     }
 
     async fn restore(&self, command: &Command, request: &Request, body: &mut Body<'_>) -> Response {
         let metrics = &self.status.pipeline.stats.metrics;
-        let without_members = |status| bare(status, command.name(), None);
+        let bare_response = |status| bare(status, command.name(), None);
         if !self.status.config.admin.restore_enabled {
             tracing::warn!("Restore command is disabled");
-            return without_members(StatusCode::SERVICE_UNAVAILABLE);
+            return bare_response(StatusCode::SERVICE_UNAVAILABLE);
         }
         if let Some(why) = self.status.backup.refuses() {
             return bare(StatusCode::SERVICE_UNAVAILABLE, command.name(), Some(why));
         }
         if !self.restores.allow() {
             metrics.restore_rate_limited_count.increment();
-            return without_members(StatusCode::TOO_MANY_REQUESTS);
+            return bare_response(StatusCode::TOO_MANY_REQUESTS);
         }
         let began = std::time::Instant::now();
         let authorized = self.authorize(request, Right::ReplaceTree);
@@ -360,7 +360,7 @@ impl AdminServer {
                         Some(&e.to_string()),
                     );
                 }
-                without_members(StatusCode::INTERNAL_SERVER_ERROR)
+                bare_response(StatusCode::INTERNAL_SERVER_ERROR)
             }
         }
     }

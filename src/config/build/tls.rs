@@ -58,16 +58,17 @@ pub(super) fn client(
     let handshakes_max = r.limit("netty.server.outstandingHandshake.limit");
     let early_drop = r.boolean("netty.server.earlyDropSecureConnectionHandshakes", false);
     let reload = r.boolean("client.certReload", false);
-    let user = match (has_secure_port, unified) {
+    let required_by = match (has_secure_port, unified) {
         (true, _) => Some("secureClientPort"),
         (_, true) => Some("client.portUnification"),
         _ => None,
     };
-    let is_spare = user.is_none() && may_get_port && r.nonempty("ssl.keyStore.location").is_some();
-    let user = user.or(is_spare.then_some("ssl.keyStore.location"));
+    let is_spare =
+        required_by.is_none() && may_get_port && r.nonempty("ssl.keyStore.location").is_some();
+    let required_by = required_by.or(is_spare.then_some("ssl.keyStore.location"));
     let errors_before = r.diagnostics.errors.len();
-    check_provider(user.is_some(), r);
-    let tls = set(&CLIENT, user, reload, r);
+    check_provider(required_by.is_some(), r);
+    let tls = read_key_set(&CLIENT, required_by, reload, r);
     let consequence = "a reconfiguration cannot open a secure port here";
     if is_spare && r.diagnostics.tolerate(errors_before, consequence) {
         return None;
@@ -98,13 +99,13 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     let dials = r.boolean("sslQuorum", false);
     let unified = is_unified("portUnification", &QUORUM, r);
     let reload = r.boolean("sslQuorumReloadCertFiles", false);
-    let user = match (dials, unified) {
+    let required_by = match (dials, unified) {
         _ if !is_member => None,
         (true, _) => Some("sslQuorum"),
         (_, true) => Some("portUnification"),
         _ => None,
     };
-    let tls = set(&QUORUM, user, reload, r);
+    let tls = read_key_set(&QUORUM, required_by, reload, r);
     if let Some(setting) = r
         .setting("fips-mode")
         .filter(|setting| setting.value.eq_ignore_ascii_case("true"))
@@ -119,8 +120,12 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     })
 }
 
-/// The AdminServer uses the quorum stores, but has its own rules. `user` is the key that enables TLS.
-pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) -> Option<Tls> {
+/// The AdminServer uses the quorum stores, but has its own rules. `required_by` is the key that enables TLS.
+pub(super) fn admin(
+    required_by: &str,
+    needs_certificates: bool,
+    r: &mut Reader<'_>,
+) -> Option<Tls> {
     let names = Names {
         client_key_store: None,
         server_trust_store: None,
@@ -133,7 +138,7 @@ pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) ->
         ..QUORUM
     };
     let reload = r.boolean("sslQuorumReloadCertFiles", false);
-    let tls = set(&names, Some(user), reload, r)?;
+    let tls = read_key_set(&names, Some(required_by), reload, r)?;
     Some(Tls {
         verify_server_host: false,
         verify_client_host: false,
@@ -162,14 +167,14 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     })
 }
 
-/// The Prometheus port has its own stores and fewer keys. `user` is the key that enables TLS.
-pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
+/// The Prometheus port has its own stores and fewer keys. `required_by` is the key that enables TLS.
+pub(super) fn metrics(required_by: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     const KEYS: &str = "metricsProvider.ssl.keyStore";
     const TRUST: &str = "metricsProvider.ssl.trustStore";
     const NEED: &str = "metricsProvider.ssl.need.client.auth";
     const WANT: &str = "metricsProvider.ssl.want.client.auth";
     const ENABLED: &str = "metricsProvider.ssl.enabledProtocols";
-    let is_used = user.is_some();
+    let is_used = required_by.is_some();
     let [key_store, trust_store] = [KEYS, TRUST].map(|key| store_with(key, None, is_used, r));
     let protocols = protocols(ENABLED, ENABLED, is_used, r);
     let cipher_suites = cipher_suites("metricsProvider.ssl.ciphersuites", protocols, is_used, r);
@@ -182,15 +187,15 @@ pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
         }
         is("true")
     });
-    let user = user?;
+    let required_by = required_by?;
     if r.nonempty(&format!("{KEYS}.location")).is_none() {
-        r.error(user, format!("{KEYS}.location is not set"));
+        r.error(required_by, format!("{KEYS}.location is not set"));
     }
     if needs && r.nonempty(&format!("{TRUST}.location")).is_none() {
         let message = format!(
             "{TRUST}.location is not set; set it, or {NEED}=false for clients without certificates"
         );
-        r.error(user, message);
+        r.error(required_by, message);
     }
     let client_auth = match (needs, wants && trust_store.is_some()) {
         (true, _) => ClientAuth::Need,
@@ -215,10 +220,15 @@ pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     })
 }
 
-/// Reads one set of TLS keys, even if the set is unused. `user` is the key that requires the set.
-fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> Option<Tls> {
+/// Reads one set of TLS keys, even if the set is unused. `required_by` is the key that requires the set.
+fn read_key_set(
+    names: &Names,
+    required_by: Option<&str>,
+    reload: bool,
+    r: &mut Reader<'_>,
+) -> Option<Tls> {
     let before = r.diagnostics.errors.len();
-    let is_used = user.is_some();
+    let is_used = required_by.is_some();
     let key_store = store(names.key_store, is_used, r);
     let trust_store = store(names.trust_store, is_used, r);
     let [client_key_store, server_trust_store] =
@@ -242,7 +252,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let wants_ocsp = r.boolean(&ocsp, false);
     let has_supplier = r.text(&supplier).is_some();
 
-    let user = user?;
+    let required_by = required_by?;
     if detection_timeout < 1 {
         let text =
             format!("{detection}: {detection_timeout} is not allowed; {DETECTION_MS} is used");
@@ -270,7 +280,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let trust = key("trustStore.location");
     if r.text(&keys).is_none() {
         let message = format!("Keystore is required for SSL server: {keys} is not set");
-        r.error(user, message);
+        r.error(required_by, message);
     }
     let needs_trust =
         (client_auth != ClientAuth::None && server_trust_store.is_none()) || names.dials;
@@ -279,7 +289,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
         if !is_quorum {
             message += ", or ssl.clientAuth=none for clients without certificates";
         }
-        r.error(user, message);
+        r.error(required_by, message);
     }
     if r.diagnostics.errors.len() > before {
         return None;

@@ -106,22 +106,22 @@ pub struct LastCheckpoint {
 }
 
 /// The background thread's end of the stop channel.
-pub struct Pending {
-    stop: Receiver<()>,
+pub struct StopReceiver {
+    receiver: Receiver<()>,
     is_stopping: Cell<bool>,
 }
 
-impl Pending {
+impl StopReceiver {
     fn stops_within(&self, time: Duration) -> bool {
         let stops = self.is_stopping.get()
-            || self.stop.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
+            || self.receiver.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
         self.is_stopping.set(stops);
         stops
     }
 
     fn is_stopping(&self) -> bool {
         self.is_stopping
-            .update(|was| was || self.stop.try_recv().is_ok());
+            .update(|was| was || self.receiver.try_recv().is_ok());
         self.is_stopping.get()
     }
 }
@@ -132,8 +132,9 @@ pub fn raise_files_lost(alarms: &Alarms, text: String) {
     hooks::reached("files lost");
 }
 
-pub(super) fn channel(stats: Arc<Stats>) -> (Checkpoints, Pending) {
-    let (stop, stopped) = sync_channel(1);
+/// Creates the pipeline's handle on the checkpoint thread, and that thread's end of the stop channel.
+pub(super) fn channel(stats: Arc<Stats>) -> (Checkpoints, StopReceiver) {
+    let (stop, receiver) = sync_channel(1);
     let checkpoints = Checkpoints {
         stop,
         installs: AtomicU64::new(0),
@@ -142,11 +143,11 @@ pub(super) fn channel(stats: Arc<Stats>) -> (Checkpoints, Pending) {
         last: Mutex::default(),
         stats,
     };
-    let pending = Pending {
-        stop: stopped,
+    let stop_receiver = StopReceiver {
+        receiver,
         is_stopping: Cell::new(false),
     };
-    (checkpoints, pending)
+    (checkpoints, stop_receiver)
 }
 
 impl Checkpoints {
@@ -227,19 +228,19 @@ impl Checkpointer<'_> {
     }
 
     /// The background thread: writes checkpoints and snapshots, and removes the files that are no longer needed.
-    pub fn run(&self, pending: &Pending, policy: Policy) -> Result<(), StorageError> {
+    pub fn run(&self, stop: &StopReceiver, policy: Policy) -> Result<(), StorageError> {
         lower_background_priority();
         let files = self.state.files();
         let mut charge = self.memory.rocksdb.reserve(0);
         let mut is_last = false;
         self.reserve_snapshot();
         if files.damage().is_none() {
-            files.verify(self.state.durable_zxid(), || !pending.is_stopping())?;
+            files.verify(self.state.durable_zxid(), || !stop.is_stopping())?;
         }
-        let mut worker = Worker::new(self, pending, policy);
+        let mut worker = Worker::new(self, stop, policy);
         while !is_last {
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
-            is_last = pending.stops_within(LOOK);
+            is_last = stop.stops_within(LOOK);
             worker.round(is_last)?;
         }
         // The last checkpoint may have found damage.
@@ -456,7 +457,7 @@ impl Checkpointer<'_> {
 /// What the background thread keeps between its rounds.
 pub(crate) struct Worker<'a> {
     checkpointer: &'a Checkpointer<'a>,
-    pending: &'a Pending,
+    stop: &'a StopReceiver,
     snapshots: Snapshots<'a>,
     due: Due,
     check_at: Instant,
@@ -466,13 +467,13 @@ pub(crate) struct Worker<'a> {
 impl<'a> Worker<'a> {
     pub(crate) fn new(
         checkpointer: &'a Checkpointer<'a>,
-        pending: &'a Pending,
+        stop: &'a StopReceiver,
         policy: Policy,
     ) -> Self {
         Worker {
             checkpointer,
-            pending,
-            snapshots: Snapshots::new(checkpointer, pending, policy),
+            stop,
+            snapshots: Snapshots::new(checkpointer, stop, policy),
             due: Due::new(checkpointer.log),
             check_at: Instant::now(),
             batch: CheckpointBatch::new(Zxid::ZERO),
@@ -504,7 +505,7 @@ impl<'a> Worker<'a> {
             checkpointer.run_without_state()?;
         } else if is_last || checkpointer.is_due(&self.due) {
             let was_empty = state.is_empty();
-            checkpointer.checkpoint(&mut self.batch, Pace::new(self.pending))?;
+            checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop))?;
             if was_empty || self.due.is_at_rest() {
                 self.batch = CheckpointBatch::new(Zxid::ZERO);
                 release_memory();
@@ -569,22 +570,22 @@ impl Due {
 struct Pace<'a> {
     worked: Duration,
     began: Instant,
-    pending: &'a Pending,
+    stop: &'a StopReceiver,
 }
 
 impl Pace<'_> {
-    fn new(pending: &Pending) -> Pace<'_> {
+    fn new(stop: &StopReceiver) -> Pace<'_> {
         Pace {
             worked: Duration::ZERO,
             began: Instant::now(),
-            pending,
+            stop,
         }
     }
 
     fn rest(&mut self, took: Duration) {
         self.worked += took;
         if self.worked >= WORK_AT_ONCE && self.began.elapsed() < RESTING_MAX {
-            self.pending.stops_within(std::mem::take(&mut self.worked));
+            self.stop.stops_within(std::mem::take(&mut self.worked));
         }
     }
 }

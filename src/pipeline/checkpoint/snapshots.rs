@@ -15,7 +15,7 @@ use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
 
 use super::log_age::Ages;
-use super::{Checkpointer, LOOK, Pace, Pending};
+use super::{Checkpointer, LOOK, Pace, StopReceiver};
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
@@ -47,7 +47,7 @@ pub struct Policy {
 pub(super) struct Snapshots<'a> {
     checkpointer: &'a Checkpointer<'a>,
     files: &'a Files,
-    pending: &'a Pending,
+    stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
     rests_until: Instant,
@@ -57,7 +57,7 @@ pub(super) struct Snapshots<'a> {
 impl<'a> Snapshots<'a> {
     pub(super) fn new(
         checkpointer: &'a Checkpointer<'a>,
-        pending: &'a Pending,
+        stop: &'a StopReceiver,
         policy: Policy,
     ) -> Self {
         let files = checkpointer.state.files();
@@ -67,7 +67,7 @@ impl<'a> Snapshots<'a> {
         Snapshots {
             checkpointer,
             files,
-            pending,
+            stop,
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
             rests_until: Instant::now(),
@@ -87,14 +87,14 @@ impl<'a> Snapshots<'a> {
 
     /// Writes a snapshot if one is due, and purges what that has made obsolete.
     pub(super) fn advance(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
-        let generation = self.checkpointer.log.generation();
+        let log_generation = self.checkpointer.log.generation();
         let lost = self.lost_file()?;
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
         let is_urgent = self.files.newest_snapshot() < needed;
         if is_urgent || self.is_due() {
-            let written = self.write(batch, is_urgent, generation);
+            let written = self.write(batch, is_urgent, log_generation);
             if self.unless_postponed(written)? {
-                self.apply_retention(generation)?;
+                self.apply_retention(log_generation)?;
                 self.free_space()?;
             }
             // The snapshot has used up its reservation. Renewing that before the purge could reject writes.
@@ -102,19 +102,19 @@ impl<'a> Snapshots<'a> {
             self.free_space()?;
         }
         match lost.filter(|_| self.files.newest_snapshot() >= needed) {
-            Some(lost) => self.unless_postponed(self.files.give_up(&lost, generation)),
+            Some(lost) => self.unless_postponed(self.files.give_up(&lost, log_generation)),
             None => Ok(()),
         }
     }
 
     /// Purges the oldest snapshots with their logs, while they take more space than is spare.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
-        let generation = self.checkpointer.log.generation();
+        let log_generation = self.checkpointer.log.generation();
         // A stop may have interrupted the check of that snapshot.
         let Some(newest) = self
             .files
             .newest_snapshot()
-            .filter(|_| !self.pending.is_stopping())
+            .filter(|_| !self.stop.is_stopping())
         else {
             return Ok(());
         };
@@ -122,7 +122,7 @@ impl<'a> Snapshots<'a> {
             if !self.files.is_history_too_large(newest)? {
                 break;
             }
-            self.purge(oldest_kept, generation);
+            self.purge(oldest_kept, log_generation);
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl<'a> Snapshots<'a> {
         } = self.checkpointer;
         let is_requested = checkpoints.wants_snapshot.swap(false, Ordering::AcqRel);
         let newest = self.files.newest_snapshot().unwrap_or_default();
-        if self.applied() <= newest || self.pending.is_stopping() {
+        if self.applied() <= newest || self.stop.is_stopping() {
             return false;
         }
         // A snapshot does not cover what a learner has logged but not applied.
@@ -193,7 +193,7 @@ impl<'a> Snapshots<'a> {
         &mut self,
         batch: &mut CheckpointBatch,
         is_urgent: bool,
-        generation: u64,
+        log_generation: u64,
     ) -> Result<bool, StorageError> {
         let began = Instant::now();
         let installs = self.checkpointer.checkpoints.installs();
@@ -203,14 +203,13 @@ impl<'a> Snapshots<'a> {
         };
         // A start ignores a state that is older than the newest snapshot. An empty state takes long, and can wait.
         if !self.checkpointer.state.is_empty() {
-            self.checkpointer
-                .checkpoint(batch, Pace::new(self.pending))?;
+            self.checkpointer.checkpoint(batch, Pace::new(self.stop))?;
         }
         // A released tree may be reloading, from the files that this snapshot would make obsolete.
         if self.checkpointer.checkpoints.installs() != installs {
             return Ok(false);
         }
-        self.files.add_snapshot(staged, zxid, generation)?;
+        self.files.add_snapshot(staged, zxid, log_generation)?;
         let took = began.elapsed();
         self.rests_until = Instant::now() + took * REST_FACTOR;
         tracing::info!("Snapshot taken in {} ms, at zxid {zxid}", took.as_millis());
@@ -231,7 +230,7 @@ impl<'a> Snapshots<'a> {
         let zxid = first.applied_zxid();
         let mut writer = SnapshotWriter::file(&first);
         drop(first);
-        let mut pace = Pace::new(self.pending);
+        let mut pace = Pace::new(self.stop);
         let mut bytes = Vec::new();
         loop {
             let began = Instant::now();
@@ -251,7 +250,7 @@ impl<'a> Snapshots<'a> {
                 return Ok(self.checkpointer.await_log(end, installs).then_some(zxid));
             }
             if !is_urgent {
-                if self.pending.is_stopping() {
+                if self.stop.is_stopping() {
                     return Ok(None);
                 }
                 pace.rest(began.elapsed());
@@ -259,7 +258,9 @@ impl<'a> Snapshots<'a> {
         }
     }
 
-    fn apply_retention(&mut self, generation: u64) -> Result<(), StorageError> {
+    /// Purges the snapshots and logs that the policy no longer needs, unless the log was truncated or replaced after
+    /// `log_generation` was read.
+    fn apply_retention(&mut self, log_generation: u64) -> Result<(), StorageError> {
         let log = self.checkpointer.log;
         let outdated = match self.policy.retained_age {
             None => return Ok(()),
@@ -276,13 +277,13 @@ impl<'a> Snapshots<'a> {
             |zxid: &Zxid| *zxid <= outdated && log.txns_after(*zxid) >= self.policy.retained_txns;
         if let Some(oldest_kept) = candidates.find(suffices) {
             hooks::reached("purge");
-            self.purge(oldest_kept, generation);
+            self.purge(oldest_kept, log_generation);
         }
         Ok(())
     }
 
     /// Does nothing while a learner needs that part of the log, unless the alternative is to reject writes.
-    fn purge(&self, oldest_kept: Zxid, generation: u64) {
+    fn purge(&self, oldest_kept: Zxid, log_generation: u64) {
         let purge = Purge {
             up_to: oldest_kept,
             is_pressing: self.checkpointer.disk_space.is_low(),
@@ -290,7 +291,7 @@ impl<'a> Snapshots<'a> {
         // A later snapshot is not ours, and replaces nothing.
         if Some(oldest_kept) <= self.files.newest_snapshot()
             && self.checkpointer.commit.may_purge(purge)
-            && let Err(e) = self.files.purge(oldest_kept, generation)
+            && let Err(e) = self.files.purge(oldest_kept, log_generation)
         {
             tracing::warn!("cannot purge old files: {e}");
         }

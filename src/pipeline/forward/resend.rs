@@ -218,6 +218,8 @@ fn enforce_resend_limits(stages: Stages<'_>) {
     }
 }
 
+/// Submits the connection's suspended requests again in the new role: to the leader, or to prep if this member leads now.
+/// Closes the connection if that role or the session ends meanwhile.
 fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut State) {
     // A closed connection has its queue until its task ends.
     if !state.is_open() {

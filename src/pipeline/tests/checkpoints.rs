@@ -10,7 +10,7 @@ use datatree::ops::{Write, encoded};
 use storage::{Log, LogHandle, Opened, State, StorageConfig};
 
 use super::*;
-use crate::checkpoint::{Checkpointer, Pending, Policy, Worker};
+use crate::checkpoint::{Checkpointer, Policy, StopReceiver, Worker};
 
 /// No setting asks for a snapshot, and all files are retained.
 pub(super) const POLICY: Policy = Policy {
@@ -30,7 +30,7 @@ pub(super) struct Standalone {
     pub opened: Opened,
     config: StorageConfig,
     writer: RefCell<Option<Log>>,
-    pending: Pending,
+    stop: StopReceiver,
 }
 
 impl Standalone {
@@ -40,7 +40,7 @@ impl Standalone {
 
     pub(super) fn of(config: StorageConfig) -> Standalone {
         let (store, tree) = storage::open(&config).unwrap();
-        let (pipeline, pending) = pipeline_of(tree);
+        let (pipeline, stop) = pipeline_of(tree);
         Standalone {
             pipeline,
             state: store.state,
@@ -49,7 +49,7 @@ impl Standalone {
             opened: store.opened,
             config,
             writer: RefCell::new(Some(store.log)),
-            pending,
+            stop,
         }
     }
 
@@ -72,7 +72,7 @@ impl Standalone {
 
     pub(super) fn round(&self) {
         let checkpointer = self.checkpointer();
-        Worker::new(&checkpointer, &self.pending, self.policy)
+        Worker::new(&checkpointer, &self.stop, self.policy)
             .round(false)
             .unwrap();
     }
@@ -80,7 +80,7 @@ impl Standalone {
     /// Runs the checkpoint thread of a server that is stopping.
     pub(super) fn stop(&self) {
         self.pipeline.checkpoints.make_last();
-        self.checkpointer().run(&self.pending, self.policy).unwrap();
+        self.checkpointer().run(&self.stop, self.policy).unwrap();
     }
 
     pub(super) fn checkpoint(&self) -> i64 {

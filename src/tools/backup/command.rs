@@ -41,7 +41,7 @@ pub struct BackupArgs {
     #[arg(long)]
     full: bool,
     #[command(flatten)]
-    copy: QuarantineArgs,
+    quarantine: QuarantineArgs,
     #[command(flatten)]
     remote: RemoteArgs,
 }
@@ -72,8 +72,12 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     let manifest = Manifest::read(dir)?.unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
     let summary = match file {
-        Some(file) => super::take(&arguments.copy.select(&environment.load(file)?), dir, whole)?,
-        None if arguments.copy.quarantine.is_some() => {
+        Some(file) => super::take(
+            &arguments.quarantine.redirect(&environment.load(file)?),
+            dir,
+            whole,
+        )?,
+        None if arguments.quarantine.name.is_some() => {
             return Err(Error::wrong("--quarantine needs a configuration file"));
         }
         None => {

@@ -32,7 +32,7 @@ pub struct FilesArgs {
     #[arg(long, conflicts_with = "quarantine")]
     empty: bool,
     #[command(flatten)]
-    copy: QuarantineArgs,
+    quarantine: QuarantineArgs,
     /// Only show what would happen
     #[arg(long)]
     dry_run: bool,
@@ -52,7 +52,7 @@ pub(crate) fn run(arguments: &FilesArgs, environment: &Environment) -> Result<()
 }
 
 fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
-    let source = arguments.copy.select(config);
+    let source = arguments.quarantine.redirect(config);
     let (view, locks) = data::open_stopped(&source)?;
     data::check_and_warn(&source, &view)?;
     let last = view.log.last_zxid();
@@ -68,7 +68,7 @@ fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
         ));
     }
     let mut offer = format!("The server will continue from zxid {last}. All sessions end.");
-    if arguments.copy.quarantine.is_none() {
+    if arguments.quarantine.name.is_none() {
         if java::files(&config.data_dir).is_empty() {
             offer += "\nIf you have deleted version-2 to start without data, add --empty instead.";
         } else {
@@ -161,7 +161,7 @@ mod tests {
         FilesArgs {
             file: PathBuf::new(),
             empty: false,
-            copy: QuarantineArgs::default(),
+            quarantine: QuarantineArgs::default(),
             dry_run,
             yes: true,
         }
@@ -199,7 +199,7 @@ mod tests {
         assert_ne!(start(&config).1.digest_sum(), tree_of(txns).digest_sum());
 
         let mut arguments = arguments(false);
-        arguments.copy.quarantine = Some("reset".to_owned());
+        arguments.quarantine.name = Some("reset".to_owned());
         salvage(&config, &arguments).unwrap();
         assert_eq!(start(&config).1.digest_sum(), tree_of(txns).digest_sum());
     }

@@ -58,7 +58,7 @@ pub struct Options {
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
-    pub copy: QuarantineArgs,
+    pub quarantine: QuarantineArgs,
 }
 
 pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<()> {
@@ -119,9 +119,10 @@ struct Proposal {
 
 /// Asks the other members, and refuses a recovery that is unnecessary or would discard newer data. Changes nothing.
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
-    let id = check_member(&options.copy.select(config))?;
+    let source = options.quarantine.redirect(config);
+    let id = check_member(&source)?;
     let chown_guards = chown_guards(config);
-    let (view, locks) = data::open_stopped(&options.copy.select(config))?;
+    let (view, locks) = data::open_stopped(&source)?;
     Ok(Plan {
         config,
         proposal: propose(config, id, options, &view)?,
@@ -133,8 +134,9 @@ pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
 
 /// The text of [`plan`], also while the server is running.
 fn preview(config: &Config, options: &Options) -> Result<String> {
-    let id = check_member(&options.copy.select(config))?;
-    let view = View::open_or_salvage(&storage_config(&options.copy.select(config)))?;
+    let source = options.quarantine.redirect(config);
+    let id = check_member(&source)?;
+    let view = View::open_or_salvage(&storage_config(&source))?;
     Ok(propose(config, id, options, &view)?.to_string())
 }
 

@@ -35,7 +35,7 @@ pub struct SourceArgs {
     #[arg(long, value_parser = crate::arguments::zxid, requires = "from")]
     zxid: Option<Zxid>,
     #[command(flatten)]
-    copy: QuarantineArgs,
+    quarantine: QuarantineArgs,
     #[command(flatten)]
     pub(super) remote: RemoteArgs,
 }
@@ -45,10 +45,10 @@ impl SourceArgs {
         let target = Target::of(self.zxid, self.time);
         let origin = match &self.from {
             Some(file) if file.is_file() => {
-                let config = self.copy.select(&environment.load(file)?);
+                let config = self.quarantine.redirect(&environment.load(file)?);
                 Origin::InMemory(Box::new(read_files(&config, target)?))
             }
-            _ if self.copy.quarantine.is_some() => {
+            _ if self.quarantine.name.is_some() => {
                 return Err(Error::wrong("--quarantine needs --from zoo.cfg"));
             }
             None => Origin::Server(self.remote.open(environment)?.session()?),

@@ -39,7 +39,7 @@ impl Peer {
 
     pub(super) fn disk_lag_max(&self) -> Duration {
         match self.role {
-            Role::Settling(..) => BLOCKING_MAX,
+            Role::AwaitingDisk(..) => BLOCKING_MAX,
             _ => self.config.sync_limit,
         }
     }
@@ -75,7 +75,7 @@ impl Peer {
             (Role::Leading(leader), ctx) if !leader.has_quorum_without_self(&ctx) => return,
             (Role::Leading(leader), mut ctx) => leader.hand_over_to_quorum(STALLED, &mut ctx),
             // The driver decides again whether to hold the clients.
-            (Role::Settling(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
+            (Role::AwaitingDisk(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
             _ => {}
         }
         self.disk_lag = DiskLag::Stalled;

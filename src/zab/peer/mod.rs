@@ -93,7 +93,7 @@ fn step_down_cooldown(before: Option<(PeerTime, Duration)>, now: PeerTime) -> Op
 #[derive(Debug)]
 enum Role {
     /// Waiting for the previous role's disk writes. Notifications are deferred until they complete.
-    Settling(Next, DeferredNotifications),
+    AwaitingDisk(Next, DeferredNotifications),
     /// Waiting to give the other servers time to elect a leader.
     Pausing(PeerTime, DeferredNotifications),
     Looking,
@@ -210,7 +210,7 @@ impl Peer {
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             self.end_role(end, out);
         }
-        self.settle(now, out);
+        self.proceed_once_disk_is_idle(now, out);
         self.disk.assert_order();
         if self.config_versions() != versions {
             self.tell_election();
@@ -326,7 +326,7 @@ impl Peer {
                 self.decide(now, outcome, out);
                 Ok(())
             }
-            Role::Settling(..) | Role::Pausing(..) | Role::Stopped => Ok(()),
+            Role::AwaitingDisk(..) | Role::Pausing(..) | Role::Stopped => Ok(()),
         }
     }
 
@@ -413,7 +413,7 @@ impl Peer {
 
     /// Handles a notification from the election port.
     fn heard(&mut self, now: PeerTime, from: ServerId, said: Notification, out: &mut Vec<Output>) {
-        if let Role::Settling(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
+        if let Role::AwaitingDisk(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
             // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
             // will resend its notification.
             if self.configs.lists(from) {
@@ -422,6 +422,7 @@ impl Peer {
             return;
         }
         self.hear_who_had_data(from, &said, out);
+        // A reply carries this server's latest member record.
         self.election.set_trailer(self.disk.trailer());
         let mut outcome = self.election.on_notification(now, from, &said, out);
         if let Some(Outcome::NewerConfig(config)) = outcome {
@@ -549,24 +550,24 @@ impl Peer {
         self.status = Status::Looking;
         out.push(Output::Became(Status::Looking));
         self.election.pause();
-        self.role = Role::Settling(next, DeferredNotifications::new());
+        self.role = Role::AwaitingDisk(next, DeferredNotifications::new());
     }
 
     /// Starts the next role once all disk writes have completed.
-    fn settle(&mut self, now: PeerTime, out: &mut Vec<Output>) {
+    fn proceed_once_disk_is_idle(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         if let Role::Pausing(until, deferred) = &mut self.role
             && *until <= now
         {
-            self.role = Role::Settling(Next::Look, std::mem::take(deferred));
+            self.role = Role::AwaitingDisk(Next::Look, std::mem::take(deferred));
         }
-        let Role::Settling(..) = &self.role else {
+        let Role::AwaitingDisk(..) = &self.role else {
             return;
         };
         if !self.disk.is_idle() || !self.recover_epoch(out) {
             return;
         }
         let role = std::mem::replace(&mut self.role, Role::Stopped);
-        let Role::Settling(next, deferred) = role else {
+        let Role::AwaitingDisk(next, deferred) = role else {
             return;
         };
         self.successor_due =
@@ -649,7 +650,7 @@ impl Peer {
 
     fn role_deadline(&self) -> Option<PeerTime> {
         match &self.role {
-            Role::Settling(..) | Role::Stopped => None,
+            Role::AwaitingDisk(..) | Role::Stopped => None,
             Role::Pausing(until, _) => Some(*until),
             Role::Looking => self.election.deadline(),
             Role::Leading(leader) => Some(leader.deadline(&self.config)),

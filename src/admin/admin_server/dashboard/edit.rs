@@ -102,7 +102,7 @@ fn editor(status: &Status, request: &Request) -> Result<Vec<Id>, Refused> {
     }
     let ids = auth::identities(status, request)
         .or_else(|denied| refused(denied.status(), denied.text()))?;
-    if !auth::serves(status, !request.certificates.is_empty(), &ids) {
+    if !auth::could_use_client_port(status, !request.certificates.is_empty(), &ids) {
         return refused(StatusCode::FORBIDDEN, NOT_SERVED);
     }
     Ok(ids)

@@ -114,6 +114,7 @@ pub(crate) fn serve(status: &Arc<Status>) {
     }));
 }
 
+/// Runs a query from this member's dashboard or from another's, with the viewer's identities.
 async fn execute(status: Arc<Status>, request: Request) -> Result<Vec<u8>, AdminError> {
     let pool = requests::pool_for(&status, request.command);
     let work = move || {
@@ -123,7 +124,7 @@ async fn execute(status: Arc<Status>, request: Request) -> Result<Vec<u8>, Admin
             .map(|(scheme, id)| Id::new(&**scheme, &**id));
         let ids = Vec::from_iter(ids);
         let user = status.pipeline.user(&ids);
-        if !auth::serves(&status, request.has_certificate, &ids)
+        if !auth::could_use_client_port(&status, request.has_certificate, &ids)
             || user
                 .authorize(Right::Operate, status.pipeline.tree())
                 .is_err()

@@ -37,7 +37,7 @@ impl ViewRequest {
             remote: request.remote.ip(),
             has_certificate,
             status: status.clone(),
-            is_served: auth::serves(status, has_certificate, &ids),
+            is_served: auth::could_use_client_port(status, has_certificate, &ids),
             ids,
             arguments: request.head.arguments.clone(),
         })
