@@ -105,6 +105,12 @@ impl AtomicZxid {
     pub fn fetch_max(&self, zxid: Zxid, order: Ordering) -> Zxid {
         Zxid(self.0.fetch_max(zxid.0, order))
     }
+
+    /// Calls `change` again if another thread has stored a zxid meanwhile.
+    pub fn update(&self, order: Ordering, change: impl Fn(Zxid) -> Zxid) {
+        let change = |bits| Some(change(Zxid(bits)).0);
+        let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
+    }
 }
 
 /// An epoch number. Each leader starts a new epoch.
@@ -186,7 +192,7 @@ pub struct ConnId(pub u32);
 pub struct ServerId(pub i64);
 
 impl ServerId {
-    /// `1, 2, 3`.
+    /// Formats ids as `1, 2, 3`.
     pub fn list(ids: impl Iterator<Item = ServerId>) -> String {
         let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
         ids.join(", ")

@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -61,7 +61,7 @@ struct Shared {
     /// Counts truncations and replacements. Changes under the table's lock.
     generation: AtomicU64,
     /// The highest zxid that was lost to damage or deletion, and is not repaired yet; or 0.
-    unreadable: AtomicI64,
+    unreadable: AtomicZxid,
     /// The state includes everything up to this zxid, so the log must not be truncated below it.
     in_state: AtomicZxid,
     /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends no acknowledgements.
@@ -240,7 +240,7 @@ impl Log {
         replace()?;
         shared.last.store(zxid, Ordering::Release);
         shared.in_state.store(zxid, Ordering::Release);
-        shared.unreadable.store(0, Ordering::Relaxed);
+        shared.unreadable.store(Zxid::ZERO, Ordering::Relaxed);
         self.handle.open_writer(layout)
     }
 }
@@ -263,7 +263,7 @@ impl LogHandle {
             last: AtomicZxid::new(table.last()),
             table: Mutex::new(table),
             generation: AtomicU64::new(0),
-            unreadable: AtomicI64::new(0),
+            unreadable: AtomicZxid::new(Zxid::ZERO),
             in_state: AtomicZxid::new(Zxid::ZERO),
             sync_on_append: AtomicBool::new(config.force_sync),
             appended_bytes: AtomicU64::new(0),
@@ -480,16 +480,16 @@ impl LogHandle {
     }
 
     pub(super) fn note_unreadable(&self, zxid: Zxid) {
-        self.shared.unreadable.fetch_max(zxid.0, Ordering::Relaxed);
+        self.shared.unreadable.fetch_max(zxid, Ordering::Relaxed);
     }
 
     pub(super) fn has_lost_file(&self) -> bool {
-        self.shared.unreadable.load(Ordering::Relaxed) != 0
+        self.shared.unreadable.load(Ordering::Relaxed) != Zxid::ZERO
     }
 
     /// The newest file that a reader has failed on, or that is gone.
     pub fn lost_file(&self) -> Result<Option<LostFile>, StorageError> {
-        let zxid = Zxid(self.shared.unreadable.load(Ordering::Relaxed));
+        let zxid = self.shared.unreadable.load(Ordering::Relaxed);
         if zxid == Zxid::ZERO {
             return Ok(None);
         }
@@ -520,10 +520,7 @@ impl LogHandle {
         if table.segments.is_empty() {
             table.newest = None;
         }
-        let cleared = |zxid| (zxid <= lost.last.0).then_some(0);
-        let _ = self
-            .shared
-            .unreadable
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, cleared);
+        let cleared = |zxid| if zxid <= lost.last { Zxid::ZERO } else { zxid };
+        self.shared.unreadable.update(Ordering::Relaxed, cleared);
     }
 }
