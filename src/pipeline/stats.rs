@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::metrics::recent_latency::RecentLatency;
 use base::metrics::{Counter, Metrics, Stages, Summary};
+use base::time::AsMillis;
 use proto::OpCode;
 
 #[derive(Default)]
@@ -81,7 +82,7 @@ impl Stats {
     }
 
     pub fn synced(&self, txns: usize, took: Duration) {
-        self.metrics.fsynctime.record(took.as_millis() as i64);
+        self.metrics.fsynctime.record(took.millis_i64());
         self.metrics.sync_processor_batch_size.record(txns as i64);
         self.stages.sync.record(took.as_micros() as i64);
         // Requests leave a stage right after entering, so the per-stage counters are all updated here.

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use admin::Backup;
+use base::time::AsMillis;
 use config::Config;
 use datatree::ops::Rules;
 use datatree::tree::Tree;
@@ -54,7 +55,7 @@ pub(crate) fn load(
         raise_files_lost(&pipeline.alarms, text);
     }
     let metrics = &pipeline.stats.metrics;
-    metrics.dbinittime.record(opened.took.as_millis() as i64);
+    metrics.dbinittime.record(opened.took.millis_i64());
     metrics.startup_txns_loaded.record(opened.replayed as i64);
     pipeline.sync.poll_free_space(&store.log);
     let log = store.log;

@@ -23,7 +23,7 @@ impl Vote {
     pub(crate) const NO_HISTORY: Zxid = Zxid(i64::MIN);
     pub(crate) const NO_EPOCH: Epoch = Epoch(i64::MIN);
     /// The end of the log is unknown. A vote with this zxid does not count.
-    pub const LOST_DATA: Zxid = Zxid(-1);
+    pub const LOST_DATA: Zxid = Zxid::NONE;
 
     pub fn of(notification: &Notification) -> Vote {
         Vote {

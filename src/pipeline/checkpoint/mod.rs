@@ -19,7 +19,7 @@ use base::hooks;
 use base::ids::Zxid;
 use base::locks::{Mutex, RwLock};
 use base::memory::MemoryBudget;
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use datatree::ops::encoded;
 use datatree::tree::Tree;
 use datatree::tree::acl::{self, AclList};
@@ -336,7 +336,7 @@ impl Checkpointer<'_> {
         };
         match self.write(&mut image, installs, batch, &mut pace) {
             Ok(true) => {
-                let took = began.elapsed().as_millis() as i64;
+                let took = began.elapsed().millis_i64();
                 self.checkpoints.stats.metrics.snapshottime.record(took);
                 *self.checkpoints.last.lock() = Some(LastCheckpoint {
                     zxid: image.zxid,

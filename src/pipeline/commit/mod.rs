@@ -20,7 +20,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use storage::{LogHandle, Purge, StorageError};
 
 use crate::context::Context;
@@ -155,7 +155,7 @@ impl CommitProcessor {
             };
             group.assert_follows(applied);
             assert!(group.last <= up_to, "{} is not committed", group.last);
-            let took = self.apply(group, next).as_millis() as i64;
+            let took = self.apply(group, next).millis_i64();
             let metrics = &self.context.stats.metrics;
             metrics.commit_process_time.record(took);
             metrics.write_batch_time_in_commit_processor.record(took);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
-use base::time::SessionTime;
+use base::time::{AsMillis, SessionTime};
 use datatree::auth::Id;
 use datatree::ops::{self, Applied, Read, WatchTable, Write};
 use datatree::tree::Tree;
@@ -334,7 +334,7 @@ impl ResponseMetrics<'_> {
             return;
         };
         let took_us = batch.took.as_micros() as i64;
-        let took_ms = batch.took.as_millis() as i64;
+        let took_ms = batch.took.millis_i64();
         let stats = &self.context.stats;
         stats.stages.write.record_many(took_us, batch.txns);
         stats.answered(batch.responses, took_ms);

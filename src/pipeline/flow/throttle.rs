@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use base::metrics::Metrics;
+use base::time::AsMillis;
 use config::RequestThrottleSettings;
 use proto::OpCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -75,7 +76,7 @@ impl RequestThrottle {
             metrics.stale_requests.add(1);
         }
         let queue_time = &metrics.request_throttle_queue_time_ms;
-        queue_time.record(age.as_millis() as i64);
+        queue_time.record(age.millis_i64());
         if self.is_too_late(op, age) {
             Verdict::TooLate(permit)
         } else {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::SessionId;
 use base::locks::RwLockReadGuard;
-use base::time::WallTime;
+use base::time::{AsMillis, WallTime};
 use datatree::auth::Id;
 use datatree::ops::{Forwarding, Write, Written};
 use datatree::tree::Tree;
@@ -156,7 +156,7 @@ impl<'a> Batch<'a> {
         if self.answered > 0 {
             let stats = &context.stats;
             let count = self.answered;
-            let took_ms = took.as_millis() as i64;
+            let took_ms = took.millis_i64();
             stats
                 .stages
                 .read
