@@ -14,7 +14,7 @@ use crate::epoll::{Epoll, Interrupt, Timer, uptime};
 use crate::report::Meter;
 use crate::wire::{self, Reply};
 
-/// The longest wait for events, after which a workload looks at the clock.
+/// The longest wait for events, after which a workload checks the clock.
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// After this long without a reply, the server is considered hung and the run fails.
 const STALL: Duration = Duration::from_secs(60);

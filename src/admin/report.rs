@@ -30,7 +30,7 @@ pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 /// Limit on the absent members in the response to a status query, whose length is bounded.
 const ABSENCES_MAX: usize = 16;
 
-/// `None` and empty stand for what the server does not tell. In JSON, the fields of all parts are on one level.
+/// A field that the server does not report is `None` or empty. In JSON, the nested records are flattened.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -59,11 +59,11 @@ pub struct Report {
     pub received_at: Option<Instant>,
 }
 
-/// A role, with what exists only in that role. A member has its role before it serves. Java tells no leader's id.
+/// A role and its fields. A member has its role before it serves. Java does not report the leader's id.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "RoleFields", into = "RoleFields")]
 pub enum RoleReport {
-    /// Also in read-only mode, and if the server does not tell.
+    /// Also in read-only mode, and if the server reports no role.
     #[default]
     Looking,
     Standalone,
@@ -135,7 +135,7 @@ impl From<Option<Role>> for RoleReport {
     }
 }
 
-/// What only Ferrokeeper tells: the condition of the process and its resources.
+/// The condition of the process and its resources. Java does not report these.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessReport {
@@ -168,7 +168,7 @@ pub struct ProcessReport {
     pub dashboard: Option<String>,
 }
 
-/// What only a Ferrokeeper member tells, in any role: its view of the ensemble.
+/// A member's view of the ensemble, in any role. Java does not report this.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberReport {
@@ -208,7 +208,7 @@ base::named_enum! {
     #[derive(Default)]
     pub enum State {
         Serving = "serving",
-        /// Takes part in the quorum, and keeps clients out.
+        /// Takes part in the quorum, and refuses clients.
         Drained = "drained",
         Syncing = "syncing",
         Looking = "looking",
@@ -216,7 +216,7 @@ base::named_enum! {
         /// Still has its role, but has not heard from a quorum for seconds.
         NoContact = "no contact",
         Stopping = "stopping",
-        /// All that Java says while looking or syncing. Also any state that a later release adds.
+        /// All that Java reports while looking or syncing. Also any state that a later release adds.
         #[default]
         #[serde(other)]
         NotServing = "not serving",

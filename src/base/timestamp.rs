@@ -1,12 +1,13 @@
-//! Formats a [`WallTime`] for logs and for display.
+//! Formats a [`WallTime`] for logs and for display, and parses the times in certificates.
 
 use std::fmt;
 use std::sync::LazyLock;
 
-use crate::time::WallTime;
 use jiff::Timestamp;
 use jiff::civil::{DateTime, date};
 use jiff::tz::TimeZone;
+
+use crate::time::WallTime;
 
 /// Java's `Date.toString`: `Sat Nov 21 04:30:26 UTC 2026`.
 pub const JAVA_DATE: &str = "%a %b %d %T %Z %Y";

@@ -34,7 +34,7 @@ pub fn ask(address: (&str, u16), tls: Option<&ClientTls>, command: Command) -> i
     send(address, tls, command.encode())
 }
 
-/// Like [`ask`], for a word that a user has typed and that only another server may know.
+/// Like [`ask`], for a command that a user has typed, which need not be a [`Command`].
 pub fn send(address: (&str, u16), tls: Option<&ClientTls>, word: &[u8]) -> io::Result<String> {
     let Some(tls) = tls else {
         let answer = ask_for_bytes(address, word)?;

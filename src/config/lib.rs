@@ -102,7 +102,7 @@ pub struct Config {
     /// Whether closeSession transactions list the session's ephemerals.
     pub close_session_txn_enabled: bool,
 
-    /// With the commands that are always allowed.
+    /// Includes the commands that are always allowed.
     pub four_letter_whitelist: BTreeSet<Command>,
     pub skip_acl: bool,
     pub auth: Auth,

@@ -85,7 +85,7 @@ impl Context {
         }
     }
 
-    /// When the session clock showed zero.
+    /// The zero of the session clock.
     pub fn started_at(&self) -> Instant {
         self.clock.instant(SessionTime::ZERO)
     }

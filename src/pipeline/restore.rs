@@ -32,7 +32,7 @@ pub enum RestoreError {
     #[error(transparent)]
     BeforeSwitch(StorageError),
     /// A restart may find either tree, so clients must not see the old one again. The sync thread stops the process with
-    /// the error itself, and this is its text.
+    /// the original error, so only the message is kept here.
     #[error("{0}")]
     InSwitch(String),
 }

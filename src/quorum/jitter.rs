@@ -13,7 +13,7 @@ pub(crate) fn random_below(bound: u64) -> u64 {
     drawn.checked_rem(bound).unwrap_or(0)
 }
 
-/// In whole milliseconds.
+/// A random delay below `max`, in whole milliseconds.
 pub(crate) fn random_delay(max: Duration) -> Duration {
     Duration::from_millis(random_below(max.millis_u64()))
 }

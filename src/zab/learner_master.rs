@@ -47,7 +47,7 @@ pub(super) trait LearnerMaster {
         }
     }
 
-    /// The role ends.
+    /// Closes all links when the role ends.
     fn close(&self, out: &mut Vec<Output>) {
         out.extend(self.links().keys().copied().map(Output::Close));
     }
@@ -66,8 +66,8 @@ pub(super) trait LearnerMaster {
         }
     }
 
-    /// Gives the link to this server. Returns false if the server has a live link already. Then the greeting is held
-    /// until [`Self::resolve_id_conflict`].
+    /// Assigns the link to the learner's server id. Returns false if that id already has a live link: the greeting is
+    /// then held until [`Self::resolve_id_conflict`].
     fn admit(
         &mut self,
         link: LinkId,

@@ -104,7 +104,7 @@ pub struct PeerConfig {
 }
 
 impl PeerConfig {
-    /// In whole milliseconds.
+    /// Rounded down to whole milliseconds.
     fn half_tick(&self) -> Duration {
         millis(self.tick.millis_i64() / 2)
     }

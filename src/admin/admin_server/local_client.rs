@@ -21,7 +21,7 @@ use proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader}
 use proto::{Buffer, ErrorCode, OpCode, Trailing};
 use serde::Serialize;
 
-/// For a call that gets stuck.
+/// Expires the session of a call that is stuck.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const XID: i32 = 1;

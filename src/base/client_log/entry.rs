@@ -65,7 +65,7 @@ pub enum Event {
     Refused,
     /// This administrator has begun to end the session.
     Killed(String),
-    /// With its length. The entry has the time of the end.
+    /// An outage and its duration. The entry's time is the end of the outage.
     Outage(Outage, Millis),
     Started,
 }

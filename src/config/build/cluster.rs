@@ -10,7 +10,7 @@ use base::ids::ServerId;
 use crate::settings::{COUNT, INT, NATURAL, Reader};
 use crate::{Config, ConfigError, ElectionPort, Ensemble, Membership, Role};
 
-/// Stands for the key in the error about a missing server id.
+/// The key that the error about a missing server id names.
 pub(crate) const MY_ID: &str = "myid";
 
 pub(super) fn ensemble(

@@ -24,7 +24,7 @@ pub(super) fn four_letter_whitelist(read_only_mode: bool, r: &mut Reader<'_>) ->
     for word in values::list(r.text(KEY).unwrap_or_default()) {
         match Command::parse(word) {
             None if word == "*" => {
-                // Without those that change the leader.
+                // `*` excludes the commands that change the leader.
                 whitelist.extend(
                     Command::ALL
                         .iter()

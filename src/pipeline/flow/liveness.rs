@@ -38,7 +38,7 @@ const PROCESS_PAUSE: Duration = Duration::from_secs(2);
 /// A new watermark is requested every second. A thread whose watermark is this old is busy.
 const BUSY_THREAD: Duration = Duration::from_secs(2);
 
-/// Zero stands for no time at all, so the clock's first millisecond counts as this one.
+/// A stored time of zero means none, so earlier readings of the clock are raised to this time.
 const EARLIEST: SessionTime = SessionTime::from_millis(1);
 
 /// Decides whether a client's silence counts against its session.

@@ -9,7 +9,7 @@ const INLINE_US_MAX: u64 = 250;
 /// Cap on a single latency sample: one stall says nothing about the next writes.
 const SAMPLE_US_MAX: u64 = 2 * INLINE_US_MAX;
 
-/// Points in time count from the start of the pipeline. They are finer than the session clock.
+/// Points in time count from the start of the pipeline, at a higher resolution than the session clock.
 #[derive(Default)]
 pub(crate) struct DiskTimer {
     /// Moving average of the write latency.

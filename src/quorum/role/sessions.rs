@@ -51,6 +51,7 @@ impl Sessions {
         }
     }
 
+    /// The session clock and the clock of ZAB have the same zero, so this and [`Self::step`] convert between them.
     pub(crate) fn contact(&self) -> Option<PeerTime> {
         self.contact.map(|at| PeerTime::from_millis(at.as_millis()))
     }

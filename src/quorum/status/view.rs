@@ -24,7 +24,7 @@ base::named_enum! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Serving(Role),
-    /// Has a leader, and is not yet in step.
+    /// Has a leader, and is not yet synchronised.
     Joining,
     Looking,
 }

@@ -59,7 +59,7 @@ enum Piece {
     Number(usize),
 }
 
-/// A mistake in `security.auth_to_local`.
+/// An error in `security.auth_to_local`.
 #[derive(Debug, thiserror::Error)]
 pub enum RuleError {
     /// With the text from the invalid rule onwards.

@@ -56,7 +56,7 @@ pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, NoRepo
         Some(Ok(text)) if !text.is_empty() => {
             serde_json::from_str(&text).map_err(|e| NoReport::Invalid(e.into()))?
         }
-        // Java, which without a quorum does not even tell its version.
+        // A Java server, which without a quorum does not even report its version.
         _ => brief,
     };
     Ok(Report {
