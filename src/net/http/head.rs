@@ -40,15 +40,20 @@ impl Head {
         let texts = headers
             .iter()
             .map(|(name, value)| (name.clone(), text(value)));
+        let has_option = |option: &str| {
+            let mut lists = headers.get_all(CONNECTION).iter().map(text);
+            lists.any(|list| {
+                list.split(',')
+                    .any(|one| one.trim().eq_ignore_ascii_case(option))
+            })
+        };
         Ok(Head {
             method: request.method().clone(),
             path: decode(path, false).ok_or(StatusCode::BAD_REQUEST)?,
             arguments: arguments(query).ok_or(StatusCode::BAD_REQUEST)?,
             query: query.to_owned(),
             headers: texts.collect(),
-            is_last: headers
-                .get(CONNECTION)
-                .map_or(is_http_10, |option| option == "close"),
+            is_last: has_option("close") || (is_http_10 && !has_option("keep-alive")),
         })
     }
 

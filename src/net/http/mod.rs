@@ -45,10 +45,11 @@ const SPARE_PERMITS_MAX: usize = CONNECTIONS_MAX / 4;
 const CHECKS_MAX: usize = 16;
 /// The same limit as Jetty's. Also limits the trailers of a request.
 const HEAD_BYTES_MAX: usize = 8 << 10;
-/// The unit of sending, and the limit on each of hyper's buffers.
-const PIECE_BYTES: usize = 64 << 10;
-/// How much input hyper can get without yielding.
-const PIPE_BYTES: usize = 16 << 10;
+/// The unit of sending, the limit on each of hyper's buffers, and how much input hyper can get without yielding. The last
+/// three pieces of a response share one idle timeout, so larger pieces would cut off slow readers.
+const PIECE_BYTES: usize = 16 << 10;
+/// The unit of reading a file.
+const READ_BYTES: u64 = 256 << 10;
 /// How much of an unread body is discarded to keep the connection alive.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
 /// Timeout for the first byte and the TLS handshake.
@@ -337,7 +338,7 @@ struct Connection<'a> {
 
 impl Connection<'_> {
     async fn run(mut self) -> io::Result<()> {
-        let (pipe, mut input) = tokio::io::duplex(PIPE_BYTES);
+        let (pipe, mut input) = tokio::io::duplex(PIECE_BYTES);
         let (sender, exchanges) = mpsc::channel(1);
         let mut output = self.stream.clone();
         let transfer = async {
@@ -417,6 +418,9 @@ impl Connection<'_> {
     /// Returns the response, and whether another request may follow.
     async fn answer(&self, head: Head, incoming: Incoming) -> (Response, bool) {
         let HttpPort { site, permits, .. } = self.port;
+        let expects_continue = head
+            .header("expect")
+            .is_some_and(|value| value.eq_ignore_ascii_case("100-continue"));
         let request = Request {
             head,
             remote: self.remote,
@@ -425,7 +429,7 @@ impl Connection<'_> {
         };
         let mut body = Body {
             connection: self,
-            owes_continue: request.head.headers.contains_key("expect") && !incoming.is_end_stream(),
+            owes_continue: expects_continue && !incoming.is_end_stream(),
             incoming,
             permit: permits.take(self.remote.ip()),
         };
@@ -463,7 +467,7 @@ impl Connection<'_> {
         let mut left = len;
         while left > 0 {
             let read = tokio::task::spawn_blocking(move || {
-                let mut piece = vec![0; left.min(4 * PIECE_BYTES as u64) as usize];
+                let mut piece = vec![0; left.min(READ_BYTES) as usize];
                 file.read_exact(&mut piece).map(|()| (file, piece))
             });
             let piece;

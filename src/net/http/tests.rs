@@ -316,6 +316,23 @@ proptest! {
     }
 }
 
+#[test]
+fn connection_options_are_a_list_in_any_case() {
+    use hyper::Version;
+    for (version, options, is_last) in [
+        (Version::HTTP_11, "TE, Close", true),
+        (Version::HTTP_11, "TE", false),
+        (Version::HTTP_10, "TE", true),
+        (Version::HTTP_10, "TE, Keep-Alive", false),
+    ] {
+        let request = hyper::Request::get("/")
+            .version(version)
+            .header("host", "h");
+        let request = request.header("connection", options).body(()).unwrap();
+        assert_eq!(Head::of(&request).unwrap().is_last, is_last, "{options}");
+    }
+}
+
 #[tokio::test]
 async fn pipelined_requests_are_served_in_order() {
     let two = "GET /a HTTP/1.1\r\nHost: h\r\n\r\nPOST /b HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nabc";
@@ -583,10 +600,12 @@ async fn is_answered_beside(first: &str, more: &str) -> bool {
     let (port, address) = patient_port(Arc::new(Echo));
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(port.run());
-    let more = more.repeat(PIECE_BYTES / more.len());
+    let more = more.repeat(4 * PIECE_BYTES / more.len());
     for _ in 0..CONNECTIONS_MAX {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.set_send_buffer_size(4 * PIECE_BYTES as u32).unwrap();
+        socket
+            .set_send_buffer_size(16 * PIECE_BYTES as u32)
+            .unwrap();
         let (mut input, mut output) = socket.connect(address).await.unwrap().into_split();
         let first = format!("{first}{more}");
         let more = more.clone();
