@@ -62,6 +62,9 @@ impl Address for Target {
 
 /// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing backoff, so without these
 /// retries members would find each other only long after they are back.
+/// The kernel rejects a longer `TCP_USER_TIMEOUT`.
+const USER_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
+
 pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
         tracing::warn!("no election address of server {peer} is known");
@@ -226,6 +229,6 @@ pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::R
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     // By default TCP would retransmit for 15 minutes.
-    socket.set_tcp_user_timeout(Some(config.handshake_timeout))?;
+    socket.set_tcp_user_timeout(Some(config.handshake_timeout.min(USER_TIMEOUT_MAX)))?;
     socket.set_keepalive(config.tcp_keepalive)
 }

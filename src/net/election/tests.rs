@@ -258,6 +258,16 @@ async fn malformed_bytes_close_the_connection() {
 }
 
 #[tokio::test]
+async fn huge_sync_limit_is_a_valid_socket_option() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let stream = TcpStream::connect(address).await.unwrap();
+    let mut config = config(1, &membership(&[address.port()]));
+    config.handshake_timeout = Duration::from_millis(1 << 31);
+    dial::configure(&stream, &config).unwrap();
+}
+
+#[tokio::test]
 async fn silent_connection_times_out() {
     let [own] = ports();
     let mut config = config(1, &membership(&[own]));
