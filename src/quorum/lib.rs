@@ -97,7 +97,7 @@ impl QuorumPeer {
             QuorumPeer {
                 core: Rank::Core.mutex(Core::new(peer, &settings, &pipeline, &links, clock)),
                 forwarding: Forwarding::new(&pipeline, &links, &feed),
-                sync: Synchroniser::new(config, &pipeline, &records),
+                sync: Synchroniser::new(config, id, &pipeline, &records),
                 hand_overs: HandOvers::new(&feed),
                 pipeline: pipeline.clone(),
                 settings,

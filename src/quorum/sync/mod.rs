@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use base::hooks;
-use base::ids::{LinkId, Zxid};
+use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::Mutex;
 use bytes::{Buf, BytesMut};
 use config::Config;
@@ -34,6 +34,7 @@ use crate::records::Records;
 pub(crate) const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) struct Synchroniser {
+    id: ServerId,
     pipeline: Arc<Pipeline>,
     records: Arc<Records>,
     limits: Limits,
@@ -50,11 +51,13 @@ pub(crate) struct Synchroniser {
 impl Synchroniser {
     pub(crate) fn new(
         config: &Config,
+        id: ServerId,
         pipeline: &Arc<Pipeline>,
         records: &Arc<Records>,
     ) -> Arc<Self> {
         let field_bytes_max = config.field_bytes_max();
         Arc::new(Synchroniser {
+            id,
             pipeline: pipeline.clone(),
             records: records.clone(),
             limits: Limits { field_bytes_max },

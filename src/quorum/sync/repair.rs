@@ -96,7 +96,8 @@ impl Synchroniser {
                 "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper history` \
                  whether the applications need any of those writes"
             );
-            let alarm = Alarm::new(AlarmKind::DataMayBeLost, text);
+            // The election may raise an alarm of this kind too, which must not replace this text.
+            let alarm = Alarm::new(AlarmKind::DataMayBeLost, text).about(self.id);
             self.pipeline.alarms.raise(alarm.lasting(ALARM_DURATION));
         }
         Ok(())
