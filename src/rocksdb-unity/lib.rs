@@ -27,3 +27,5 @@
 //!
 //! If `ROCKSDB_LIB_DIR` names a directory with a `librocksdb.a` or `librocksdb.so` of the same version, that library is
 //! linked and nothing is compiled. If the variable is unset, `librocksdb-sys` builds RocksDB as usual.
+
+#![forbid(unsafe_code)]
