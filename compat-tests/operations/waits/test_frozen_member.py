@@ -73,6 +73,24 @@ def test_frozen_follower_and_frozen_leader(start_ensemble, ask, tool):
     tool(lambda done: "all permissions on the root" in done.stderr and not done.stdout, other, "events")
 
 
+def test_follower_that_freezes_with_a_backlog_does_not_blame_its_disk(start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, start=False)
+    victim = ensemble[1]
+    victim.set_disk_faults()
+    leader = ensemble.start().leader()
+    victim.set_disk_faults(slow_ms=HOUR_MS)
+    # The victim applies the new session, which only the other members have logged.
+    victim.connect(HOUR_MS)
+    victim.pause()
+    leader.wait_log(f"closing the connection to server {victim.sid}")
+    victim.resume()
+    reasons = "because of its own pause|lost the leader.*"
+    reason = eventually(f"{victim} to leave", lambda: re.search(reasons, victim.log()))
+    assert reason[0] == "because of its own pause"
+    victim.set_disk_faults()
+    ensemble.wait_serving()
+
+
 def test_write_that_a_freeze_delays_is_not_blamed_on_the_disk(start_server, ask):
     server = start_server(SETTINGS, "ferrokeeper", start=False)
     server.set_disk_faults()

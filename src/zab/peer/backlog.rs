@@ -22,10 +22,12 @@ const STALLED: &str = "the disk of dataLogDir does not keep up with the other me
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DiskLag {
     None,
-    /// `last` was committed at that time. Only one commit at a time is watched.
+    /// Only one commit at a time is watched.
     Behind {
         last: Zxid,
-        since: PeerTime,
+        /// How long the disk has had to write `last`, as of `checked_at`.
+        age: Duration,
+        checked_at: PeerTime,
     },
     /// Lasts until the disk has caught up.
     Stalled,
@@ -55,15 +57,25 @@ impl Peer {
         match self.disk_lag {
             _ if durable >= committed => self.disk_lag = DiskLag::None,
             DiskLag::Stalled => {}
-            DiskLag::Behind { last, since } if durable < last => {
-                if now - since >= age_max {
+            DiskLag::Behind {
+                last,
+                ref mut age,
+                ref mut checked_at,
+            } if durable < last => {
+                // A running member takes a step at each ping, and at least once a second. A longer gap is a pause of
+                // the process, in which the log writer could not run either.
+                let gap_max = age_max.min(BLOCKING_MAX) / 2;
+                *age += gap_max.min(now - *checked_at);
+                *checked_at = now;
+                if *age >= age_max {
                     self.give_up_on_disk(now, out);
                 }
             }
             DiskLag::None | DiskLag::Behind { .. } => {
                 self.disk_lag = DiskLag::Behind {
                     last: committed,
-                    since: now,
+                    age: Duration::ZERO,
+                    checked_at: now,
                 };
             }
         }

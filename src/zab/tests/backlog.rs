@@ -100,6 +100,30 @@ fn no_role_ends_if_bursts_fill_the_backlog_of_a_working_disk() {
 }
 
 #[test]
+fn pause_of_the_process_is_no_stall_but_hides_none() {
+    for mut script in each_role() {
+        commit(&mut script, 1);
+        script.now += millis(4500);
+        script.step(Input::BacklogFull);
+        assert!(!script.peer.is_disk_stalled());
+        assert_eq!(
+            leaves_after(&mut script, &Input::BacklogFull, millis(10_000)),
+            Some(millis(1000))
+        );
+    }
+}
+
+#[test]
+fn member_that_a_pause_has_cost_its_role_keeps_its_clients() {
+    let [_, mut script, _] = each_role();
+    commit(&mut script, 1);
+    script.pass(millis(60_000));
+    assert_eq!(script.peer.status(), Status::Looking);
+    script.pass(millis(100));
+    assert!(!script.peer.is_disk_stalled());
+}
+
+#[test]
 fn no_role_ends_while_the_other_disks_commit_nothing() {
     let [mut leader, mut follower, _] = each_role();
     leader.propose([z(2, 1)]);
@@ -126,9 +150,9 @@ fn member_that_cannot_vote_for_its_backlog_gives_up_its_clients() {
     let [_, mut script, _] = each_role();
     commit(&mut script, 1);
     script.step(Input::Down(UP));
+    script.pass(millis(1000));
     assert!(!script.peer.is_disk_stalled());
-    script.pass(millis(2000));
-    script.step(Input::Tick);
+    script.pass(millis(1000));
     assert!(script.peer.is_disk_stalled());
 }
 
