@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::events::Events;
 use base::ids::Zxid;
 use base::locks::Mutex;
 use quorum::DataDirHealth;
@@ -39,10 +40,11 @@ impl DataDirMonitor {
     }
 
     /// Call about once a second.
-    pub(crate) fn poll(&mut self, applied: Zxid, now: Instant) -> DataDirHealth {
+    pub(crate) fn poll(&mut self, applied: Zxid, events: &Events, now: Instant) -> DataDirHealth {
         let has_committed = std::mem::replace(&mut self.applied, applied) != applied;
         let writing_since = *self.writing_since.lock();
-        if writing_since.is_some_and(|since| now - since >= SLOW_ROUND) {
+        let is_slow = |since| now - since >= SLOW_ROUND + events.paused_during(since..now);
+        if writing_since.is_some_and(is_slow) {
             self.last_slow_at = Some(now);
             self.behind_since = self.behind_since.or(has_committed.then_some(now));
         } else {
@@ -76,7 +78,22 @@ mod tests {
         ] {
             *monitor.writing_since.lock() = is_writing.then_some(start);
             let now = start + Duration::from_secs(second);
-            assert_eq!(monitor.poll(Zxid(applied), now), expected, "at {second} s");
+            let health = monitor.poll(Zxid(applied), &Events::default(), now);
+            assert_eq!(health, expected, "at {second} s");
         }
+    }
+
+    #[test]
+    fn pause_of_the_process_makes_no_round_slow() {
+        let mut monitor = DataDirMonitor::new(Duration::ZERO);
+        let events = Events::default();
+        let frozen = Instant::now();
+        let thawed = frozen + 10 * SLOW_ROUND;
+        *monitor.writing_since.lock() = Some(frozen);
+        events.sleep(frozen, || {
+            let mut health_at = |now| monitor.poll(Zxid::ZERO, &events, now);
+            assert_eq!(health_at(thawed), DataDirHealth::Works);
+            assert_eq!(health_at(thawed + SLOW_ROUND), DataDirHealth::Slow);
+        });
     }
 }

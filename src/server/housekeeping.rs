@@ -131,7 +131,7 @@ impl Housekeeper {
             .check_connections(self.handshake_timeout);
         pipeline.check_probes();
         let applied = pipeline.tree().applied_zxid();
-        let data_dir = self.data_dir.poll(applied, now);
+        let data_dir = self.data_dir.poll(applied, &pipeline.context.events, now);
         if let Some(member) = member {
             member.report_disks(data_dir);
             member.send_heartbeat_if_due();
