@@ -29,6 +29,8 @@ const ADVERTISED_ADDRESSES_MAX: usize = 4;
 /// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one spare permit each.
 /// A lookup blocks a thread as long as the name servers do not respond, even after the dial attempt has ended.
 pub(super) const LOOKUPS_MAX: usize = 16;
+/// The kernel rejects a longer `TCP_USER_TIMEOUT`.
+const USER_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 
 /// An election address, as `host:port`.
 struct Target {
@@ -62,9 +64,6 @@ impl Address for Target {
 
 /// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing backoff, so without these
 /// retries members would find each other only long after they are back.
-/// The kernel rejects a longer `TCP_USER_TIMEOUT`.
-const USER_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
-
 pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
         tracing::warn!("no election address of server {peer} is known");
