@@ -178,7 +178,7 @@ pub enum Input {
     OutOfSpace,
     /// Periodically, while the appends that are not durable fill their memory budget.
     BacklogFull,
-    /// Periodically, in every role.
+    /// About once a second, in every role. This also lets the backlog age between roles.
     DataDir(DataDirHealth),
     /// In any role: asks the leader to hand over, to this server or to any. The result is [`Output::HandOverRefused`]
     /// with this ticket, or a new epoch. Nothing happens if `to` leads already.

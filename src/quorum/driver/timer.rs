@@ -73,7 +73,7 @@ impl QuorumPeer {
         self.input(Input::OutOfSpace);
     }
 
-    /// Called periodically.
+    /// Called once a second: `zab` takes a longer gap for a pause, which does not count against the disk.
     pub fn report_disks(&self, data_dir: DataDirHealth) {
         let mut core = self.core.lock();
         self.step(&mut core, Input::DataDir(data_dir));

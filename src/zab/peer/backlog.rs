@@ -62,8 +62,8 @@ impl Peer {
                 ref mut age,
                 ref mut checked_at,
             } if durable < last => {
-                // A running member takes a step at each ping, and at least once a second. A longer gap is a pause of
-                // the process, in which the log writer could not run either.
+                // Pings and `Input::DataDir` keep the gaps between steps short. A long gap is a pause of the process, in
+                // which the log writer could not run either, so no gap counts for more than half of the shorter limit.
                 let gap_max = age_max.min(BLOCKING_MAX) / 2;
                 *age += gap_max.min(now - *checked_at);
                 *checked_at = now;
