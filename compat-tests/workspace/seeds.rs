@@ -1,5 +1,8 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
-//! The command is `cargo sim-test`.
+//! The command is `cargo sim-test`. The tests whose names begin with `injected_` are in the release tier.
+//!
+//! No test pins the seed that once found a bug, because a seed takes another course after any change of the server.
+//! Such a bug gets a scripted test, or becomes an injected bug.
 
 use base::injected_bug::InjectedBug;
 use sim::real::seeds::{Search, run_world_if_asked};
@@ -69,26 +72,6 @@ fn servers_as_they_ship_lose_nothing() {
 }
 
 #[test]
-fn follower_on_a_narrow_link_outlasts_a_backlog_of_heartbeats() {
-    assert_eq!(SEARCH.run(9_000_002..=9_000_002).failures, []);
-}
-
-#[test]
-fn start_replays_only_what_is_durable() {
-    assert_eq!(SEARCH.run(57_000_488..=57_000_488).failures, []);
-}
-
-#[test]
-fn ballast_survives_a_power_failure() {
-    assert_eq!(SEARCH.run(58_000_577..=58_000_577).failures, []);
-}
-
-#[test]
-fn lease_that_an_earlier_delay_has_ended_is_not_blamed_on_a_narrow_link() {
-    assert_eq!(SEARCH.run(64_101_198..=64_101_198).failures, []);
-}
-
-#[test]
 fn injected_server_bugs_are_detected() {
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,
@@ -117,11 +100,6 @@ fn injected_server_bugs_are_detected() {
         }
     }
     assert_eq!(unnoticed, []);
-}
-
-#[test]
-fn new_leader_counts_the_touches_that_it_has_not_reported() {
-    assert_eq!(run(58_001_220, Options::default()).violation, None);
 }
 
 #[test]

@@ -276,3 +276,22 @@ fn long_report_reaches_the_leader_and_is_spread_with_its_ages() {
         );
     }
 }
+
+#[test]
+fn new_leader_counts_the_touches_that_it_has_not_reported() {
+    const TOUCHED_MS: i64 = 500;
+    let [mut old, mut leader, mut follower] = [1, 2, 3].map(Member::new);
+    old.lead(0, &mut follower);
+    old.tell(0, &mut follower);
+    // The old leader's silences replace the time of a touch that the old leader never hears of.
+    leader.sessions.touch(SESSION, at(TOUCHED_MS));
+    leader.step(TOUCHED_MS, Input::Learn(LINK, FOLLOWER));
+    leader.out.clear();
+    old.step(TOUCHED_MS, Input::Joined(LINK, greeting_of(&leader)));
+    old.tell(TOUCHED_MS, &mut leader);
+    assert_eq!(leader.sessions.all()[0].heard_at, at(0));
+
+    leader.step(ELECTED_MS, Input::RoleEnded);
+    leader.step(ELECTED_MS, Input::Lead);
+    assert_eq!(leader.sessions.all()[0].heard_at, at(TOUCHED_MS));
+}

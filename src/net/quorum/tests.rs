@@ -465,6 +465,29 @@ fn progress_on_a_partial_packet_is_reported() {
     });
 }
 
+/// On a narrow link with a backlog of heartbeats, each read completes one packet and ends within the next.
+#[test]
+fn progress_behind_a_complete_packet_is_reported() {
+    test(async {
+        let mut pair = pair(Recorder::default()).await;
+        let ping = bytes_of(&[QuorumPacket::with_data(PacketKind::PING, Zxid(1), vec![0])]);
+        let one_and_a_part = [&ping[..], &ping[..1]].concat();
+        let talk = async {
+            for (count, bytes) in [(1, &one_and_a_part[..]), (2, &one_and_a_part[1..])] {
+                pair.far.write_all(bytes).await.unwrap();
+                while pair.heard.packets.lock().len() < count {
+                    tokio::task::yield_now().await;
+                }
+                tokio::time::sleep(PART_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = &mut pair.link => panic!("the link ended"),
+            () = talk => assert!(*pair.heard.parts.lock() > 0),
+        }
+    });
+}
+
 /// A chunk that waits for the log until the test ends.
 struct Unavailable;
 

@@ -104,10 +104,7 @@ struct World {
 
 /// Runs one world, prints the result, and exits: with status 0 if there was no violation.
 fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
-    std::panic::set_hook(Box::new(|panic| {
-        trace::print(panic);
-        leave(1)
-    }));
+    leave_on_panic();
     // An interrupted run may have had the same process id.
     let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
     let mut rng = Rng::new(seed);
@@ -138,6 +135,13 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
         Err(violation) => trace::print(violation),
     }
     leave(verdict.is_err().into())
+}
+
+fn leave_on_panic() {
+    std::panic::set_hook(Box::new(|panic| {
+        trace::print(panic);
+        leave(1)
+    }));
 }
 
 /// Exits immediately, because the state of killed servers cannot be torn down cleanly.

@@ -71,6 +71,25 @@ pub(crate) struct SessionChecker {
     pub relay: Option<RelayScript>,
 }
 
+impl SessionChecker {
+    /// The shortest session timeout with which an idle client must stay connected during a disturbance that begins now.
+    fn protected_from_ms(
+        &self,
+        disturbance: Disturbance,
+        is_at_leader: bool,
+        now: Time,
+    ) -> Option<i32> {
+        match disturbance {
+            Disturbance::LongLeaderStall if is_at_leader => None,
+            _ if now < self.delayed_until => Some(LONG_TIMEOUT_MS),
+            Disturbance::NarrowLink | Disturbance::LeaderStall | Disturbance::LongLeaderStall => {
+                Some(0)
+            }
+            _ => Some(LONG_TIMEOUT_MS),
+        }
+    }
+}
+
 struct Flapping {
     learner: usize,
     until: Time,
@@ -99,17 +118,14 @@ impl World {
         } else {
             *self.rng.pick(DISTURBANCES)
         };
-        let is_still_delayed = self.now < self.sessions.delayed_until;
         for driver in &mut self.drivers {
             let client = &driver.client;
             let is_idle = client.role == Role::Holder && client.leaving.is_none();
-            let outlasts_a_delay = is_idle && client.timeout_ms >= LONG_TIMEOUT_MS;
-            let is_protected = match disturbance {
-                Disturbance::NarrowLink | Disturbance::LeaderStall => is_idle,
-                Disturbance::LongLeaderStall => is_idle && driver.server() != Some(leader),
-                _ => outlasts_a_delay,
-            };
-            driver.is_protected = is_protected && (outlasts_a_delay || !is_still_delayed);
+            let is_at_leader = driver.server() == Some(leader);
+            let shortest_ms = self
+                .sessions
+                .protected_from_ms(disturbance, is_at_leader, self.now);
+            driver.is_protected = is_idle && shortest_ms.is_some_and(|ms| client.timeout_ms >= ms);
         }
         if let Some(fault) = self.scenario.relay_fault {
             self.nemesis_at = threads::NEVER;
@@ -286,5 +302,22 @@ impl World {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lease_that_an_earlier_delay_has_ended_is_not_blamed_on_a_narrow_link() {
+        let checker = SessionChecker {
+            delayed_until: 1000 * MS,
+            ..SessionChecker::default()
+        };
+        let protected_from_ms =
+            |now| checker.protected_from_ms(Disturbance::NarrowLink, false, now);
+        assert_eq!(protected_from_ms(999 * MS), Some(LONG_TIMEOUT_MS));
+        assert_eq!(protected_from_ms(1000 * MS), Some(0));
     }
 }
