@@ -35,12 +35,12 @@ class Mix(NamedTuple):
         return ["java"] * (kinds != {"ferrokeeper"}) + ["debian_server"] * ("debian" in kinds)
 
 
-def mixes(standard=(), extended=(), manual=()):
+def mixes(standard=(), extended=(), release=()):
     """Runs the test once for each mix, in the tier that lists the mix."""
     if override := os.environ.get("MIX"):
-        standard, extended, manual = (), [override], ()
+        standard, extended, release = (), [override], ()
     parameters = []
-    for texts, tier in ((standard, ["standard"]), (extended, []), (manual, ["manual"])):
+    for texts, tier in ((standard, ["standard"]), (extended, []), (release, ["release"])):
         for text in texts:
             mix = Mix.parse(text)
             marks = [getattr(pytest.mark, name) for name in tier + mix.needs()]

@@ -1,10 +1,10 @@
 """An ensemble under the workload, which a test puts through failures and reconfigurations."""
 
 import contextlib
-import random
 
 from ensemble.workload import SCENARIO, Workload
 from harness import trees
+from harness.project import SEED
 from harness.server import SUPER_PASSWORD
 from harness.session import DATA_CHANGED, Session, SessionLost, Unknown
 from harness.trees import CONFIG
@@ -33,7 +33,7 @@ class Scenario:
     def __init__(self, sandbox, ensemble):
         self.ensemble = ensemble
         self.members = list(ensemble)  # the servers in the current configuration
-        self.workload = Workload(SCENARIO, ensemble.directory, random.random(), self.ports, self.is_java_leader)
+        self.workload = Workload(SCENARIO, ensemble.directory, SEED, self.ports, self.is_java_leader)
         sandbox.on_close(self.workload.close)
         self.workload.start()
         self.progress(1)

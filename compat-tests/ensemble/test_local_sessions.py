@@ -10,7 +10,7 @@ from harness.session import EPHEMERAL, SESSION_EXPIRED, SYNC
 from harness.waiting import eventually
 from harness.wire import CLOSE, CREATE, CREATE2, INCONSISTENT, MULTI, PING, Lost, Refused, create_body, text
 
-pytestmark = mixes(manual=MIXES)
+pytestmark = mixes(release=MIXES)
 
 EPHEMERAL_ON_LOCAL_SESSION = -120
 

@@ -9,7 +9,7 @@ pytestmark = pytest.mark.slow
 
 @mixes(
     extended=["java-3.9.5,java-3.9,java-3.8 new=ferrokeeper"],
-    manual=[
+    release=[
         "java,java-3.9,java-3.8 new=ferrokeeper",
         "java-3.8 new=ferrokeeper",
         "debian new=ferrokeeper",
@@ -22,7 +22,7 @@ def test_migration_with_empty_data_directories(start_scenario, mix):
 
 
 @mixes(
-    manual=[
+    release=[
         "java,java-3.9,java-3.8 new=ferrokeeper",
         "java-3.8 new=ferrokeeper",
         "debian new=ferrokeeper",

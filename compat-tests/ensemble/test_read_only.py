@@ -17,7 +17,7 @@ from harness.session import EPHEMERAL, SYNC, set_body
 from harness.waiting import PATIENCE, eventually
 from harness.wire import CREATE, CREATE2, DELETE, MULTI, PING, SET, Lost, Refused, create_body, text
 
-pytestmark = mixes(manual=MIXES)
+pytestmark = mixes(release=MIXES)
 
 NOT_READ_ONLY = -119
 

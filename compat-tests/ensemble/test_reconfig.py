@@ -24,7 +24,7 @@ def fail_over(scenario):
     scenario.restart(*(server for server in scenario.ensemble if not server.running()))
 
 
-@mixes(manual=["ferrokeeper", "ferrokeeper,java,java-3.8 new=ferrokeeper"])
+@mixes(release=["ferrokeeper", "ferrokeeper,java,java-3.8 new=ferrokeeper"])
 def test_series_of_changes(start_reconfig_scenario, mix):
     """After some rejected requests a voter and an observer join, and a follower, the leader and the observer leave."""
     scenario = start_reconfig_scenario()
@@ -55,7 +55,7 @@ def test_series_of_changes(start_reconfig_scenario, mix):
 
 @mixes(
     extended=["ferrokeeper new=java"],
-    manual=["ferrokeeper", "java new=ferrokeeper", "java-3.8 new=ferrokeeper", "ferrokeeper new=java-3.8"],
+    release=["ferrokeeper", "java new=ferrokeeper", "java-3.8 new=ferrokeeper", "ferrokeeper new=java-3.8"],
 )
 def test_voter_joins(start_reconfig_scenario, mix):
     scenario = start_reconfig_scenario()
@@ -73,7 +73,7 @@ def test_voter_joins(start_reconfig_scenario, mix):
     scenario.finish()
 
 
-@mixes(manual=["ferrokeeper", "java new=ferrokeeper", "ferrokeeper new=java"])
+@mixes(release=["ferrokeeper", "java new=ferrokeeper", "ferrokeeper new=java"])
 def test_observer_joins_and_changes_role(start_reconfig_scenario, mix):
     scenario = start_reconfig_scenario()
     server = scenario.join(scenario.start_joiner(mix.new, "observer"))
@@ -90,7 +90,7 @@ def test_observer_joins_and_changes_role(start_reconfig_scenario, mix):
 
 
 @mixes(
-    manual=[
+    release=[
         "ferrokeeper",
         "java,ferrokeeper,ferrokeeper observer=ferrokeeper",
         "ferrokeeper,java,java-3.8 observer=java",
@@ -113,7 +113,7 @@ def test_voter_leaves_and_returns(start_reconfig_scenario):
 
 @mixes(
     extended=["java-3.9,ferrokeeper,ferrokeeper new=ferrokeeper"],
-    manual=["ferrokeeper", "java,ferrokeeper,ferrokeeper new=ferrokeeper", "ferrokeeper,java,java-3.8 new=java"],
+    release=["ferrokeeper", "java,ferrokeeper,ferrokeeper new=ferrokeeper", "ferrokeeper,java,java-3.8 new=java"],
 )
 def test_leader_leaves(start_reconfig_scenario, mix):
     """A removed leader hands over to a member, and nothing is lost."""
@@ -131,7 +131,7 @@ def test_leader_leaves(start_reconfig_scenario, mix):
 
 @mixes(
     extended=["ferrokeeper,java,java-3.8 observer=java new=ferrokeeper"],
-    manual=["ferrokeeper", "java,ferrokeeper,java-3.8 observer=ferrokeeper new=ferrokeeper"],
+    release=["ferrokeeper", "java,ferrokeeper,java-3.8 observer=ferrokeeper new=ferrokeeper"],
 )
 def test_non_incremental_reconfig(start_reconfig_scenario, mix):
     """A complete list of members replaces a voter, and another promotes the observer."""
@@ -149,7 +149,7 @@ def test_non_incremental_reconfig(start_reconfig_scenario, mix):
     scenario.finish()
 
 
-@mixes(manual=["ferrokeeper", "java,ferrokeeper,ferrokeeper", "ferrokeeper,java,java-3.8"])
+@mixes(release=["ferrokeeper", "java,ferrokeeper,ferrokeeper", "ferrokeeper,java,java-3.8"])
 def test_ports_change(start_reconfig_scenario):
     """Running servers move their client, election and quorum ports."""
     scenario = start_reconfig_scenario()
@@ -174,7 +174,7 @@ def test_ports_change(start_reconfig_scenario):
 
 
 @pytest.mark.java
-@mixes(manual=["ferrokeeper new=java", "java new=ferrokeeper"])
+@mixes(release=["ferrokeeper new=java", "java new=ferrokeeper"])
 def test_config_files(start_reconfig_scenario, mix):
     """Servers write their config files as Java does, and each implementation starts from the other's files."""
     scenario = start_reconfig_scenario()
@@ -214,7 +214,7 @@ def test_config_files(start_reconfig_scenario, mix):
     scenario.finish()
 
 
-@mixes(manual=["ferrokeeper", "ferrokeeper new=java", "java new=ferrokeeper"])
+@mixes(release=["ferrokeeper", "ferrokeeper new=java", "java new=ferrokeeper"])
 def test_single_server_grows_and_shrinks(start_reconfig_scenario, mix):
     scenario = start_reconfig_scenario(participants=1)
     second = scenario.join(scenario.start_joiner(mix.new))
@@ -229,7 +229,7 @@ def test_single_server_grows_and_shrinks(start_reconfig_scenario, mix):
     scenario.finish()
 
 
-@mixes(manual=["ferrokeeper", "ferrokeeper,java,java-3.8 new=ferrokeeper"])
+@mixes(release=["ferrokeeper", "ferrokeeper,java,java-3.8 new=ferrokeeper"])
 def test_servers_killed_during_reconfig(start_reconfig_scenario, mix):
     """An interrupted change takes effect on all servers or on none."""
     scenario = start_reconfig_scenario()

@@ -46,7 +46,7 @@ class Curator(JavaClient):
 
 @mixes(
     extended=["ferrokeeper,java,java-3.8 new=ferrokeeper"],
-    manual=["java", "ferrokeeper", "java,ferrokeeper,ferrokeeper new=java"],
+    release=["java", "ferrokeeper", "java,ferrokeeper,ferrokeeper new=java"],
 )
 def test_curator_tracks_the_ensemble(sandbox, start_reconfig_scenario, mix):
     """Curator keeps its session while every original member is replaced."""
@@ -80,7 +80,7 @@ def test_curator_tracks_the_ensemble(sandbox, start_reconfig_scenario, mix):
     scenario.finish()
 
 
-@mixes(manual=["java", "ferrokeeper"])
+@mixes(release=["java", "ferrokeeper"])
 def test_zkcli_reconfigures(sandbox, start_reconfig_scenario, mix):
     """Every form of zkCli's commands `reconfig` and `config`."""
     scenario = start_reconfig_scenario()
@@ -126,7 +126,7 @@ def test_zkcli_reconfigures(sandbox, start_reconfig_scenario, mix):
 
 @pytest.mark.zkserver_script
 @mixes(
-    manual=[
+    release=[
         "java",
         "ferrokeeper",
         "ferrokeeper,java,java-3.8 observer=java new=ferrokeeper",

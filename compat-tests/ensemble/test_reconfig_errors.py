@@ -96,7 +96,7 @@ def assert_accepted(session, **request):
     session.close()
 
 
-@mixes(manual=["java", "ferrokeeper", "ferrokeeper,java,java-3.8"])
+@mixes(release=["java", "ferrokeeper", "ferrokeeper,java,java-3.8"])
 def test_invalid_requests(start_mix):
     ensemble = start_mix(settings=SETTINGS)
     assert_rejected(ensemble, REJECTED)
@@ -109,7 +109,7 @@ def test_invalid_requests(start_mix):
     assert_accepted(super_session(ensemble[1]), members=members)
 
 
-@mixes(manual=["java", "ferrokeeper"])
+@mixes(release=["java", "ferrokeeper"])
 def test_standalone_enabled_requires_two_voters(start_mix):
     assert_rejected(
         start_mix(settings=SETTINGS | {"standaloneEnabled": "true"}),
@@ -123,7 +123,7 @@ def test_standalone_enabled_requires_two_voters(start_mix):
     )
 
 
-@mixes(manual=["ferrokeeper"])
+@mixes(release=["ferrokeeper"])
 def test_reconfig_disabled(start_mix):
     ensemble = start_mix(settings=SETTINGS | {"reconfigEnabled": "false"})
     requests = ({"leaving": "1"}, {"leaving": "x", "version": 3}, {"members": "nonsense"})
@@ -137,7 +137,7 @@ def test_reconfig_disabled(start_mix):
         assert list(server.directory.glob("zoo.cfg*")) == [server.config]
 
 
-@mixes(manual=["ferrokeeper"])
+@mixes(release=["ferrokeeper"])
 def test_skip_acl_lets_anybody_reconfigure(start_mix):
     ensemble = start_mix(settings=SETTINGS | {"skipACL": "yes"})
     assert_accepted(connected(ensemble[1]), leaving="1")

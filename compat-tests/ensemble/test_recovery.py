@@ -25,7 +25,7 @@ def start_with_disk_faults(start_mix, settings=None):
 
 @mixes(
     extended=["ferrokeeper"],
-    manual=[
+    release=[
         "java,ferrokeeper,java-3.8",
         "ferrokeeper,java,java-3.8",
         "ferrokeeper,debian,java",
@@ -47,7 +47,7 @@ def test_leader_killed(start_scenario):
     scenario.finish()
 
 
-@mixes(extended=["ferrokeeper"], manual=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8"])
+@mixes(extended=["ferrokeeper"], release=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8"])
 def test_leader_disk_stalls(start_mix):
     """The followers commit without the leader's fsync. A Ferrokeeper leader then steps down; a Java leader does not."""
     ensemble = start_with_disk_faults(start_mix)
@@ -140,7 +140,7 @@ def test_sessions_expire_while_the_data_directory_hangs(start_mix):
     leader.kill()
 
 
-@mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper"])
+@mixes(release=["java,ferrokeeper,java-3.8", "ferrokeeper"])
 def test_rolling_restart(start_scenario):
     scenario = start_scenario()
     for server in [*scenario.ensemble.followers(), scenario.ensemble.leader()]:
@@ -183,7 +183,7 @@ def test_leader_stopped_while_follower_flushes(start_mix):
 
 
 @mixes(
-    manual=[
+    release=[
         "java,ferrokeeper,java-3.8",
         "ferrokeeper,java,ferrokeeper",
         "ferrokeeper,java,ferrokeeper,java-3.8,java-3.9",
@@ -210,7 +210,7 @@ def test_full_restart(start_scenario):
 
 
 @mixes(
-    manual=[
+    release=[
         "java,ferrokeeper,java-3.8,ferrokeeper,java-3.9",
         "ferrokeeper,java,ferrokeeper,java-3.8,ferrokeeper",
         "ferrokeeper",
@@ -231,7 +231,7 @@ def test_five_servers_tolerate_two_failures(start_scenario):
     scenario.finish()
 
 
-@mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
+@mixes(release=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
 def test_frozen_servers(start_scenario):
     """A follower and then the leader get SIGSTOP for longer than syncLimit. The old leader must step down."""
     scenario = start_scenario()
@@ -253,7 +253,7 @@ def test_frozen_servers(start_scenario):
     scenario.finish()
 
 
-@mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
+@mixes(release=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
 def test_sessions_belong_to_the_ensemble(start_scenario):
     """Sessions move between servers, expire without their server, and survive a change of leader."""
     scenario = start_scenario()

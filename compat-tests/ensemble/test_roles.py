@@ -24,7 +24,7 @@ VOLATILE_LINE = re.compile(
 
 @mixes(
     extended=["ferrokeeper"],
-    manual=[
+    release=[
         "java,ferrokeeper,java-3.8 observer=ferrokeeper",
         "debian,ferrokeeper,java observer=ferrokeeper",
         "ferrokeeper,java,java-3.8 observer=java",

@@ -34,7 +34,7 @@ def assert_synced_from_scratch(server):
 
 @mixes(
     extended=["ferrokeeper,java-3.9,java-3.8"],
-    manual=[
+    release=[
         "java,ferrokeeper,ferrokeeper",
         "java-3.8,ferrokeeper,java",
         "debian,ferrokeeper,java",
@@ -58,7 +58,7 @@ def test_follower_diff(start_scenario):
 
 @mixes(
     extended=["ferrokeeper,java,java-3.8"],
-    manual=[
+    release=[
         "java,ferrokeeper,ferrokeeper",
         "java-3.8,ferrokeeper,java",
         "debian,ferrokeeper,java",
@@ -82,7 +82,7 @@ def test_follower_snap(start_scenario):
 
 @mixes(
     extended=["java-3.9.5,ferrokeeper,java-3.8 observer=ferrokeeper"],
-    manual=[
+    release=[
         "java,ferrokeeper,java-3.8 observer=ferrokeeper",
         "java,java-3.8,ferrokeeper observer=ferrokeeper",
         "java-3.8,java,java-3.9 observer=ferrokeeper",
@@ -129,7 +129,7 @@ def test_observer_recovery(start_scenario):
 
 @mixes(
     extended=["ferrokeeper,java-3.9.5,java-3.8"],
-    manual=[
+    release=[
         "ferrokeeper,java,java-3.8",
         "java,ferrokeeper,java-3.9",
         "java-3.8,ferrokeeper,ferrokeeper",
@@ -247,7 +247,7 @@ class UncommittedTail:
 @mixes(
     standard=["java,ferrokeeper,ferrokeeper"],
     extended=["ferrokeeper"],
-    manual=[
+    release=[
         "ferrokeeper,java,java-3.8",
         "ferrokeeper,java-3.8,java",
         "ferrokeeper,debian,java",
@@ -273,7 +273,7 @@ def test_uncommitted_tail_is_truncated(start_scenario):
     scenario.finish()
 
 
-@mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
+@mixes(release=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
 def test_uncommitted_tail_is_replaced(start_scenario):
     """The old leader returns after the new epoch has committed many transactions."""
     scenario = start_scenario()
@@ -288,7 +288,7 @@ def test_uncommitted_tail_is_replaced(start_scenario):
     scenario.finish()
 
 
-@mixes(manual=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
+@mixes(release=["java,ferrokeeper,java-3.8", "ferrokeeper,java,java-3.8", "ferrokeeper"])
 def test_uncommitted_tail_is_committed(start_scenario):
     """The old leader returns with one follower, and wins the election with the highest zxid."""
     scenario = start_scenario()
@@ -303,7 +303,7 @@ def test_uncommitted_tail_is_committed(start_scenario):
     scenario.finish()
 
 
-@mixes(manual=["java,ferrokeeper,ferrokeeper", "java-3.8,ferrokeeper,ferrokeeper", "ferrokeeper"])
+@mixes(release=["java,ferrokeeper,ferrokeeper", "java-3.8,ferrokeeper,ferrokeeper", "ferrokeeper"])
 def test_uncommitted_tail_before_an_idle_epoch(start_mix):
     """A leader dies with the first write of its epoch, and the next epoch has no writes.
 

@@ -2,6 +2,7 @@
 
 import collections
 import os
+import random
 import signal
 
 import pytest
@@ -9,14 +10,19 @@ import pytest
 pytest.register_assert_rewrite("clients", "ensemble", "operations", "packages", "protocol", "security", "workspace")
 
 from harness import needs  # noqa: E402
-from harness.project import IS_JAVA  # noqa: E402
+from harness.costs import Costs, cpu_seconds  # noqa: E402
+from harness.project import IS_JAVA, SEED  # noqa: E402
 from harness.sandbox import Sandbox  # noqa: E402
 
-# Every test is in exactly one tier. A test without one of the markers `standard` and `manual` is in `extended`.
-TIERS = ("standard", "extended", "manual")
-MARKERS = {
+# Every test is in exactly one tier: that of its closest marker, or else `extended`.
+TIERS = {
     "standard": "runs for everybody, without root",
-    "manual": "takes too long for every change, and runs only on request",
+    "extended": "runs for every change, after the standard tier",
+    "release": "runs every night, and before a release",
+}
+MARKERS = {
+    **TIERS,
+    "seeded": "draws its inputs from SEED, which `explore` varies",
     "slow": "takes a minute or more, and so starts first",
     **{need: "needs " + ", ".join(each.what for each in wanted) for need, wanted in needs.NEEDS.items()},
 }
@@ -33,15 +39,20 @@ def pytest_configure(config):
         config.addinivalue_line("markers", f"{name}: {description}")
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(Tally(config))
+        config.pluginmanager.register(Costs())
     # Closes the sandboxes, as Ctrl-C does.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def pytest_report_header():
+    return f"SEED={SEED}"
 
 
 # -- selection --
 
 
 def tier_of(item):
-    return next((tier for tier in ("manual", "standard") if item.get_closest_marker(tier)), "extended")
+    return next((marker.name for marker in item.iter_markers() if marker.name in TIERS), "extended")
 
 
 def unmet_needs(item):
@@ -76,6 +87,12 @@ def pytest_runtest_setup(item):
 # -- fixtures --
 
 
+@pytest.fixture(autouse=True)
+def repeatable_random():
+    """A test draws the same numbers, whichever tests its worker has run before."""
+    random.seed(SEED)
+
+
 def open_sandbox(request):
     with Sandbox(os.path.basename(request.node.name)) as sandbox:
         yield sandbox
@@ -107,10 +124,19 @@ def start_ensemble(sandbox):
 
 # -- report --
 
+CPU_AT_START = pytest.StashKey[float]()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item):
+    item.stash[CPU_AT_START] = cpu_seconds()
+
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item):
     report = yield
+    if report.when == "teardown":
+        report.user_properties.append(("cpu_seconds", round(cpu_seconds() - item.stash[CPU_AT_START], 2)))
     if report.skipped and item.config.getoption("no_skips"):
         report.outcome, report.longrepr = "failed", f"no test may be skipped in this run. {report.longrepr[2]}"
     elif report.failed:

@@ -19,6 +19,9 @@ FERROKEEPER = str(Path(os.environ.get("FERROKEEPER") or BINARIES / "ferrokeeper"
 KIND = os.environ.get("SERVER", "ferrokeeper")
 IS_JAVA = KIND != "ferrokeeper"
 
+# Determines the generated inputs and faults of all tests.
+SEED = int(os.environ.get("SEED") or 1)
+
 
 @contextlib.contextmanager
 def lock(name):

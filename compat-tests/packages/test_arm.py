@@ -12,7 +12,7 @@ import pytest
 from harness.project import ROOT, TARGET, TESTS, cached
 
 pytestmark = [
-    pytest.mark.manual,
+    pytest.mark.release,
     pytest.mark.aarch64,
     pytest.mark.micromamba,
     pytest.mark.java,
@@ -55,5 +55,5 @@ def emulated(module_sandbox):
     "tests", ["protocol", "ensemble/test_recovery.py::test_leader_killed"], ids=["protocol", "crash"]
 )
 def test_passes_on_aarch64(sandbox, emulated, tests):
-    options = ["-p", "no:cacheprovider", "--numprocesses=2", "-m", "not manual"]
+    options = ["-p", "no:cacheprovider", "--numprocesses=2", "-m", "not release"]
     sandbox.run([sys.executable, "-m", "pytest", *options, tests], cwd=TESTS, env={"FERROKEEPER": emulated})

@@ -12,7 +12,7 @@ from packages.docker import POLL_INTERVAL, Docker
 from packages.installed import InstalledServer, assert_reads_its_write
 
 # These tests call cargo, and wait while another test's cargo locks the target directory.
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.timeout(3000)]
 
 
 @pytest.mark.xdist_group("cargo")

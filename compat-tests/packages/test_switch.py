@@ -174,6 +174,7 @@ def test_drop_in_file_replaces_usr_bin_java(sandbox, package):
     host.assert_has([])
 
 
+@pytest.mark.release
 def test_ensemble_there_and_back_under_load(sandbox, package):
     hosts = [Host(sandbox, package) for _ in range(3)]
     members = [

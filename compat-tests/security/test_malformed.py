@@ -1,7 +1,7 @@
 """Fuzzes every port. The server must not panic, must keep serving, must close its sockets, and must bound its memory.
 
-MALFORMED_SECONDS   how long each port is fuzzed (default: 4)
-MALFORMED_SEED      determines the inputs (default: random; a failed test prints its seed)
+SEED               determines the inputs
+MALFORMED_INPUTS   how many inputs each port gets (default: 1000)
 """
 
 import collections
@@ -11,12 +11,12 @@ import random
 import socket
 import ssl
 import struct
-import time
 
 import pytest
 
 from harness import jaas
 from harness.authority import Authority
+from harness.project import SEED
 from harness.waiting import eventually
 from harness.wire import Lost
 from security import calls, mutate
@@ -25,13 +25,13 @@ from security.calls import Caller
 from security.fuzz_inputs import client_case, election_case, http_case, quorum_case
 from security.servers import SASL_PROVIDER, start_standalone
 
-SECONDS = float(os.environ.get("MALFORMED_SECONDS", 4))
+INPUTS = int(os.environ.get("MALFORMED_INPUTS", 1000))
 MAX_GROWTH_KIB = 96 << 10
 # The allocator keeps memory that was used once, so growth is measured after these inputs.
 WARM_UP_CASES = 200
 SOCKET_TIMEOUT_S = 20
 
-pytestmark = pytest.mark.timeout(900 + SECONDS)
+pytestmark = [pytest.mark.seeded, pytest.mark.timeout(900 + INPUTS // 10)]
 
 
 # -- sending --
@@ -103,8 +103,7 @@ def open_files(server):
 
 def fuzz(servers, new_case, deliver, check_serving):
     """Calls `deliver(rng, new_case(rng))` again and again, and then checks each server."""
-    seed = os.environ.get("MALFORMED_SEED") or str(random.randrange(2**32))
-    rng, recent, count = random.Random(seed), collections.deque(maxlen=4), 0
+    rng, recent, count = random.Random(SEED), collections.deque(maxlen=4), 0
 
     def send_one():
         nonlocal count
@@ -119,13 +118,10 @@ def fuzz(servers, new_case, deliver, check_serving):
         for _ in range(WARM_UP_CASES):
             send_one()
         before = {server: (server.memory_kib(), open_files(server)) for server in servers}
-        deadline = time.monotonic() + SECONDS
-        while time.monotonic() < deadline:
+        for _ in range(INPUTS):
             send_one()
     finally:
-        print(
-            f"MALFORMED_SEED={seed}: {count} inputs. The last ones:", *(case[:400].hex() for case in recent), sep="\n"
-        )
+        print(f"{count} inputs. The last ones:", *(case[:400].hex() for case in recent), sep="\n")
 
     for server, (memory_kib, files) in before.items():
         assert "panicked" not in server.log(), str(server)

@@ -49,9 +49,9 @@ class SaslEnsemble(Ensemble):
     member = SaslMember
 
 
-def mix(participants, observers="", manual=False):
+def mix(participants, observers="", release=False):
     """The parameters `kinds` and `observers`. The first participant leads."""
-    marks = [pytest.mark.java, *([pytest.mark.manual] if manual else [])]
+    marks = [pytest.mark.java, *([pytest.mark.release] if release else [])]
     name = "+".join(filter(None, (participants, observers)))
     return pytest.param(participants.split(","), observers.split(), marks=marks, id=name)
 
@@ -92,8 +92,8 @@ def start_all_but_one(ensemble):
 
 @for_mixes(
     mix("ferrokeeper,java,java-3.8", "java-3.9"),
-    mix("java,ferrokeeper,java-3.8", "ferrokeeper", manual=True),
-    mix("java-3.8,ferrokeeper,ferrokeeper", "ferrokeeper", manual=True),
+    mix("java,ferrokeeper,java-3.8", "ferrokeeper", release=True),
+    mix("java-3.8,ferrokeeper,ferrokeeper", "ferrokeeper", release=True),
 )
 def test_members_authenticate_also_after_failover(start_ensemble, kinds, observers):
     ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble)
@@ -112,7 +112,7 @@ def test_members_authenticate_also_after_failover(start_ensemble, kinds, observe
     assert_no_password_logged(ensemble)
 
 
-@for_mixes(mix("ferrokeeper,java,ferrokeeper"), mix("java,ferrokeeper,java-3.8", manual=True))
+@for_mixes(mix("ferrokeeper,java,ferrokeeper"), mix("java,ferrokeeper,java-3.8", release=True))
 def test_member_with_wrong_password_is_refused(start_ensemble, kinds, observers):
     ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble, start=False)
     outsider, others = start_all_but_one(ensemble)
@@ -134,7 +134,7 @@ def test_member_with_wrong_password_is_refused(start_ensemble, kinds, observers)
     assert_no_password_logged(ensemble)
 
 
-@for_mixes(mix("ferrokeeper,java,java"), mix("java,ferrokeeper,ferrokeeper", manual=True))
+@for_mixes(mix("ferrokeeper,java,java"), mix("java,ferrokeeper,ferrokeeper", release=True))
 def test_member_without_sasl_is_refused(start_ensemble, kinds, observers):
     ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble, start=False)
     outsider, others = start_all_but_one(ensemble)
@@ -185,7 +185,7 @@ def test_rolling_upgrade_to_sasl_keeps_session_and_writes(start_ensemble):
 # -- clients --
 
 
-@for_mixes(mix("ferrokeeper"), mix("java,ferrokeeper,ferrokeeper", manual=True))
+@for_mixes(mix("ferrokeeper"), mix("java,ferrokeeper,ferrokeeper", release=True))
 def test_java_client(sandbox, kinds, observers):
     def login(user, password):
         return [jaas.flag(sandbox.path, Client=jaas.digest(username=user, password=password)), NO_FIPS]

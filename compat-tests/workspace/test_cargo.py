@@ -68,9 +68,21 @@ def test_models(cargo_test):
 
 @cargo_lock
 def test_simulators(cargo_test):
-    """Thousands of seeds pass, and every injected bug is found."""
+    """Thousands of seeds pass."""
     # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.
-    cargo_test("sim-test", priority=10)
+    cargo_test("sim-test", "--", "--skip=injected_", priority=10)
+
+
+@cargo_lock
+@pytest.mark.release
+def test_fuzz(run):
+    run(ROOT / "compat-tests/fuzz/run", "check")
+
+
+@cargo_lock
+@pytest.mark.release
+def test_simulators_find_injected_bugs(cargo_test):
+    cargo_test("sim-test", "--", "injected_", priority=10)
 
 
 @pytest.mark.standard
@@ -85,8 +97,3 @@ def test_pure_crates_need_neither_tokio_nor_a_c_compiler(run, crate):
 def test_a_plain_build_has_no_test_hooks(run):
     listed = run("cargo", "tree", "--locked", "--edges=no-dev", "--prefix=none", "--format={lib}:{f}").stdout.split()
     assert {crate for crate in listed if crate.startswith("base:")} == {"base:"}
-
-
-@cargo_lock
-def test_fuzz(run):
-    run(ROOT / "compat-tests/fuzz/run", "check")

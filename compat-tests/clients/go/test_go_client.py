@@ -34,7 +34,7 @@ def test_suite(sandbox, subtests):
     go_test(sandbox, subtests, HERE)
 
 
-@pytest.mark.manual
+@pytest.mark.release
 def test_upstream_suite(sandbox, subtests):
     """Most of these tests start an ensemble of three, through zkServer.sh."""
     download = sandbox.run(["go", "mod", "download", "-json", "github.com/go-zookeeper/zk"], cwd=HERE)

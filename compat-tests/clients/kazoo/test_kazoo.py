@@ -1,7 +1,7 @@
 """Kazoo's own test suite, unmodified, except for the tests in left-out.txt. `stages.py` settles a race.
 
-The suite is part of Kazoo's wheel, and runs in a pytest process of its own. SUITE_ARGS go to that pytest, as in
-"-k test_lock".
+The suite is part of Kazoo's wheel, and runs in pytest processes of its own, one for each shard. SUITE_ARGS go to that
+pytest, as in "-k test_lock".
 """
 
 import os
@@ -19,12 +19,16 @@ HERE = Path(__file__).parent
 SITE_PACKAGES = Path(kazoo.__file__).parents[1]
 # Kazoo numbers the ports of its servers from an offset, in steps of ten.
 PORTS_PER_SERVER = 10
+# The suite mostly sleeps. A selection is not split, because a shard without tests fails.
+SHARDS = 1 if cases.SUITE_ARGS else 4
+sharded = pytest.mark.parametrize("shard", [f"{number + 1}/{SHARDS}" for number in range(SHARDS)])
 
 
 @pytest.mark.slow
 @pytest.mark.standard
-def test_standalone(sandbox, subtests):
-    run_suite(sandbox, subtests, servers=1, tests=["kazoo/tests"], without=["standalone", "timed"])
+@sharded
+def test_standalone(sandbox, subtests, shard):
+    run_suite(sandbox, subtests, servers=1, tests=["kazoo/tests"], without=["standalone", "timed"], shard=shard)
 
 
 def test_standalone_with_time_limits(sandbox, subtests):
@@ -32,17 +36,18 @@ def test_standalone_with_time_limits(sandbox, subtests):
 
 
 @pytest.mark.slow
-@pytest.mark.manual
-@pytest.mark.timeout(3600)
-def test_ensemble(sandbox, subtests):
-    run_suite(sandbox, subtests, servers=3, tests=["kazoo/tests"], without=[])
+@pytest.mark.release
+@sharded
+def test_ensemble(sandbox, subtests, shard):
+    run_suite(sandbox, subtests, servers=3, tests=["kazoo/tests"], without=[], shard=shard)
 
 
-def run_suite(sandbox, subtests, *, servers, tests, without):
+def run_suite(sandbox, subtests, *, servers, tests, without, shard="1/1"):
     """Runs the node ids `tests`, except those in the sections `without` of left-out.txt."""
     environment = {
         "PYTHONPATH": f"{python.packages('kazoo')}:{HERE}",
-        "PYTEST_PLUGINS": "stages",
+        "PYTEST_PLUGINS": "shards,stages",
+        "SHARD": shard,
         "TMPDIR": sandbox.directory("tmp"),
         "CI": 1,  # Enables the test that compares the server's version with ZOOKEEPER_VERSION.
         "ZOOKEEPER_VERSION": java.VERSIONS[KIND if IS_JAVA else "java-3.9"],

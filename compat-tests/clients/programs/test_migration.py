@@ -184,6 +184,7 @@ def acl(session, path):
 
 @pytest.mark.java
 @pytest.mark.clickhouse
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.timeout(1800)  # The first run downloads the products.
 def test_migration_under_load(sandbox, subtests):

@@ -12,7 +12,7 @@ import pytest
 from clients.programs.products import Solr
 from harness.waiting import eventually
 
-pytestmark = [pytest.mark.manual, pytest.mark.java]
+pytestmark = [pytest.mark.release, pytest.mark.java]
 
 TRIALS = int(os.environ.get("OUTAGE_TRIALS", "3"))
 SESSION_S, OUTAGE_S, GIVE_UP_S = 15, 25, 150

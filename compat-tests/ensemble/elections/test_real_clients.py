@@ -31,7 +31,7 @@ TIMINGS = [
     # The first holder of the latch is told 4 s or more before its session expires, which outlasts a stall.
     pytest.param(Timing(2000, 15_000), id="relaxed"),
     # The default failure timeout, and the shortest session of a stock zoo.cfg. Needs a machine that is not starved.
-    pytest.param(Timing(None, 4000), id="stock", marks=pytest.mark.manual),
+    pytest.param(Timing(None, 4000), id="stock", marks=pytest.mark.release),
 ]
 
 

@@ -39,11 +39,16 @@ class Nemesis:
             print(f"{now:.3f} {now - self.created_at:7.2f} s  {text}", file=file)
 
     def run(self, seconds, weights):
-        """Returns with all faults undone and all servers started."""
+        """Injects each kind of fault once, so that no seed leaves one out, and then draws by weight until the time is up.
+
+        Returns with all faults undone and all servers started.
+        """
         until = time.monotonic() + seconds
-        while time.monotonic() < until:
+        untried = self.random.sample(list(weights), len(weights))
+        while untried or time.monotonic() < until:
             count = self.random.choice([1, 1, 1, 2])
-            chosen = dict.fromkeys(self.random.choices(list(weights), weights.values(), k=count))
+            chosen = dict.fromkeys(untried[:count] or self.random.choices(list(weights), weights.values(), k=count))
+            del untried[:count]
             self.counts.update(function.__name__ for function in chosen)
             pending = [(time.monotonic(), function(self)) for function in chosen]
             while pending:

@@ -6,13 +6,12 @@ profiles run with and without early commits.
 Each round runs in its own namespaces (run_round.py). A failed round keeps the clients' history, the nemesis's log, and
 the servers' logs and data.
 
-FAULT_SEED      the seed of the first round, which determines its schedule of faults (default: random)
+SEED            the seed of the first round, which determines its schedule of faults
 FAULT_ROUNDS    rounds for each mix, with consecutive seeds (default: 1)
-FAULT_SECONDS   how long each round injects faults (default: 60); a round of "zones" takes a third of that
+FAULT_SECONDS   how long each round injects faults at least (default: 60); a round of "zones" takes a third of that
 """
 
 import os
-import random
 import shutil
 import sys
 
@@ -21,17 +20,18 @@ import pytest
 from ensemble.mixes import mixes
 from harness import java
 from harness.needs import UNSHARE
-from harness.project import TESTS
+from harness.project import SEED, TESTS
 
 ROUNDS = int(os.environ.get("FAULT_ROUNDS", 1))
 SECONDS = float(os.environ.get("FAULT_SECONDS", 60))
 
 
 @pytest.mark.namespaces
+@pytest.mark.seeded
 @pytest.mark.slow
 @pytest.mark.timeout(ROUNDS * (SECONDS + 780))
-# Java servers restart slowly, so fewer faults fit into a mixed round.
-@mixes(extended=["ferrokeeper"], manual=["java,ferrokeeper,ferrokeeper"])
+# Java servers restart slowly, so a mixed round takes longer.
+@mixes(extended=["ferrokeeper"], release=["java,ferrokeeper,ferrokeeper"])
 @pytest.mark.parametrize(("profile", "seconds"), [("all", SECONDS), ("zones", SECONDS / 3)], ids=["all", "zones"])
 @pytest.mark.parametrize("early_commits", ["false", "true"], ids=["default", "early"])
 def test_faults(sandbox, subtests, mix, profile, seconds, early_commits):
@@ -39,8 +39,7 @@ def test_faults(sandbox, subtests, mix, profile, seconds, early_commits):
     for kind in set(kinds) - {"ferrokeeper"}:
         java.classpath(kind)  # The round cannot download anything.
     env = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "TMPDIR": sandbox.path}
-    first_seed = int(os.environ.get("FAULT_SEED") or random.randrange(10**9))
-    for seed in range(first_seed, first_seed + ROUNDS):
+    for seed in range(SEED, SEED + ROUNDS):
         with subtests.test(f"seed {seed}"):
             directory = sandbox.directory(f"seed-{seed}")
             arguments = [directory, profile, early_commits, seed, seconds, *kinds]

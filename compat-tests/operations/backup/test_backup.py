@@ -1,10 +1,9 @@
 """`ferrokeeper backup` and `restore`. A client writes during the backups; a restored tree must match its history.
 
-SEED (default 7) chooses the transactions to restore to.
+SEED chooses the transactions to restore to.
 """
 
 import contextlib
-import os
 import random
 import re
 import shutil
@@ -17,7 +16,7 @@ from typing import NamedTuple
 
 import pytest
 
-from harness.project import FERROKEEPER
+from harness.project import FERROKEEPER, SEED
 from harness.server import Server
 from harness.session import set_body
 from harness.waiting import eventually
@@ -25,7 +24,6 @@ from harness.wire import DELETE, SET, Lost, text
 
 pytestmark = pytest.mark.xdist_group("backup")
 
-SEED = int(os.environ.get("SEED", "7"))
 ZNODES = 20
 # No session expires during a test.
 SESSION_MS = 600_000

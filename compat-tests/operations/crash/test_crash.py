@@ -1,6 +1,5 @@
 """Kills a standalone server under load, and checks after each restart that it kept what it had acknowledged.
 
-CRASH_SEED     repeats the load of a failed test, which prints its seed
 CRASH_CYCLES   how often test_sigkill_under_load kills the server (default: 50)
 """
 
@@ -17,13 +16,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.project import IS_JAVA
+from harness.project import IS_JAVA, SEED
 from harness.session import EPHEMERAL, SEQUENTIAL, SESSION_EXPIRED
 from harness.waiting import eventually
 from harness.wire import CREATE, Lost, Refused, create_body
 from operations.crash.model import Directory, decode, encode, random_write
 
-pytestmark = pytest.mark.standard
+pytestmark = [pytest.mark.standard, pytest.mark.seeded]
 
 CYCLES = int(os.environ.get("CRASH_CYCLES", 50))
 WRITERS, PIPELINE_DEPTH = 4, 16
@@ -33,9 +32,7 @@ SETTINGS = {"tickTime": 200, "minSessionTimeout": SHORT_MS, "maxSessionTimeout":
 
 @pytest.fixture
 def load(start_server):
-    seed = os.environ.get("CRASH_SEED") or random.SystemRandom().randrange(10**9)
-    print(f"CRASH_SEED={seed}")
-    return Load(start_server(SETTINGS), seed)
+    return Load(start_server(SETTINGS), SEED)
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from harness.waiting import eventually
 from harness.wire import CREATE, DELETE, MULTI, SET, Lost, create_body, text
 from operations.java_files.files import LONG_SESSIONS, SESSION_MS, has_snapshot_after, quarantined, start_as
 
-pytestmark = [pytest.mark.java, pytest.mark.slow]
+pytestmark = [pytest.mark.java, pytest.mark.seeded, pytest.mark.slow]
 
 OTHER = {"java": "ferrokeeper", "ferrokeeper": "java"}
 # Some kills interrupt a snapshot, or the start of a new log file.

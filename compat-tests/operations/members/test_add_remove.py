@@ -81,7 +81,7 @@ def test_three_to_five_and_back_under_load(sandbox):
 
 
 @pytest.mark.java
-@pytest.mark.manual
+@pytest.mark.release
 def test_java_leader_is_replaced(sandbox):
     ensemble = sandbox.ensemble(["java"] * 3, settings=RECONFIG)
     tool = Tool(sandbox, ensemble[1])

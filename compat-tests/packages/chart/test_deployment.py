@@ -18,6 +18,7 @@ from packages.chart.values import VALUES
 from packages.docker import ONE_LEADER, POLL_INTERVAL, wait_modes
 
 pytestmark = [
+    pytest.mark.release,
     pytest.mark.micromamba,
     pytest.mark.openssl,
     pytest.mark.docker,

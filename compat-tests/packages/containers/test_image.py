@@ -20,11 +20,12 @@ from harness.server import SUPER_DIGEST
 from harness.waiting import PATIENCE, eventually
 from packages.docker import LONG_FAILURE_TIMEOUT, POLL_INTERVAL, Compose, wait_modes
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.xdist_group("docker")]
+pytestmark = [pytest.mark.release, pytest.mark.docker, pytest.mark.slow, pytest.mark.xdist_group("docker")]
 
 HOSTS = ("zoo1", "zoo2", "zoo3")
 
 
+@pytest.mark.extended
 def test_standalone_without_variables(docker, image):
     container = docker.start(image)
     zk = container.client()
@@ -85,6 +86,7 @@ def test_gssapi_library_loads(docker, image):
     assert "/libgssapi_krb5.so.2" in maps
 
 
+@pytest.mark.extended
 def test_variables_of_the_official_image(docker, image):
     variables = {
         "ZOO_TICK_TIME": "1500",

@@ -22,6 +22,7 @@ from harness.waiting import PATIENCE, eventually
 from packages.docker import ONE_LEADER, POLL_INTERVAL, Compose
 
 pytestmark = [
+    pytest.mark.release,
     pytest.mark.docker,
     pytest.mark.java,
     pytest.mark.prometheus,

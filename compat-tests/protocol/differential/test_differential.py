@@ -3,7 +3,7 @@
 The Rust program in this directory does the work. Each script of about 250 operations is a case. A script that shows a
 difference is shrunk, and saved in the test's directory.
 
-DIFFERENTIAL_SEED      generates other scripts (default: 1)
+SEED                   generates other scripts
 DIFFERENTIAL_OPS       the number of operations of each selected test
 DIFFERENTIAL_REPLAY    a saved script, which the selected test plays and shrinks instead of generated ones
 SUITE_ARGS             more options of the program (see src/main.rs), such as "--times 100 --shrinks 0"
@@ -14,9 +14,8 @@ import os
 import pytest
 
 from harness import cases
-from harness.project import BINARIES, KIND, ROOT, TESTS
+from harness.project import BINARIES, KIND, ROOT, SEED, TESTS
 
-SEED = int(os.environ.get("DIFFERENTIAL_SEED", 1))
 OPS = os.environ.get("DIFFERENTIAL_OPS")
 REPLAY = os.environ.get("DIFFERENTIAL_REPLAY")
 
@@ -57,6 +56,7 @@ def test_plain(compare):
 
 
 @pytest.mark.java
+@pytest.mark.seeded
 @pytest.mark.slow
 def test_more_plain_scripts(compare):
     compare("plain", 48_000, seed=SEED + 1)
@@ -89,7 +89,7 @@ def test_requests_that_harm_a_java_server(differential):
 
 
 @pytest.mark.java
-@pytest.mark.manual
+@pytest.mark.release
 @pytest.mark.parametrize(
     "members", ["ferrokeeper,ferrokeeper,ferrokeeper", "java,ferrokeeper,ferrokeeper", "ferrokeeper,java,java"]
 )

@@ -193,7 +193,7 @@ def test_election_after_all_tickets_have_expired(new_ensemble, kdc):
     assert kdc_log(kdc).count("AS_REQ") > logins
 
 
-@pytest.mark.manual
+@pytest.mark.release
 def test_election_with_valid_tickets_does_not_wait_for_the_kdc(new_ensemble, kdc):
     lifetime = 120
     kdc.conf = kdc.write_krb5_conf(kdc.directory, f"ticket_lifetime = {lifetime}s")
