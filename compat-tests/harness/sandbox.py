@@ -115,7 +115,13 @@ class Sandbox:
 
     def launcher_environment(self):
         """The variables with which a suite in another language starts its servers; see `harness/launch`."""
-        return {"SERVER": KIND, "SERVER_COMMAND": TESTS / "harness/launch", "WORK": self.path, "PYTHON": sys.executable}
+        return {
+            "JVMFLAGS": os.environ.get("JVMFLAGS", ""),
+            "SERVER": KIND,
+            "SERVER_COMMAND": TESTS / "harness/launch",
+            "WORK": self.path,
+            "PYTHON": sys.executable,
+        }
 
     def log_tails(self, files=8, lines=20):
         """The ends of the logs that were written last."""

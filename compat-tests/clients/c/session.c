@@ -70,7 +70,14 @@ struct session *session_open(int port, int timeout_ms, const clientid_t *id) {
   pthread_mutex_init(&s->states.lock, NULL);
   pthread_cond_init(&s->states.more, NULL);
   snprintf(host, sizeof host, "127.0.0.1:%d", port);
+#ifdef HAVE_OPENSSL_H
+  char files[1024];
+  const char *identity = getenv("TLS_IDENTITY");
+  snprintf(files, sizeof files, "%s,%s,%s,no-password", getenv("TLS_CA"), identity, identity);
+  s->zh = zookeeper_init_ssl(host, files, watcher, timeout_ms, id, &s->states, 0);
+#else
   s->zh = zookeeper_init(host, watcher, timeout_ms, id, &s->states, 0);
+#endif
   CHECK(s->zh != NULL);
   return s;
 }

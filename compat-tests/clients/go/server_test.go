@@ -3,6 +3,8 @@
 package compat
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"net"
@@ -120,7 +122,13 @@ func (g *gate) dial(network, address string, timeout time.Duration) (net.Conn, e
 	}
 	c, err := net.DialTimeout(network, address, timeout)
 	g.conn = c
-	return c, err
+	if err != nil || os.Getenv("TLS_CA") == "" {
+		return c, err
+	}
+	authority, err := os.ReadFile(os.Getenv("TLS_CA"))
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(authority)
+	return tls.Client(c, &tls.Config{RootCAs: roots, ServerName: "localhost"}), err
 }
 
 func (g *gate) set(shut bool) {

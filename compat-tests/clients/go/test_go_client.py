@@ -34,6 +34,12 @@ def test_suite(sandbox, subtests):
     go_test(sandbox, subtests, HERE)
 
 
+@pytest.mark.openssl
+@pytest.mark.release
+def test_suite_over_tls(sandbox, subtests, tls_environment):
+    go_test(sandbox, subtests, HERE, **tls_environment)
+
+
 @pytest.mark.release
 def test_upstream_suite(sandbox, subtests):
     """Most of these tests start an ensemble of three, through zkServer.sh."""

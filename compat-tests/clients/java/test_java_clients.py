@@ -39,13 +39,37 @@ def build(sandbox):
 
 @pytest.mark.parametrize("module", MODULES)
 def test_junit_suite(sandbox, subtests, build, module):
+    run_suite(sandbox, subtests, build, module, sandbox.launcher_environment())
+
+
+@pytest.mark.openssl
+@pytest.mark.release
+@pytest.mark.parametrize("module", ["client-current", "curator", "client-3.8", "client-3.6"])
+def test_junit_suite_over_tls(sandbox, subtests, build, module, tls_environment):
+    options = [
+        "-Dzookeeper.client.secure=true",
+        "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
+        f"-Dzookeeper.ssl.trustStore.location={tls_environment['TLS_CA']}",
+    ]
+    run_suite(sandbox, subtests, build, module, tls_environment, options, [java.maven_classpath("netty", *java.NETTY)])
+
+
+def run_suite(sandbox, subtests, build, module, environment, options=(), libraries=()):
     classes = build / module / "test-classes"
     dependencies = (build / module / "classpath").read_text()
-    jvm = ["java", "-ea", "-Xmx512m", *java.SHORT_JVM, "-cp", f"{classes}:{dependencies}"]
+    jvm = [
+        "java",
+        "-ea",
+        "-Xmx512m",
+        *java.SHORT_JVM,
+        *options,
+        "-cp",
+        ":".join([str(classes), dependencies, *libraries]),
+    ]
     junit = ["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-ansi-colors", "--reports-dir=reports"]
     done = sandbox.run(
         [*jvm, *junit, f"--scan-classpath={classes}", *cases.SUITE_ARGS],
-        env=sandbox.launcher_environment(),
+        env=environment,
         check=False,
     )
     cases.report(subtests, cases.from_junit(*sandbox.path.glob("reports/TEST-*.xml")), done)

@@ -35,6 +35,17 @@ def test_standalone_with_time_limits(sandbox, subtests):
     run_suite(sandbox, subtests, servers=1, tests=left_out(["timed"]), without=["standalone"])
 
 
+def test_watches_over_tls(sandbox, subtests):
+    run_suite(sandbox, subtests, servers=1, tests=["kazoo/tests/test_watchers.py"], without=["timed"], tls=True)
+
+
+@pytest.mark.release
+@sharded
+def test_standalone_over_tls(sandbox, subtests, shard):
+    without = ["standalone", "timed", "tls"]
+    run_suite(sandbox, subtests, servers=1, tests=["kazoo/tests"], without=without, shard=shard, tls=True)
+
+
 @pytest.mark.slow
 @pytest.mark.release
 @sharded
@@ -42,11 +53,11 @@ def test_ensemble(sandbox, subtests, shard):
     run_suite(sandbox, subtests, servers=3, tests=["kazoo/tests"], without=[], shard=shard)
 
 
-def run_suite(sandbox, subtests, *, servers, tests, without, shard="1/1"):
+def run_suite(sandbox, subtests, *, servers, tests, without, shard="1/1", tls=False):
     """Runs the node ids `tests`, except those in the sections `without` of left-out.txt."""
     environment = {
         "PYTHONPATH": f"{python.packages('kazoo')}:{HERE}",
-        "PYTEST_PLUGINS": "shards,stages",
+        "PYTEST_PLUGINS": "shards,stages,over_tls" if tls else "shards,stages",
         "SHARD": shard,
         "TMPDIR": sandbox.directory("tmp"),
         "CI": 1,  # Enables the test that compares the server's version with ZOOKEEPER_VERSION.

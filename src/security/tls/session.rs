@@ -43,6 +43,17 @@ struct State {
     overhead: usize,
     /// Bytes received during the handshake.
     handshake_bytes: usize,
+    /// Set if each message ends its record.
+    framing: Option<Framing>,
+}
+
+/// The position in a stream of messages, each of which begins with its length in four bytes.
+#[derive(Clone, Default)]
+struct Framing {
+    /// As much of the current message's length as has passed.
+    length: usize,
+    /// The bytes of the current message that have passed, including those of the length.
+    passed: usize,
 }
 
 /// Whether a handshake is done, or which socket readiness it waits for.
@@ -74,8 +85,16 @@ impl Session {
                 ahead: Vec::new(),
                 overhead: 0,
                 handshake_bytes: 0,
+                framing: None,
             }),
         }
+    }
+
+    /// Ends a record with each length-prefixed message, as Java does on the client port. Kazoo and the C client read one
+    /// message and then wait for the socket, so they would overlook a second message in the same record.
+    pub fn with_record_per_message(self) -> Session {
+        self.state.lock().framing = Some(Framing::default());
+        self
     }
 
     /// Continues the handshake as far as the socket allows.
@@ -144,7 +163,7 @@ impl Session {
         self.try_write_vectored(raw, &[IoSlice::new(plain)])
     }
 
-    /// Like [`Session::try_write`], for the concatenation of `plain`. Slices share records.
+    /// Like [`Session::try_write`], for the concatenation of `plain`.
     pub fn try_write_vectored(
         &self,
         raw: &mut impl Write,
@@ -161,8 +180,7 @@ impl Session {
             state.unreported -= reported;
             return Ok(reported);
         }
-        // The connection's buffer limit caps this at `WRITE_BYTES`.
-        let taken = state.connection.writer().write_vectored(plain)?;
+        let taken = state.encrypt(plain)?;
         if send_records(&mut state.connection, raw)? {
             return Ok(taken);
         }
@@ -200,6 +218,27 @@ impl Session {
 }
 
 impl State {
+    /// Returns how many bytes were encrypted. The connection's buffer limit caps that at `WRITE_BYTES`.
+    fn encrypt(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut writer = self.connection.writer();
+        let Some(framing) = &mut self.framing else {
+            return writer.write_vectored(plain);
+        };
+        let mut total = 0;
+        for mut rest in plain.iter().map(|slice| &slice[..]) {
+            while !rest.is_empty() {
+                let wanted = framing.clone().advance(rest);
+                let taken = writer.write(&rest[..wanted])?;
+                total += framing.advance(&rest[..taken]);
+                if taken < wanted {
+                    return Ok(total);
+                }
+                rest = &rest[taken..];
+            }
+        }
+        Ok(total)
+    }
+
     /// Decrypts these records and returns how many bytes are in `out`; `None` if more records are needed.
     fn take_plain(
         &mut self,
@@ -241,6 +280,23 @@ impl State {
         self.ahead.extend_from_slice(records);
         self.overhead = self.overhead.saturating_sub(filled);
         Ok((filled > 0).then_some(filled))
+    }
+}
+
+impl Framing {
+    /// Passes over `bytes`, at most to the end of the current message. Returns how many bytes that took.
+    fn advance(&mut self, bytes: &[u8]) -> usize {
+        const LENGTH_BYTES: usize = 4;
+        for byte in bytes.iter().take(LENGTH_BYTES.saturating_sub(self.passed)) {
+            self.length = self.length << 8 | usize::from(*byte);
+        }
+        let left = LENGTH_BYTES + self.length - self.passed;
+        if bytes.len() < left {
+            self.passed += bytes.len();
+            return bytes.len();
+        }
+        *self = Framing::default();
+        left
     }
 }
 

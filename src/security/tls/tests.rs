@@ -392,6 +392,41 @@ fn mutual_authentication_with_a_shared_ca() {
 }
 
 #[test]
+fn each_message_ends_a_record_however_the_bytes_are_offered() {
+    /// The content type and the authentication tag of TLS 1.3.
+    const RECORD_OVERHEAD: usize = 17;
+    let mut plain = Vec::new();
+    let mut message_ends = Vec::new();
+    for length in [16_u32, 0, 300, 70_000, 1, 65_400, 20, 20] {
+        plain.extend(length.to_be_bytes());
+        plain.resize(plain.len() + length as usize, 0xff);
+        message_ends.push(plain.len());
+    }
+    for offered in [3, 21, 1000, plain.len()] {
+        let bob = settings("bob.pem", "ca.p12");
+        let (_, server, _) = shake_hands(&settings("server.jks", "ca.jks"), &bob, 100).unwrap();
+        let server = server.with_record_per_message();
+        let mut records = Vec::new();
+        for mut chunk in plain.chunks(offered) {
+            while !chunk.is_empty() {
+                chunk = &chunk[server.try_write(&mut records, chunk).unwrap()..];
+            }
+        }
+        let mut record_ends = vec![0];
+        let mut rest = &records[..];
+        while let [_, _, _, high, low, body @ ..] = rest {
+            let length = usize::from(u16::from_be_bytes([*high, *low]));
+            record_ends.push(record_ends.last().unwrap() + length - RECORD_OVERHEAD);
+            rest = &body[length..];
+        }
+        assert!(
+            message_ends.iter().all(|end| record_ends.contains(end)),
+            "{offered}"
+        );
+    }
+}
+
+#[test]
 fn each_direction_can_have_its_own_stores() {
     let split = Tls {
         client_key_store: Some(a_store("bob.pem", "")),

@@ -107,7 +107,7 @@ impl Socket {
 
     /// Does the handshake. Afterwards everything is encrypted.
     pub(crate) async fn secure(mut self, config: Arc<ServerConfig>) -> io::Result<Socket> {
-        let session = Arc::new(Session::server(config)?);
+        let session = Arc::new(Session::server(config)?.with_record_per_message());
         let raw = self.fd.get_ref().clone();
         let remote = raw.peer_addr()?.as_socket();
         let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();

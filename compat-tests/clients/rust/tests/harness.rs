@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use zookeeper_client::{
-    Acls, Client, CreateMode, CreateOptions, EventType, SessionState, StateWatcher, WatchedEvent,
+    Acls, Client, Connector, CreateMode, CreateOptions, EventType, SessionState, StateWatcher,
+    WatchedEvent,
 };
 
 /// How long a test waits for something that has to happen. Only a broken server or client reaches it.
@@ -132,12 +133,24 @@ impl Relay {
     }
 }
 
+#[cfg(not(feature = "tls"))]
+pub(crate) fn connector() -> Connector {
+    Client::connector()
+}
+
+#[cfg(feature = "tls")]
+pub(crate) fn connector() -> Connector {
+    let authority = std::fs::read_to_string(std::env::var("TLS_CA").unwrap()).unwrap();
+    let options = zookeeper_client::TlsOptions::new().with_pem_ca(&authority);
+    Client::connector().with_tls(options.unwrap())
+}
+
 pub(crate) async fn connect(port: u16) -> Client {
     connect_for(port, Duration::from_secs(20)).await
 }
 
 pub(crate) async fn connect_for(port: u16, timeout: Duration) -> Client {
-    Client::connector()
+    connector()
         .with_session_timeout(timeout)
         .connect(&format!("127.0.0.1:{port}"))
         .await

@@ -223,7 +223,7 @@ async fn reconnect_tells_what_was_missed() {
 
 #[tokio::test]
 async fn session_moves_to_another_client() {
-    let first = Client::connector()
+    let first = connector()
         .with_session_timeout(Duration::from_secs(20))
         .with_detached()
         .connect(&format!("127.0.0.1:{}", shared()))
@@ -234,7 +234,7 @@ async fn session_moves_to_another_client() {
     first.create(&path, b"", &EPHEMERAL).await.unwrap();
     let session = first.into_session();
     let id = session.id();
-    let heir = Client::connector()
+    let heir = connector()
         .with_session(session)
         .connect(&format!("127.0.0.1:{}", shared()))
         .await
@@ -256,7 +256,7 @@ async fn session_moves_to_another_client() {
 
 async fn survives(signal: &str) {
     let mut server = Server::start(&format!("restart-{signal}"));
-    let client = Client::connector()
+    let client = connector()
         .with_session_timeout(Duration::from_secs(30))
         .with_auth("digest", b"user:pass")
         .connect(&format!("127.0.0.1:{}", server.port))

@@ -1,0 +1,29 @@
+"""Each client that can speak TLS runs its suite over TLS too, because clients depend on how bytes are grouped."""
+
+import os
+
+import pytest
+
+from harness.authority import Authority
+
+
+@pytest.fixture
+def tls_environment(sandbox):
+    """The launcher's variables for a run over TLS.
+
+    The client port takes plaintext too, for four-letter commands. A suite that finds TLS_CA connects over TLS, with the
+    key and the certificate in the PEM file TLS_IDENTITY.
+    """
+    authority = Authority(sandbox)
+    identity = authority.issue("localhost", "DNS:localhost,IP:127.0.0.1")
+    settings = {
+        "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        "client.portUnification": "true",
+        "ssl.keyStore.location": identity,
+        "ssl.trustStore.location": authority.certificate,
+        # An x509 identity would change what the suites expect of ACLs.
+        "ssl.clientAuth": "none",
+    }
+    flags = [os.environ.get("JVMFLAGS", ""), *(f"-Dzookeeper.{key}={value}" for key, value in settings.items())]
+    variables = {"JVMFLAGS": " ".join(flags), "TLS_CA": authority.certificate, "TLS_IDENTITY": identity}
+    return sandbox.launcher_environment() | variables
