@@ -151,6 +151,7 @@ fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let trace = std::backtrace::Backtrace::force_capture();
     eprintln!("ferrokeeper is aborting, this is a bug: {panic}\n{trace}");
     tracing::error!("stopping: {panic}");
+    logging::flush();
     std::process::abort();
 }
 
@@ -236,6 +237,7 @@ fn refuse(invalid: &Invalid) -> u8 {
 fn report_fatal(what: &str, why: &str) {
     let first = format!("{what}, exiting abnormally");
     if io::stderr().is_terminal() {
+        logging::flush();
         eprintln!("{first}\n{why}");
     } else {
         why.lines()

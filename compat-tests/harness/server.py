@@ -189,7 +189,9 @@ class Server:
         return self.directory / f"run{self.runs}.log"
 
     def log(self):
-        """The output of the latest process."""
+        """The output of the latest process, with the lines that Ferrokeeper had queued at the time of the call."""
+        if self.kind == "ferrokeeper" and self.running():
+            eventually(f"{self} to write its log", lambda: not self.thread_states("text-log") & {"R", "D"})
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     def log_tail(self, lines=25):
@@ -283,11 +285,14 @@ class Server:
         self.process.send_signal(signal.SIGCONT)
         self.paused = False
 
-    def thread_states(self):
+    def thread_states(self, name=""):
+        """The scheduler's states of the threads whose name ends like this."""
         states = set()
         for task in Path(f"/proc/{self.process.pid}/task").iterdir():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just exited.
-                states.add((task / "stat").read_text().rpartition(")")[2].split()[0])
+                head, _, fields = (task / "stat").read_text().rpartition(")")
+                if head.endswith(name):
+                    states.add(fields.split()[0])
         return states
 
     def memory_kib(self, peak=False):

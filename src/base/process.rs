@@ -143,6 +143,7 @@ pub fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
 /// Exits without running exit handlers, because stores may be open. A normal exit would wait for RocksDB's compaction
 /// of the state while other threads keep serving, and would destroy objects that they use.
 pub fn end_process(code: i32) -> ! {
+    crate::logging::flush();
     // SAFETY: no code runs after this.
     unsafe { libc::_exit(code) }
 }

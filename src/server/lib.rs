@@ -56,7 +56,8 @@ pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     {
         tracing::warn!("a self-repair will need a restart by hand: {e}");
     }
-    let code = Notifier::start()
+    let code = base::logging::write_in_background()
+        .and_then(|()| Notifier::start())
         .map_err(ServerError::from)
         .and_then(|systemd| serve(config, systemd, signals::catch))
         .map_or_else(explain, |()| 0);

@@ -97,6 +97,7 @@ fn wait_for_exit(process: Option<OwnedFd>, timeout: Duration) {
 fn replace_process(program: &Path) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
+    base::logging::flush();
     Command::new(program).arg0(name).args(arguments).exec()
 }
 

@@ -19,7 +19,7 @@ pub fn copy_to(path: PathBuf) {
     }
 }
 
-/// Opens the file for each line, so that logrotate may move the file at any time.
+/// Opens the file for each write, so that logrotate may move the file at any time.
 pub(super) fn append(line: &[u8]) -> io::Result<()> {
     let Some(path) = PATH.get() else {
         return Ok(());

@@ -7,16 +7,17 @@
 
 mod file;
 pub mod level;
-mod lossy_writer;
+mod queue;
 mod rate_limit;
 
 use std::fmt::{self, Write as _};
-use std::sync::{Mutex, OnceLock};
+use std::io::{self, Write as _};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use crate::time::WallTime;
 pub use file::copy_to;
-use lossy_writer::LossyWriter;
+use queue::LineQueue;
 use rate_limit::CallSiteLimiter;
 use serde_json::json;
 use tracing::callsite::Identifier;
@@ -31,6 +32,8 @@ use tracing_subscriber::registry::LookupSpan;
 use crate::ids::ServerId;
 /// Set once the configuration is read.
 static MY_ID: OnceLock<ServerId> = OnceLock::new();
+/// Set once a thread writes the log.
+static QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
 crate::named_enum! {
     /// From `--log-format` or `FERROKEEPER_LOG_FORMAT`.
@@ -44,18 +47,60 @@ crate::named_enum! {
 pub fn begin(level: &str, shape: LogFormat) {
     let wanted = std::env::var("RUST_LOG").ok();
     let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
-    let stderr = LossyWriter::new(std::io::stderr(), shape, lossy_writer::WRITE_TIMEOUT);
     let lines = tracing_subscriber::fmt::layer()
-        // Otherwise a write error would be reported on stderr, which panics. The server must keep running if the log's
-        // reader exits or the log's disk is full.
-        .log_internal_errors(false)
         .event_format(Lines::new(shape))
-        .with_writer(Mutex::new(stderr));
+        .with_writer(|| LogOutput);
     let targets = wanted.or_else(|| level.parse().ok()).unwrap_or_default();
     tracing_subscriber::registry()
         .with(level::Filter::new(targets))
         .with(lines)
         .init();
+}
+
+/// Leaves all later writes to a thread of their own. Call [`flush`] before the process ends.
+pub fn write_in_background() -> io::Result<()> {
+    crate::process::thread("text-log", || {
+        loop {
+            let dropped = QUEUE.wait().write_next(write_out);
+            if dropped > 0 {
+                tracing::warn!(
+                    "{dropped} lines are missing: the log's disk or reader did not keep up"
+                );
+            }
+        }
+    })?;
+    QUEUE.get_or_init(LineQueue::default);
+    Ok(())
+}
+
+/// Waits for up to a second until all lines are written.
+pub fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush();
+    }
+}
+
+/// Takes one formatted line with each write.
+struct LogOutput;
+
+impl io::Write for LogOutput {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match QUEUE.get() {
+            Some(queue) => queue.push(line),
+            None => write_out(line),
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Ignores errors, because the server must keep running if the log's reader exits or the log's disk is full.
+fn write_out(lines: &[u8]) {
+    let _ = file::append(lines);
+    let _ = io::stderr().write_all(lines);
 }
 
 /// Sets the member id that appears in all later log lines.
@@ -123,8 +168,12 @@ where
     ) -> fmt::Result {
         let about = event.metadata();
         let mut said = EventText::default();
+        let is_audit = about.target().starts_with(AUDIT_TARGET_PREFIX);
+        if is_audit && let Some(queue) = QUEUE.get() {
+            queue.wait_for_space();
+        }
         // DEBUG and TRACE are opt-in, so they are neither rate-limited nor truncated.
-        if *about.level() <= Level::INFO && !about.target().starts_with(AUDIT_TARGET_PREFIX) {
+        if *about.level() <= Level::INFO && !is_audit {
             let admitted = self.flood.lock().admit(about.callsite(), Instant::now());
             let Some(left_out) = admitted else {
                 return Ok(());
