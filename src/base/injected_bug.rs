@@ -192,6 +192,8 @@ injected_bugs! {
         FenceIsNoTouch,
         /// A restarted member's reports replace those of its previous process.
         RestartKeepsLessee,
+        /// A new leader trusts the silences from a mixed ensemble.
+        TimeoutsContinueBesideJava,
     }
     // Only tests that control the interleaving of two threads detect these.
     OF_THREADS {

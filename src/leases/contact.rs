@@ -60,6 +60,7 @@ impl Leases {
                 let lease = Lease {
                     interval_ms: interval.millis_i64(),
                     responses: learner.grant.cover(contact),
+                    is_mixed: self.is_mixed,
                 };
                 ctx.out.push(Output::Lease(*link, lease));
             }
@@ -82,6 +83,7 @@ impl Leases {
         // A member that is a quorum by itself cannot be replaced.
         let is_sole_voter = is_confirmed(&SessionTime::MAX);
         self.is_leased = !is_sole_voter && ctx.settings.interval.is_some();
+        self.is_mixed = self.learners.values().any(|one| !one.greeting.is_leased());
         self.contact = if is_sole_voter {
             ctx.now
         } else {
@@ -93,9 +95,11 @@ impl Leases {
     }
 
     pub(crate) fn take_lease(&mut self, lease: Lease, now: SessionTime) {
-        if let Role::Learning { responses, .. } = &mut self.role
-            && let Some(sent_at) = responses.cover(lease.responses)
-        {
+        let Role::Learning { responses, .. } = &mut self.role else {
+            return;
+        };
+        self.is_mixed = lease.is_mixed;
+        if let Some(sent_at) = responses.cover(lease.responses) {
             self.contact = self.contact.max(sent_at);
             if is_enabled(InjectedBug::LeaseCountsFromItsArrival) {
                 self.contact = now;

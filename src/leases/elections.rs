@@ -1,7 +1,4 @@
-//! What a new leader learns from its followers: how long each client has been silent, and which members take no leases.
-//!
-//! Such an **unleased** member stays with a silent leader until `syncLimit`, and responds to its clients meanwhile. Among
-//! Java servers the next leader begins no earlier. Ours does, and therefore expires nothing until that member has noticed.
+//! What a new leader learns from its followers: how long each client has been silent.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +41,7 @@ impl Leases {
                 from: BTreeSet::new(),
                 outage: ctx.now - confirmed_at,
             };
-            self.collect_silences(ctx.settings.id, &own, IdRange::ALL, std::iter::empty(), ctx);
+            self.collect_silences(ctx.settings.id, &own, IdRange::ALL, ctx);
         }
     }
 
@@ -52,8 +49,6 @@ impl Leases {
         repeat_touches(self.confirmed_at(ctx), ctx);
         if terms.is_follower && terms.is_leased {
             self.send_silences(upstream, ctx);
-        } else {
-            self.unleased.clear();
         }
         self.role = Role::Learning {
             upstream,
@@ -61,16 +56,19 @@ impl Leases {
         };
         self.knowledge = Knowledge::Incomplete;
         self.is_leased = terms.is_leased;
+        self.is_mixed = !terms.is_leased;
     }
 
     /// The last leader got the touches before this time. A Java leader confirms nothing, so there the time is a guess.
     fn confirmed_at(&self, ctx: &Context<'_>) -> SessionTime {
-        let guess = self.answered_at - ctx.settings.tick;
-        self.contact().unwrap_or(guess)
+        if self.is_leased {
+            self.contact
+        } else {
+            self.answered_at - ctx.settings.tick
+        }
     }
 
     pub(crate) fn end_role(&mut self) {
-        self.unleased = self.all_unleased().collect();
         self.role = Role::Looking;
         self.learners.clear();
         self.relayed = Vec::new();
@@ -90,41 +88,12 @@ impl Leases {
             ages_ms: None,
         };
         self.learners.insert(link, learner);
-        if !self.leads() {
-            return;
-        }
-        let was_awaited = self.unleased.remove(&greeting.server);
-        if was_awaited && self.unleased.is_empty() {
-            self.restart_timeouts(ctx);
-        } else if !greeting.is_leased() && !was_awaited {
-            self.spread_silences(ctx);
-        } else if greeting.is_leased() && greeting.is_follower {
+        if !greeting.is_leased() {
+            // The leader may fail before its next heartbeat.
+            self.renew_leases(|_, _| true, ctx);
+        } else if self.leads() && greeting.is_follower {
             self.send_silences(link, ctx);
         }
-    }
-
-    pub(crate) fn left(&mut self, link: LinkId, ctx: &mut Context<'_>) {
-        let learner = self.learners.remove(&link);
-        if self.leads() && learner.is_some_and(|learner| !learner.greeting.is_leased()) {
-            self.spread_silences(ctx);
-        }
-    }
-
-    /// After `syncLimit`, an unleased member has left the previous leader, or is down.
-    pub(crate) fn give_up_on_unleased(&mut self, ctx: &mut Context<'_>) {
-        if let Role::Leading { since } = self.role
-            && !self.unleased.is_empty()
-            && ctx.now >= since + ctx.settings.sync_limit
-        {
-            self.unleased.clear();
-            self.restart_timeouts(ctx);
-        }
-    }
-
-    /// An unleased member repeats no touches, so any client may have been heard there until now.
-    fn restart_timeouts(&self, ctx: &mut Context<'_>) {
-        merge_silences(&[], IdRange::ALL, Ord::max, ctx);
-        self.spread_silences(ctx);
     }
 
     /// A new leader takes the latest time that any member of a quorum knows. The outage counts against no session.
@@ -133,16 +102,11 @@ impl Leases {
         server: ServerId,
         silences: &[Silence],
         ids: IdRange,
-        unleased: impl Iterator<Item = ServerId>,
         ctx: &mut Context<'_>,
     ) {
         let Knowledge::Collecting { from, outage } = &mut self.knowledge else {
             return;
         };
-        let is_absent = |id: &ServerId| {
-            *id != ctx.settings.id && self.learners.values().all(|one| one.greeting.server != *id)
-        };
-        self.unleased.extend(unleased.filter(is_absent));
         if !ids.is_last_part() {
             return merge_silences(silences, ids, Ord::max, ctx);
         }
@@ -167,13 +131,11 @@ impl Leases {
         &mut self,
         silences: &[Silence],
         ids: IdRange,
-        unleased: impl Iterator<Item = ServerId>,
         ctx: &mut Context<'_>,
     ) {
         merge_silences(silences, ids, |_, of_leader| of_leader, ctx);
         if ids.is_last_part() {
             self.knowledge = Knowledge::Complete;
-            self.unleased = unleased.collect();
         }
     }
 
@@ -191,13 +153,11 @@ impl Leases {
 
     /// The ranges of the parts cover all ids. An empty list has one part.
     fn silences_in_parts(&self, ctx: &Context<'_>) -> Vec<SessionUpdate> {
-        let unleased: Vec<ServerId> = self.all_unleased().collect();
-        let entries_max = ctx.settings.entries_max.saturating_sub(unleased.len());
+        let entries_max = ctx.settings.entries_max;
         let part = |silences: &[Silence], ids: IdRange| {
             let is_split = ids != IdRange::ALL;
             SessionUpdate {
                 silences: Some(silences.to_vec()),
-                unleased: unleased.clone(),
                 ages_ms: Trailing(is_split.then(Vec::new)),
                 part: Trailing(is_split.then_some(ids)),
                 ..SessionUpdate::default()
@@ -219,11 +179,13 @@ impl Leases {
 
     /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
     fn silences(&self, ctx: &Context<'_>) -> Vec<Silence> {
-        let sessions = match self.knowledge {
-            Knowledge::Complete => ctx.sessions.all(),
-            Knowledge::Incomplete | Knowledge::Collecting { .. } => Vec::new(),
-        };
-        sessions
+        // A Java member repeats no touches, so any client may have been heard there until now.
+        let misses_touches = self.is_mixed && !is_enabled(InjectedBug::TimeoutsContinueBesideJava);
+        if misses_touches || self.knowledge != Knowledge::Complete {
+            return Vec::new();
+        }
+        ctx.sessions
+            .all()
             .iter()
             .filter(|session| !session.is_renegotiated)
             .map(|session| Silence {
@@ -231,14 +193,6 @@ impl Leases {
                 silent_ms: (ctx.now - session.heard_at).millis_i32(),
             })
             .collect()
-    }
-
-    /// A follower's observers do not count, because the follower closes their links when it loses the leader.
-    fn all_unleased(&self) -> impl Iterator<Item = ServerId> {
-        let learners = self.learners.values();
-        let joined = learners.filter(|one| self.leads() && !one.greeting.is_leased());
-        let awaited = self.unleased.iter().copied();
-        awaited.chain(joined.map(|learner| learner.greeting.server))
     }
 }
 

@@ -23,7 +23,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::ids::{LinkId, ServerId};
@@ -56,8 +56,8 @@ pub struct Leases {
     /// What learners have reported since the last ping. On a follower only the sessions that its table lacks.
     relayed: Vec<AgedTouch>,
     knowledge: Knowledge,
-    /// The members that may serve clients without a lease. On a leader, only those that have not joined yet.
-    unleased: BTreeSet<ServerId>,
+    /// See [`Leases::is_mixed`].
+    is_mixed: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -114,7 +114,6 @@ pub struct Settings {
     /// How often this member pings its learners. `None` if this member grants no leases.
     pub interval: Option<Duration>,
     pub tick: Duration,
-    pub sync_limit: Duration,
     /// `maxSessionTimeout`.
     pub timeout_max: Duration,
     /// How many sessions fit into one packet.
@@ -201,11 +200,8 @@ impl Leases {
             Input::Learn(upstream, terms) => self.learn(upstream, terms, ctx),
             Input::RoleEnded => self.end_role(),
             Input::Joined(link, greeting) => self.joined(link, greeting, ctx),
-            Input::Left(link) => self.left(link, ctx),
-            Input::Heartbeat => {
-                self.give_up_on_unleased(ctx);
-                self.renew_leases(|_, _| true, ctx);
-            }
+            Input::Left(link) => drop(self.learners.remove(&link)),
+            Input::Heartbeat => self.renew_leases(|_, _| true, ctx),
             Input::Ping(link) => {
                 self.spread_touches(ctx);
                 if let Some(learner) = self.learners.get_mut(&link) {
@@ -230,10 +226,16 @@ impl Leases {
         }
     }
 
-    /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, under a
-    /// Java leader, or without [`Settings::interval`].
+    /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, in a
+    /// mixed ensemble, or without [`Settings::interval`].
     pub fn contact(&self) -> Option<SessionTime> {
-        self.is_leased.then_some(self.contact)
+        (self.is_leased && !self.is_mixed).then_some(self.contact)
+    }
+
+    /// Whether the leader, or one of the leader's learners, took no leases when this member last served. Such an ensemble
+    /// elects as Java does.
+    pub fn is_mixed(&self) -> bool {
+        self.is_mixed
     }
 
     /// When this member may expire a global session, unless a later input says otherwise. `None` if only an input can
@@ -241,8 +243,8 @@ impl Leases {
     pub fn expiry(&self, session: &SessionTimes) -> Option<SessionTime> {
         let since = match self.role {
             Role::Standalone => SessionTime::MIN,
-            Role::Leading { since } if self.unleased.is_empty() => since,
-            Role::Leading { .. } | Role::Looking | Role::Learning { .. } => return None,
+            Role::Leading { since } => since,
+            Role::Looking | Role::Learning { .. } => return None,
         };
         let is_informed = self.knowledge == Knowledge::Complete
             && !is_enabled(InjectedBug::ElectionRestartsTimeouts);
@@ -277,21 +279,20 @@ impl Leases {
     }
 
     fn read_update(&mut self, link: LinkId, update: SessionUpdate, ctx: &mut Context<'_>) {
-        let unleased = update.unleased.into_iter();
         let ids = update.part.0.unwrap_or_default();
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;
             learner.ages_ms = update.ages_ms.0;
             let server = learner.greeting.server;
             if let Some(silences) = update.silences {
-                self.collect_silences(server, &silences, ids, unleased, ctx);
+                self.collect_silences(server, &silences, ids, ctx);
             }
         } else if matches!(self.role, Role::Learning { upstream, .. } if upstream == link) {
             for (touch, age) in reports::with_ages(update.touched, update.ages_ms.0) {
                 ctx.sessions.hear(link, touch, age, ctx.now);
             }
             if let Some(silences) = update.silences {
-                self.adopt_silences(&silences, ids, unleased, ctx);
+                self.adopt_silences(&silences, ids, ctx);
             }
         }
     }

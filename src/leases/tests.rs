@@ -1,4 +1,4 @@
-//! What the model in `compat-tests/models` leaves out: members that take no leases, and lists in several packets.
+//! Single cases beside the model in `compat-tests/models`: mixed ensembles, and lists in several packets.
 
 use base::ids::SessionId;
 use base::time::{SessionTime, millis};
@@ -7,7 +7,6 @@ use super::*;
 
 const SESSION: SessionId = SessionId(7);
 const TIMEOUT_MS: i64 = 4000;
-const SYNC_LIMIT_MS: i64 = 10_000;
 const ELECTED_MS: i64 = 1000;
 const ENTRIES_MAX: usize = 65_000;
 const LINK: LinkId = LinkId(1);
@@ -61,7 +60,6 @@ impl Member {
             id: self.id,
             interval: Some(millis(125)),
             tick: millis(2000),
-            sync_limit: millis(SYNC_LIMIT_MS),
             timeout_max: millis(40_000),
             entries_max: self.entries_max,
         };
@@ -89,7 +87,11 @@ impl Member {
                     assert!(touches.len() <= self.entries_max);
                     other.step(now_ms, Input::Touches(LINK, touches));
                 }
-                Output::Lease(..) | Output::ContinueTimeouts => {}
+                Output::Lease(link, lease) => {
+                    assert_eq!(link, LINK, "Java gets no new packet");
+                    other.step(now_ms, Input::Lease(lease));
+                }
+                Output::ContinueTimeouts => {}
             }
         }
     }
@@ -127,50 +129,36 @@ fn greeting_of(follower: &Member) -> Greeting {
     }
 }
 
-/// The successors of a leader that got these inputs: its follower, and a member that only this follower informs.
-fn successors(inputs: &[Input]) -> [Member; 2] {
-    [false, true].map(|is_newcomer| {
-        let [mut old, mut leader, mut follower] = [1, 2, 3].map(Member::new);
-        old.lead(0, &mut leader);
-        inputs.iter().for_each(|input| old.step(0, input.clone()));
-        old.tell(0, &mut leader);
-        if is_newcomer {
-            std::mem::swap(&mut leader, &mut follower);
+#[test]
+fn no_lease_applies_while_a_java_member_is_connected() {
+    let [mut leader, mut follower] = [1, 2].map(Member::new);
+    leader.lead(0, &mut follower);
+    let java_leaves = vec![Input::Left(JAVA_LINK), Input::Heartbeat];
+    for (inputs, is_mixed) in [
+        (vec![], false),
+        (vec![JAVA_JOINS], true),
+        (java_leaves, false),
+    ] {
+        inputs.into_iter().for_each(|input| leader.step(0, input));
+        leader.tell(0, &mut follower);
+        for member in [&leader, &follower] {
+            assert_eq!(member.leases.is_mixed(), is_mixed);
+            assert_eq!(member.leases.contact().is_none(), is_mixed);
         }
-        leader.lead(ELECTED_MS, &mut follower);
-        leader
-    })
-}
-
-#[test]
-fn timeouts_begin_when_the_java_member_joins_the_new_leader() {
-    for mut leader in successors(&[JAVA_JOINS]) {
-        assert_eq!(leader.expires_within(ELECTED_MS..9000), None);
-        leader.step(9000, JAVA_JOINS);
-        assert_eq!(leader.expires_within(9000..60_000), Some(9000 + TIMEOUT_MS));
     }
 }
 
 #[test]
-fn java_member_is_awaited_until_sync_limit() {
-    for mut leader in successors(&[JAVA_JOINS]) {
-        let expected_ms = ELECTED_MS + SYNC_LIMIT_MS + TIMEOUT_MS;
-        assert_eq!(leader.expires_within(ELECTED_MS..60_000), Some(expected_ms));
-    }
-}
-
-#[test]
-fn neither_a_leased_member_nor_a_java_member_that_had_left_is_awaited() {
-    let greeting = Greeting {
-        lessee: Some(Lessee(4)),
-        ..JAVA_OBSERVER
-    };
-    let leased = successors(&[Input::Joined(JAVA_LINK, greeting)]);
-    let left = successors(&[JAVA_JOINS, Input::Left(JAVA_LINK)]);
-    for mut leader in leased.into_iter().chain(left) {
-        let expected_ms = ELECTED_MS + TIMEOUT_MS;
-        assert_eq!(leader.expires_within(ELECTED_MS..60_000), Some(expected_ms));
-    }
+fn timeouts_begin_again_after_a_mixed_ensemble_has_elected() {
+    let [mut old, mut leader, mut follower] = [1, 2, 3].map(Member::new);
+    old.lead(0, &mut leader);
+    old.step(0, JAVA_JOINS);
+    old.tell(0, &mut leader);
+    leader.lead(ELECTED_MS, &mut follower);
+    assert_eq!(
+        leader.expires_within(ELECTED_MS..60_000),
+        Some(ELECTED_MS + TIMEOUT_MS)
+    );
 }
 
 /// More than one packet holds. The sessions have different times, and ids of both signs.

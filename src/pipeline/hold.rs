@@ -9,7 +9,7 @@
 //! fires no watches, so the driver closes all connections then.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::client_log::{ConnectionState, Outage};
 use base::events::Event;
@@ -42,8 +42,7 @@ pub(crate) struct ElectionCost {
 #[derive(Clone, Copy)]
 pub(crate) enum Clients {
     Close,
-    /// The time is that of the last sign of life from a leader, on a learner.
-    Hold(Option<Instant>),
+    Hold,
 }
 
 impl Pipeline {
@@ -57,14 +56,8 @@ impl Pipeline {
                 closed: 0,
             });
         }
-        // Without a lease, a learner may have responded for all of `syncLimit` while its sessions were expiring.
-        self.context.gate.shut(match clients {
-            Clients::Hold(Some(heard_at)) if !self.context.gate.is_leased() => {
-                self.context.clock.at(heard_at)
-            }
-            _ => now,
-        });
-        let holds = matches!(clients, Clients::Hold(_))
+        self.context.gate.shut(now);
+        let holds = matches!(clients, Clients::Hold)
             && self.settings().seamless_elections
             && matches!(ended, Role::Leading | Role::Learner | Role::Looking);
         for client in self.connections.all() {

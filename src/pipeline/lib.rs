@@ -264,13 +264,9 @@ impl Pipeline {
         self.set_role(NewRole::ReadOnly);
     }
 
-    /// Stops serving until the next role begins, and holds the connections meanwhile. `heard_at`: when a learner last
-    /// heard from its leader.
-    pub fn hold_clients(&self, heard_at: Option<Instant>) {
-        self.set_role(NewRole::Looking(Clients::Hold(heard_at)));
-        if heard_at.is_some() {
-            self.close_overdue();
-        }
+    /// Stops serving until the next role begins, and holds the connections meanwhile.
+    pub fn hold_clients(&self) {
+        self.set_role(NewRole::Looking(Clients::Hold));
     }
 
     /// Stops serving. All clients are disconnected and look for another server.

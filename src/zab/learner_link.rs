@@ -183,6 +183,7 @@ impl LearnerLink {
             let lease = Lease {
                 interval_ms: heartbeat.interval.millis_i64(),
                 responses: 0,
+                is_mixed: false,
             };
             ctx.send(link, lease.to_packet());
         }
@@ -198,7 +199,7 @@ impl LearnerLink {
         }
     }
 
-    fn lessee(&self) -> Option<Lessee> {
+    pub(super) fn lessee(&self) -> Option<Lessee> {
         self.trailer.as_ref()?.lessee
     }
 

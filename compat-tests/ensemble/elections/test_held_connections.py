@@ -30,9 +30,9 @@ def watch_own_secret(member, path):
 
 
 def fail_over(ensemble, attempt):
-    """Kills the leader, and returns the Ferrokeeper survivors. Empty if the election outlasted the hold."""
+    """Kills the leader, and returns the survivors. Empty if the election outlasted the hold."""
     leader = ensemble.leader()
-    survivors = [member for member in ensemble if member is not leader and member.kind == "ferrokeeper"]
+    survivors = [member for member in ensemble if member is not leader]
     paths = {member: f"/secret{attempt}-{member.sid}" for member in survivors}
     connections = {member: watch_own_secret(member, path) for member, path in paths.items()}
     ensemble.wait_equal_zxid()
@@ -61,7 +61,6 @@ def fail_over(ensemble, attempt):
         pytest.param(
             OURS, [], {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}, id="local sessions"
         ),
-        pytest.param(["java", "java", "ferrokeeper"], [], {}, id="java leaders", marks=pytest.mark.java),
     ],
 )
 def test_connections_keep_sessions_identities_and_watches(start_ensemble, kinds, observers, settings):

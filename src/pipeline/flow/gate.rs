@@ -6,7 +6,7 @@
 //! | | Requests | Output |
 //! |---|---|---|
 //! | The member has no leader, or the leader is handing over. | wait, except for reads and pings | is sent |
-//! | The same without a lease, as after a Java leader. | wait | is sent |
+//! | The same without a lease, as on the only voter. | wait | is sent |
 //! | The lease has run out. | wait | waits |
 //!
 //! Any frame restarts a client's timer, so the lease is checked directly before each write to a socket. That also
@@ -41,8 +41,6 @@ pub struct Gate {
     leased_at: AtomicTime<Sessions>,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     leaderless_since: AtomicTime<Sessions>,
-    /// When the gate was shut, which may be later than `leaderless_since`. [`NEVER`] while the gate is open.
-    shut_at: AtomicTime<Sessions>,
     /// The lowest zxid that a handshake waits for, or [`Zxid::MAX`].
     awaited_zxid: AtomicZxid,
     /// When the member last got a leader.
@@ -62,7 +60,6 @@ impl Gate {
             contact: AtomicTime::new(NEVER),
             leased_at: AtomicTime::default(),
             leaderless_since: AtomicTime::new(NEVER),
-            shut_at: AtomicTime::new(NEVER),
             awaited_zxid: AtomicZxid::new(Zxid::MAX),
             opened_at: AtomicTime::default(),
             silence_hold: AtomicDuration::default(),
@@ -72,7 +69,7 @@ impl Gate {
     }
 
     /// Renews the lease: the quorum is known to have supported the leader, and the leader this member, at `contact`.
-    /// `None` if that cannot be known in the current role, as under a Java leader. Then no lease applies.
+    /// `None` if no lease applies, as beside Java members.
     pub fn set_quorum_contact(&self, contact: Option<SessionTime>) {
         if !is_enabled(InjectedBug::LeaseIgnored) {
             let contact = contact.unwrap_or(NEVER);
@@ -117,12 +114,11 @@ impl Gate {
     /// Makes requests wait. The earliest time counts if the gate is already shut.
     pub(crate) fn shut(&self, since: SessionTime) {
         self.leaderless_since.fetch_min(since, Ordering::AcqRel);
-        self.shut_at.fetch_min(self.clock.now(), Ordering::AcqRel);
     }
 
     /// For how long the gate has been shut. `None` if it is open.
     pub(crate) fn shut_for(&self) -> Option<Duration> {
-        let shut_at = self.shut_at.load(Ordering::Acquire);
+        let shut_at = self.leaderless_since.load(Ordering::Acquire);
         let now = self.clock.now();
         (shut_at <= now).then(|| now - shut_at)
     }
@@ -131,7 +127,6 @@ impl Gate {
     pub(crate) fn open(&self) {
         self.opened_at.store(self.clock.now(), Ordering::Release);
         self.leaderless_since.store(NEVER, Ordering::Release);
-        self.shut_at.store(NEVER, Ordering::Release);
         self.silence_hold.store(Duration::ZERO, Ordering::Release);
     }
 

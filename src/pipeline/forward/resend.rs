@@ -10,8 +10,8 @@
 //!   the sync waits for those that were prepared already.
 //!
 //! The client may have resumed its session elsewhere meanwhile, and then a [`fence`](super::fence) has closed the
-//! connection. So writes are resent only if all leaders in between have logged fences. Otherwise the connection is
-//! closed, as is that of a former leader's client, whose writes are not kept. A sync needs no fence.
+//! connection. So a connection is kept only if all leaders in between have logged fences. A former leader closes
+//! the connections that have undecided writes, because a leader does not keep the requests.
 //!
 //! A request may itself be what breaks the link, as when the leader has a lower `jute.maxbuffer`. So resends are counted,
 //! also across epochs: if the leader needs this member for its quorum, each broken link is an election.
@@ -71,12 +71,16 @@ enum When {
 }
 
 impl ServingPeriods {
+    /// Whether a leader of either period, or one in between, has logged no fences.
+    fn has_gap(self) -> bool {
+        let ServingPeriods { previous, current } = self;
+        let is_after_gap = |since: Epoch| since > previous.epoch.next();
+        previous.fenced_since.is_none() || current.fenced_since.is_none_or(is_after_gap)
+    }
+
     fn when(self) -> When {
         let ServingPeriods { previous, current } = self;
-        let has_no_gap = |since: Epoch| since <= previous.epoch.next();
-        if previous.fenced_since.is_none() || !current.fenced_since.is_some_and(has_no_gap) {
-            When::Never
-        } else if current.epoch > previous.epoch {
+        if current.epoch > previous.epoch {
             When::Now
         } else if current.epoch == previous.epoch && !previous.is_relayed && !current.is_relayed {
             When::AfterSync
@@ -130,11 +134,16 @@ impl Forwarder {
     /// Call under the tree's write lock, before the next role begins. Returns false if the connection must be closed.
     /// Otherwise takes back what the undecided writes have done to the session, because they may never be resent.
     pub(crate) fn prepare_resend(&self, state: &State, session: &Session, tree: &Tree) -> bool {
+        let periods = *self.periods.lock();
+        // Even a write that waits in the receive buffer may be from before the session moved.
+        if periods.has_gap() {
+            return false;
+        }
         if !state.queue.has_writes() {
             return true;
         }
         // Without its own fence, a connection cannot tell whether another fence came earlier or later.
-        if self.periods.lock().when() == When::Never || super::fence::is_awaited(state) {
+        if periods.when() == When::Never || super::fence::is_awaited(state) {
             return false;
         }
         let is_close = |request: &Waiting| match request {

@@ -78,9 +78,9 @@ fn is_contested(leader: &Server, learner: &Server) -> bool {
 fn handshakes_in_flight_and_new_ones_wait_for_the_election() {
     let (_, mut learner, known) = members();
     let in_flight = [known, SessionId::NONE].map(|id| greet(&learner, id, 4000, Zxid::ZERO));
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     let new = greet(&learner, SessionId::NONE, 4000, Zxid::ZERO);
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     let peers = [&in_flight[0], &in_flight[1], &new];
     let waits = peers.map(|peer| (peer, expect_wait(&learner, peer)));
     learner.pipeline().lead(Epoch(2));
@@ -137,7 +137,7 @@ fn member_that_has_long_been_without_a_leader_refuses_at_once() {
     let wait = Duration::from_millis(5);
     let looking = server(1, wait);
     std::thread::sleep(wait);
-    looking.pipeline().hold_clients(None);
+    looking.pipeline().hold_clients();
     assert!(has_ended(&greet(
         &looking,
         SessionId::NONE,

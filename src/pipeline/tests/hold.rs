@@ -75,7 +75,7 @@ fn requests_wait_for_the_next_role_which_wakes_the_connection() {
     let (_, learner, peer) = learner_with_client();
     let wakes = Arc::<Wakes>::default();
     let waker = Waker::from(wakes.clone());
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     assert!(is_held(&learner, &peer));
     assert_eq!(peer.client.next(&waker, true), Next::Hold);
     assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
@@ -106,7 +106,7 @@ fn pause_for_a_hand_over_holds_new_requests_and_completes_the_others() {
     assert!(responds(&leader, &peer));
 
     leader.pipeline().pause_prep();
-    leader.pipeline().hold_clients(None);
+    leader.pipeline().hold_clients();
     leader.pipeline().resume_prep();
     assert!(is_held(&leader, &peer));
     leader.pipeline().learn(Epoch(2));
@@ -117,7 +117,7 @@ fn pause_for_a_hand_over_holds_new_requests_and_completes_the_others() {
 fn held_connection_gets_the_events_of_a_diff() {
     let (mut leader, mut learner, peer) = learner_with_client();
     watch(&learner, &peer, "/a");
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     learner.follow(&created(&mut leader, "/a"));
     learner.pipeline().learn(Epoch(2));
     assert_eq!(learner.rig.answers(&peer), [(EVENT, OK)]);
@@ -126,7 +126,7 @@ fn held_connection_gets_the_events_of_a_diff() {
 #[test]
 fn held_session_writes_and_expires_at_the_new_leader() {
     let (_, mut learner, peer) = learner_with_client();
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     learner.pipeline().lead(Epoch(2));
     learner.rig.send(&peer, &create(1, "/e", 1));
     learner.commit();
@@ -144,7 +144,7 @@ fn held_session_is_reported_to_the_new_leader() {
     let (_, learner, peer) = learner_with_client();
     let id = peer.client.session().unwrap().id;
     assert!(responds(&learner, &peer));
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     learner.pipeline().learn(Epoch(2));
     assert_eq!(
         learner.pipeline().forwarder.take_touched_timeouts(),
@@ -159,7 +159,7 @@ fn change_of_role_is_no_sign_of_life() {
     let session = peer.client.session().unwrap();
     assert!(responds(&learner, &peer));
     pipeline.forwarder.take_touched();
-    pipeline.hold_clients(None);
+    pipeline.hold_clients();
     pipeline.learn(Epoch(2));
     member::rejoin_after_contact(pipeline, session.touched_at());
     assert_eq!(
@@ -176,7 +176,7 @@ fn member_that_rides_out_a_silence_reads_while_its_lease_lasts() {
     let pipeline = learner.pipeline();
     renew(&learner);
     pipeline.context.gate.extend_hold(Duration::from_secs(600));
-    pipeline.hold_clients(None);
+    pipeline.hold_clients();
     pipeline.close_overdue_at(pipeline.now() + millis(9000));
     assert!(responds(&learner, &peer));
     learner.rig.send(&peer, &[ping(), get(1, "/")].concat());
@@ -191,7 +191,7 @@ fn read_during_a_hold_overtakes_nothing() {
     let writer = client_of(&mut learner, &mut leader);
     learner.rig.send(&writer, &create(1, "/a", 0));
     renew(&learner);
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     assert!(is_held(&learner, &writer));
     for held in [create(2, "/b", 0), member::sync(2), close(2)] {
         let input = [get(1, "/"), held, get(3, "/")].concat();
@@ -233,7 +233,7 @@ fn distant_member_grants_a_timeout_that_its_lease_can_cover() {
 #[test]
 fn session_that_expired_meanwhile_loses_its_connection() {
     let (mut leader, mut learner, peer) = learner_with_client();
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     let tracker = leader.pipeline().session_tracker();
     tracker.check_sessions(FAR_FUTURE);
     learner.follow(&leader.commit());
@@ -252,7 +252,7 @@ fn expiry_that_was_lost_with_the_role_is_repeated() {
         let tracker = leader.pipeline().session_tracker();
         tracker.check_sessions(FAR_FUTURE);
         assert_eq!(leader.pipeline().outstanding(), 1);
-        leader.pipeline().hold_clients(None);
+        leader.pipeline().hold_clients();
         leader.pipeline().lead(Epoch(epoch));
         assert!(has_ended(&peer));
         let tracked = leader.pipeline().sessions().get(session.id).unwrap();
@@ -270,7 +270,7 @@ fn local_sessions_survive_with_and_without_a_connection() {
     let (peer, _) = local::client_of(&learner);
     let (gone, session) = local::client_of(&learner);
     learner.pipeline().disconnect(&gone.client);
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     learner.pipeline().learn(Epoch(2));
     assert!(responds(&learner, &peer));
     assert!(learner.pipeline().sessions().get(session.id).is_some());
@@ -280,7 +280,7 @@ fn local_sessions_survive_with_and_without_a_connection() {
 fn undecided_write_closes_its_connection_under_a_java_leader() {
     let (_, learner, peer) = learner_with_client();
     learner.rig.send(&peer, &create(1, "/a", 0));
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     learner.pipeline().learn(Epoch(2));
     assert!(has_ended(&peer));
     let metrics = &learner.pipeline().stats.metrics;
@@ -293,25 +293,12 @@ fn connection_is_closed_after_a_third_of_its_timeout() {
     let pipeline = learner.pipeline();
     assert_eq!(pipeline.close_overdue_at(FAR_FUTURE), None);
     let before = pipeline.now();
-    pipeline.hold_clients(None);
+    pipeline.hold_clients();
     let after = pipeline.now();
     pipeline.close_overdue_at(before + millis(1300));
     assert!(!has_ended(&peer));
     assert_eq!(pipeline.close_overdue_at(after + millis(1334)), None);
     assert!(has_ended(&peer));
-}
-
-#[test]
-fn hold_without_a_lease_counts_from_the_last_ping() {
-    let (_, learner, _) = learner_with_client();
-    let pipeline = learner.pipeline();
-    let heard_at = Instant::now();
-    std::thread::sleep(Duration::from_millis(2));
-    pipeline.hold_clients(Some(heard_at));
-    assert_eq!(
-        pipeline.context.gate.deadline(millis(6000)),
-        pipeline.context.clock.at(heard_at) + millis(2000)
-    );
 }
 
 #[test]
@@ -349,7 +336,7 @@ fn read_only_mode_closes_connections_at_both_ends() {
     let (_, learner) = local::leader_and_learner(true);
     let (held, _) = local::client_of(&learner);
     learner.pipeline().context.gate.set_contact_age(STALE);
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     learner.pipeline().serve_read_only();
     assert!(has_ended(&held));
 
@@ -359,7 +346,7 @@ fn read_only_mode_closes_connections_at_both_ends() {
         .send(&reader, &greeting(SessionId::NONE, 4000, true));
     learner.rig.connect_responses(&reader);
     assert!(responds(&learner, &reader));
-    learner.pipeline().hold_clients(None);
+    learner.pipeline().hold_clients();
     assert!(has_ended(&reader));
     learner.pipeline().learn(Epoch(2));
     assert_eq!(learner.pipeline().local_session_count(), 0);
@@ -371,7 +358,7 @@ fn users_of_extensions_are_closed_if_the_new_leader_lacks_them() {
     let extended = client_of(&mut learner, &mut leader);
     extended.client.is_extended.store(true, Ordering::Relaxed);
     for (epoch, reach) in [(2, Reach::Everywhere), (3, Reach::Nowhere)] {
-        learner.pipeline().hold_clients(None);
+        learner.pipeline().hold_clients();
         learner.pipeline().rules().extensions.set_reach(reach);
         learner.pipeline().learn(Epoch(epoch));
         assert_eq!(has_ended(&extended), reach == Reach::Nowhere);
@@ -387,7 +374,7 @@ fn configuration_that_changes_without_a_transaction_closes_connections() {
             version: Zxid(version),
             ..Default::default()
         };
-        learner.pipeline().hold_clients(None);
+        learner.pipeline().hold_clients();
         learner.pipeline().set_configuration(&membership);
         learner.pipeline().learn(Epoch(epoch));
         assert_eq!(has_ended(&peer), version != 0);
@@ -404,7 +391,7 @@ fn settings_that_close_connections() {
         });
         learner.pipeline().learn(Epoch(1));
         let peer = client_of(&mut learner, &mut Server::leader());
-        learner.pipeline().hold_clients(None);
+        learner.pipeline().hold_clients();
         assert_eq!(has_ended(&peer), !seamless_elections);
         learner.pipeline().lead(Epoch(2));
         assert!(has_ended(&peer));

@@ -41,7 +41,6 @@ pub(super) fn step_leases(pipeline: &Pipeline, now: SessionTime, input: leases::
         id: ServerId(1),
         interval: Some(millis(125)),
         tick: millis(2000),
-        sync_limit: millis(10_000),
         timeout_max: millis(40_000),
         entries_max: 100,
     };
@@ -61,6 +60,7 @@ pub(super) fn rejoin_after_contact(pipeline: &Pipeline, contact: SessionTime) {
     let lease = proto::additions::lease::Lease {
         interval_ms: 125,
         responses: 1,
+        is_mixed: false,
     };
     for input in [
         Learn(LINK, LEASED),

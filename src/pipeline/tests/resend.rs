@@ -30,7 +30,7 @@ fn server(id: u8, local_sessions: bool) -> Server {
 
 /// Ends the role. Whatever the server has forwarded and the leader has not read is lost.
 fn look(server: &Server) {
-    server.pipeline().hold_clients(None);
+    server.pipeline().hold_clients();
     server.upstream.requests.lock().clear();
 }
 
@@ -201,7 +201,7 @@ fn same_epoch_resends_after_a_sync() {
 }
 
 #[test]
-fn undecided_write_closes_its_connection_where_resending_is_unsafe() {
+fn connections_are_closed_where_resending_is_unsafe() {
     let fenced = |epoch, since: Option<i64>| ServingPeriod {
         fenced_since: since.map(Epoch),
         ..period(epoch)
@@ -225,8 +225,13 @@ fn undecided_write_closes_its_connection_where_resending_is_unsafe() {
         members.send(&syncing, &[sync(1)]);
         let diff = members.commit_only(1);
         members.elect(&diff, next);
-        assert_eq!(members.answers(&decided), [(1, OK)], "{case}");
         let ended = [&decided, &undecided, &syncing].map(has_ended);
+        if !next.is_relayed {
+            assert_eq!(ended, [true; 3], "{case}");
+            assert_eq!(forwarded_ops(&members.learner), [], "{case}");
+            continue;
+        }
+        assert_eq!(members.answers(&decided), [(1, OK)], "{case}");
         assert_eq!(ended, [false, true, false], "{case}");
         assert_eq!(forwarded_ops(&members.learner), [OpCode::SYNC], "{case}");
     }

@@ -1,7 +1,7 @@
 //! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
 //! such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
 
-use base::ids::{ServerId, SessionId, Zxid};
+use base::ids::{SessionId, Zxid};
 use jute::Trailing;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,8 @@ pub struct Lease {
     pub interval_ms: i64,
     /// How many of the ping responses on this link arrived before the sender's last contact with the quorum.
     pub responses: i64,
+    /// Whether the leader has a learner that takes no leases, so that all members must elect as Java does.
+    pub is_mixed: bool,
 }
 
 impl Lease {
@@ -39,8 +41,6 @@ pub struct SessionUpdate {
     pub touched: Vec<Touch>,
     /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts as just heard.
     pub silences: Option<Vec<Silence>>,
-    /// With the silences: the ids of the members that may serve clients without a lease.
-    pub unleased: Vec<ServerId>,
     /// From a follower, before a ping response: the last reports of its observers.
     pub observers: Vec<ReportAge>,
     /// The ages of `touched`, or from a learner those of the touches in the next ping response. A missing age is 0.

@@ -89,9 +89,10 @@ fn lease() {
     let lease = Lease {
         interval_ms: 1,
         responses: 2,
+        is_mixed: true,
     };
     let mut packet = lease.to_packet();
-    assert_packet(&packet, ("LEASE", 1010), "1/8 2/8");
+    assert_packet(&packet, ("LEASE", 1010), "1/8 2/8 1/1");
     packet.append(&"a field of a later release");
     assert_eq!(Lease::from_packet(&packet), Some(lease));
 }
@@ -104,7 +105,6 @@ fn sessions() {
             session_id: SessionId(3),
             silent_ms: 4,
         }]),
-        unleased: vec![ServerId(9)],
         observers: vec![ReportAge {
             lessee: Lessee(5),
             asked_ms: 6,
@@ -119,9 +119,9 @@ fn sessions() {
     for (update, golden) in [
         (
             update,
-            "1/4 1/8 2/4 1/4 3/8 4/4 1/4 9/8 1/4 5/8 6/4 7/4 1/4 8/4 2/8 3/8",
+            "1/4 1/8 2/4 1/4 3/8 4/4 1/4 5/8 6/4 7/4 1/4 8/4 2/8 3/8",
         ),
-        (SessionUpdate::default(), "0/4 ffffffff 0/4 0/4"),
+        (SessionUpdate::default(), "0/4 ffffffff 0/4"),
     ] {
         assert_packet(&update.to_packet(), ("SESSIONS", 1011), golden);
         assert_eq!(

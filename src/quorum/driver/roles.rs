@@ -80,13 +80,13 @@ impl QuorumPeer {
         self.pipeline.rules().tree_limit.set_lowest_of_voters(None);
     }
 
-    /// Holds the connections, unless this member is not going to serve them from its current tree.
+    /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve them from its current tree.
     fn hold_clients(&self) {
         let core = self.core.lock();
         let peer = &core.peer;
-        let pinged_at = core.sessions.pinged_at;
         let is_listed = peer.own_line().is_some();
         let holds = is_listed
+            && !self.pipeline.context.leases.lock().is_mixed()
             && peer.exclusion().is_none()
             && !peer.withholds_tree()
             && !peer.is_disk_stalled();
@@ -98,9 +98,7 @@ impl QuorumPeer {
         }
         drop(core);
         if holds {
-            let was_learner = self.pipeline.role() == pipeline::Role::Learner;
-            self.pipeline
-                .hold_clients(pinged_at.filter(|_| was_learner));
+            self.pipeline.hold_clients();
         } else {
             self.pipeline.stop_serving();
         }

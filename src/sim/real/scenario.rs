@@ -230,6 +230,8 @@ pub(crate) struct Scenario {
     pub detects_slowly: bool,
     /// `election.seamless`. Without that setting the servers behave like ZooKeeper's.
     pub is_seamless: bool,
+    /// Only the first server goes without that setting, and so stands for a Java member.
+    is_mixed: bool,
     tick_ms: u64,
     /// Observers may learn from a follower.
     observer_masters: bool,
@@ -360,6 +362,7 @@ impl Scenario {
                 Kind::HostileClients => of_elections.chance(700),
                 _ => true,
             },
+            is_mixed: has_faults && of_files.chance(600),
             tick_ms: 200,
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
@@ -460,8 +463,8 @@ impl Scenario {
         self.kind == Kind::Faults && self.faults.iter().any(|(_, other)| *other == fault)
     }
 
-    /// The lines of `zoo.cfg` that all servers share.
-    pub(crate) fn settings(&self) -> String {
+    /// The lines of `zoo.cfg` that the scenario decides, for one server.
+    pub(crate) fn settings(&self, at: usize) -> String {
         let mut text = format!(
             "tickTime={tick_ms}\ninitLimit=10\nsyncLimit={sync_limit}\nextendedTypesEnabled=true\n\
              znode.container.checkIntervalMs=1500\nznode.container.maxPerMinute=12000\nnio.sessionlessCnxnTimeout=2000\n\
@@ -490,7 +493,7 @@ impl Scenario {
         if self.early_commits {
             text += "earlyCommits=true\n";
         }
-        if !self.is_seamless {
+        if !self.is_seamless && (at == 0 || !self.is_mixed) {
             text += "election.seamless=false\n";
         }
         if self.observer_masters {

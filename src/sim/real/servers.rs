@@ -111,7 +111,7 @@ impl World {
         format!(
             "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nadmin.serverPort={ADMIN_PORT}\n\
              admin.serverAddress={host}\nDigestAuthenticationProvider.superDigest={super_digest}\n{}",
-            self.scenario.settings()
+            self.scenario.settings(at)
         )
     }
 

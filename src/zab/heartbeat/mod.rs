@@ -1,7 +1,7 @@
 //! Quick failure detection, which [`leases`] make safe. Java has neither, and waits for `syncLimit`.
 //!
 //! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper learner also gets a LEASE
-//! before UPTODATE and before each of these pings. A learner that got none, as under a Java leader, keeps `syncLimit`.
+//! before UPTODATE and before each of these pings. Beside a Java leader or learner, all members keep `syncLimit`.
 //!
 //! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout. That deposes nobody:
 //! unless a quorum does the same, the learner finds the same leader again.

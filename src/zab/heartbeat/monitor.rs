@@ -25,6 +25,8 @@ pub(crate) struct Monitor {
     silent_since: PeerTime,
     /// Another voter was LOOKING during this silence.
     is_silence_shared: bool,
+    /// From the last lease. In a mixed ensemble only `syncLimit` detects silence.
+    is_mixed: bool,
     check_at: PeerTime,
     /// When this server last sent a ping response, solicited or not.
     reported_at: PeerTime,
@@ -42,6 +44,7 @@ impl Monitor {
             timeout: own.timeout.max(timeout_min),
             silent_since: now,
             is_silence_shared: false,
+            is_mixed: first.is_mixed,
             check_at: now + 2 * interval,
             reported_at: now,
             announced: VecDeque::new(),
@@ -82,6 +85,7 @@ impl Monitor {
 
     /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its clients read.
     pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut Ctx<'_>) {
+        self.is_mixed = lease.is_mixed;
         let last = ctx.disk.log().last();
         while pop_if(&mut self.announced, |(zxid, _)| *zxid <= last).is_some() {}
         let behind = self
@@ -113,7 +117,7 @@ impl Monitor {
         };
         // A check that is very late is followed by one more, so that the sockets are read first.
         let has_listened = now < self.check_at + self.interval;
-        if silence >= timeout && has_listened {
+        if silence >= timeout && has_listened && !self.is_mixed {
             ctx.detector.suspicion = Some(Suspicion {
                 leader,
                 epoch,

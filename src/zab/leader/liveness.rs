@@ -59,14 +59,17 @@ impl Leader {
     fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let silence_max = SILENT_TIMEOUTS * heartbeat.timeout;
         let is_heard = |learner: &LearnerLink| {
-            let is_monitored = learner.is_live() && learner.trailer.is_some();
-            !is_monitored || ctx.now <= learner.heard.max(learner.unread_at) + silence_max
+            !learner.is_live() || ctx.now <= learner.heard.max(learner.unread_at) + silence_max
         };
         let is_present = |id: ServerId| {
             let mut links = self.links.values();
             id == self.id || links.any(|learner| learner.is_follower(id) && is_heard(learner))
         };
-        if self.successor.is_some() || ctx.configs.met(is_present) {
+        let is_mixed = self
+            .links
+            .values()
+            .any(|one| one.is_live() && one.lessee().is_none());
+        if is_mixed || self.successor.is_some() || ctx.configs.met(is_present) {
             self.heartbeats_without_quorum = 0;
             return Ok(());
         }

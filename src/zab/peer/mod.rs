@@ -665,7 +665,6 @@ impl Peer {
             id: config.id,
             interval: config.heartbeat.map(|own| own.interval),
             tick: config.tick,
-            sync_limit: config.sync_limit,
             timeout_max,
             entries_max,
         }

@@ -40,6 +40,7 @@ fn lease(responses: i64) -> Input {
     let lease = Lease {
         interval_ms: 100,
         responses,
+        is_mixed: false,
     };
     Input::Packet(UP, lease.to_packet())
 }
@@ -104,6 +105,22 @@ fn silent_leader_is_replaced_after_the_timeout_and_its_contact_stays_behind() {
     cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
     assert!((millis(400)..=millis(510)).contains(&(cluster.now - cut_at)));
     assert!(cluster.nodes[&3].leases.contact().unwrap() <= cut_at);
+}
+
+#[test]
+fn silent_leader_of_a_mixed_ensemble_stays_until_sync_limit() {
+    let mut cluster = cluster(5);
+    cluster.crash(1);
+    cluster.heartbeat = None;
+    cluster.start(1);
+    cluster.until_served_by(&[1]);
+    cluster
+        .muted
+        .extend((1..5).flat_map(|id| [(5, id), (id, 5)]));
+    cluster.pass(millis(4500));
+    assert!(cluster.serves(&[1, 2, 3, 4, 5]));
+    assert_eq!(cluster.established.len(), 1);
+    cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use proto::quorum::Touch;
 use super::{A, B, C, Client, Event, OBSERVER, Scenario, TICK, TIMEOUT};
 
 const SESSION: SessionId = SessionId(1);
+const JAVA_LINK: LinkId = LinkId(9);
 const VOTERS: [usize; 3] = [A, B, C];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,6 +24,8 @@ pub(super) struct Ensemble {
     pub had_two_holders: bool,
     /// Only the newest leader can commit an expiry.
     leader: usize,
+    /// A Java observer is connected to that leader.
+    has_java: bool,
     members: [Arc<Member>; 4],
     /// By learner.
     links: [Link; 4],
@@ -81,6 +84,7 @@ impl Ensemble {
             },
             had_two_holders: false,
             leader: A,
+            has_java: false,
             members: Default::default(),
             links: Default::default(),
         };
@@ -200,6 +204,19 @@ impl Ensemble {
                 };
                 self.elect(leader, follower);
             }
+            Event::JavaJoins => {
+                self.has_java = true;
+                let greeting = Greeting {
+                    server: ServerId(9),
+                    is_follower: false,
+                    lessee: None,
+                };
+                self.step(self.leader, Input::Joined(JAVA_LINK, greeting));
+            }
+            Event::JavaLeaves => {
+                std::mem::take(&mut self.has_java).then_some(())?;
+                self.step(self.leader, Input::Left(JAVA_LINK));
+            }
             Event::Disconnect => self.client = Client::Disconnected,
             Event::Resume(member) => self.resume(member)?,
         }
@@ -233,6 +250,10 @@ impl Ensemble {
     fn elect(&mut self, leader: usize, follower: usize) {
         if let Client::Dead { since } = &mut self.client {
             *since += self.now - self.members[leader].leases.contact().unwrap_or_default();
+        }
+        // The client may have been at the Java member, whose last touches are lost.
+        if std::mem::take(&mut self.has_java) {
+            self.client = Client::Reconnecting { since: self.now };
         }
         self.end_role(leader);
         self.leader = leader;
@@ -318,7 +339,6 @@ impl Ensemble {
             id: ServerId(at as i64),
             interval: Some(TICK),
             tick: TICK,
-            sync_limit: TIMEOUT,
             timeout_max: TIMEOUT,
             entries_max: usize::MAX,
         };

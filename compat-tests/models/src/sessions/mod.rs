@@ -44,6 +44,9 @@ enum Event {
     Elect(usize, usize),
     /// Nobody serves for a whole timeout, and then that election follows.
     Outage(usize, usize),
+    /// A Java observer joins the newest leader, or leaves that leader.
+    JavaJoins,
+    JavaLeaves,
     Disconnect,
     /// The client resumes its session at this member, and its fence is committed.
     Resume(usize),
@@ -60,7 +63,7 @@ enum Client {
     Orphaned {
         contact: SessionTime,
     },
-    /// Was connected when an outage began, which ended at that time.
+    /// Was connected when an outage began, or when a mixed ensemble lost its leader. The next leader began at that time.
     Reconnecting {
         since: SessionTime,
     },
@@ -212,6 +215,19 @@ const SCENARIOS: &[Scenario] = {
                     ElectionRestartsTimeouts,
                 ],
             ),
+            ..USUAL
+        },
+        Scenario {
+            name: "mixed phase ends",
+            heartbeats: 2,
+            events: &[JavaJoins, JavaLeaves, Stall(B, Up), Elect(C, A)],
+            ..USUAL
+        },
+        Scenario {
+            name: "election in a mixed ensemble",
+            heartbeats: 2,
+            events: &[JavaJoins, Disconnect, Elect(C, B)],
+            finds: (FULL_TIMEOUT, &[TimeoutsContinueBesideJava]),
             ..USUAL
         },
         Scenario {
