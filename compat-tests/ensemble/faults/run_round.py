@@ -16,7 +16,7 @@ from ensemble.workload import NEMESIS, Workload
 from harness import trees
 from harness.waiting import eventually
 
-SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5, "election.failureTimeoutMs": None}
+SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5, "election.failureTimeoutMs": 500}
 SYNC_LIMIT_S = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
 # All clients must progress within this time after the last fault. Election notifications back off to 60 s.
 RECOVERY_S = 90

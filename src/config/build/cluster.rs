@@ -46,7 +46,7 @@ pub(super) fn ensemble(
     Ensemble {
         init_limit_ticks,
         sync_limit_ticks,
-        failure_timeout: r.positive_duration("election.failureTimeoutMs", 500),
+        failure_timeout: r.positive_duration("election.failureTimeoutMs", 2000),
         early_commits: r.boolean("earlyCommits", false),
         seamless_elections: r.boolean("election.seamless", true),
         connect_limit: tick * connect_ticks,

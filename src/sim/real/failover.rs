@@ -16,8 +16,10 @@ use crate::workload::{Response, Role};
 
 const NAME: &str = "failover";
 
-/// The time limit for replacing a leader whose failure only a timeout reveals.
+/// The time limit for replacing a leader whose failure only a timeout of 500 ms reveals.
 const SILENCE_MAX: Time = 1000 * MS;
+/// The default failure timeout is longer by this much.
+const DEFAULT_TIMEOUT_EXTRA: Time = 1500 * MS;
 const HAND_OVER_MAX: Time = 150 * MS;
 /// The time limit from the end of a failure until the member serves again.
 const RETURN_MAX: Time = 20_000 * MS;
@@ -129,6 +131,10 @@ impl World {
         } else {
             self.within(1100, 3000)
         };
+        let is_later = self.scenario.has_default_timeout && limit == Some(SILENCE_MAX);
+        let extra = if is_later { DEFAULT_TIMEOUT_EXTRA } else { 0 };
+        let ends_at = ends_at + extra;
+        let limit = limit.map(|limit| limit + extra);
         self.nemesis_at = threads::NEVER;
         self.round = Some(Round {
             failure,
@@ -188,7 +194,7 @@ impl World {
             {
                 trace!("the leader is replaced {} ms after {failure:?}", took / MS);
                 reached(match limit {
-                    SILENCE_MAX => "failover: silent leader",
+                    SILENCE_MAX.. => "failover: silent leader",
                     HAND_OVER_MAX => "failover: hand-over",
                     _ => "failover: killed leader",
                 });

@@ -96,7 +96,7 @@ struct World {
     has_begun: bool,
     round: Option<failover::Round>,
     sessions: sessions::SessionChecker,
-    /// Some member would take more than the default failure timeout to suspect a leader.
+    /// Some member would take more than the failure timeout to suspect a leader.
     detects_slowly: bool,
     /// Whether [`holders`](crate::checkers::holders) applies.
     keeps_one_holder: bool,

@@ -228,6 +228,8 @@ pub(crate) struct Scenario {
     pub copies_disks: bool,
     /// The failure timeout is as long as `syncLimit`, so only the lease silences a member that is cut off.
     pub detects_slowly: bool,
+    /// Otherwise the failure timeout is 500 ms, with which more faults cause an election.
+    pub has_default_timeout: bool,
     /// `election.seamless`. Without that setting the servers behave like ZooKeeper's.
     pub is_seamless: bool,
     /// Only the first server goes without that setting, and so stands for a Java member.
@@ -363,6 +365,7 @@ impl Scenario {
                 _ => true,
             },
             is_mixed: has_faults && of_files.chance(600),
+            has_default_timeout: of_files.chance(400),
             tick_ms: 200,
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
@@ -486,6 +489,8 @@ impl Scenario {
                 "election.failureTimeoutMs={}\n",
                 self.tick_ms * self.sync_limit
             );
+        } else if !self.has_default_timeout {
+            text += "election.failureTimeoutMs=500\n";
         }
         if self.kind == Kind::Sessions {
             text += "maxSessionTimeout=40000\n";
