@@ -12,7 +12,7 @@ use super::{Peer, Role};
 use crate::role::End;
 use crate::{Output, Status};
 
-/// Replaces `syncLimit` while clients wait for the disk: when the backlog is full, and between roles. A healthy disk
+/// Replaces `syncLimit` while clients wait for the disk, because the backlog is full. A healthy disk
 /// catches up with a burst within this time.
 pub(super) const BLOCKING_MAX: Duration = Duration::from_secs(2);
 
@@ -37,13 +37,6 @@ impl Peer {
     /// Whether this member has given up on its disk, so that its clients are better off elsewhere.
     pub fn is_disk_stalled(&self) -> bool {
         self.disk_lag == DiskLag::Stalled
-    }
-
-    pub(super) fn disk_lag_max(&self) -> Duration {
-        match self.role {
-            Role::AwaitingDisk(..) => BLOCKING_MAX,
-            _ => self.config.sync_limit,
-        }
     }
 
     pub(super) fn watch_disk_lag(

@@ -206,7 +206,7 @@ impl Peer {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
-        self.watch_disk_lag(now, self.disk_lag_max(), out);
+        self.watch_disk_lag(now, self.config.sync_limit, out);
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             self.end_role(end, out);
         }

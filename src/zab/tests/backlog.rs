@@ -146,13 +146,14 @@ fn leader_stays_if_its_followers_are_no_quorum() {
 }
 
 #[test]
-fn member_that_cannot_vote_for_its_backlog_gives_up_its_clients() {
+fn broken_link_does_not_shorten_the_limit_for_a_disk() {
     let [_, mut script, _] = each_role();
     commit(&mut script, 1);
     script.step(Input::Down(UP));
-    script.pass(millis(1000));
-    assert!(!script.peer.is_disk_stalled());
-    script.pass(millis(1000));
+    for _ in 0..5 {
+        assert!(!script.peer.is_disk_stalled());
+        script.pass(millis(1000));
+    }
     assert!(script.peer.is_disk_stalled());
 }
 
