@@ -171,8 +171,6 @@ def test_leader_stopped_while_follower_flushes(start_mix):
     )
     slow.set_disk_faults()
     leader.stop()
-    # A vote that arrives just as the others decide can leave one member out for initLimit, which is hours here.
-    ensemble.leader()
     leader.spawn()
     ensemble.wait_serving()
     reader.ensure("/after")

@@ -327,6 +327,19 @@ impl Election {
         self.phase = Phase::Settled(peer_state(out_of));
     }
 
+    /// Whether this server has just started, and finds a Java voter in an election that began earlier.
+    ///
+    /// Java waits 200 ms for a better vote. One that arrives as that wait ends can turn some voters and not others, and
+    /// leave a leader without followers until `initLimit`. A restarted JVM is too slow to meet that moment.
+    pub(crate) fn is_late_for_java(&self, from: ServerId, said: &Notification) -> bool {
+        let is_first_round = matches!(self.phase, Phase::Looking(_)) && self.clock == 1;
+        let is_java_voter = said.trailer.is_none() && self.configs.is_voter(from);
+        is_first_round
+            && is_java_voter
+            && said.state == PeerState::Looking
+            && said.election_epoch > self.clock
+    }
+
     /// Whether `voter` supported the winner of this server's last election.
     pub(crate) fn was_decided_by(&self, voter: ServerId) -> bool {
         self.decided_by.contains(&voter)

@@ -76,6 +76,8 @@ type DeferredNotifications = BTreeMap<ServerId, Notification>;
 
 /// How long a leader that stepped down stays out of the election.
 const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
+/// About the time that a JVM takes to start.
+const JAVA_START_PAUSE: Duration = Duration::from_secs(1);
 /// The initial and the maximum cooldown before it steps down again.
 const COOLDOWN_MIN: Duration = Duration::from_secs(30);
 const COOLDOWN_MAX: Duration = Duration::from_secs(600);
@@ -413,6 +415,11 @@ impl Peer {
 
     /// Handles a notification from the election port.
     fn heard(&mut self, now: PeerTime, from: ServerId, said: Notification, out: &mut Vec<Output>) {
+        if self.election.is_late_for_java(from, &said) {
+            self.election.pause();
+            self.role = Role::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
+            return;
+        }
         if let Role::AwaitingDisk(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
             // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
             // will resend its notification.

@@ -376,3 +376,24 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
         assert_eq!(script.tick()[0], format!("4 <- lease {responses}"));
     }
 }
+
+#[test]
+fn member_that_has_just_started_lets_java_voters_finish_their_election() {
+    let mut script = Script::new(with_heartbeat(1), used(3, 3));
+    let mut worse_vote = said(PeerState::Looking, 3, z(1, 2), 1);
+    worse_vote.election_epoch = 5;
+    let mut rounds_sent_after = |pause| {
+        let mut out = Vec::new();
+        script.now += pause;
+        let input = Input::Notification(ServerId(3), worse_vote.clone());
+        script.peer.step(script.now, input, &mut out);
+        let rounds = out.into_iter().filter_map(|output| match output {
+            Output::Notify(_, said) => Some(said.election_epoch),
+            _ => None,
+        });
+        rounds.max()
+    };
+    assert_eq!(rounds_sent_after(millis(0)), None);
+    assert_eq!(rounds_sent_after(millis(900)), None);
+    assert_eq!(rounds_sent_after(millis(100)), Some(5));
+}
