@@ -12,6 +12,9 @@ use crate::connection::client::{Client, State};
 use crate::connection::reply::{error_of, put_reply};
 use crate::context::Context;
 
+/// Clients split their watches into packets of about 128 KiB, so another packet may follow one of this size.
+const SPLIT_WATCHES_BYTES: usize = 64 << 10;
+
 /// Serves one read from the current tree. Returns the cost, in the units of [`ops::estimate_response_bytes`].
 #[expect(clippy::too_many_arguments)]
 pub(crate) fn execute(
@@ -37,7 +40,13 @@ pub(crate) fn execute(
         is_extended: &client.is_extended,
         shared: Default::default(),
     };
-    let zxid = state.zxid_to_tell(tree);
+    let sets_watches = matches!(op, Read::SetWatches | Read::SetWatches2);
+    let mut zxid = state.zxid_to_tell(tree);
+    if sets_watches && body.len() >= SPLIT_WATCHES_BYTES {
+        // A client remembers the zxid of each response. If a later packet is refused, the next attempt must compare that
+        // packet's watches with the same zxid, which is the first field of the request.
+        zxid = zxid.min(jute::from_slice(body).unwrap_or(zxid));
+    }
     let out = state.out();
     let start = out.len();
     let mut events = Vec::new();
@@ -49,9 +58,7 @@ pub(crate) fn execute(
         }
         ops::read(&mut ctx, op, body, out, &mut events)
     });
-    if matches!(op, Read::SetWatches | Read::SetWatches2)
-        && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED)
-    {
+    if sets_watches && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED) {
         // Clients ignore this response and would silently miss events. Another server may have room for the
         // watches.
         tracing::warn!(remote = %client.remote, "closing a connection: too many watches to re-register");

@@ -361,6 +361,27 @@ fn set_watches_over_budget_closes_connection() {
     assert!(few.client.state().is_open());
 }
 
+/// If the next packet is refused, the client must not believe that it has seen the changes since its last connection.
+#[test]
+fn only_the_last_packet_of_watches_advances_the_zxid_of_its_client() {
+    let rig = Rig::new();
+    let [_, peer] = [rig.connected(), rig.connected()];
+    for (count, expected) in [(1280, Zxid(1)), (10, Zxid(2))] {
+        let paths = (0..count).map(|n| Text::from(format!("/{n:099}")));
+        let record = SetWatches {
+            relative_zxid: Zxid(1),
+            data_watches: Some(Vec::new()),
+            exist_watches: Some(paths.collect()),
+            child_watches: Some(Vec::new()),
+        };
+        rig.send(&peer, &request(-8, OpCode::SET_WATCHES, &record));
+        peer.client.flush();
+        let sent = std::mem::take(&mut *peer.wire.0.lock());
+        let header: proto::client::ReplyHeader = jute::from_slice(&sent[4..]).unwrap();
+        assert_eq!((header.zxid, header.err.0), (expected, OK));
+    }
+}
+
 #[test]
 fn a_quota_that_is_malformed_or_has_no_path_is_refused() {
     let rig = Rig::new();

@@ -35,6 +35,11 @@ pub(crate) const LIST: &[Deliberate] = &[
                  only while a write is under way.",
     },
     Deliberate {
+        name: "zxid-of-split-watches",
+        reason: "the Java server answers each setWatches with its newest zxid, so a client whose connection ends between \
+                 two packets misses events; Ferrokeeper answers one of 64 KiB or more with the request's zxid. Not sent.",
+    },
+    Deliberate {
         name: "overtaking-replies",
         reason: "the Java server answers auth, sasl and unknown operations outside of the order of the connection; \
                  Ferrokeeper keeps the order. Such requests begin a write, or are alone in it.",
