@@ -56,7 +56,8 @@ impl SessionTracker<'_> {
         age: Duration,
     ) {
         let context = self.0.context;
-        let Some(session) = context.sessions.get(id) else {
+        // A revoked session must expire, even if its client still pings a member that `session kill` cannot ask.
+        let Some(session) = context.sessions.get(id).filter(|one| !one.is_revoked()) else {
             return;
         };
         let has_moved = session.conn().is_some() || session.has_other_owner(Owner::Link(link));

@@ -3,10 +3,12 @@
 import json
 import select
 
+import pytest
+
 from harness import wire
 from harness.project import FERROKEEPER
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
-from harness.session import EPHEMERAL
+from harness.session import EPHEMERAL, Connection
 from harness.waiting import eventually
 from security import calls
 from security.servers import LONG_TIMEOUT_MS
@@ -92,6 +94,25 @@ def test_holder_at_a_member_that_cannot_be_asked_keeps_its_lock(sandbox, start_e
     assert command.wait() == 0
     assert is_disconnected(holder)
     assert not ensemble.leader().session().exists("/lock")
+
+
+@pytest.mark.java
+def test_session_expires_although_its_client_pings_a_java_member(sandbox, start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 2, ["java"])
+    [observer], leader = ensemble.observers(), ensemble.leader()
+    holder = Connection(observer.port, wire.PATIENCE, timeout_ms=8000)
+    holder.create("/lock", flags=EPHEMERAL)
+    command = sandbox.spawn([FERROKEEPER, "session", "kill", hex(holder.session.id), "--server", leader.connect_string])
+
+    def ping_fails():
+        try:
+            return holder.special(-2, wire.PING, b"")[0] != 0
+        except wire.Lost:
+            return True
+
+    eventually("the holder to lose its connection", ping_fails, interval=0.2)
+    assert command.wait() == 0
+    assert not leader.session().exists("/lock")
 
 
 def test_only_who_may_delete_everything_kills_a_session(start_server, tool):
