@@ -128,7 +128,10 @@ impl Status {
 
     /// What a status query on the election port gets. Does not walk the connections, and checks no ACL.
     pub(crate) fn brief_report(&self, role: Option<Role>) -> Report {
-        let disks = self.directories().into_iter().filter_map(disk_space);
+        let disks = self
+            .directories()
+            .into_iter()
+            .filter_map(|dir| disk_space(&dir.join(storage::java::VERSION_DIR)));
         let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
         let absences = self.member.iter().flat_map(|member| member.absences());
         let since = |(id, age): (_, Duration)| (id, WallTime::now() - age);

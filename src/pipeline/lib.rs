@@ -75,7 +75,6 @@ use proto::membership::Membership;
 use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use storage::{LogHandle, State};
 
-use checkpoint::recovery::remove_orphans;
 use checkpoint::{Checkpointer, Checkpoints, StopReceiver};
 use client_log::Disconnects;
 use commit::{CommitProcessor, Quorum};
@@ -134,8 +133,7 @@ enum NewRole {
 /// Wiring and roles. Corresponds to `setupRequestProcessors` in the subclasses of Java's `ZooKeeperServer`.
 impl Pipeline {
     /// Wires the stages of a standalone server. A member calls [`Pipeline::join`] next.
-    pub fn new(mut tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, StopReceiver) {
-        remove_orphans(&mut tree);
+    pub fn new(tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, StopReceiver) {
         let last_zxid = tree.last_zxid();
         let context = Arc::new(Context::new(tree, rules, settings));
         let admission = context.limits.admission.clone();

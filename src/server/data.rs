@@ -9,12 +9,12 @@ use base::time::AsMillis;
 use config::Config;
 use datatree::ops::Rules;
 use datatree::tree::Tree;
-use pipeline::checkpoint::recovery::check_types;
+use pipeline::checkpoint::recovery::{check_types, remove_orphans};
 use pipeline::checkpoint::{StopReceiver, raise_files_lost, stored_bytes};
 use pipeline::{Pipeline, Settings};
 use quorum::Stores;
 use storage::snapshot::Limits;
-use storage::{Log, Replay, State, Storage, StorageConfig};
+use storage::{Install, Log, Opened, Replay, State, Storage, StorageConfig};
 
 use crate::error::ServerError;
 
@@ -35,7 +35,13 @@ pub(crate) fn load(
     tracing::info!("memory limit: {} MiB", total_bytes >> 20);
     crate::footprint::avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config);
-    let (store, tree) = open_store(config, &storage)?;
+    let (store, mut tree) = open_store(config, &storage)?;
+    // The removal is not logged. Without a snapshot, a replay would skip a later create of the same path.
+    if remove_orphans(&mut tree)
+        && let Err(e) = store.files.stage(&tree).and_then(Install::add)
+    {
+        tracing::warn!("version-2 keeps those nodes until the next snapshot: {e}");
+    }
     let opened = store.opened;
     store.files.set_tree_bytes(stored_bytes(&tree));
     store.files.ensure_ballast();
@@ -47,11 +53,7 @@ pub(crate) fn load(
         opened.replayed,
         began.elapsed().as_millis()
     );
-    if let Some(reached) = opened.rolled_back_from {
-        let text = format!(
-            "version-2 was replaced by older files or cut, and lacks writes up to zxid {reached}. If you did not mean \
-             to go back, stop the server, and see `ferrokeeper help recovery quarantine`"
-        );
+    if let Some(text) = loss_at_start(opened) {
         raise_files_lost(&pipeline.alarms, text);
     }
     let metrics = &pipeline.stats.metrics;
@@ -73,6 +75,24 @@ pub(crate) fn load(
         checkpoints,
     };
     Ok((pipeline, stores, writers))
+}
+
+/// Says which writes `version-2` lacks, if any, and how to get them back.
+fn loss_at_start(opened: Opened) -> Option<String> {
+    let Some(reached) = opened.rolled_back_from else {
+        let text = "the log was cut at an unreadable entry. That is harmless after a power failure, and otherwise later \
+                    writes are missing. The whole file is in ferrokeeper/quarantine/logs";
+        return opened.may_have_cut_writes.then(|| text.to_owned());
+    };
+    let from_state = opened.newer_state.map_or(String::new(), |zxid| {
+        format!(
+            ". If no server has those, `ferrokeeper recover zoo.cfg --quarantine rolled-back` returns to zxid {zxid}"
+        )
+    });
+    Some(format!(
+        "version-2 was replaced by older files, cut, or is not mounted: this server had reached zxid {reached} or more. \
+         If you did not mean to go back, stop the server, and put the newer files back{from_state}"
+    ))
 }
 
 /// The AdminServer's access to the data, for `snapshot` and `restore`.

@@ -15,6 +15,8 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
+use crate::layout::Directory;
+
 const MIB: u64 = 1 << 20;
 
 /// The unit, and a file of the log, take at most this part of a disk.
@@ -34,6 +36,8 @@ const TIMES_WRITTEN: i64 = 3;
 #[derive(Clone, Debug)]
 pub(super) struct DiskBudget {
     dir: PathBuf,
+    /// Where the ballast and the out-of-space marker are.
+    own: PathBuf,
     total_bytes: u64,
 }
 
@@ -67,9 +71,28 @@ impl DiskBudget {
     pub(super) fn of(dir: &Path) -> DiskBudget {
         DiskBudget {
             dir: dir.to_path_buf(),
+            own: dir.to_path_buf(),
             // Treat a disk of unknown size as large.
             total_bytes: disk_space(dir).map_or(u64::MAX, |(_, total)| total),
         }
+    }
+
+    /// The budget of the disk that holds `version-2`, which may be a link or a mount point.
+    pub(super) fn of_files(Directory { files, own }: &Directory) -> DiskBudget {
+        let is_elsewhere = files.is_dir() && !is_same_disk(files, own);
+        DiskBudget {
+            own: own.clone(),
+            ..DiskBudget::of(if is_elsewhere { files } else { own })
+        }
+    }
+
+    pub(super) fn is_same_disk(&self, other: &DiskBudget) -> bool {
+        is_same_disk(&self.dir, &other.dir)
+    }
+
+    /// Whether the directory `ferrokeeper` is on this disk too.
+    pub(super) fn covers_own(&self) -> bool {
+        self.dir == self.own
     }
 
     pub(super) fn log_file_bytes_max(&self) -> u64 {
@@ -82,14 +105,14 @@ impl DiskBudget {
 
     /// Records for the next startup that the log ran out of space.
     pub(super) fn mark_out_of_space(&self) {
-        if let Err(e) = File::create(self.dir.join(OUTGROWN)) {
+        if let Err(e) = File::create(self.own.join(OUTGROWN)) {
             tracing::warn!("cannot record the full disk for the next startup: {e}");
         }
     }
 
     /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can free space.
     pub(super) fn ran_out_of_space(&self) -> bool {
-        let was = self.dir.join(OUTGROWN).exists();
+        let was = self.own.join(OUTGROWN).exists();
         if was {
             let _ = fs::remove_file(self.ballast());
         }
@@ -99,7 +122,7 @@ impl DiskBudget {
     /// Clears the out-of-space marker. Call when a snapshot or the log starts to use the ballast's space, which merely
     /// opening the stores does not. If the snapshot does not fit, the next startup tries catching up from the log.
     pub(super) fn clear_out_of_space(&self) {
-        let _ = fs::remove_file(self.dir.join(OUTGROWN));
+        let _ = fs::remove_file(self.own.join(OUTGROWN));
     }
 
     /// Deletes the ballast if a start needs the space.
@@ -125,6 +148,7 @@ impl DiskBudget {
         let len = BALLAST_UNITS * self.unit_bytes();
         let is_there = fs::metadata(&path).is_ok_and(|file| file.len() >= len);
         if is_there
+            || !self.covers_own()
             || is_enabled(InjectedBug::NoBallast)
             || self.left(snapshot_bytes).spare_bytes() < 2 * len
         {
@@ -162,7 +186,7 @@ impl DiskBudget {
     }
 
     fn ballast(&self) -> PathBuf {
-        self.dir.join("ballast")
+        self.own.join("ballast")
     }
 }
 
@@ -247,8 +271,11 @@ mod tests {
     #[test]
     fn reserves_fit_on_small_disk() {
         for total_bytes in [40 * MIB, 100 * MIB, 300 * MIB, 1 << 30] {
-            let dir = PathBuf::new();
-            let unit = DiskBudget { dir, total_bytes }.unit_bytes();
+            let unit = DiskBudget {
+                total_bytes,
+                ..DiskBudget::of(Path::new(""))
+            }
+            .unit_bytes();
             let units = KEPT_UNITS + RESERVED_UNITS + BALLAST_UNITS;
             assert!(units * unit < total_bytes / 4, "{total_bytes}");
         }

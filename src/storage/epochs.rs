@@ -54,7 +54,7 @@ impl Epochs {
             accepted: files.read(ACCEPTED, decode)?,
             is_fuzzy: flag(FUZZY)?,
             exact_from: files.read(EXACT, mark::decode)?.map(|[zxid]| Zxid(zxid)),
-            committed: mark::read(&files.dir.own.join(COMMITTED)).map(|[zxid]| Zxid(zxid)),
+            committed: mark::read(&files.dir.own.join(COMMITTED)).map(Zxid),
             is_restored: flag(RESTORED)?,
             record: files.read(RECORD, identity::decode)?.unwrap_or_default(),
             is_interim: false,
@@ -95,8 +95,8 @@ impl Epochs {
     pub(super) fn salvage(data_dir: &Path) -> Result<Self, StorageError> {
         let dir = Directory::for_data(data_dir);
         Ok(Self {
-            committed: mark::read(&dir.own.join(COMMITTED)).map(|[zxid]| Zxid(zxid)),
-            exact_from: mark::read(&dir.files.join(EXACT)).map(|[zxid]| Zxid(zxid)),
+            committed: mark::read(&dir.own.join(COMMITTED)).map(Zxid),
+            exact_from: mark::read(&dir.files.join(EXACT)).map(Zxid),
             is_fuzzy: dir.files.join(FUZZY).exists(),
             ..Self::interim(data_dir)?
         })
@@ -165,7 +165,7 @@ impl Epochs {
         self.set_flag(EXACT, false)
     }
 
-    fn forget_committed(&mut self) -> Result<(), StorageError> {
+    pub(super) fn forget_committed(&mut self) -> Result<(), StorageError> {
         self.committed = None;
         let path = self.files.dir.own.join(COMMITTED);
         atomic_file::remove(&path).map_err(|e| StorageError::io("removing", &path, e))
@@ -199,13 +199,18 @@ impl Epochs {
         self.committed.max(self.exact_from)
     }
 
+    /// False if the files have come from Java or from a copy, and this member has not caught up with them since.
+    pub fn has_commit_mark(&self) -> bool {
+        self.committed.is_some()
+    }
+
     /// Records the commit mark without an fsync. If the write is lost, a restarted server merely sees an older mark.
     pub fn note_committed(&mut self, zxid: Zxid) {
         if self.committed.unwrap_or(Zxid::ZERO) >= zxid {
             return;
         }
         self.committed = Some(zxid);
-        if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid) {
+        if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid.0) {
             tracing::warn!("cannot record the last committed zxid: {e}");
         }
     }

@@ -19,7 +19,7 @@ use crate::log::LostFile;
 use crate::quarantine::{self, Reason};
 use crate::repair::Repairs;
 use crate::small_files::SmallFiles;
-use crate::{Epochs, LogHandle, StorageConfig, StorageError, java};
+use crate::{Epochs, LogHandle, StorageConfig, StorageError, java, mark};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
 const SYNC_BYTES: u64 = 2 << 20;
@@ -40,6 +40,8 @@ pub(crate) struct Shared {
     repairs: Repairs,
     /// The budget of dataDir, unless the log is on the same disk.
     other_disk: Option<DiskBudget>,
+    /// The budget of the state, if `version-2` is a link to another disk.
+    pub state_disk: Option<DiskBudget>,
     tree_bytes: AtomicU64,
     /// On `other_disk`: how much larger the tree is than the newest snapshot.
     grown_bytes: AtomicU64,
@@ -57,7 +59,9 @@ impl Files {
     ) -> Result<Files, StorageError> {
         let layout = Layout::of(config);
         let snapshot = java::snapshots(&config.data_dir)?.pop();
-        let is_one_disk = disk_budget::is_same_disk(&layout.data.own, &layout.log.own);
+        let data_disk = DiskBudget::of_files(&layout.data);
+        let is_one_disk = data_disk.is_same_disk(log.budget());
+        let state_disk = (!data_disk.covers_own()).then(|| DiskBudget::of(&layout.data.own));
         Ok(Files(Arc::new(Shared {
             config: config.clone(),
             log,
@@ -65,7 +69,8 @@ impl Files {
             damage: Mutex::default(),
             small: epochs.files().clone(),
             repairs: Repairs::read(&layout.data.own),
-            other_disk: (!is_one_disk).then(|| DiskBudget::of(&layout.data.own)),
+            other_disk: (!is_one_disk).then_some(data_disk),
+            state_disk,
             tree_bytes: AtomicU64::new(0),
             grown_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
@@ -346,6 +351,7 @@ impl StagedSnapshot {
             .and_then(|()| fs::rename(&self.path, &path))
             .and_then(|()| atomic_file::sync_parent(&path))
             .map_err(|e| self.failed(e))?;
+        mark::note_snapshot(dir, &path);
         Ok(path)
     }
 

@@ -16,7 +16,7 @@ use base::ids::Zxid;
 use datatree::tree::Tree;
 
 use crate::files::{Files, Shared, StagedSnapshot};
-use crate::mark::{AckMark, Acknowledged, FileId};
+use crate::mark::AckMark;
 use crate::quarantine::{self, Reason};
 use crate::snapshot::SnapshotWriter;
 use crate::{Epochs, Log, State, StorageError, epochs, java, layout, repair};
@@ -62,7 +62,7 @@ impl Install {
     }
 
     /// Adds the snapshot to the history that `version-2` has.
-    pub(crate) fn add(self) -> Result<(), StorageError> {
+    pub fn add(self) -> Result<(), StorageError> {
         let generation = self.files.0.log.generation();
         self.files.add_snapshot(self.staged, self.zxid, generation)
     }
@@ -86,12 +86,12 @@ impl Install {
             java::logs(&config.data_log_dir)?,
         ]
         .concat();
-        let acknowledged = Acknowledged::read(&layout.log).map(|mark| mark.zxid);
+        let acknowledged = AckMark::read(&layout.log);
         let known = old.iter().map(|(zxid, _)| *zxid).chain(acknowledged);
         let reached = known.fold(log.last_zxid(), Zxid::max);
         log.restart_after(zxid, layout, || {
             if zxid < reached {
-                AckMark::create(&layout.log, Zxid::ZERO, FileId::NONE).map_err(failed)?;
+                AckMark::create(&layout.log, Zxid::ZERO).map_err(failed)?;
                 old.iter().rev().try_for_each(|(_, path)| remove(path))?;
             }
             epochs::announce(&layout.data, zxid.epoch()).map_err(failed)?;

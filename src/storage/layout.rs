@@ -3,7 +3,7 @@
 //! ```text
 //! <dataDir>/version-2/             snapshot.* acceptedEpoch currentEpoch ferrokeeper.*
 //! <dataLogDir>/version-2/          log.*
-//! <dataDir>/ferrokeeper/state/     FORMAT LOCK commit-mark db/ tables/
+//! <dataDir>/ferrokeeper/state/     FORMAT LOCK commit-mark snapshot-mark db/ tables/
 //! <dataLogDir>/ferrokeeper/log/    LOCK ack-mark ballast outgrown
 //! ```
 //! `version-2` has all data, and whatever must travel with a copy of the data. `ferrokeeper` can be rebuilt. See `repair`

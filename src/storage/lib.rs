@@ -8,7 +8,7 @@
 //! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is
 //!   on).
 //! - A state whose marker `version-2` does not contain is never served: see `view`.
-//! - The server reports lost or corrupt data as an error, never as a shorter log or a partial tree.
+//! - The server reports lost or corrupt data as an error or an alarm, and never serves a partial tree.
 //! - Damaged files stay in place until a snapshot replaces them (`repair`, `install`), and are then kept (`quarantine`).
 //!   The tools read what is left of them (`salvage`).
 //! - After a failed write nothing more is written, and the process must restart.
@@ -78,6 +78,8 @@ use snapshot::Limits;
 pub use state::{Checkpoint, State, StateView};
 use view::View;
 
+/// The file in dataLogDir with which the operator declares that an empty server is new, and has not lost data.
+pub const INITIALIZE: &str = "initialize";
 /// How often a long startup logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -174,6 +176,10 @@ pub struct Opened {
     pub ran_out_of_space: bool,
     /// See [`View::rolled_back_from`].
     pub rolled_back_from: Option<Zxid>,
+    /// The zxid of the state that the rollback has moved into the quarantine.
+    pub newer_state: Option<Zxid>,
+    /// The log was cut at an unreadable entry that may have been acknowledged. The quarantine has the whole file.
+    pub may_have_cut_writes: bool,
 }
 
 /// Opens or creates the stores, and loads the tree. No data is changed unless the tree can be loaded.
@@ -185,6 +191,15 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     }
     let locks = Arc::new(layout::claim(config)?);
     let layout = Layout::of(config);
+    if config.data_log_dir.join(INITIALIZE).exists()
+        && !layout::has_files(config)
+        && is_any_there(config)
+    {
+        quarantine::move_all(
+            config,
+            "version-2 was empty, and the file `initialize` declared the server new",
+        )?;
+    }
     let mut view = View::attempt(config)?;
     if matches!(view.origin, view::Origin::Files(_)) && layout::has_files(config) {
         tracing::info!(
@@ -202,6 +217,8 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         took: began.elapsed(),
         ran_out_of_space: view.log.budget().ran_out_of_space(),
         rolled_back_from: view.rolled_back_from,
+        newer_state: view.newer_state,
+        may_have_cut_writes: view.ends.iter().any(|end| end.may_be_damage),
     };
 
     let failed = |e| StorageError::io("preparing the files", &config.data_dir, e);
@@ -214,6 +231,9 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     update_record(&mut view)?;
     if !is_stored {
         state::remove(&layout.data)?;
+        if let Some((_, snapshot)) = java::snapshots(&config.data_dir)?.pop() {
+            mark::note_snapshot(&layout.data, &snapshot);
+        }
     }
     view.log.state_reached(marker);
     let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
@@ -247,7 +267,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     layout::remove(&repair::interim_dir(&view.config))?;
     for dir in [&layout.log, &layout.data] {
         dir.remove_staged()?;
-        DiskBudget::of(&dir.own).free_space_for_start();
+        DiskBudget::of_files(dir).free_space_for_start();
         dir.create()?;
         dir.restrict();
         dir.sync_names()?;
@@ -262,6 +282,9 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
                 end.offset
             );
             hooks::reached("torn log");
+            if end.may_be_damage {
+                quarantine::copy_file(&view.config.data_log_dir, &end.path)?;
+            }
             log::cut(&end.path, end.offset)?;
         }
     }
@@ -275,7 +298,7 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         let why = format!("version-2 was set back from zxid {reached}, and ended at {last}");
         tracing::warn!("{why}");
         hooks::reached("rollback");
-        if matches!(view.origin, view::Origin::Files(_)) {
+        if view.newer_state.is_some() {
             quarantine::keep(&view.config, Reason::RolledBack, &why)?;
         }
     }
@@ -285,6 +308,9 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
             is_imported: has_had_data && view.config.replay == Replay::None,
             ..MemberRecord::default()
         })?;
+    }
+    if view.has_new_snapshot || view.epochs.has_java_run() {
+        view.epochs.forget_committed()?;
     }
     view.epochs.take_over(last)
 }

@@ -1,85 +1,47 @@
-//! Marks: small files with a zxid and a checksum.
+//! Marks: small files with a number and a checksum.
 //!
-//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced once a second. A bad
-//! entry after the mark is a torn tail, and one before the mark is damage. The mark also identifies the two newest log
-//! files. If one of those ends the log too early, data was lost; if another file does, somebody has restored a copy.
+//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced once a second. An
+//! unreadable entry after the mark is a torn tail, and one before the mark is damage. A log that just ends before the mark
+//! was set back, as by a restore.
+//!
+//! The **snapshot mark** names the snapshot that has the same history as the state.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use base::atomic_file;
 use base::ids::Zxid;
 
+use crate::java;
 use crate::layout::Directory;
 
 const ACK_MARK: &str = "ack-mark";
+const SNAPSHOT_MARK: &str = "snapshot-mark";
 const MAGIC: &[u8] = b"FKzx";
-
-/// Tells a file from its copies. Inode numbers are reused, so the birth time counts too, where there is one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FileId(i64);
-
-impl FileId {
-    pub(crate) const NONE: FileId = FileId(0);
-
-    pub(crate) fn of(file: &Metadata) -> FileId {
-        let born = file
-            .created()
-            .ok()
-            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        FileId(file.ino() as i64 ^ born.unwrap_or_default().as_nanos() as i64)
-    }
-}
-
-/// The content of the ack mark.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Acknowledged {
-    pub zxid: Zxid,
-    files: [FileId; 2],
-}
-
-impl Acknowledged {
-    /// `None` if the mark is missing or damaged.
-    pub(crate) fn read(dir: &Directory) -> Option<Acknowledged> {
-        let [zxid, newest, previous] = read(&dir.own.join(ACK_MARK))?;
-        Some(Acknowledged {
-            zxid: Zxid(zxid),
-            files: [newest, previous].map(FileId),
-        })
-    }
-
-    /// Whether this very file was one of the newest.
-    pub(crate) fn names(&self, path: &Path) -> bool {
-        path.metadata()
-            .is_ok_and(|file| self.files.contains(&FileId::of(&file)))
-    }
-}
 
 pub(crate) struct AckMark {
     file: Arc<File>,
-    content: Acknowledged,
+    zxid: Zxid,
 }
 
 impl AckMark {
+    /// `None` if the mark is missing or damaged.
+    pub(crate) fn read(dir: &Directory) -> Option<Zxid> {
+        read(&dir.own.join(ACK_MARK)).map(Zxid)
+    }
+
     /// Durable on return. Needs no disk space if a mark exists.
-    pub(crate) fn create(dir: &Directory, zxid: Zxid, newest: FileId) -> io::Result<AckMark> {
+    pub(crate) fn create(dir: &Directory, zxid: Zxid) -> io::Result<AckMark> {
         dir.create()?;
         let path = dir.own.join(ACK_MARK);
-        let old = Acknowledged::read(dir).map(|old| old.files);
-        if old.is_none() {
-            atomic_file::replace(&path, &encode([0; 3]))?;
+        if AckMark::read(dir).is_none() {
+            atomic_file::replace(&path, &encode([0]))?;
         }
-        let files = old
-            .filter(|old| old[0] == newest)
-            .unwrap_or([newest, FileId::NONE]);
-        let mut mark = AckMark {
-            file: Arc::new(File::options().write(true).open(&path)?),
-            content: Acknowledged { zxid, files },
-        };
+        let file = Arc::new(File::options().write(true).open(&path)?);
+        let mut mark = AckMark { file, zxid };
         mark.set(zxid)?;
         mark.file.sync_data()?;
         Ok(mark)
@@ -88,28 +50,15 @@ impl AckMark {
     /// Creates the file again if it was deleted.
     pub(crate) fn restore(&mut self, dir: &Directory) -> io::Result<()> {
         if !dir.own.join(ACK_MARK).exists() {
-            *self = AckMark::create(dir, self.content.zxid, self.content.files[0])?;
+            *self = AckMark::create(dir, self.zxid)?;
         }
         Ok(())
     }
 
-    /// Takes effect with the next [`AckMark::set`].
-    pub(crate) fn add_file(&mut self, newest: FileId) {
-        self.content.files = [newest, self.content.files[0]];
-    }
-
-    /// Names another file in place of the newest one. Does not sync.
-    pub(crate) fn replace_file(&mut self, newest: FileId) -> io::Result<()> {
-        self.content.files[0] = newest;
-        self.set(self.content.zxid)
-    }
-
     /// Does not sync. A write within one sector is never torn.
     pub(crate) fn set(&mut self, zxid: Zxid) -> io::Result<()> {
-        self.content.zxid = zxid;
-        let [newest, previous] = self.content.files;
-        self.file
-            .write_all_at(&encode([zxid.0, newest.0, previous.0]), 0)
+        self.zxid = zxid;
+        self.file.write_all_at(&encode([zxid.0]), 0)
     }
 
     pub(crate) fn file(&self) -> Arc<File> {
@@ -117,19 +66,30 @@ impl AckMark {
     }
 }
 
+/// Sets the snapshot mark. If the write is lost, the next start only takes longer.
+pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
+    let checksum = java::snapshot_checksum(snapshot).unwrap_or_default();
+    let _ = write_hint(&dir.own.join(SNAPSHOT_MARK), checksum as i64);
+}
+
+/// Whether the snapshot mark names this snapshot.
+pub(crate) fn knows_snapshot(dir: &Directory, snapshot: &Path) -> bool {
+    read(&dir.own.join(SNAPSHOT_MARK)).map(i64::cast_unsigned) == java::snapshot_checksum(snapshot)
+}
+
 /// Returns `None` if the mark is torn or missing.
-pub(crate) fn read<const N: usize>(path: &Path) -> Option<[i64; N]> {
-    decode(&atomic_file::read(path).ok()??)
+pub(crate) fn read(path: &Path) -> Option<i64> {
+    decode(&atomic_file::read(path).ok()??).map(|[number]| number)
 }
 
 /// Overwrites a mark in place, without a sync.
-pub(crate) fn write_hint(path: &Path, zxid: Zxid) -> io::Result<()> {
+pub(crate) fn write_hint(path: &Path, number: i64) -> io::Result<()> {
     let file = File::options()
         .write(true)
         .create(true)
         .truncate(false)
         .open(path)?;
-    file.write_all_at(&encode([zxid.0]), 0)
+    file.write_all_at(&encode([number]), 0)
 }
 
 pub(crate) fn encode<const N: usize>(numbers: [i64; N]) -> Vec<u8> {

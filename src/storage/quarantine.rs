@@ -3,7 +3,7 @@
 //! ```text
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason version-2/ ferrokeeper/state/db/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    version-2/
-//! <dataLogDir>/ferrokeeper/quarantine/logs/        version-2/ with single files that a running server gave up
+//! <dataLogDir>/ferrokeeper/quarantine/logs/        version-2/ with single files that the server has given up or cut
 //! ```
 //! A copy has the layout of a data directory. It consists of hard links, and is durable before any original is removed.
 //! Earlier copies, except of a diverged tree, are renamed to `<reason>-1` and so on, and only the operator deletes them.
@@ -103,7 +103,7 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     for dir in [&data.files, &log.files, &data.own, &log.own] {
         let failed = |e| StorageError::io("emptying", dir, e);
         for path in layout::list(dir).map_err(failed)? {
-            if path.is_file() || path.starts_with(&data.own) {
+            if (path.is_file() || path.starts_with(&data.own)) && !path.ends_with("LOCK") {
                 layout::remove(&path)
                     .and_then(|()| atomic_file::sync_parent(&path))
                     .map_err(failed)?;
@@ -113,8 +113,23 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     Ok(copy)
 }
 
-/// Makes a copy of one damaged file of the log.
+/// Keeps one damaged file of the log, which the caller then removes.
 pub(crate) fn keep_file(log_dir: &Path, file: &Path) -> io::Result<()> {
+    link_all(&[file.to_path_buf()], &dir_for_log(log_dir, file))
+}
+
+/// Durably copies one file of the log, which the caller then changes.
+pub(crate) fn copy_file(log_dir: &Path, file: &Path) -> io::Result<()> {
+    let dir = dir_for_log(log_dir, file);
+    layout::create_dir(&dir)?;
+    let target = dir.join(file.file_name().unwrap_or_default());
+    fs::copy(file, &target)?;
+    File::open(&target)?.sync_all()?;
+    atomic_file::sync_parent(&target)
+}
+
+/// The first directory for single files in which this file's name is free.
+fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
     let copy = |name: &str| dir(log_dir).join(name).join(java::VERSION_DIR);
     let mut target = copy("logs");
     let mut number = 0;
@@ -122,7 +137,7 @@ pub(crate) fn keep_file(log_dir: &Path, file: &Path) -> io::Result<()> {
         number += 1;
         target = copy(&format!("logs-{number}"));
     }
-    link_all(&[file.to_path_buf()], &target)
+    target
 }
 
 fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {

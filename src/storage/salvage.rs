@@ -13,7 +13,7 @@ use crate::error::unless_damaged;
 use crate::java::{self, LogFiles};
 use crate::layout::Layout;
 use crate::log::Table;
-use crate::mark::Acknowledged;
+use crate::mark::AckMark;
 use crate::state::StateView;
 use crate::view::{self, Origin, View};
 use crate::{Epochs, LogHandle, StorageConfig, StorageError, quarantine};
@@ -76,7 +76,7 @@ impl View {
             },
         };
         let epochs = Epochs::salvage(&config.data_dir)?;
-        let acknowledged = Acknowledged::read(&Layout::of(config).log).map(|mark| mark.zxid);
+        let acknowledged = AckMark::read(&Layout::of(config).log);
         let marked = acknowledged.max(epochs.committed()).unwrap_or_default();
         for (origin, table) in histories(config)?.into_iter().rev() {
             let last = table.last();
@@ -85,6 +85,8 @@ impl View {
                 epochs: epochs.clone(),
                 salvaged: None,
                 rolled_back_from: None,
+                newer_state: None,
+                has_new_snapshot: false,
                 config: config.clone(),
                 origin,
                 ends: Vec::new(),

@@ -1,8 +1,11 @@
 //! What a server would start from. A view changes nothing and takes no lock, so a server may be writing concurrently.
 //!
-//! The history is the newest snapshot and the log after it, as for Java. The state is a shortcut, and counts only if that
-//! history contains the state's marker. The view may include transactions that were appended but not yet synced. On a
-//! standalone server, a crash could leave the same data. On a member, the caller must exclude uncommitted transactions.
+//! The history is the newest snapshot and the log after it, as for Java. **If Java would start from `version-2` with data,
+//! a view has the same tree.** The exceptions are damage: a gap in the log, and an unreadable entry before the ack mark.
+//! The state is a shortcut, and counts only if it has come from that snapshot, and the log contains the state's marker.
+//!
+//! The view may include transactions that were appended but not yet synced. On a standalone server, a crash could
+//! leave the same data. On a member, the caller must exclude uncommitted transactions.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,11 +16,12 @@ use proto::additions::identity::{EnsembleId, MemberRecord};
 
 use crate::disk_budget::{self, DiskBudget};
 use crate::epochs::Epochs;
+use crate::error::unless_damaged;
 use crate::java::log_file::Tail;
 use crate::java::{self, LogFiles};
 use crate::layout::{self, Layout};
 use crate::log::{LogHandle, Table};
-use crate::mark::Acknowledged;
+use crate::mark::{self, AckMark};
 use crate::salvage::Salvaged;
 use crate::state::{Marker, StateView};
 use crate::{Replay, StorageConfig, StorageError, load};
@@ -33,6 +37,10 @@ pub struct View {
     pub salvaged: Option<Salvaged>,
     /// If somebody has put older files in place: the zxid that the server had reached.
     pub rolled_back_from: Option<Zxid>,
+    /// The zxid of the state, if the state has some of the writes that those files lack.
+    pub(crate) newer_state: Option<Zxid>,
+    /// Somebody else has put the newest snapshot there. Its tree may differ from the state even if the logs are equal.
+    pub(crate) has_new_snapshot: bool,
     pub(crate) config: StorageConfig,
     pub(crate) origin: Origin,
     /// The file with the last entry, and any later ones.
@@ -52,6 +60,8 @@ pub(crate) struct End {
     pub path: PathBuf,
     pub offset: u64,
     pub tail: Tail,
+    /// The tail looks torn, but no ack mark proves that none of it was acknowledged.
+    pub may_be_damage: bool,
 }
 
 impl View {
@@ -72,7 +82,7 @@ impl View {
         let snapshot = java::snapshots(&config.data_dir)?.pop();
         let state = StateView::open(config).ok();
         let epochs = Epochs::open(&config.data_dir)?;
-        let acknowledged = Acknowledged::read(&layout.log);
+        let acknowledged = AckMark::read(&layout.log);
 
         let marker = state.as_ref().map(StateView::marker);
         let begun = snapshot.as_ref().map_or(Zxid::ZERO, |(zxid, _)| *zxid);
@@ -101,36 +111,28 @@ impl View {
             epochs,
             salvaged: None,
             rolled_back_from: None,
+            newer_state: None,
+            has_new_snapshot: snapshot
+                .is_some_and(|(_, path)| !mark::knows_snapshot(&layout.data, &path)),
             config: config.clone(),
             origin,
         };
-        view.check_nothing_is_missing(marker, acknowledged)?;
-        view.rolled_back_from = view.find_rollback(marker, acknowledged)?;
+        view.find_rollback(marker, acknowledged)?;
+        view.check_nothing_is_missing()?;
         Ok(view)
     }
 
-    fn check_nothing_is_missing(
-        &self,
-        marker: Option<Marker>,
-        acknowledged: Option<Acknowledged>,
-    ) -> Result<(), StorageError> {
-        let layout = Layout::of(&self.config);
-        let last = self.log.last_zxid();
-        let snapshots = java::all_snapshots(&self.config.data_dir)?;
-        let reached = marker
-            .map(|marker| marker.zxid)
-            .max(acknowledged.map(|mark| mark.zxid));
-        let is_unmounted = !snapshots.is_empty()
-            && acknowledged.is_none()
-            && self.config.data_dir != self.config.data_log_dir
-            && (layout.was_used() || !layout.log.files.is_dir());
-        if self.ends.is_empty() && (reached > Some(last) || is_unmounted) {
+    fn check_nothing_is_missing(&self) -> Result<(), StorageError> {
+        // Java would start empty.
+        if self.rolled_back_from.is_some() && self.log.last_zxid() == Zxid::ZERO {
+            let dir = Layout::of(&self.config).log.files;
             return Err(StorageError::damaged(
                 "the log",
-                &layout.log.files,
+                &dir,
                 "its files are missing",
             ));
         }
+        let snapshots = java::all_snapshots(&self.config.data_dir)?;
         // Such a snapshot may have come from a leader, in place of a part of the log.
         for (zxid, path) in snapshots
             .iter()
@@ -144,24 +146,34 @@ impl View {
         Ok(())
     }
 
+    /// Compares `version-2` with what the directory `ferrokeeper` remembers.
     fn find_rollback(
-        &self,
+        &mut self,
         marker: Option<Marker>,
-        acknowledged: Option<Acknowledged>,
-    ) -> Result<Option<Zxid>, StorageError> {
-        let mut reached = None;
+        acknowledged: Option<Zxid>,
+    ) -> Result<(), StorageError> {
         if let Some(marker) = marker.filter(|marker| marker.zxid > self.origin.zxid()) {
             let entry = self.log.entry(marker.zxid)?;
             let is_logged = entry
                 .is_some_and(|entry| marker.offset.is_none() || entry.checksum == marker.checksum);
-            reached = (!is_logged).then_some(marker.zxid);
+            self.newer_state = (!is_logged).then_some(marker.zxid);
         }
         // A leader has told Java to drop proposals.
         let is_truncated = self.config.replay == Replay::None
             && self.epochs.has_java_run()
             && self.ends.first().is_some_and(|end| end.tail == Tail::Cut);
-        let lost = acknowledged.filter(|mark| mark.zxid > self.log.last_zxid() && !is_truncated);
-        Ok(reached.max(lost.map(|mark| mark.zxid)))
+        let last = self.log.last_zxid();
+        // A dataLogDir that is not mounted lacks the ack mark too.
+        let is_log_dir_lost = self.ends.is_empty()
+            && self.config.data_dir != self.config.data_log_dir
+            && layout::has_files(&self.config)
+            && Layout::of(&self.config).was_used();
+        let lost = match acknowledged {
+            Some(mark) => (mark > last && !is_truncated).then_some(mark),
+            None => is_log_dir_lost.then(|| self.committed()),
+        };
+        self.rolled_back_from = self.newer_state.max(lost);
+        Ok(())
     }
 
     /// The zxid of the state or the snapshot that the tree comes from.
@@ -176,16 +188,18 @@ impl View {
 
     /// Also returns whether the tree has come from the state.
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
+        let rebuild = || load::rebuild(&self.config, self.origin.zxid());
+        let mut rebuilt = None;
+        if self.has_new_snapshot && matches!(self.origin, Origin::State(_)) {
+            rebuilt = unless_damaged(rebuild().map(Some))?;
+        }
         let stored = match &self.origin {
-            Origin::State(state) => state.tree(&self.config),
-            Origin::Files(_) => None,
+            Origin::State(state) if rebuilt.is_none() => state.tree(&self.config),
+            Origin::State(_) | Origin::Files(_) => None,
             Origin::Nothing => Some(self.config.tree(Tree::new)),
         };
         let is_stored = stored.is_some();
-        let mut tree = match stored {
-            Some(tree) => tree,
-            None => load::rebuild(&self.config, self.origin.zxid())?,
-        };
+        let mut tree = stored.or(rebuilt).map_or_else(rebuild, Ok)?;
         if self.epochs.is_fuzzy_at(self.marker()) {
             tree.mark_from_snapshot();
         }
@@ -261,26 +275,16 @@ pub(crate) fn log_from(
 fn check_ends(
     files: LogFiles,
     last: Zxid,
-    acknowledged: Option<Acknowledged>,
+    acknowledged: Option<Zxid>,
 ) -> Result<Vec<End>, StorageError> {
     let mut ends = Vec::new();
     for mut file in files.into_ends() {
         let tail = file.tail(last)?;
-        let original = acknowledged.filter(|mark| mark.names(&file.path));
-        let is_cut = tail == Tail::Cut && file.offset > java::log_file::HEADER_BYTES;
-        if let Some(mark) = original.filter(|mark| mark.zxid > last && !is_cut) {
-            let why = format!("it ends at zxid {last}, but {} was acknowledged", mark.zxid);
-            return Err(StorageError::damaged("the log", &file.path, why));
-        }
-        let is_harmless = match tail {
-            Tail::Cut | Tail::Zeros | Tail::Interrupted => true,
-            Tail::Torn if file.link.is_some() => acknowledged.is_some_and(|mark| mark.zxid <= last),
-            Tail::Torn | Tail::Corrupt => original.is_some(),
-        };
-        if !is_harmless {
+        if tail == Tail::Corrupt || (tail == Tail::Torn && acknowledged > Some(last)) {
             return Err(file.damaged().into());
         }
         ends.push(End {
+            may_be_damage: tail == Tail::Torn && (acknowledged.is_none() || file.link.is_none()),
             path: file.path,
             offset: file.offset,
             tail,

@@ -264,7 +264,7 @@ def test_recover_takes_back_the_restore_of_an_old_copy(sandbox, server, recover)
     server.stop()
     put_back(copy, server.data / "version-2")
     assert served(server.start()) == {"saved"}
-    server.wait_alarm("files_lost")
+    assert "`ferrokeeper recover zoo.cfg --quarantine rolled-back`" in server.wait_alarm("files_lost")
     server.stop()
     recover("--quarantine", "rolled-back", "--yes")
     assert served(server.start()) == {"saved", "later"}

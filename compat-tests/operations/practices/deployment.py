@@ -174,6 +174,18 @@ class Deployment:
                 trees.append({name for name in client.children("/") if client.get(f"/{name}")[0] == name.encode()})
         self.observed.append(set.intersection(*trees))
 
+    def assert_version_2_decides(self):
+        """Restarts the running servers without their directories `ferrokeeper`. They must serve what they served last."""
+        members = self.ensemble.running()
+        self.ensemble.wait_equal_zxid()
+        self.ensemble.kill()
+        for member in members:
+            for volume in (member.data, member.settings.get("dataLogDir", member.data)):
+                shutil.rmtree(volume / "ferrokeeper", ignore_errors=True)
+        self.start(*members)
+        self.observe()
+        assert self.observed.pop() == self.observed[-1]
+
 
 def batch(label):
     return {f"{label}-{number}" for number in range(BATCH_ZNODES)}

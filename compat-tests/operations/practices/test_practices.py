@@ -2,6 +2,7 @@
 
 Each row is played with Java and with Ferrokeeper. Both must serve in the end, and Ferrokeeper must have every znode that
 Java has. Where a row says `start_as_advised`, Ferrokeeper may first need the one command that its own message names.
+At the end, Ferrokeeper must serve the same znodes without its directory `ferrokeeper`.
 """
 
 import os
@@ -18,7 +19,7 @@ from harness.needs import UNSHARE_MOUNTS
 from harness.waiting import PATIENCE, eventually
 from harness.wire import CREATE, NODE_EXISTS, OPEN_ACL, blob, create_body, text
 from operations.handbook.pages import HANDBOOK
-from operations.java_files.files import chop_log, put_back
+from operations.java_files.files import chop_log, has_snapshot_after, logs, put_back, snapshots, zxid_of
 from operations.practices.deployment import Deployment, age, batch, purge_by_age
 
 PRACTICES = {}
@@ -105,7 +106,7 @@ def volumes_seconds_apart(site):
     site.ensemble.kill()
     for volume, copy in copies.items():
         put_back(copy, volume)
-    site.start_as_advised()
+    site.start()
 
 
 @practice("Restore a file-by-file copy of a running server")
@@ -150,6 +151,63 @@ def version_2_from_a_copy(site):
         put_back(copy, files)
         site.start()
         site.observe()
+
+
+@practice("Copy saved files over those in `version-2`")
+def copy_over_the_files(site):
+    members = site.install()
+    copies = {member: site.copy(member.data / "version-2") for member in members}
+    delete_batch(site, "before")
+    site.ensemble.wait_equal_zxid()
+    site.ensemble.kill()
+    for member, copy in copies.items():
+        shutil.copytree(copy, member.data / "version-2", dirs_exist_ok=True)
+    site.start()
+
+
+@practice("Restore a snapshot without its logs")
+def snapshot_alone(site):
+    [server] = site.install(1, admin=True)
+    site.save_trees()
+    delete_batch(site, "before")
+    site.stop()
+    keep_only(server, {snapshots(server)[-1]})
+    site.start()
+
+
+@practice("Go back by deleting the newest files")
+def newest_files_deleted(site):
+    [server] = site.install(1)
+    site.stop()
+    older = set(server.data.glob("version-2/*"))
+    site.start()
+    delete_batch(site, "before")
+    site.stop()
+    keep_only(server, older)
+    site.start()
+
+
+@practice("Restore a snapshot on one member of five, and empty the others")
+def four_of_five_initialized(site):
+    restored, *others = site.install(5, settings={"snapCount": 20})
+    site.write_until_snapshots()
+    saved = snapshots(restored)[-1]
+    eventually("the snapshot", lambda: has_snapshot_after(restored, zxid_of(saved) - 1))
+    copy = shutil.copy(saved, site.sandbox.directory("saved"))
+    delete_batch(site, "before")
+    site.stop()
+    for member in site.ensemble:
+        keep_only(member, set())
+    shutil.copy(copy, saved)
+    for member in others:
+        (member.data / "initialize").touch()
+    site.start(restored, *others[:2])
+    site.start()
+
+
+def keep_only(server, files):
+    for file in set(server.data.glob("version-2/*")) - files:
+        file.unlink()
 
 
 def delete_batch(site, label):
@@ -274,6 +332,17 @@ def snapshots_purged_by_age(site):
     site.start()
 
 
+@practice("Delete all logs after a restart")
+def logs_deleted_after_a_restart(site):
+    [server] = site.install(1)
+    site.restart()
+    server.wait_log("Snapshot taken")
+    site.stop()
+    for log in logs(server):
+        log.unlink()
+    site.start()
+
+
 @practice("Delete old `*.log` files in the data directories", EVERYTHING)
 def text_logs_purged(site):
     [server] = site.install(1, log_volumes=True, admin=not site.is_java)
@@ -331,7 +400,7 @@ def log_volumes_lost(site):
     for member in members:
         shutil.rmtree(member.logs)
         member.logs.mkdir()
-    site.start_as_advised()
+    site.start()
 
 
 @practice("Give one of two voters a new disk")
@@ -367,6 +436,17 @@ def log_volume_moved(site):
     put_back(old, server.logs)
     shutil.rmtree(old)
     site.start()
+
+
+@practice("Move `version-2` off a full disk, and leave a link", EVERYTHING, marks=pytest.mark.mounts)
+def version_2_linked(site):
+    [server] = site.install(1)
+    site.stop()
+    moved = shutil.move(server.data / "version-2", site.sandbox.directory("large-disk"))
+    fill = 'mount -t tmpfs -o size=64m none "$0"; ln -s "$1" "$0"; fallocate -l 62M "$0/other"; shift; exec "$@"'
+    server.wrapper = [*UNSHARE_MOUNTS, "sh", "-ec", fill, server.data, moved]
+    site.start()
+    site.write("after")
 
 
 @practice("Add `dataLogDir` later")
@@ -480,6 +560,8 @@ def outcome(sandbox, kind, play):
     site = Deployment(sandbox, kind)
     play(site)
     site.observe()
+    if not site.is_java:
+        site.assert_version_2_decides()
     site.ensemble.kill()
     return site.observed
 

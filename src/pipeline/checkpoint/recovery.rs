@@ -25,8 +25,8 @@ pub fn check_types(tree: &Tree) -> Result<(), TtlsDisabled> {
     })
 }
 
-/// Removes ephemerals that have no session, since nothing else would ever delete them.
-pub(crate) fn remove_orphans(tree: &mut Tree) {
+/// Removes ephemerals that have no session, since nothing else would ever delete them. Returns whether there were any.
+pub fn remove_orphans(tree: &mut Tree) -> bool {
     let orphans = tree.orphans();
     if !orphans.is_empty() {
         tracing::warn!(
@@ -34,7 +34,7 @@ pub(crate) fn remove_orphans(tree: &mut Tree) {
             orphans.len()
         );
         let zxid = tree.last_zxid();
-        for id in orphans {
+        for &id in &orphans {
             // A damaged snapshot may give an ephemeral children, which may be orphans too.
             if tree.live_node(id).is_some() {
                 let subtree = tree.all_below(id).into_iter().chain([id]);
@@ -42,6 +42,7 @@ pub(crate) fn remove_orphans(tree: &mut Tree) {
             }
         }
     }
+    !orphans.is_empty()
 }
 
 #[cfg(test)]

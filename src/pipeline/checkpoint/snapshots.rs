@@ -50,6 +50,8 @@ pub(super) struct Snapshots<'a> {
     stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
+    /// The end of the log at the start.
+    started_at: Zxid,
     rests_until: Instant,
     failures: RepeatFilter,
 }
@@ -70,6 +72,7 @@ impl<'a> Snapshots<'a> {
             stop,
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
+            started_at: checkpointer.log.last_zxid(),
             rests_until: Instant::now(),
             failures: RepeatFilter::default(),
         }
@@ -91,9 +94,11 @@ impl<'a> Snapshots<'a> {
         let lost = self.lost_file()?;
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
         let is_urgent = self.files.newest_snapshot() < needed;
-        if is_urgent || self.is_due() {
+        let is_due = is_urgent || self.is_due();
+        if is_due || self.is_first_due() {
             let written = self.write(batch, is_urgent, log_generation);
-            if self.unless_postponed(written)? {
+            // A few restarts must not purge the history from which an operator would undo a mistake.
+            if self.unless_postponed(written)? && is_due {
                 self.apply_retention(log_generation)?;
                 self.free_space()?;
             }
@@ -158,6 +163,14 @@ impl<'a> Snapshots<'a> {
             is_pressing: true,
         });
         Ok((up_to == lost.last).then_some(lost))
+    }
+
+    /// Java writes a snapshot at each start, so operators delete the logs after a restart.
+    fn is_first_due(&self) -> bool {
+        self.files.newest_snapshot() < Some(self.started_at)
+            && self.applied() >= self.started_at
+            && self.files.spare_bytes() > self.files.tree_bytes()
+            && !self.stop.is_stopping()
     }
 
     fn is_due(&self) -> bool {

@@ -324,9 +324,14 @@ impl QuorumPeer {
     }
 
     /// Without a leader the commit point is unknown, so this applies only what was recorded as committed, possibly
-    /// before a restart.
+    /// before a restart. A log that has come without such a record is applied completely, as in Java. If a leader then
+    /// lacks its end, the member takes a snapshot.
     pub(crate) fn begin_read_only(&self) {
-        let committed = self.records.epochs.read(Epochs::committed);
+        let committed = self
+            .records
+            .epochs
+            .read(Epochs::committed)
+            .max(self.records.inherited);
         let mut core = self.core.lock();
         if !core.peer.has_tree() || core.peer.exclusion().is_some() {
             // The tree is still being loaded after an interrupted snapshot, or is foreign, so try again later.

@@ -35,6 +35,8 @@ pub struct Stores {
 }
 
 pub(crate) struct Records {
+    /// The end of the log at the start, if that log came without a commit mark.
+    pub inherited: Option<Zxid>,
     pipeline: Arc<Pipeline>,
     pub log: LogHandle,
     pub state: Arc<State>,
@@ -75,7 +77,9 @@ impl Records {
     /// Persists the zxid up to which the log is known to be committed.
     pub(crate) fn note_committed(&self) {
         let zxid = self.applied_and_durable();
-        self.epochs.write(|epochs| epochs.note_committed(zxid));
+        if Some(zxid) >= self.inherited {
+            self.epochs.write(|epochs| epochs.note_committed(zxid));
+        }
     }
 
     /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.

@@ -9,7 +9,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use config::Config;
 use pipeline::Pipeline;
-use storage::{Epochs, LogHandle, StorageError};
+use storage::{Epochs, INITIALIZE, LogHandle, StorageError};
 use zab::{Durable, LogShape, identity};
 
 use super::{ConfigFiles, Records, SharedEpochs, Stores};
@@ -30,6 +30,7 @@ impl Records {
         let durable = durable(config, &mut stores, delivered)?;
         let records = Records {
             pipeline: pipeline.clone(),
+            inherited: (!stores.epochs.has_commit_mark()).then(|| stores.log.last_zxid()),
             log: stores.log,
             state: stores.state,
             files: stores.files,
@@ -121,9 +122,6 @@ fn may_have_lost_data(
     }
     Ok(is_lost)
 }
-
-/// The marker file with which the operator declares that an empty server is new and has not lost data.
-const INITIALIZE: &str = "initialize";
 
 /// Removes the marker, which is valid for one start only. Otherwise the server would still vote after a later data
 /// loss.

@@ -9,16 +9,14 @@ use std::sync::LazyLock;
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
-use storage::disk_space;
 use storage::view::View;
+use storage::{INITIALIZE, disk_space};
 
 use super::servers;
 use super::system::media;
 
 /// A container may have less shared memory than a few worlds need.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
-/// The operator creates this file to declare that a server without data is new.
-const INITIALIZE: &str = "initialize";
 /// A line of `zoo.cfg`, which [`prepare`] completes.
 pub(crate) const SEPARATE_LOG_DIR: &str = "dataLogDir=";
 /// Parts of a server's directory. Those in `log` exist only with [`SEPARATE_LOG_DIR`].
@@ -75,22 +73,6 @@ pub(crate) fn history(dir: &Path) -> Zxid {
     let view = View::open(&server::storage_config(&config)).expect("a copy can be read");
     let current = view.epochs.current().unwrap_or(Epoch::ZERO);
     view.log.last_zxid().max(Zxid::new(current, 0))
-}
-
-/// Without its ack mark, a server must take a torn log for a damaged one. The operator then continues from the byte that
-/// the error names, and the checkers show that no acknowledged write is lost.
-pub(crate) fn cut_torn_log(dir: &Path) {
-    let config = servers::load(dir).expect("the configuration is valid");
-    let opened = View::open(&server::storage_config(&config));
-    if let Err(storage::StorageError::Damaged { place, why, .. }) = opened
-        && let Some(offset) = why.strip_prefix("there is no valid entry at byte ")
-    {
-        trace!("the operator cuts the log at byte {offset}");
-        let file = File::options().write(true).open(&place);
-        file.and_then(|file| file.set_len(offset.parse().expect("an offset")))
-            .expect("no other thread runs");
-        sync(&place);
-    }
 }
 
 pub(crate) fn was_repaired(dir: &Path) -> bool {
@@ -204,19 +186,16 @@ pub(crate) fn copy(dir: &Path) -> PathBuf {
 }
 
 pub(crate) fn copy_to(dir: &Path, next: &Path) {
-    media::all()
-        .copy(dir, next, &[])
-        .expect("no other thread runs");
+    media::all().copy(dir, next).expect("no other thread runs");
     move_paths(dir, next);
 }
 
 /// Hands a dead process's files to the next process. After a power failure, unsynced writes may be lost.
 pub(crate) fn hand_over(dir: &Path, power_failure: Option<&mut Rng>) -> PathBuf {
     let next = next(dir);
-    let moved = files_in(dir, VERSION_2);
     let copied = match power_failure {
-        Some(rng) => media::all().copy_after_power_failure(dir, &next, &moved, rng),
-        None => media::all().copy(dir, &next, &moved),
+        Some(rng) => media::all().copy_after_power_failure(dir, &next, rng),
+        None => media::all().copy(dir, &next),
     };
     copied.expect("no other thread runs");
     move_paths(dir, &next);

@@ -126,6 +126,10 @@ impl World {
                         self.check_is_harmed(at, "repairs itself")?;
                     }
                 }
+                // Without the ack mark, a torn log may be a damaged one.
+                Event::LostFiles if self.nodes[at].lacks_mark => {
+                    base::hooks::reached("torn log without its mark")
+                }
                 Event::LostFiles => self.check_is_harmed(at, "reports lost files")?,
                 Event::RollsBack => self.check_is_harmed(at, "rolls back")?,
                 Event::Applies { after, txn } => self.applies(at, after, &txn)?,
@@ -232,7 +236,6 @@ impl World {
         let node = &mut self.nodes[at];
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
-        let may_be_torn = power_fails || node.pipeline.is_none();
         node.pipeline = None;
         node.compared = Zxid::ZERO;
         node.snapshots = 0;
@@ -241,13 +244,10 @@ impl World {
         if matches!(node.data, Data::Deleted(_)) {
             node.data = Data::Damaged;
         }
-        if power_fails && node.lacks_mark && !node.data.is_harmed() {
-            directories::cut_torn_log(&node.dir);
-        }
         if rng.chance(self.scenario.state_losses) {
             base::hooks::reached("accident: lost state");
             // Only the ack mark tells a torn log from a damaged one.
-            let keeps_marks = may_be_torn || node.data.is_harmed() || rng.chance(700);
+            let keeps_marks = node.data.is_harmed() || rng.chance(700);
             node.lacks_mark |= !keeps_marks;
             directories::remove(
                 &node.dir,

@@ -106,7 +106,7 @@ fn after_power_failures(dir: &Path, mut check: impl FnMut(&Path)) {
     for seed in 0..20 {
         let copy = tempfile::tempdir_in(dir.parent().unwrap()).unwrap();
         media::all()
-            .copy_after_power_failure(dir, copy.path(), &[], &mut Rng::new(seed))
+            .copy_after_power_failure(dir, copy.path(), &mut Rng::new(seed))
             .unwrap();
         check(copy.path());
     }

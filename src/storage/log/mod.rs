@@ -10,6 +10,7 @@ mod writer;
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,7 +30,7 @@ pub(crate) use writer::cut;
 use crate::disk_budget::{DiskBudget, Headroom};
 use crate::error::StorageError;
 use crate::layout::{Directory, Layout, Locks};
-use crate::mark::{AckMark, FileId};
+use crate::mark::AckMark;
 use crate::{StorageConfig, group};
 
 /// How far the ack mark on disk may lag behind the log.
@@ -217,11 +218,11 @@ impl Log {
             let last = table.last();
             drop(table);
             shared.last.store(last, Ordering::Release);
-            // First, or the shorter log would look damaged.
+            // First, or the shorter log would look like a restored copy.
             writer.mark.set(last)?;
             writer.mark.file().sync_data()?;
             Writer::truncate(&paths, removed.offset)?;
-            writer.mark.replace_file(self.handle.open_newest()?)
+            self.handle.open_newest()
         })
     }
 
@@ -268,7 +269,7 @@ impl LogHandle {
             sync_on_append: AtomicBool::new(config.force_sync),
             appended_bytes: AtomicU64::new(0),
             slow_syncs: AtomicU64::new(0),
-            budget: DiskBudget::of(&Directory::for_logs(&config.data_log_dir).own),
+            budget: DiskBudget::of_files(&Directory::for_logs(&config.data_log_dir)),
             snapshot_bytes: AtomicU64::new(0),
             state_disk_headroom: Mutex::new(None),
         });
@@ -383,8 +384,8 @@ impl LogHandle {
 
     fn open_writer(&self, layout: &Layout) -> Result<(), StorageError> {
         let failed = |e| StorageError::io("opening the log", &layout.log.files, e);
-        let newest = self.open_newest().map_err(failed)?;
-        let mark = AckMark::create(&layout.log, self.last_zxid(), newest).map_err(failed)?;
+        self.open_newest().map_err(failed)?;
+        let mark = AckMark::create(&layout.log, self.last_zxid()).map_err(failed)?;
         let file_bytes = self.shared.config.log_file_bytes as u64;
         let file_bytes = file_bytes.min(self.shared.budget.log_file_bytes_max());
         let writer = Writer::new(layout.log.clone(), layout.data.clone(), mark, file_bytes);
@@ -392,18 +393,12 @@ impl LogHandle {
         Ok(())
     }
 
-    fn open_newest(&self) -> io::Result<FileId> {
+    fn open_newest(&self) -> io::Result<()> {
         let table = &self.shared.table;
-        let Some(path) = table.lock().segments.last().map(|last| last.path.clone()) else {
-            // A snapshot covers all files.
-            let logs = crate::java::logs(&self.shared.config.data_log_dir).unwrap_or_default();
-            let newest = logs.last().and_then(|(_, path)| path.metadata().ok());
-            return Ok(newest.as_ref().map_or(FileId::NONE, FileId::of));
-        };
-        let file = File::open(path)?;
-        let id = FileId::of(&file.metadata()?);
-        table.lock().newest = Some(Arc::new(file));
-        Ok(id)
+        let path = table.lock().segments.last().map(|last| last.path.clone());
+        let file = path.map(File::open).transpose()?;
+        table.lock().newest = file.map(Arc::new);
+        Ok(())
     }
 
     fn sync_mark_until(&self, stopped: &mpsc::Receiver<()>) {
@@ -474,8 +469,8 @@ impl LogHandle {
         let path = segment.path.clone();
         let end = segment.end;
         drop(table);
-        let id = FileId::of(&file.metadata()?);
-        let is_there = path.metadata().is_ok_and(|found| FileId::of(&found) == id);
+        let inode = file.metadata()?.ino();
+        let is_there = path.metadata().is_ok_and(|found| found.ino() == inode);
         Ok((!is_there).then_some((file, path, end)))
     }
 

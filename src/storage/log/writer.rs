@@ -19,7 +19,7 @@ use super::table::{Segment, Table};
 use crate::group::Txns;
 use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
 use crate::layout::Directory;
-use crate::mark::{AckMark, FileId};
+use crate::mark::AckMark;
 use crate::{epochs, memory, quarantine};
 
 const BLOCK_BYTES: usize = 4 << 10;
@@ -124,7 +124,6 @@ impl Writer {
         put_header(&mut self.buffer, Some(link));
         let last = active.write(txns, &mut self.buffer)?;
         active.sync()?;
-        self.mark.add_file(FileId::of(&active.file.metadata()?));
         Self::publish(&staged, &segment.path)?;
         segment.extend(last, active.end);
         let mut table = table.lock();
@@ -172,7 +171,6 @@ impl Writer {
             }
         }
         Self::publish(&staged, path)?;
-        self.mark.replace_file(FileId::of(&file.metadata()?))?;
         self.mark.restore(&self.dir)?;
         Ok(file)
     }

@@ -170,7 +170,10 @@ impl State {
             // A compaction writes no more than it reads.
             tree_bytes.min(self.property(properties::TOTAL_SST_FILES_SIZE)) + margin
         };
-        self.files.spare_bytes() >= needed
+        match &self.files.0.state_disk {
+            Some(disk) => disk.has_space_for(needed),
+            None => self.files.spare_bytes() >= needed,
+        }
     }
 
     /// Fails if files of the state have vanished, or a compaction has failed. Call from the checkpoint thread.

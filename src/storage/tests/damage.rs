@@ -1,4 +1,4 @@
-//! Corruption must cause an error, never a shorter log or a smaller tree, unless it only affects unacknowledged data.
+//! Corruption must cause an error or an alarm, unless it only affects unacknowledged data.
 
 use super::*;
 
@@ -39,19 +39,19 @@ fn write_that_is_interrupted_at_any_byte_is_cut_even_without_the_ack_mark() {
 
 #[test]
 fn sectors_of_an_unsynced_group_may_reach_the_disk_in_any_order() {
-    // The first sector may end within the checksum or the length. The mark on disk may predate the file.
-    for (offset, names_file) in [
+    // The first sector may end within the checksum or the length.
+    for (offset, has_mark) in [
         (300, true),
         (300, false),
-        (501, false),
+        (501, true),
         (506, false),
-        (509, false),
+        (509, true),
         (512, false),
     ] {
         for lost in 1..16 {
             let server = with_unsynced_group(offset, 400);
-            if !names_file {
-                fs::write(server.own("log/ack-mark"), mark::encode([0; 3])).unwrap();
+            if !has_mark {
+                delete(&server.own(""));
             }
             let log = server.file("log.1");
             let entries = [1, 2, 3, 4].map(|zxid| entry(&log, zxid));
@@ -84,26 +84,28 @@ fn sectors_of_an_unsynced_group_may_reach_the_disk_in_any_order() {
 }
 
 #[test]
-fn zeroed_sector_amid_the_log_is_damage_even_without_the_ack_mark() {
+fn without_the_ack_mark_a_zeroed_sector_ends_the_log_and_the_file_is_kept() {
     // Every entry begins with four zeros.
     for offset in 498..=514 {
         let server = with_unsynced_group(offset, 400);
         delete(&server.own(""));
         overwrite(&server.file("log.1"), SECTOR, &[0; SECTOR as usize]);
-        assert_eq!(last_zxid(&server), None, "{offset}");
+        let whole = fs::read(server.file("log.1")).unwrap();
+        assert!(server.open().opened.may_have_cut_writes, "{offset}");
+        assert_eq!(
+            fs::read(server.own("quarantine/logs/version-2/log.1")).unwrap(),
+            whole
+        );
+        assert!(!server.open().opened.may_have_cut_writes, "{offset}");
     }
 }
 
 #[test]
-fn log_that_ends_before_the_ack_mark_is_damage() {
-    let server = Server::with_logs(&[&[1, 2, 3]]);
-    let log = server.file("log.1");
-    let last = entry(&log, 3);
-    overwrite(&log, last.offset, &[0; 200]);
-    for len in [4096, last.offset + 1, last.offset - 1, 16, 1, 0] {
-        shorten(&log, len);
-        server.assert_damaged("0x3 was acknowledged");
-    }
+fn unreadable_entry_before_the_ack_mark_is_damage() {
+    let server = Server::new();
+    server.open().append_sized(1..=4, 400).unwrap();
+    overwrite(&server.file("log.1"), SECTOR, &[0; SECTOR as usize]);
+    server.assert_damaged("there is no valid entry");
     assert!(
         server
             .refusal()
@@ -148,46 +150,14 @@ fn missing_file_or_end_of_a_file_is_damage() {
         &[E2 + 1, E2 + 2],
         &[E3 + 1, E3 + 2],
     ];
-    for file in files {
+    for file in &files[..4] {
         let server = Server::with_logs(&files);
         let log = server.file(&format!("log.{:x}", file[0]));
-        let words = if file == files[4] {
-            "was acknowledged"
-        } else {
-            "are missing between"
-        };
+        let words = "are missing between";
         overwrite(&log, entry(&log, file[1]).offset, &[0; 200]);
         server.assert_damaged(words);
         delete(&log);
         server.assert_damaged(words);
-    }
-}
-
-#[test]
-fn ack_mark_names_the_newest_file_after_a_truncation_a_rewrite_and_a_snapshot() {
-    let events: [fn(&Server); 3] = [
-        |server| {
-            let mut storage = server.open();
-            storage.append([E1 + 1, E2 + 1]);
-            storage.log.truncate(Zxid(2)).unwrap();
-        },
-        |server| {
-            let storage = server.open();
-            delete(&server.file("log.1"));
-            storage.files.restore().unwrap();
-        },
-        |server| {
-            server.open().snapshot(2, 2);
-            server.open().append([3]);
-            delete(&server.file("log.3"));
-        },
-    ];
-    for event in events {
-        let server = Server::with_logs(&[&[1, 2]]);
-        event(&server);
-        let log = server.file("log.1");
-        shorten(&log, entry(&log, 2).end - 1);
-        server.assert_damaged("was acknowledged");
     }
 }
 

@@ -76,12 +76,32 @@ impl Server {
         open(&self.config).unwrap().0
     }
 
-    /// Starts and stops the server, which must find no rollback. Returns what the tree reflects.
+    /// Starts and stops the server, which must find no rollback. Returns what the tree reflects, which must be the same
+    /// without the directory `ferrokeeper`, if Java could start from the files.
     #[track_caller]
     pub(crate) fn history(&self) -> Vec<i64> {
+        let from_version_2 = self.history_of_version_2();
         let (storage, tree) = open(&self.config).unwrap();
         assert_eq!(storage.opened.rolled_back_from, None);
+        if storage
+            .files
+            .verify(storage.log.last_zxid(), || true)
+            .unwrap()
+            && self.config.replay == Replay::All
+        {
+            assert_eq!(from_version_2.unwrap(), history(&tree));
+        }
         history(&tree)
+    }
+
+    fn history_of_version_2(&self) -> Result<Vec<i64>, StorageError> {
+        let mut copy = Server::new();
+        copy.config.trusts_missing_snapshot = self.config.trusts_missing_snapshot;
+        let Layout { data, log } = Layout::of(&self.config);
+        for dir in [data.files, log.files] {
+            copy_dir(&dir, &copy.file(""));
+        }
+        open(&copy.config).map(|(_, tree)| history(&tree))
     }
 
     #[track_caller]

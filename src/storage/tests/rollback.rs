@@ -114,3 +114,44 @@ fn member_keeps_its_vote_without_ferrokeeper_and_after_java() {
     delete(&server.file("ferrokeeper.identity"));
     assert!(record().is_imported);
 }
+
+#[test]
+fn log_that_ends_before_the_ack_mark_is_a_rollback() {
+    let restores: [fn(&Path); 4] = [
+        delete,
+        |log| shorten(log, 0),
+        |log| shorten(log, entry(log, 3).end - 1),
+        |log| overwrite(log, entry(log, 3).offset, &[0; 200]),
+    ];
+    for restore in restores {
+        let server = Server::with_logs(&[&[1, 2], &[3]]);
+        server.open().checkpoint(3);
+        restore(&server.file("log.3"));
+        assert_eq!(rollback(&server), Some(3));
+        assert_eq!(server.history(), [1, 2]);
+        assert_eq!(server.quarantined("rolled-back"), [1, 2, 3]);
+    }
+}
+
+#[test]
+fn another_snapshot_before_the_same_log_supersedes_the_state() {
+    let server = Server::new();
+    server.open().install([1, 5]);
+    server.open().append([6]);
+    server.open().checkpoint(6);
+    java::write_snapshot(&server.config.data_dir, &tree_of([2, 5])).unwrap();
+    assert_eq!(server.history(), [2, 5, 6]);
+    server.open().checkpoint(6);
+    assert!(!server.open().state.is_empty());
+}
+
+#[test]
+fn initialize_lets_a_server_start_from_an_empty_version_2() {
+    let server = Server::with_logs(&[&[1, 2]]);
+    server.open().checkpoint(2);
+    fs::write(server.config.data_log_dir.join(INITIALIZE), "").unwrap();
+    assert_eq!(server.history(), [1, 2]);
+    delete(&server.file(""));
+    assert_eq!(server.history(), [0; 0]);
+    assert_eq!(server.quarantined("reset"), [1, 2]);
+}

@@ -73,7 +73,7 @@ fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
             offer += "\nIf you have deleted version-2 to start without data, add --empty instead.";
         } else {
             offer += "\nIf you have restored version-2 to go back in time, move the directory `ferrokeeper` out of dataDir \
-                      and dataLogDir instead, and start the server.";
+                      and dataLogDir first, and try to start the server.";
         }
         if config.is_distributed() {
             offer += "\nIf the other members have a quorum, just start this member instead: its leader has all data.";

@@ -81,19 +81,11 @@ impl Media {
     }
 
     /// Copies a directory as a killed process leaves it. What is unsynced in the original is unsynced in the copy.
-    ///
-    /// The files in `moved` leave the original and keep their inodes, by which a server tells its files from copies.
-    pub(crate) fn copy(&mut self, from: &Path, to: &Path, moved: &[PathBuf]) -> io::Result<()> {
+    pub(crate) fn copy(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let mut current = BTreeMap::new();
         let root = self.read_all(from, &mut current)?;
         let mut paths = BTreeMap::new();
-        write_all(
-            root,
-            to,
-            &mut |id| current[&id].clone(),
-            &self.by_id(moved)?,
-            &mut paths,
-        )?;
+        write_all(root, to, &mut |id| current[&id].clone(), &mut paths)?;
         let mut copies = BTreeMap::new();
         for (id, path) in paths {
             copies.insert(id, self.id(&path)?);
@@ -109,12 +101,10 @@ impl Media {
         &mut self,
         from: &Path,
         to: &Path,
-        moved: &[PathBuf],
         rng: &mut Rng,
     ) -> io::Result<()> {
         let mut current = BTreeMap::new();
         let root = self.read_all(from, &mut current)?;
-        let moved = self.by_id(moved)?;
         let keeps_names = *rng.pick(&[0, 500, 1000]);
         let mut surviving = |id: Id| match (&self.synced[id.0], current.get(&id)) {
             (Content::File(synced), Some(Content::File(current))) => {
@@ -124,7 +114,7 @@ impl Media {
             (synced, _) => synced.clone(),
         };
         let mut paths = BTreeMap::new();
-        write_all(root, to, &mut surviving, &moved, &mut paths)?;
+        write_all(root, to, &mut surviving, &mut paths)?;
         for path in paths.values() {
             let sync = self.begin_sync(path)?;
             self.complete(sync);
@@ -188,13 +178,6 @@ impl Media {
         Ok(id)
     }
 
-    fn by_id(&mut self, paths: &[PathBuf]) -> io::Result<BTreeMap<Id, PathBuf>> {
-        paths
-            .iter()
-            .map(|path| Ok((self.id(path)?, path.clone())))
-            .collect()
-    }
-
     fn add(&mut self, content: Content) -> Id {
         self.synced.push(content);
         Id(self.synced.len() - 1)
@@ -227,21 +210,15 @@ fn write_all(
     id: Id,
     to: &Path,
     content: &mut impl FnMut(Id) -> Content,
-    moved: &BTreeMap<Id, PathBuf>,
     paths: &mut BTreeMap<Id, PathBuf>,
 ) -> io::Result<()> {
     match (content(id), paths.insert(id, to.to_owned())) {
         (Content::File(_), Some(first)) => fs::hard_link(first, to),
-        (Content::File(image), None) => {
-            if let Some(original) = moved.get(&id) {
-                fs::rename(original, to)?;
-            }
-            image.write(to)
-        }
+        (Content::File(image), None) => image.write(to),
         (Content::Directory(entries), _) => {
             fs::create_dir_all(to)?;
             for (name, entry) in entries {
-                write_all(entry, &to.join(name), content, moved, paths)?;
+                write_all(entry, &to.join(name), content, paths)?;
             }
             Ok(())
         }
@@ -313,7 +290,7 @@ mod tests {
         let outcome = |seed| {
             let to = tempfile::tempdir().unwrap();
             media
-                .copy_after_power_failure(dir, to.path(), &[], &mut Rng::new(seed))
+                .copy_after_power_failure(dir, to.path(), &mut Rng::new(seed))
                 .unwrap();
             match fs::read_to_string(to.path().join("a")) {
                 Ok(text) => text.chars().step_by(SECTOR_BYTES).collect(),
@@ -376,16 +353,14 @@ mod tests {
     }
 
     #[test]
-    fn moved_file_keeps_its_inode_links_and_unsynced_bytes() {
+    fn copy_keeps_links_and_unsynced_bytes() {
         let mut media = Media::default();
         let first = durable(&mut media, "o");
         let file = first.path().join("a");
-        let inode = file.metadata().unwrap().ino();
         fs::hard_link(&file, first.path().join("link")).unwrap();
         fs::write(&file, "n").unwrap();
         let second = tempfile::tempdir().unwrap();
-        media.copy(first.path(), second.path(), &[file]).unwrap();
-        assert_eq!(second.path().join("a").metadata().unwrap().ino(), inode);
+        media.copy(first.path(), second.path()).unwrap();
         assert_eq!(outcomes(&mut media, second.path()), ["n", "o"]);
         sync(&mut media, &second.path().join("link"));
         assert_eq!(outcomes(&mut media, second.path()), ["n"]);
@@ -400,7 +375,7 @@ mod tests {
         sync(&mut media, &beside);
         fs::rename(beside, first.path().join("a")).unwrap();
         let second = tempfile::tempdir().unwrap();
-        media.copy(first.path(), second.path(), &[]).unwrap();
+        media.copy(first.path(), second.path()).unwrap();
         assert_eq!(outcomes(&mut media, second.path()), ["n", "o"]);
         sync(&mut media, second.path());
         assert_eq!(outcomes(&mut media, second.path()), ["n"]);
