@@ -33,6 +33,9 @@ from rows import (
 )
 from servers import Cluster, Failed
 
+from harness.authority import Authority
+from harness.sandbox import Sandbox
+
 # For the rows of load, in which Java's tree has less than a million znodes. By the number of members.
 HEAP_GIB = {1: 4, 3: 3}
 HEAP_BYTES_PER_ZNODE = 800
@@ -89,11 +92,11 @@ class Comparison(contextlib.AbstractContextManager):
         with open(self.disk_delay, "r+b") as file:
             file.write(struct.pack("II", row.is_disk_slow, 0))
 
-    def cluster(self, kind, size, heap_gib=1, wrapper=()):
+    def cluster(self, kind, size, heap_gib=1, wrapper=(), more_settings=()):
         preload = ["env", f"LD_PRELOAD={self.programs.disk_library}", f"FAULT_DISK={self.disk_delay}"]
         command = [*wrapper, *preload, *self.programs.command(kind, heap_gib)]
         settings = ["earlyCommits=true"] if kind == EARLY else self.options.setting
-        return Cluster(kind, command, self.options.dir / kind, size, settings)
+        return Cluster(kind, command, self.options.dir / kind, size, [*settings, *more_settings])
 
     # Rows of load. Java and Ferrokeeper keep running from row to row, and are paused while others are measured.
 
@@ -132,6 +135,18 @@ class Comparison(contextlib.AbstractContextManager):
             print(f"  {kind}, still compiling: {brief(result)}", flush=True)
         cluster.pause()
         return result | heap(kind, HEAP_GIB[row.members])
+
+    def tls(self, row, kind):
+        """A new server for each round, because Java needs another network layer for TLS."""
+        with Sandbox("bench-tls") as sandbox:
+            authority = Authority(sandbox)
+            settings = authority.unified_port_settings(authority.issue("localhost", "IP:127.0.0.1"))
+            lines = [f"{key}={value}" for key, value in settings.items()]
+            args = (*row.args, "--cacert", authority.certificate)
+            warmup = self.options.java_warmup if kind == JAVA else self.options.warmup
+            with self.cluster(kind, 1, HEAP_GIB[1], more_settings=lines) as cluster:
+                cluster.start()
+                return [load.zkload(self.programs, cluster, args, warmup, self.options.seconds)]
 
     def zkload(self, row, kind):
         if row.delay_ms and not (self.has_own_network and shutil.which("iptables-restore")):

@@ -184,6 +184,7 @@ ROWS = [
         method="clients",
     ),
     *common_rows("standalone"),
+    Row("standalone/get-tls", "get, 50 x 20, TLS", load("get", 50, 20), method="tls"),
     Row("standalone/one-read", "one read at a time", load("get", 1, 1), (P50, CPU, P99)),
     Row("standalone/multi", "multi of 10 sets, 20 x 8", load("multi", 20, 8, "--batch", "10")),
     Row("standalone/watch", "notifications to 500 sessions", load("watch", 500, 4)),
@@ -201,6 +202,7 @@ OPTIONAL = (
     "*/mixed",
     "*/lock-slow",
     "ensemble/join",
+    "standalone/get-tls",
     *(f"standalone/{name}" for name in ("create", "java-client", "lock", "one-write-slow", "one-read", "multi")),
 )
 

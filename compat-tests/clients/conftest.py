@@ -16,14 +16,7 @@ def tls_environment(sandbox):
     """
     authority = Authority(sandbox)
     identity = authority.issue("localhost", "DNS:localhost,IP:127.0.0.1")
-    settings = {
-        "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
-        "client.portUnification": "true",
-        "ssl.keyStore.location": identity,
-        "ssl.trustStore.location": authority.certificate,
-        # An x509 identity would change what the suites expect of ACLs.
-        "ssl.clientAuth": "none",
-    }
+    settings = authority.unified_port_settings(identity)
     flags = [os.environ.get("JVMFLAGS", ""), *(f"-Dzookeeper.{key}={value}" for key, value in settings.items())]
     variables = {"JVMFLAGS": " ".join(flags), "TLS_CA": authority.certificate, "TLS_IDENTITY": identity}
     return sandbox.launcher_environment() | variables

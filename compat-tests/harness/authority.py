@@ -35,6 +35,16 @@ class Authority:
             "ssl.trustStore.location": self.certificate,
         }
 
+    def unified_port_settings(self, store):
+        """Lets the ordinary client port of either server take TLS too. Clients get no x509 identity."""
+        return {
+            "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+            "client.portUnification": "true",
+            "ssl.keyStore.location": store,
+            "ssl.trustStore.location": self.certificate,
+            "ssl.clientAuth": "none",
+        }
+
     def client_context(self, store):
         context = ssl.create_default_context(cafile=self.certificate)
         context.check_hostname = False
