@@ -12,6 +12,7 @@ pub mod cursor;
 pub mod digest;
 pub mod first_names;
 mod index;
+mod java_order;
 mod node;
 pub mod path;
 mod prefetch;
@@ -297,10 +298,18 @@ impl Tree {
         Some(dir.listing.get_or_init(|| {
             let mut bytes = Vec::with_capacity(self.listing_bytes(id));
             bytes.extend_from_slice(&dir.count.to_be_bytes());
-            for (_, node) in self.children(id) {
+            let put = |node: &Node| {
                 let name = node.name().as_bytes();
                 bytes.extend_from_slice(&(name.len() as u32).to_be_bytes());
                 bytes.extend_from_slice(name);
+            };
+            let children = self.children(id).map(|(_, node)| node);
+            if dir.count <= java_order::CHILDREN_MAX {
+                java_order::sorted(children.collect())
+                    .into_iter()
+                    .for_each(put);
+            } else {
+                children.for_each(put);
             }
             value::Value::new(bytes)
         }))
