@@ -45,6 +45,7 @@ impl Server {
                 reconfig_enabled: false,
                 unused_container_age_max: None,
                 quota_warnings: Default::default(),
+                metrics: Default::default(),
                 tree_limit: Default::default(),
                 multi_read: Default::default(),
                 extensions: ops::keeper::Extensions::new(true, 1 << 20),

@@ -173,6 +173,19 @@ def test_ports_change(start_reconfig_scenario):
     scenario.finish()
 
 
+@mixes(extended=["ferrokeeper"], release=["java"])
+def test_new_election_ports_cause_no_election(start_reconfig_scenario):
+    scenario = start_reconfig_scenario()
+    epoch = scenario.ensemble.leader().zxid() >> 32
+    for server in scenario.ensemble:
+        server.election_port = free_port()
+    scenario.reconfig(joining=",".join(server.line for server in scenario.ensemble))
+    scenario.progress()
+    assert scenario.ensemble.leader().zxid() >> 32 == epoch
+    fail_over(scenario)
+    scenario.finish()
+
+
 @pytest.mark.java
 @mixes(release=["ferrokeeper new=java", "java new=ferrokeeper"])
 def test_config_files(start_reconfig_scenario, mix):

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import select
 
 import pytest
@@ -96,6 +97,20 @@ def test_two_stalled_disks_of_three_acknowledge_nothing(start, early_commits):
             assert select.select([writer.socket for writer in writers], [], [], WRONG_RESPONSE_S)[0] == []
             assert not any(reader.exists(path) for reader in readers for path in paths)
         assert {writer.receive(xid)[0] for writer, xid in zip(writers, xids)} == {0}
+
+
+def test_no_client_waits_for_the_text_log(sandbox):
+    """The log file becomes a pipe without a reader, so that opening it blocks."""
+    file = sandbox.directory("logs") / "zookeeper.log"
+    flags = [f"-Dzookeeper.log.dir={file.parent}"]
+    server = sandbox.server({"audit.enable": "true"}, "ferrokeeper", flags=flags, stand_in=sandbox.stand_in())
+    os.mkfifo(sandbox.path / "pipe")
+    (sandbox.path / "pipe").replace(file)
+    client = server.connect()
+    for number in range(200):
+        client.create(f"/{number:010000}")
+    assert "operation=create" not in server.log(), "the log did not stall"
+    assert server.stop() == 0
 
 
 def is_closed(connection):

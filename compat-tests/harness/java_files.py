@@ -8,9 +8,9 @@ from harness.wire import blob, text
 RESERVED = ["", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"]
 
 
-def znode(path, data=b"", czxid=0, cversion=0, pzxid=0):
+def znode(path, data=b"", czxid=0, cversion=0, pzxid=0, owner=0):
     """A snapshot's record of a znode with the open ACL."""
-    stat = struct.pack(">qqqqiiiqq", czxid, czxid, 0, 0, 0, cversion, 0, 0, pzxid)
+    stat = struct.pack(">qqqqiiiqq", czxid, czxid, 0, 0, 0, cversion, 0, owner, pzxid)
     return text(path) + blob(data) + struct.pack(">q", -1) + stat
 
 

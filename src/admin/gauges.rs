@@ -20,6 +20,11 @@ pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
         sink(&format!("memory_{name}_limit_bytes"), int(account.limit()));
         sink(&format!("memory_{name}_refusals"), int(account.refusals()));
     }
+    for (name, values) in datatree::ops::quota_gauges(&status.pipeline.tree()) {
+        for (namespace, value) in values {
+            sink(&format!("{namespace}_{name}"), Int(value));
+        }
+    }
     status.metrics().dump(sink);
 }
 
@@ -52,10 +57,10 @@ pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
     sink("max_file_descriptor_count", Int(max_file_descriptors()));
     let drop_chance = pipeline.connection_drop_chance();
     sink("connection_drop_probability", Float(drop_chance));
-    // The sizes of responses are not recorded.
-    sink("last_client_response_size", Int(-1));
-    sink("max_client_response_size", Int(-1));
-    sink("min_client_response_size", Int(-1));
+    let [last, min, max] = stats.response_sizes.last_min_max();
+    sink("last_client_response_size", Int(last));
+    sink("max_client_response_size", Int(max));
+    sink("min_client_response_size", Int(min));
     let load = |counter: &AtomicU64| int(counter.load(Relaxed));
     sink("outstanding_tls_handshake", load(&stats.handshakes));
     sink("auth_failed_count", load(&stats.auth_failed));

@@ -73,6 +73,12 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
         };
         gauges(status, &summary, &mut sink);
     }
+    for (name, values) in datatree::ops::quota_gauges(&status.pipeline.tree()) {
+        out.family(name, Kind::Gauge);
+        for (namespace, value) in values {
+            out.sample(name, &[("key", namespace)], value as f64);
+        }
+    }
     let metrics = status.metrics();
     let mut windows = windows.lock();
     windows.begin(Instant::now());

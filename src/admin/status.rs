@@ -284,8 +284,7 @@ impl Status {
     /// The last, the smallest and the largest proposal. Only on a leader.
     pub(crate) fn proposal_sizes(&self) -> Option<[i64; 3]> {
         let sizes = &self.pipeline.stats.proposal_bytes;
-        (self.pipeline.role() == PipelineRole::Leading)
-            .then(|| [&sizes.last, &sizes.min, &sizes.max].map(|size| size.load(Ordering::Relaxed)))
+        (self.pipeline.role() == PipelineRole::Leading).then(|| sizes.last_min_max())
     }
 
     /// Recorded digests of the tree: zxid and digest, oldest first.

@@ -56,6 +56,8 @@ impl Context {
     /// Starts in the standalone role, and gives each session of `tree` its whole timeout.
     pub(crate) fn new(tree: Tree, mut rules: Rules, settings: Settings) -> Context {
         tree.charge_to(&settings.memory.tree);
+        let stats = Arc::<Stats>::default();
+        rules.metrics = stats.metrics.clone();
         rules.tree_limit = TreeLimit::new(settings.memory.tree.clone());
         let sessions = Sessions::new(settings.tick, settings.session_id_byte, WallTime::now());
         for (id, timeout) in tree.sessions() {
@@ -80,7 +82,7 @@ impl Context {
             leadership: OnceLock::new(),
             administration: OnceLock::new(),
             sasl_pool: OnceLock::new(),
-            stats: Arc::default(),
+            stats,
             events,
         }
     }

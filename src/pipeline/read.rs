@@ -9,7 +9,7 @@ use datatree::tree::Tree;
 use proto::ErrorCode;
 
 use crate::connection::client::{Client, State};
-use crate::connection::reply::{error_of, put_reply};
+use crate::connection::reply::{HEAD_BYTES, error_of, put_reply};
 use crate::context::Context;
 
 /// Clients split their watches into packets of about 128 KiB, so another packet may follow one of this size.
@@ -52,7 +52,7 @@ pub(crate) fn execute(
     let mut events = Vec::new();
     let forgets = is_enabled(InjectedBug::WatchesLeftBehind) && op == Read::SetWatches;
     let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
-    put_reply(out, xid, zxid, |out| {
+    let copied_bytes = put_reply(out, xid, zxid, |out| {
         if forgets {
             return Ok(());
         }
@@ -70,6 +70,21 @@ pub(crate) fn execute(
     }
     if !events.is_empty() {
         out.splice(start..start, events);
+    }
+    let frame_bytes = copied_bytes + ctx.shared.bytes();
+    context.stats.count_response(frame_bytes);
+    // An error has no body, so only the names of existing znodes become keys.
+    let reads_znode = matches!(
+        op,
+        Read::GetData | Read::Exists | Read::GetChildren | Read::GetChildren2 | Read::FilteredList
+    );
+    if reads_znode && frame_bytes > HEAD_BYTES {
+        let reads = &context.stats.metrics.read_per_namespace;
+        reads.record(
+            &mut state.namespace,
+            ops::leading_bytes(body),
+            frame_bytes - HEAD_BYTES,
+        );
     }
     state.output.end_response(start, ctx.shared) + ctx.work_meter.acl_bytes()
 }

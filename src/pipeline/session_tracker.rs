@@ -96,6 +96,11 @@ impl SessionTracker<'_> {
                 .output();
             client.outbox().watermark.ask(now);
             if client.is_idle_too_long(instant, idle_timeout) {
+                context
+                    .stats
+                    .metrics
+                    .sessionless_connections_expired
+                    .increment();
                 client.kill();
             } else if client.is_transfer_stalled(now) && input.is_contended() {
                 input.account().count_refusal();

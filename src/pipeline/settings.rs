@@ -91,6 +91,7 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
         reconfig_enabled: config.reconfig_enabled,
         unused_container_age_max: config.container.never_used_max,
         quota_warnings: Default::default(),
+        metrics: Default::default(),
         tree_limit: Default::default(),
         multi_read: MultiReadLimits {
             ops_max: config.multi_read.ops_max as usize,

@@ -1,7 +1,7 @@
 //! Request counters. Many threads update them, in batches; monitoring reads them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::metrics::recent_latency::RecentLatency;
@@ -22,57 +22,24 @@ pub struct Stats {
     pub expired: AtomicU64,
     /// Self-repairs of this data directory, including those of earlier processes.
     pub repairs: AtomicU64,
-    pub proposal_bytes: ProposalBytes,
+    /// Since this member began to lead.
+    pub proposal_bytes: Summary,
+    pub response_sizes: Summary,
     pub metrics: Arc<Metrics>,
     pub stages: Stages,
     pub recent_writes: RecentLatency,
     pub recent_syncs: RecentLatency,
 }
 
-/// Proposal sizes while leading; -1 before the first proposal. Corresponds to Java's `BufferStats`.
-pub struct ProposalBytes {
-    pub last: AtomicI64,
-    pub min: AtomicI64,
-    pub max: AtomicI64,
-}
-
-impl Default for ProposalBytes {
-    fn default() -> Self {
-        ProposalBytes {
-            last: AtomicI64::new(NOTHING_PROPOSED),
-            min: AtomicI64::new(NOTHING_PROPOSED),
-            max: AtomicI64::new(NOTHING_PROPOSED),
-        }
-    }
-}
-
-const NOTHING_PROPOSED: i64 = -1;
-
-impl ProposalBytes {
-    /// Not safe for concurrent callers: call only under the member's core lock.
-    pub fn proposed(&self, sizes: impl Iterator<Item = usize>) {
-        let mut min = self.min.load(Ordering::Relaxed);
-        let mut max = self.max.load(Ordering::Relaxed);
-        for size in sizes {
-            let size = size as i64;
-            if min == NOTHING_PROPOSED || size < min {
-                min = size;
-            }
-            max = max.max(size);
-            self.last.store(size, Ordering::Relaxed);
-        }
-        self.min.store(min, Ordering::Relaxed);
-        self.max.store(max, Ordering::Relaxed);
-    }
-
-    pub fn reset(&self) {
-        for size in [&self.last, &self.min, &self.max] {
-            size.store(NOTHING_PROPOSED, Ordering::Relaxed);
-        }
-    }
-}
-
 impl Stats {
+    /// Records the size of one response, given with its length prefix.
+    #[inline]
+    pub(crate) fn count_response(&self, frame_bytes: usize) {
+        let bytes = frame_bytes - jute::frame::HEADER_LEN;
+        self.response_sizes.record(bytes as i64);
+        self.metrics.response_bytes.add(bytes as u64);
+    }
+
     /// Records `count` responses, the slowest of which took `latency_ms`.
     pub fn answered(&self, count: u64, latency_ms: i64) {
         self.sent.add(count);
@@ -107,6 +74,7 @@ impl Stats {
         self.latency_ms.reset();
         self.auth_failed.store(0, Ordering::Relaxed);
         self.proposal_bytes.reset();
+        self.response_sizes.reset();
     }
 }
 

@@ -70,6 +70,7 @@ pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, StopRece
         reconfig_enabled: false,
         unused_container_age_max: None,
         quota_warnings: Default::default(),
+        metrics: Default::default(),
         tree_limit: Default::default(),
         multi_read: Default::default(),
         extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),

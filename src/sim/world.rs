@@ -170,6 +170,7 @@ impl World {
             reconfig_enabled: scenario.reconfigures,
             unused_container_age_max: None,
             quota_warnings: Default::default(),
+            metrics: Default::default(),
             tree_limit: Default::default(),
             multi_read: Default::default(),
             extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),

@@ -82,6 +82,7 @@ impl Server {
                 reconfig_enabled: true,
                 unused_container_age_max: None,
                 quota_warnings: Default::default(),
+                metrics: Default::default(),
                 multi_read: Default::default(),
                 extensions: keeper::Extensions::new(true, 1 << 20),
                 tree_limit: Default::default(),

@@ -195,8 +195,7 @@ pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
     let summary = status.summary(role);
     let latency_ms = stats.latency_ms.totals();
     let [data, log] = status.directory_sizes();
-    // Not recorded.
-    let response_sizes = sizes([-1; 3]);
+    let response_sizes = sizes(stats.response_sizes.last_min_max());
     let mut out = json!({
         "version": summary.version,
         "read_only": role == Some(Role::ReadOnly),

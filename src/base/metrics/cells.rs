@@ -49,6 +49,7 @@ struct SummaryCell {
     sum: AtomicU64,
     min: AtomicI64,
     max: AtomicI64,
+    last: AtomicI64,
 }
 
 impl Default for SummaryCell {
@@ -58,6 +59,7 @@ impl Default for SummaryCell {
             sum: AtomicU64::new(0),
             min: AtomicI64::new(i64::MAX),
             max: AtomicI64::new(i64::MIN),
+            last: AtomicI64::new(0),
         }
     }
 }
@@ -95,12 +97,29 @@ impl Summary {
         let cell = &self.cells[slot.index()];
         slot.add(&cell.count, count);
         slot.add(&cell.sum, sum.cast_unsigned());
+        cell.last.store(max, Relaxed);
         // The extremes rarely change, and a load is cheaper than an atomic read-modify-write.
         if min < cell.min.load(Relaxed) {
             cell.min.fetch_min(min, Relaxed);
         }
         if max > cell.max.load(Relaxed) {
             cell.max.fetch_max(max, Relaxed);
+        }
+    }
+
+    /// The last, the least and the greatest value, as in Java's `BufferStats`: -1 before the first. Threads share no
+    /// cell, so the last value is that of the busiest thread.
+    pub fn last_min_max(&self) -> [i64; 3] {
+        let Totals {
+            count, min, max, ..
+        } = self.totals();
+        match self
+            .cells
+            .iter()
+            .max_by_key(|cell| cell.count.load(Relaxed))
+        {
+            Some(busiest) if count > 0 => [busiest.last.load(Relaxed), min, max],
+            _ => [-1; 3],
         }
     }
 

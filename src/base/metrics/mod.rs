@@ -16,7 +16,7 @@ mod windows;
 
 pub use cells::{Counter, Summary, Totals};
 pub use histogram::{DetailedSummary, Recent};
-pub use sets::{CounterSet, DetailedSummarySet, SummarySet};
+pub use sets::{CounterSet, DetailedSummarySet, NamespaceCache, SummarySet, namespace};
 pub use stages::Stages;
 pub use windows::Windows;
 
@@ -313,7 +313,9 @@ mod tests {
             metrics.fsynctime.record(ms);
             metrics.readlatency.record(ms);
         }
-        metrics.write_per_namespace.record("app", 10);
+        metrics
+            .write_per_namespace
+            .record(&mut NamespaceCache::default(), b"/app/a", 4);
         metrics.quota_exceeded_error_per_namespace.increment("app");
         let found = samples(&metrics);
         for (name, value) in [

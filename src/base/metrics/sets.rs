@@ -15,6 +15,7 @@ use crate::prometheus::{Exposition, Kind};
 
 /// Clients can create keys, so the number of keys is capped. Further keys are not recorded.
 const KEYS_MAX: usize = 1000;
+const KEY_BYTES_MAX: usize = 255;
 /// Larger than any real ensemble. The cap is needed because anyone who can reach the quorum port can claim any id.
 const LEARNERS_MAX: usize = 255;
 
@@ -25,14 +26,17 @@ pub struct Keyed<T> {
 }
 
 impl<T: Default> Keyed<T> {
-    fn with(&self, key: &str, record: impl Fn(&T)) {
-        if let Some(value) = self.entries.read().get(key) {
-            return record(value);
+    /// `None` if the key is new, and exceeds a limit.
+    fn with<R>(&self, key: &str, read: impl FnOnce(&T) -> R) -> Option<R> {
+        let entries = self.entries.read();
+        if let Some(value) = entries.get(key) {
+            return Some(read(value));
         }
-        let mut entries = self.entries.write();
-        if entries.len() < KEYS_MAX || entries.contains_key(key) {
-            record(entries.entry(key.into()).or_default());
+        if entries.len() >= KEYS_MAX || key.len() > KEY_BYTES_MAX {
+            return None;
         }
+        drop(entries);
+        Some(read(self.entries.write().entry(key.into()).or_default()))
     }
 }
 
@@ -85,14 +89,34 @@ impl CounterSet {
 /// The summaries are behind pointers, so that growing the table does not move the cache-line-sized cells.
 pub type SummarySet = Keyed<Arc<Summary>>;
 
-impl SummarySet {
-    pub fn record(&self, key: &str, value: i64) {
-        self.record_many(key, value, value, value, 1);
-    }
+/// The name of a path's top-level znode. Empty for the root.
+pub fn namespace(path: &str) -> &str {
+    path.split('/').nth(1).unwrap_or_default()
+}
 
-    /// Like `Summary::record_many`. The key lookup dominates the cost, so callers should aggregate values first.
-    pub fn record_many(&self, key: &str, sum: i64, min: i64, max: i64, count: u64) {
-        self.with(key, |summary| summary.record_many(sum, min, max, count));
+/// The summary that a caller of one [`SummarySet`] has used last. Consecutive requests usually share a namespace, and
+/// then need neither the lock nor a lookup.
+#[derive(Default)]
+pub struct NamespaceCache {
+    namespace: String,
+    summary: Option<Arc<Summary>>,
+}
+
+impl SummarySet {
+    /// Records the length of the path plus `bytes`, under the path's namespace.
+    #[inline]
+    pub fn record(&self, cache: &mut NamespaceCache, path: &[u8], bytes: usize) {
+        let key = path.split(|byte| *byte == b'/').nth(1).unwrap_or_default();
+        if key != cache.namespace.as_bytes() {
+            let (Ok(key), 1..=KEY_BYTES_MAX) = (str::from_utf8(key), key.len()) else {
+                return;
+            };
+            key.clone_into(&mut cache.namespace);
+            cache.summary = self.with(key, Arc::clone);
+        }
+        if let Some(summary) = &cache.summary {
+            summary.record((path.len() + bytes) as i64);
+        }
     }
 
     pub(super) fn reset(&self) {

@@ -35,7 +35,8 @@ pub trait ChangeListener {
     /// Returns false if there are no watches, in which case changes need not be reported.
     fn is_watching(&self) -> bool;
     fn changed(&mut self, zxid: Zxid, change: Change<'_>);
-    /// The two TTL callbacks are invoked even if there are no watches.
+    /// A znode was created, set or deleted. This and the next two callbacks are invoked even if there are no watches.
+    fn written(&mut self, _path: &str, _data_bytes: usize) {}
     fn ttl_node_created(&mut self) {}
     fn ttl_node_deleted(&mut self) {}
 }
@@ -85,6 +86,7 @@ pub(super) struct Apply<'t, O: ChangeListener> {
 
 impl<O: ChangeListener> Apply<'_, O> {
     pub(super) fn created(&mut self, id: NodeId, path: &str) {
+        self.listener.written(path, self.tree.node(id).data_len());
         if !self.listener.is_watching() {
             return;
         }
@@ -102,6 +104,7 @@ impl<O: ChangeListener> Apply<'_, O> {
     }
 
     pub(super) fn data_changed(&mut self, id: NodeId, path: &str) {
+        self.listener.written(path, self.tree.node(id).data_len());
         if self.listener.is_watching() {
             let acl = self.tree.acl(self.tree.node(id));
             self.listener.changed(self.zxid, Change::Data { path, acl });
@@ -134,6 +137,7 @@ impl<O: ChangeListener> Apply<'_, O> {
     /// Removes a node without children.
     fn remove(&mut self, id: NodeId, path: &str) {
         let data_len = self.tree.node(id).data_len();
+        self.listener.written(path, 0);
         if let Kind::Ttl(_) = self.tree.kind(self.tree.node(id)) {
             self.listener.ttl_node_deleted();
         }

@@ -39,12 +39,14 @@ mod write;
 mod write_context;
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub use apply::{apply, leading_bytes, leading_path, path_of, rebuild_quota_index, recount_quotas};
 pub use apply_context::{Applied, Change, ChangeListener, Unwatched};
 use base::hashing::RandomState;
+use base::metrics::Metrics;
 use base::time::{AtomicTime, Wall, WallTime};
 pub use early::refusal as early_refusal;
 pub use forwarding::Forwarding;
@@ -53,6 +55,7 @@ use hashbrown::HashMap;
 pub use kinds::{Read, Route, Write, route};
 pub use multi::{any_path, only_deletes, parts};
 use proto::ErrorCode;
+pub use quota::quota_gauges;
 pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
 pub use read_context::{ReadContext, WatchTable};
 pub use shared_values::SharedValues;
@@ -80,6 +83,8 @@ pub struct Rules {
     /// Containers that never had a child are removed at this age.
     pub unused_container_age_max: Option<Duration>,
     pub quota_warnings: LogRateLimit,
+    /// Counts the writes that a quota refuses.
+    pub metrics: Arc<Metrics>,
     pub multi_read: read::MultiReadLimits,
     pub extensions: keeper::Extensions,
     pub tree_limit: TreeLimit,

@@ -1,6 +1,9 @@
 //! Tracks and enforces quotas. Limits and usage are stored in znodes that clients can read and write. Each server
 //! updates the usage deterministically when applying a change, without a separate transaction.
 
+use std::collections::BTreeMap;
+
+use base::metrics::namespace;
 use proto::ErrorCode;
 
 use super::write_context::WriteContext;
@@ -49,6 +52,45 @@ fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
     }
 }
 
+/// Java's gauges of quotas, each with its sum for every namespace. A hard limit hides the soft one.
+pub fn quota_gauges(tree: &Tree) -> BTreeMap<&'static str, BTreeMap<&str, i64>> {
+    /// Bounds the time for which a scrape holds the tree's lock.
+    const QUOTAS_MAX: usize = 10_000;
+    let limit = |hard: i64, soft| if hard >= 0 { hard } else { soft };
+    let mut gauges = BTreeMap::<_, BTreeMap<_, i64>>::new();
+    for path in tree.quotas.iter().take(QUOTAS_MAX) {
+        let Some((limits, usage)) = quota_of(tree, path) else {
+            continue;
+        };
+        for (name, value) in [
+            (
+                "quota_count_limit_per_namespace",
+                limit(limits.count_hard, limits.count),
+            ),
+            (
+                "quota_bytes_limit_per_namespace",
+                limit(limits.bytes_hard, limits.bytes),
+            ),
+            ("quota_count_usage_per_namespace", usage.count),
+            ("quota_bytes_usage_per_namespace", usage.bytes),
+        ] {
+            let sum = gauges
+                .entry(name)
+                .or_default()
+                .entry(namespace(path))
+                .or_default();
+            *sum = sum.saturating_add(value);
+        }
+    }
+    gauges
+}
+
+fn quota_of(tree: &Tree, path: &str) -> Option<(QuotaLimits, QuotaUsage)> {
+    let limits = QuotaLimits::parse(tree.get(&limits_path(path))?.data());
+    let usage = QuotaUsage::parse(tree.get(&stats_path(path))?.data());
+    Some((limits, usage))
+}
+
 /// Checks against the usage in the tree. Outstanding writes are not counted, so the limit may be slightly exceeded, as
 /// in Java.
 fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
@@ -58,16 +100,15 @@ fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(
     let Some(limited) = ctx.tree.quotas.deepest(path) else {
         return Ok(());
     };
-    let (Some(limits), Some(stats)) = (
-        ctx.tree.get(&limits_path(limited)),
-        ctx.tree.get(&stats_path(limited)),
-    ) else {
+    let Some((limits, usage)) = quota_of(ctx.tree, limited) else {
         return Ok(());
     };
-    let limits = QuotaLimits::parse(limits.data());
-    let usage = QuotaUsage::parse(stats.data());
     for exceeded in exceeds(usage, limits, count, bytes) {
         if exceeded.hard {
+            ctx.rules
+                .metrics
+                .quota_exceeded_error_per_namespace
+                .increment(namespace(path));
             return Err(ErrorCode::QUOTA_EXCEEDED);
         }
         ctx.rules.soft_quota_exceeded(limited, &exceeded, ctx.time);

@@ -91,7 +91,7 @@ impl CommitProcessor {
         if group.is_prepared {
             let stats = &self.context.stats;
             let sizes = group.txns.iter().map(|txn| txn.end - txn.start);
-            stats.proposal_bytes.proposed(sizes);
+            sizes.for_each(|size| stats.proposal_bytes.record(size as i64));
             stats.metrics.proposal_count.add(group.txns.len() as u64);
         }
         if let Some(member) = self.member.get() {

@@ -18,6 +18,7 @@ use base::client_log::ConnectionState;
 use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
+use base::metrics::NamespaceCache;
 use base::slow_log::Cause;
 use base::time::{AtomicTime, SessionTime, Sessions, WallTime};
 use datatree::auth::Id;
@@ -85,6 +86,8 @@ pub(crate) struct State {
     pub replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
+    /// For the metric `read_per_namespace`.
+    pub namespace: NamespaceCache,
     pub drain_class: DrainClass,
     pub ids: Arc<[Id]>,
     /// The SASL exchange in progress, waiting for the next token.
@@ -160,6 +163,7 @@ impl Client {
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
+            namespace: NamespaceCache::default(),
             drain_class: DrainClass::Movable,
             sasl: None,
             oversized: None,

@@ -5,24 +5,28 @@ use datatree::ops::put;
 use proto::ErrorCode;
 use proto::client::ReplyHeader;
 
-/// Appends a reply frame. If `body` returns an error code, the bytes that it wrote are discarded.
+/// The length and the header.
+pub(crate) const HEAD_BYTES: usize = 20;
+
+/// Appends a reply frame, and returns its size. If `body` returns an error code, the bytes that it wrote are discarded.
 pub(crate) fn put_reply(
     out: &mut Vec<u8>,
     xid: i32,
     zxid: Zxid,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), ErrorCode>,
-) {
+) -> usize {
     let start = out.len();
     let xid = xid.to_be_bytes();
     out.extend_from_slice(&[0, 0, 0, 0, xid[0], xid[1], xid[2], xid[3]]);
     out.extend_from_slice(&zxid.0.to_be_bytes());
     out.extend_from_slice(&[0; 4]);
     if let Err(code) = body(out) {
-        out.truncate(start + 20);
+        out.truncate(start + HEAD_BYTES);
         out[start + 16..].copy_from_slice(&code.0.to_be_bytes());
     }
     let len = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&len.to_be_bytes());
+    out.len() - start
 }
 
 /// The error of a reply frame.

@@ -160,6 +160,10 @@ impl FinalProcessor {
         chunk.dispatcher.end();
         chunk.metrics.flush();
         stats.sent.add(chunk.dispatcher.sent);
+        stats
+            .metrics
+            .watch_bytes
+            .add(chunk.dispatcher.sent_bytes as u64);
         output.bytes += chunk.dispatcher.output_bytes;
         (count, chunk.tree.last_zxid())
     }

@@ -87,9 +87,10 @@ impl FinalProcessor {
                 // This error is never sent to the client: the connection is closed instead.
                 let has_moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !has_moved {
-                    put_reply(state.out(), xid, header.zxid, |out| {
+                    let bytes = put_reply(state.out(), xid, header.zxid, |out| {
                         put_applied(out, applied).map_err(|code| refused_as.unwrap_or(code))
                     });
+                    self.context.stats.count_response(bytes);
                 }
                 if op == Write::CloseSession || has_moved {
                     state.finish();

@@ -11,7 +11,7 @@ use base::client_log::ConnectionState;
 use base::hashing::RandomState;
 use base::ids::{ConnId, Zxid};
 use base::locks::MutexGuard;
-use base::metrics::Metrics;
+use base::metrics::{Metrics, NamespaceCache};
 use datatree::auth::{self, Id, IndexedIds, Providers, perm};
 use datatree::ops::watches::put_event;
 use datatree::ops::{Change, ChangeListener, Rules};
@@ -32,6 +32,8 @@ pub(super) struct WatchDispatcher<'a> {
     /// Clients with new output, to be flushed after the batch.
     pub to_flush: &'a mut Vec<Arc<Client>>,
     pub sent: u64,
+    pub sent_bytes: usize,
+    namespace: NamespaceCache,
     /// Bytes of events and read responses added to output buffers.
     pub output_bytes: usize,
     readers: Readers<'a>,
@@ -122,6 +124,8 @@ impl<'a> WatchDispatcher<'a> {
             metrics,
             to_flush,
             sent: 0,
+            sent_bytes: 0,
+            namespace: NamespaceCache::default(),
             output_bytes: 0,
             readers: Readers {
                 providers: &rules.providers,
@@ -174,6 +178,7 @@ impl<'a> WatchDispatcher<'a> {
                     .tail()
                     .extend_from_slice(&self.frames);
                 self.sent += 1;
+                self.sent_bytes += self.frames.len();
                 self.output_bytes += self.frames.len();
             }
         }
@@ -255,6 +260,7 @@ impl<'a> WatchDispatcher<'a> {
         for (conn, selection) in selections {
             if let Some((client, mut state)) = lock_if_open(self.watchers, conn) {
                 self.sent += selection.events;
+                self.sent_bytes += selection.bytes;
                 let events = events.clone();
                 output(client, &mut state, self.to_flush)
                     .push_events(EventCursor { events, selection });
@@ -273,6 +279,7 @@ impl<'a> WatchDispatcher<'a> {
                     .tail()
                     .extend_from_slice(&self.frames);
                 self.sent += self.events;
+                self.sent_bytes += self.frames.len();
             }
         }
         self.watchers.recipients.clear();
@@ -336,6 +343,12 @@ fn output<'s>(
 }
 
 impl ChangeListener for WatchDispatcher<'_> {
+    fn written(&mut self, path: &str, data_bytes: usize) {
+        self.metrics
+            .write_per_namespace
+            .record(&mut self.namespace, path.as_bytes(), data_bytes);
+    }
+
     fn ttl_node_created(&mut self) {
         self.metrics.ttl_node_created_count.increment();
     }
