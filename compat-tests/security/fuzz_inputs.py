@@ -146,10 +146,6 @@ HTTP_STREAMS = [
     b"GET /dashboard/api/children?path=%2F&after=f&find=a HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: digest a:b\r\n\r\n",
     b"GET /dashboard/api/node?path=/f HTTP/1.1\r\nHost: localhost:1\r\n\r\n",
     b"GET /dashboard/api/transactions HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 1.2.3.4\r\n\r\n",
-    b"POST /dashboard/api/data?path=/f&version=-1 HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: digest a:b\r\nX-Ferrokeeper-Edit: 1\r\n"
-    b"Content-Length: 5\r\n\r\nhello",
-    b"POST /dashboard/api/acl?path=/g&version=0 HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: ip\r\nX-Ferrokeeper-Edit: 1\r\n"
-    b"Content-Length: 14\r\n\r\nworld:anyone:r",
     b"\x16\x03\x01\x00\x05hello",
 ]
 HTTP_WORDS = [

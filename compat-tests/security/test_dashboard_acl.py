@@ -1,4 +1,4 @@
-"""Access control of the HTTP endpoints that only Ferrokeeper has: dashboard, its edits, probes; and the metrics port."""
+"""Access control of the HTTP endpoints that only Ferrokeeper has: the dashboard, the probes and the metrics port."""
 
 import contextlib
 import http.client
@@ -7,13 +7,10 @@ import json
 import pytest
 
 from harness.ports import free_port
-from harness.session import PERSISTENT
 from harness.waiting import PATIENCE, eventually
-from harness.wire import text
 from security import calls
 from security.admin import (
     AS_ALICE,
-    AS_BOB,
     AS_SUPERUSER,
     IDENTITIES,
     METHODS_BUT_GET,
@@ -23,8 +20,8 @@ from security.admin import (
     get,
     set_root_acl,
 )
-from security.calls import ADMIN, ALICE, ALL, NOBODY, OPEN, PERMISSIONS, READ, WRITE, acl, digest_of, superuser
-from security.servers import start_members, start_sole_member, start_standalone
+from security.calls import ALL, NOBODY, PERMISSIONS, READ, superuser
+from security.servers import start_standalone
 
 PROBES = ["/live", "/ready"]
 # These respond to GET without credentials.
@@ -46,9 +43,6 @@ ENDPOINTS = [
         )
     ),
 ]
-# What an edit changes, and the permission that it needs.
-EDITS = {"data": WRITE, "acl": ADMIN}
-EDITS_ENABLED = {"admin.dashboard.edit": "true"}
 
 
 @pytest.fixture
@@ -56,25 +50,10 @@ def server(sandbox):
     return start_standalone(sandbox, kind="ferrokeeper")
 
 
-@pytest.fixture(params=[start_standalone, start_sole_member], ids=["standalone", "member"])
-def editable(request, sandbox):
-    return request.param(sandbox, EDITS_ENABLED, "ferrokeeper")
-
-
 def api(server, query, authorization=None):
     response = get(server, f"/dashboard/api/{query}", authorization)
     assert response.status == 200, (query, authorization)
     return response.json()
-
-
-def edit(server, what, path, body, authorization=AS_SUPERUSER, version=-1, headers=None):
-    """Sends an edit as the dashboard does. The value None in `headers` removes a header."""
-    headers = authorized(authorization) | {"X-Ferrokeeper-Edit": "1"} | (headers or {})
-    headers = {name: value for name, value in headers.items() if value is not None}
-    return server.http("POST", f"/dashboard/api/{what}?path={path}&version={version}", body, headers)
-
-
-# -- reading --
 
 
 def test_endpoints_need_no_credentials(server):
@@ -184,114 +163,3 @@ def test_metrics_port_is_public_and_serves_only_metrics(sandbox):
     ):
         assert status("GET", path) == 404, path
     assert get(server, "/metrics").status == 404
-
-
-# -- edits --
-
-
-def test_edits_are_disabled_by_default(server):
-    for what in EDITS:
-        assert edit(server, what, "/", b"world:anyone:r").status == 403
-    assert api(server, "overview")["edits"] is False
-
-
-def test_edit_needs_permission_on_the_znode(editable):
-    root = superuser(editable.port)
-    for what, needed in EDITS.items():
-        body = b"changed" if what == "data" else b"world:anyone:cdrwa"
-        for identity, authorization, grant in IDENTITIES:
-            for permissions, allowed in ((needed, True), (ALL, True), (ALL & ~needed, False), (0, False)):
-                path = f"/{what}-{identity}-{permissions}"
-                root.do("create", calls.create(path, grant(permissions), data=b"before"))
-                assert edit(editable, what, path, body, authorization).status == (200 if allowed else 403), path
-                stat = root.do("exists", calls.watched(path)).stat()
-                assert (stat.version if what == "data" else stat.aversion) == int(allowed), path
-        root.do("create", calls.create(f"/{what}", NOBODY, data=b"before"))
-        for authorization, status in {
-            AS_ALICE: 403,
-            "ip": 403,
-            None: 401,
-            "nonsense x": 401,
-            AS_SUPERUSER: 200,
-        }.items():
-            assert edit(editable, what, f"/{what}", body, authorization).status == status, (what, authorization)
-    # The peer may be a proxy, so its address counts only for a request that asks for the scheme `ip`.
-    root.do("create", calls.create("/by-address", acl((ALL, "ip", "127.0.0.1"))))
-    assert edit(editable, "data", "/by-address", b"x", AS_ALICE).status == 403
-    assert edit(editable, "data", "/by-address", b"x", "ip").status == 200
-
-
-def test_cross_site_edit_is_refused(editable):
-    """A foreign page cannot set the custom header, and cannot forge Origin or Host."""
-    root = superuser(editable.port)
-    root.do("create", calls.create("/page", acl((ALL, "ip", "127.0.0.1")), data=b"before"))
-    own = f"127.0.0.1:{editable.admin_port}"
-    for headers in (
-        {"X-Ferrokeeper-Edit": None},
-        {"Origin": "http://page.example"},
-        {"Origin": "null"},
-        {"Origin": ""},
-        {"Origin": f"http://{own}.page.example"},
-        {"Host": "page.example"},
-        {"Host": "page.example", "Origin": "http://page.example"},
-    ):
-        assert edit(editable, "data", "/page", b"x", "ip", headers=headers).status == 403, headers
-    assert root.do("exists", calls.watched("/page")).stat().version == 0
-    for headers in (
-        {},
-        {"Host": own, "Origin": f"http://{own}"},
-        {"Host": "localhost:1", "Origin": "http://localhost:1"},
-    ):
-        assert edit(editable, "data", "/page", b"x", "ip", headers=headers).status == 200, headers
-
-    headers = {"Origin": "http://page.example", "Access-Control-Request-Method": "POST"}
-    preflight = editable.http("OPTIONS", "/dashboard/api/data", None, headers)
-    assert preflight.status == 405
-    assert not [name for name in preflight.headers if name.lower().startswith("access-control")]
-    headers = {"Authorization": "ip", "X-Ferrokeeper-Edit": "1"}
-    for method in ("GET", "PUT", "DELETE", "PATCH"):
-        for what in EDITS:
-            assert editable.http(method, f"/dashboard/api/{what}?path=/page&version=-1", b"", headers).status == 405
-
-
-def test_edit_behaves_like_a_client_request(editable):
-    root = superuser(editable.port)
-    root.do("create", calls.create("/n", OPEN, data=b"before"))
-    root.do("addWatch", calls.numbered("/n", PERSISTENT))
-    for body in (b"", b"x", bytes(range(256)), b"y" * 500_000):
-        assert edit(editable, "data", "/n", body).status == 200
-        assert root.do("getData", calls.watched("/n")).blob() == body
-    assert len(root.take_events()) == 4
-    version = root.do("exists", calls.watched("/n")).stat().version
-    assert edit(editable, "data", "/n", b"stale", version=version - 1).status == 409
-    assert edit(editable, "data", "/n", b"current", version=version).status == 200
-    for path, status in (("/missing", 404), ("", 400), ("n", 400), ("/n/", 400)):
-        assert edit(editable, "data", path, b"x").status == status, path
-    assert edit(editable, "data", "/n", b"x", version="").status == 400
-    for invalid in (b"", b"world:anyone", b"world:nobody:r", b"digest:a:b:q", b"\xff"):
-        assert edit(editable, "acl", "/n", invalid).status == 400, invalid
-    assert edit(editable, "acl", "/n", b"digest:a:b:r,ip:10.0.0.0/8:cdrwa").status == 200
-    assert edit(editable, "data", "/n", b"z" * 1_100_000).status == 413
-    connections = lambda: get(editable, "/commands/connections").json()["connections"]
-    eventually("the sessions of the edits to close", lambda: len(connections()) <= 1)
-
-
-def test_edit_works_on_leader_and_followers(sandbox):
-    members = start_members(sandbox, 3, EDITS_ENABLED, "ferrokeeper")
-    states = {get(member, "/commands/srvr").json()["server_stats"]["server_state"] for member in members}
-    assert states == {"leader", "follower"}
-    root = superuser(members[0].port)
-    for member in members:
-        path = f"/via{member.sid}"
-        root.do("create", calls.create(path, acl((WRITE, "digest", digest_of(ALICE))), data=b"before"))
-        local = superuser(member.port)
-        local.do("sync", text(path))
-        for authorization, version, status in ((AS_BOB, -1, 403), (AS_ALICE, 5, 409), (AS_ALICE, 0, 200)):
-            response = edit(member, "data", path, b"after", authorization, version)
-            assert response.status == status, (path, response.body)
-        assert response.json()["error"] is None
-        assert local.do("getData", calls.watched(path)).blob() == b"after"
-        overview = api(member, "overview")["members"]
-        assert [entry["id"] for entry in overview] == [1, 2, 3]
-        assert overview[member.sid - 1]["self"]
-        assert overview[member.sid - 1]["zxid"].startswith("0x")

@@ -156,7 +156,6 @@ def fuzz_standalone(sandbox, subtests):
             "maxSessionTimeout": 2000,
             "enforceQuota": "true",
             "admin.idleTimeout": 2000,
-            "admin.dashboard.edit": "true",
         }
         flags = [jaas.flag(sandbox.path, Server=jaas.digest(user_bob="secret"))]
         server = start_standalone(sandbox, settings | SASL_PROVIDER | (more_settings or {}), "ferrokeeper", flags=flags)

@@ -351,8 +351,6 @@ pub struct Admin {
     pub users: Option<Tls>,
     pub snapshot_enabled: bool,
     pub restore_enabled: bool,
-    /// Dashboard users can modify znodes, subject to ACLs.
-    pub dashboard_edits: bool,
     /// Host names that requests may use in addition to this server's known names.
     pub allowed_hosts: Vec<String>,
     /// At most one snapshot and one restore are allowed per interval.

@@ -78,11 +78,8 @@ def test_data_needs_a_certificate_if_the_only_client_port_does(start_server, pki
         "clientPortAddress": None,
         "secureClientPort": free_port(),
         "secureClientPortAddress": "127.0.0.1",
-        "admin.dashboard.edit": "true",
     }
     server = start_server(settings, "ferrokeeper", admin=True)
-    headers = {"Authorization": "digest some:body", "X-Ferrokeeper-Edit": "1"}
+    headers = {"Authorization": "digest some:body"}
     assert get(server, "/dashboard/api/node?path=/", headers).json()["denied"]
     assert get(server, "/commands/snapshot", headers).status == 403
-    for field in ("data", "acl"):
-        assert server.http("POST", f"/dashboard/api/{field}?path=/&version=0", b"world:anyone:r", headers).status == 403

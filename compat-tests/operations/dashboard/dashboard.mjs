@@ -189,24 +189,6 @@ const scenarios = {
       await page.waitForFunction(() => document.querySelector("#node pre")?.textContent === "nobody may see this");
       assert.match(await text("#node"), /digest:root:…:cdrwa/);
     },
-    async "an authorized user can edit data and ACLs"() {
-      await visit("/edited");
-      await page.waitForFunction(() => document.querySelector("#node pre")?.textContent === "before");
-      await page.locator("#edit-data").fill("after\n<b>it</b>");
-      await page.getByRole("button", { name: "Save data" }).click();
-      await page.waitForFunction(() => document.querySelector("#node pre")?.textContent === "after\n<b>it</b>");
-      await page.waitForFunction(() => document.querySelector("#note-data")?.textContent === "saved");
-      // A write with a stale version is refused.
-      const late = await page.evaluate(() => ask("data", { path: "/edited", version: 0 }, "late").then(() => "taken", (e) => e.message));
-      assert.match(late, /BAD_VERSION/);
-      const refusals = pageErrors.splice(0);
-      assert.ok(refusals.every((text) => text.includes("409")), refusals.join());
-      await shot("edit");
-      await page.locator("#edit-acl").fill("world:anyone:r");
-      await page.getByRole("button", { name: "Save ACL" }).click();
-      await page.waitForFunction(() => document.querySelector("#node")?.textContent.includes("world:anyone:r") && !document.querySelector("#edit-acl"));
-      assert.equal(await page.locator("#edit-data").count(), 0);
-    },
     async "hot paths are listed with their rates"() {
       await tab("Hot paths");
       await page.waitForFunction(() => Number(document.querySelector("#hot tbody tr td:nth-child(4)")?.textContent.replace(",", "")) > 0);

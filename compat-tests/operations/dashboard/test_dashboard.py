@@ -72,7 +72,6 @@ def create_tree(session):
     session.ensure("/app/json", b'{"id":12345678901234567890, "hosts":["a, b"],"none":{ }}')
     session.ensure("/binary", bytes(range(256)))
     session.ensure("/secret", b"nobody may see this")
-    session.ensure("/edited", b"before")
     session.ensure("/many")
     shuffled = [f"/many/child-{number * 7919 % CHILDREN:05d}" for number in range(CHILDREN)]
     for start in range(0, CHILDREN, 1000):
@@ -84,7 +83,7 @@ def create_tree(session):
 
 
 def test_standalone(start_server, browse):
-    settings = {"maxSessionTimeout": HOUR_MS, "admin.dashboard.edit": "true"}
+    settings = {"maxSessionTimeout": HOUR_MS}
     server = start_server(settings, "ferrokeeper", admin=True, start=False)
     server.set_disk_faults()
     server.start()

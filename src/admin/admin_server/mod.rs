@@ -7,7 +7,6 @@ mod auth;
 mod dashboard;
 mod host;
 mod limiter;
-mod local_client;
 mod response;
 mod shed;
 #[cfg(test)]
@@ -140,7 +139,7 @@ impl AdminServer {
             tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
             return json(StatusCode::FORBIDDEN, &response::error(OTHER_NAME));
         }
-        if let Some(response) = self.dashboard.respond(request, body).await {
+        if let Some(response) = self.dashboard.respond(request).await {
             return response;
         }
         let command_url = &*self.status.config.admin.command_url;

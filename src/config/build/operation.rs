@@ -126,7 +126,6 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         users,
         snapshot_enabled: r.boolean("admin.snapshot.enabled", true),
         restore_enabled: r.boolean("admin.restore.enabled", true),
-        dashboard_edits: r.boolean("admin.dashboard.edit", false),
         allowed_hosts: r.nonempty("admin.allowedHosts").map_or(Vec::new(), |list| {
             list.split(',').map(|name| name.trim().to_owned()).collect()
         }),

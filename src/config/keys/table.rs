@@ -323,7 +323,6 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("admin.snapshot.enabled"),
         prop("admin.restore.enabled"),
         prop("admin.rateLimiterIntervalInMS"),
-        prop("admin.dashboard.edit"),
         prop("admin.allowedHosts"),
     ]),
     ("Metrics", &[

@@ -248,7 +248,6 @@ fn contract_covers_the_key_table() {
             "secureClientPortAddress",
             "ssl.ocsp",
             "ssl.quorum.ocsp",
-            "admin.dashboard.edit",
             "admin.allowedHosts",
         ]
     );

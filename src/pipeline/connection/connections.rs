@@ -61,23 +61,12 @@ impl Connections {
         outbox: Arc<Outbox>,
     ) -> Arc<Client> {
         let ids = std::iter::once(Providers::initial_id(remote.ip())).chain(proved);
-        self.add_as(remote, ids.collect(), sink, outbox)
-    }
-
-    /// Adds a connection with exactly these identities.
-    pub fn add_as(
-        &self,
-        remote: SocketAddr,
-        ids: Arc<[Id]>,
-        sink: Box<dyn Sink>,
-        outbox: Arc<Outbox>,
-    ) -> Arc<Client> {
         let mut watchers = self.watchers.lock();
         let id = watchers.new_id();
         let client = Arc::new(Client::new(
             id,
             remote,
-            ids,
+            ids.collect(),
             sink,
             outbox,
             self.gate.clone(),

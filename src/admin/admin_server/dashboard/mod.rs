@@ -1,12 +1,11 @@
 //! The dashboard's HTTP API. Data, children and ACLs are shown only to identities that may read them, according to the
-//! request's `Authorization` header; without one, the permissions of `world:anyone` apply. For writes see `edit`,
-//! and for the views of all members `relay`.
+//! request's `Authorization` header; without one, the permissions of `world:anyone` apply. It changes nothing.
+//! For the views of all members see `relay`.
 //!
 //! Every response is bounded, and locks the tree no longer than a batch of requests does. The page itself is compiled
 //! in from `dashboard/page`. Java has no dashboard.
 
 mod children;
-mod edit;
 mod history;
 mod members;
 pub(crate) mod relay;
@@ -21,10 +20,9 @@ use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use datatree::auth::{AclEntry, perm};
-use edit::Field;
 use history::History;
 use jute::Text;
-use net::http::{Body, Method, Request, Response, StatusCode};
+use net::http::{Method, Request, Response, StatusCode};
 use proto::txn::TxnHeader;
 use relay::RelayedMembers;
 use serde::Serialize;
@@ -62,7 +60,7 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const DATA_BYTES_MAX: usize = 64 << 10;
-/// A longer ACL is shown truncated and cannot be edited. An ACL can be megabytes long.
+/// A longer ACL is shown truncated. An ACL can be megabytes long.
 const ACL_BYTES_MAX: usize = 64 << 10;
 const TXNS_MAX: i64 = 100;
 /// Longer paths are truncated. A path can be as long as a request.
@@ -110,21 +108,10 @@ impl Dashboard {
     }
 
     /// Returns `None` if the request is not for the dashboard.
-    pub(crate) async fn respond(
-        self: &Arc<Self>,
-        request: &Request,
-        body: &mut Body<'_>,
-    ) -> Option<Response> {
-        let path = request.head.path.strip_prefix("/dashboard/api/");
-        match (&request.head.method, path.and_then(Field::parse)) {
-            (&Method::POST, Some(field)) => Some(self.edit(field, request, body).await),
-            (_, Some(_)) => Some(Response::not_allowed("POST")),
-            (&Method::GET | &Method::HEAD, None) => self.show(request).await,
-            _ => None,
+    pub(crate) async fn respond(self: &Arc<Self>, request: &Request) -> Option<Response> {
+        if !matches!(request.head.method, Method::GET | Method::HEAD) {
+            return None;
         }
-    }
-
-    async fn show(self: &Arc<Self>, request: &Request) -> Option<Response> {
         let rest = match &*request.head.path {
             "/" | "/dashboard" | "/dashboard/" => {
                 let page = Response::new(StatusCode::OK, HTML, PAGE);
@@ -190,18 +177,6 @@ impl Dashboard {
         let listed = children::children(asked, pool, request.remote.ip()).await;
         Ok(listed.unwrap_or_else(|_| error("cannot list the children")))
     }
-
-    async fn edit(&self, field: Field, request: &Request, body: &mut Body<'_>) -> Response {
-        match edit::edit(&self.status, field, request, body).await {
-            Ok(()) => json(StatusCode::OK, &json!({ "error": null })),
-            Err(edit::Refused(status, why)) => {
-                let remote = request.remote;
-                let path = &request.head.path;
-                tracing::warn!(%remote, "a change by {path} is refused: {why}");
-                json(status, &error(&why))
-            }
-        }
-    }
 }
 
 fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
@@ -245,7 +220,6 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         out["checkpoint_zxid"] = json!(checkpoint.zxid.to_string());
         out["checkpoint_unix_s"] = json!(checkpoint.time.as_secs());
     }
-    out["edits"] = json!(status.config.admin.dashboard_edits);
     out["alarms"] = json!(alarms(asked));
     if let Some((free, total)) = report.process.disk_space() {
         out["disk_free"] = json!(free);
@@ -367,7 +341,6 @@ fn node(asked: &ViewRequest) -> Value {
     if !asked.may_read(&tree, node) {
         return json!({ "path": wanted, "denied": true });
     }
-    let providers = &asked.status.pipeline.rules().providers;
     let stat = tree.stat(node);
     // Ids are strings, because JavaScript numbers would lose precision.
     let stat = json!({
@@ -396,13 +369,6 @@ fn node(asked: &ViewRequest) -> Value {
     });
     let more = (!left_out.is_empty()).then(|| format!("… {} more", left_out.len()));
     out["acl"] = json!(list.chain(more).collect::<Vec<_>>());
-    if left_out.is_empty() && providers.check(tree.acl(node), perm::ADMIN, &asked.ids) {
-        // The complete ACL, as returned by getACL to users with the ADMIN permission.
-        let whole = tree.acl(node).iter();
-        let whole = whole.map(|e| format!("{}:{}:{}", e.scheme, e.id, perm::letters(e.perms)));
-        out["acl_text"] = json!(whole.collect::<Vec<_>>().join(","));
-    }
-    out["writable"] = json!(providers.check(tree.acl(node), perm::WRITE, &asked.ids));
     match node.data().map(beginning).transpose() {
         Ok(text) => out["data"] = json!(text),
         Err(bytes) => out["base64"] = json!(BASE64_STANDARD.encode(bytes)),

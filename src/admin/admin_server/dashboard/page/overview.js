@@ -63,7 +63,6 @@ function mark(tone) {
 }
 
 function overview(o) {
-  edits = o.edits;
   clockOffset = o.unix_ms - Date.now();
   const self = o.members && o.members.find(m => m.self), isWhole = !o.verdict || o.verdict.health === "healthy";
   const isWell = o.serving && o.state !== "read-only" && isWhole && !o.alarms.length;

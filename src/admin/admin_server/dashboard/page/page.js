@@ -71,13 +71,11 @@ const refusal = error => error.includes("all permissions") ? "Shown to users wit
 // The user and password that requests carry; `null` is anonymous.
 let credential = null;
 
-// A request with a body is an edit.
-async function ask(what, args, body) {
+async function ask(what, args) {
   const base = location.pathname.startsWith("/dashboard") ? "/" : "";
   const headers = credential ? { Authorization: "digest " + credential } : {};
-  if (body !== undefined) headers["X-Ferrokeeper-Edit"] = "1";
   const url = base + "dashboard/api/" + what + "?" + new URLSearchParams(args || {});
-  const answer = await fetch(url, { headers, cache: "no-store", signal: AbortSignal.timeout(what === "overview" ? 10e3 : 120e3), method: body === undefined ? "GET" : "POST", body });
+  const answer = await fetch(url, { headers, cache: "no-store", signal: AbortSignal.timeout(what === "overview" ? 10e3 : 120e3) });
   const json = await answer.json();
   if (!answer.ok) throw new Error(json.error || answer.status);
   return json;

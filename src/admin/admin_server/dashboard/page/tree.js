@@ -1,5 +1,5 @@
 // The path that is shown, and the children of it that are loaded.
-let path = "/", next = null, edits = false;
+let path = "/", next = null;
 // The size of the subtree at `path`.
 let subtree = null;
 
@@ -79,7 +79,6 @@ function node(n) {
     el("p", { className: "dim", id: "kind", textContent: `${kind}, ${bytes(s.data_length)}${part}` }),
     el("pre", { textContent: data, className: kind, hidden: !data }),
     el("dl", {}, ...rows.flatMap(([name, value]) => [el("dt", { textContent: name }), el("dd", { textContent: value })])),
-    ...editors(n),
   ];
 }
 
@@ -114,34 +113,6 @@ function indented(json) {
     if ("}]".includes(token)) { depth--; return line() + token; }
     return token === "," ? token + line() : ": ";
   });
-}
-
-function editor(of, what, label, text, version) {
-  const input = el("textarea", { id: "edit-" + what, value: text, rows: 4, spellcheck: false });
-  const note = el("span", { className: "dim", id: "note-" + what });
-  const save = el("button", { className: "act", textContent: "Save " + label });
-  const form = el("form", {}, el("h2", { textContent: "Change " + label }), input, el("div", { className: "row" }, save, note));
-  form.onsubmit = async event => {
-    event.preventDefault();
-    try {
-      await ask(what, { path: of, version }, input.value);
-      await go(of);
-      $("note-" + what).textContent = "saved";
-    } catch (e) {
-      note.textContent = e.message;
-    }
-  };
-  return form;
-}
-function editors(n) {
-  if (!credential || !edits) return [];
-  const all = [];
-  // A field for text turns ends of lines into its own.
-  if (n.writable && n.base64 === undefined && n.stat.data_length <= 65536 && !/\r/.test(n.data)) {
-    all.push(editor(n.path, "data", "data", n.data || "", n.stat.version));
-  }
-  if (n.acl_text !== undefined) all.push(editor(n.path, "acl", "ACL", n.acl_text, n.stat.aversion));
-  return all;
 }
 
 $("kids").onscroll = fill;
