@@ -1,7 +1,7 @@
 //! Builds each command's response, with the fields in Java's order. `json!` copies its values, so long lists are moved
 //! into their objects instead.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::{SessionId, Zxid};
@@ -300,17 +300,35 @@ fn grouped(
     }))
 }
 
+/// The fields of Java's `MultipleAddresses` for one port of this server. Its own addresses all count as reachable.
+fn multiple_addresses(addresses: &[PeerAddress], port: fn(&PeerAddress) -> u16) -> Value {
+    let hosts: Vec<_> = addresses.iter().map(|at| &at.host).collect();
+    let ports: BTreeSet<_> = addresses.iter().map(port).collect();
+    let wildcards: Vec<_> = ports.iter().map(|port| format!("0.0.0.0:{port}")).collect();
+    let all: Vec<_> = (addresses.iter())
+        .map(|at| format!("{}:{}", at.host, port(at)))
+        .collect();
+    json!({
+        "empty": all.is_empty(),
+        "one": all.first(),
+        "all_addresses": all,
+        "all_host_strings": hosts,
+        "all_ports": ports,
+        "wildcard_addresses": wildcards,
+        "reachable_address": all.first(),
+        "reachable_or_one": all.first(),
+        "all_reachable_addresses": all,
+        "all_reachable_addresses_or_all": all,
+    })
+}
+
 pub(super) fn zab_state(status: &Status, _: &Arguments) -> Value {
     let Some(peer) = status.peer() else {
         return json!({ "voting": false, "zabstate": "" });
     };
     let id = status.server_id();
     let own = peer.membership.servers.get(&id);
-    // Java serializes all fields of an address object; only host and port are informative.
-    let address = |port: fn(&PeerAddress) -> u16| match own.and_then(|own| own.addresses.first()) {
-        Some(at) => format!("{}:{}", at.host, port(at)),
-        None => ":0".to_owned(),
-    };
+    let addresses = own.map_or(&[][..], |own| &own.addresses);
     let client = own.and_then(|own| own.client.as_ref());
     let client =
         client.map(|at| format!("{}:{}", at.host.as_deref().unwrap_or("0.0.0.0"), at.port));
@@ -318,8 +336,8 @@ pub(super) fn zab_state(status: &Status, _: &Arguments) -> Value {
     json!({
         "myid": id,
         "is_leader": peer.leader == Some(id) && peer.epoch.is_some(),
-        "quorum_address": address(|at| at.quorum_port),
-        "election_address": address(|at| at.election_port),
+        "quorum_address": multiple_addresses(addresses, |at| at.quorum_port),
+        "election_address": multiple_addresses(addresses, |at| at.election_port),
         "client_address": client,
         "voting": peer.membership.is_voter(id),
         "last_zxid": zxid.to_string(),
