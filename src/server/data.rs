@@ -36,8 +36,10 @@ pub(crate) fn load(
     crate::footprint::avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config);
     let (store, mut tree) = open_store(config, &storage)?;
-    // The removal is not logged. Without a snapshot, a replay would skip a later create of the same path.
+    // The removal is not logged. Without a snapshot, a replay would skip a later create of the same path. A snapshot
+    // of a tree that is ahead of its log would lack znodes.
     if remove_orphans(&mut tree)
+        && tree.exact_from() <= tree.applied_zxid()
         && let Err(e) = store.files.stage(&tree).and_then(Install::add)
     {
         tracing::warn!("version-2 keeps those nodes until the next snapshot: {e}");
@@ -90,8 +92,9 @@ fn loss_at_start(opened: Opened) -> Option<String> {
         )
     });
     Some(format!(
-        "version-2 was replaced by older files, cut, or is not mounted: this server had reached zxid {reached} or more. \
-         If you did not mean to go back, stop the server, and put the newer files back{from_state}"
+        "version-2 was replaced by older files, or cut: this server had reached zxid {reached} or more. \
+         If you did not mean to go back, stop all servers that were set back, and on each replace the files written since \
+         this start with the newer ones{from_state}"
     ))
 }
 

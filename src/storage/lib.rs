@@ -193,7 +193,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let layout = Layout::of(config);
     if config.data_log_dir.join(INITIALIZE).exists()
         && !layout::has_files(config)
-        && is_any_there(config)
+        && (is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO))
     {
         quarantine::move_all(
             config,
@@ -218,7 +218,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         ran_out_of_space: view.log.budget().ran_out_of_space(),
         rolled_back_from: view.rolled_back_from,
         newer_state: view.newer_state,
-        may_have_cut_writes: view.ends.iter().any(|end| end.may_be_damage),
+        may_have_cut_writes: view.may_cut_writes(),
     };
 
     let failed = |e| StorageError::io("preparing the files", &config.data_dir, e);
@@ -302,13 +302,15 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
             quarantine::keep(&view.config, Reason::RolledBack, &why)?;
         }
     }
-    if view.rolled_back_from.is_some() || !view.epochs.has_record() {
-        let has_had_data = last > Zxid::ZERO || view.rolled_back_from.is_some();
+    let may_lack_writes = view.rolled_back_from.is_some() || view.may_cut_writes();
+    if may_lack_writes || !view.epochs.has_record() {
+        let has_had_data = last > Zxid::ZERO || may_lack_writes;
         view.epochs.set_record(MemberRecord {
             is_imported: has_had_data && view.config.replay == Replay::None,
             ..MemberRecord::default()
         })?;
     }
+    // The commit mark belongs to other files.
     if view.has_new_snapshot || view.epochs.has_java_run() {
         view.epochs.forget_committed()?;
     }

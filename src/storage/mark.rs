@@ -66,10 +66,10 @@ impl AckMark {
     }
 }
 
-/// Sets the snapshot mark. If the write is lost, the next start only takes longer.
+/// Sets the snapshot mark. If that fails, the next start takes the snapshot for an operator's, and loads `version-2`.
 pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
     let checksum = java::snapshot_checksum(snapshot).unwrap_or_default();
-    let _ = write_hint(&dir.own.join(SNAPSHOT_MARK), checksum as i64);
+    let _ = atomic_file::replace(&dir.own.join(SNAPSHOT_MARK), &encode([checksum as i64]));
 }
 
 /// Whether the snapshot mark names this snapshot.

@@ -60,7 +60,7 @@ pub(crate) struct End {
     pub path: PathBuf,
     pub offset: u64,
     pub tail: Tail,
-    /// The tail looks torn, but no ack mark proves that none of it was acknowledged.
+    /// The tail is unreadable, and may have been acknowledged.
     pub may_be_damage: bool,
 }
 
@@ -118,21 +118,25 @@ impl View {
             origin,
         };
         view.find_rollback(marker, acknowledged)?;
-        view.check_nothing_is_missing()?;
+        view.check_nothing_is_missing(acknowledged)?;
         Ok(view)
     }
 
-    fn check_nothing_is_missing(&self) -> Result<(), StorageError> {
-        // Java would start empty.
-        if self.rolled_back_from.is_some() && self.log.last_zxid() == Zxid::ZERO {
-            let dir = Layout::of(&self.config).log.files;
-            return Err(StorageError::damaged(
-                "the log",
-                &dir,
-                "its files are missing",
-            ));
-        }
+    fn check_nothing_is_missing(&self, acknowledged: Option<Zxid>) -> Result<(), StorageError> {
+        let layout = Layout::of(&self.config);
         let snapshots = java::all_snapshots(&self.config.data_dir)?;
+        let would_start_empty =
+            self.rolled_back_from.is_some() && self.log.last_zxid() == Zxid::ZERO;
+        // A restore leaves the ack mark, and a volume that is not mounted does not.
+        let is_unmounted = self.ends.is_empty()
+            && !snapshots.is_empty()
+            && acknowledged.is_none()
+            && self.config.data_dir != self.config.data_log_dir
+            && (layout.was_used() || !layout.log.files.is_dir());
+        if would_start_empty || is_unmounted {
+            let why = "its files are missing";
+            return Err(StorageError::damaged("the log", &layout.log.files, why));
+        }
         // Such a snapshot may have come from a leader, in place of a part of the log.
         for (zxid, path) in snapshots
             .iter()
@@ -162,18 +166,14 @@ impl View {
         let is_truncated = self.config.replay == Replay::None
             && self.epochs.has_java_run()
             && self.ends.first().is_some_and(|end| end.tail == Tail::Cut);
-        let last = self.log.last_zxid();
-        // A dataLogDir that is not mounted lacks the ack mark too.
-        let is_log_dir_lost = self.ends.is_empty()
-            && self.config.data_dir != self.config.data_log_dir
-            && layout::has_files(&self.config)
-            && Layout::of(&self.config).was_used();
-        let lost = match acknowledged {
-            Some(mark) => (mark > last && !is_truncated).then_some(mark),
-            None => is_log_dir_lost.then(|| self.committed()),
-        };
+        let lost = acknowledged.filter(|mark| *mark > self.log.last_zxid() && !is_truncated);
         self.rolled_back_from = self.newer_state.max(lost);
         Ok(())
+    }
+
+    /// See [`End::may_be_damage`].
+    pub(crate) fn may_cut_writes(&self) -> bool {
+        self.ends.iter().any(|end| end.may_be_damage)
     }
 
     /// The zxid of the state or the snapshot that the tree comes from.
@@ -280,11 +280,18 @@ fn check_ends(
     let mut ends = Vec::new();
     for mut file in files.into_ends() {
         let tail = file.tail(last)?;
-        if tail == Tail::Corrupt || (tail == Tail::Torn && acknowledged > Some(last)) {
-            return Err(file.damaged().into());
-        }
+        let is_before_mark = acknowledged > Some(last);
+        // The mark says nothing about a file that Java wrote.
+        let is_after_mark = acknowledged.is_some() && !is_before_mark && file.link.is_some();
+        let may_be_damage = match tail {
+            Tail::Cut | Tail::Zeros => false,
+            Tail::Interrupted => is_before_mark,
+            Tail::Torn if !is_before_mark => !is_after_mark,
+            Tail::Corrupt if is_after_mark => true,
+            Tail::Torn | Tail::Corrupt => return Err(file.damaged().into()),
+        };
         ends.push(End {
-            may_be_damage: tail == Tail::Torn && (acknowledged.is_none() || file.link.is_none()),
+            may_be_damage,
             path: file.path,
             offset: file.offset,
             tail,

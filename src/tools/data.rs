@@ -73,10 +73,17 @@ pub(crate) fn lock(config: &Config) -> Result<Locks> {
     Ok(locks)
 }
 
-/// Warns what salvaged data may lack. Fails if the stores are empty because the data was lost.
+/// Warns what the data may lack. Fails if the stores are empty because the data was lost.
 pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
     if let Some(salvaged) = &view.salvaged {
         let _ = writeln!(io::stderr(), "warning: {salvaged}");
+    }
+    if let Some(reached) = view.rolled_back_from {
+        let last = view.log.last_zxid();
+        let _ = writeln!(
+            io::stderr(),
+            "warning: version-2 ends at zxid {last}, but this server had reached zxid {reached}"
+        );
     }
     if view.log.last_zxid() == Zxid::ZERO && view.epochs.record().has_lost_data {
         return Err(no_data(&config.data_dir));

@@ -400,7 +400,7 @@ def log_volumes_lost(site):
     for member in members:
         shutil.rmtree(member.logs)
         member.logs.mkdir()
-    site.start()
+    site.start_as_advised()
 
 
 @practice("Give one of two voters a new disk")

@@ -33,6 +33,8 @@ const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// When snapshots are written, and how much history is retained while there is disk space.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
+    /// The end of the log when the server started. A snapshot is written unless one covers this.
+    pub started_at: Zxid,
     /// `snapCount`.
     pub snapshot_txns: Option<u64>,
     /// `snapSizeLimitInKb`.
@@ -50,8 +52,6 @@ pub(super) struct Snapshots<'a> {
     stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
-    /// The end of the log at the start.
-    started_at: Zxid,
     rests_until: Instant,
     failures: RepeatFilter,
 }
@@ -72,7 +72,6 @@ impl<'a> Snapshots<'a> {
             stop,
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
-            started_at: checkpointer.log.last_zxid(),
             rests_until: Instant::now(),
             failures: RepeatFilter::default(),
         }
@@ -167,8 +166,8 @@ impl<'a> Snapshots<'a> {
 
     /// Java writes a snapshot at each start, so operators delete the logs after a restart.
     fn is_first_due(&self) -> bool {
-        self.files.newest_snapshot() < Some(self.started_at)
-            && self.applied() >= self.started_at
+        self.files.newest_snapshot() < Some(self.policy.started_at)
+            && self.applied() >= self.policy.started_at
             && self.files.spare_bytes() > self.files.tree_bytes()
             && !self.stop.is_stopping()
     }

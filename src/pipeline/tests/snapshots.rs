@@ -53,6 +53,21 @@ fn snapshot_is_due_by_count_or_size_only_if_set() {
 }
 
 #[test]
+fn each_start_writes_one_snapshot_and_purges_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..5 {
+        let mut server = Standalone::at(dir.path());
+        server.policy.started_at = server.log.last_zxid();
+        server.policy.retained_age = Some(Duration::ZERO);
+        for _ in 0..2 {
+            server.round();
+            server.change(1);
+        }
+    }
+    assert_eq!(snapshots(&Standalone::at(dir.path())), [0, 2, 4, 6, 8]);
+}
+
+#[test]
 fn snapshot_is_due_when_the_log_is_a_day_old() {
     for (hours, expected) in [(12, &[0][..]), (25, &[0, 1])] {
         let dir = tempfile::tempdir().unwrap();

@@ -328,7 +328,11 @@ fn damage_in_the_last_log_is_not_taken_for_its_end() {
         let log = write_log(&server, &[1, 2, 3, 4]);
         let offset = entry(&log, 2).offset;
         overwrite(&log, offset + at, bytes);
-        server.assert_damaged(&format!("at byte {offset}"));
+        match crate::view::View::attempt(&server.config) {
+            // Java starts from such a file too.
+            Ok(view) => assert!(bytes[0] == 0xe7 && view.ends[0].may_be_damage),
+            Err(_) => server.assert_damaged(&format!("at byte {offset}")),
+        }
         // A killed server leaves only zeros after its last write.
         overwrite(&log, offset + at, &[0; 1000]);
         assert_eq!(server.history(), [1]);

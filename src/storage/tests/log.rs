@@ -3,13 +3,10 @@
 use base::time::WallTime;
 
 use super::*;
-use crate::mark::Acknowledged;
+use crate::mark::AckMark;
 
 fn acknowledged(server: &Server) -> i64 {
-    Acknowledged::read(&Layout::of(&server.config).log)
-        .unwrap()
-        .zxid
-        .0
+    AckMark::read(&Layout::of(&server.config).log).unwrap().0
 }
 
 #[test]

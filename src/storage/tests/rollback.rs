@@ -77,7 +77,7 @@ fn log_that_is_cut_at_an_entry_is_a_rollback_unless_a_leader_has_told_java_to() 
         let storage = server.open();
         assert_eq!(storage.read_from(0).unwrap(), [1, 2]);
         assert_eq!(storage.epochs.record().is_imported, !has_java_run);
-        assert_eq!(storage.epochs.committed(), has_java_run.then_some(Zxid(2)));
+        assert_eq!(storage.epochs.committed(), None);
     }
 }
 

@@ -56,11 +56,11 @@ fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
     let (view, locks) = data::open_stopped(&source)?;
     data::check_and_warn(&source, &view)?;
     let last = view.log.last_zxid();
-    if let Some(reached) = view.rolled_back_from {
-        return print_line(format!(
-            "version-2 ends at zxid {last}, but this server had reached zxid {reached}. The server will start from \
-             version-2. If that is not intended, put the newer files back first: nothing was changed"
-        ));
+    if view.rolled_back_from.is_some() {
+        return print_line(
+            "The server will start from version-2. If that is not intended, put the newer files back first: nothing was \
+             changed",
+        );
     }
     if view.salvaged.is_none() {
         return print_line(format!(

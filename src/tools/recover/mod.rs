@@ -183,7 +183,7 @@ fn check_member(config: &Config) -> Result<ServerId> {
 }
 
 fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Result<Proposal> {
-    if view.salvaged.is_some() {
+    if view.salvaged.is_some() || view.rolled_back_from.is_some() {
         data::check_and_warn(config, view)?;
     }
     let View { log, epochs, .. } = view;
