@@ -12,9 +12,6 @@ use crate::connection::client::{Client, State};
 use crate::connection::reply::{HEAD_BYTES, error_of, put_reply};
 use crate::context::Context;
 
-/// Clients split their watches into packets of about 128 KiB, so another packet may follow one of this size.
-const SPLIT_WATCHES_BYTES: usize = 64 << 10;
-
 /// Serves one read from the current tree. Returns the cost, in the units of [`ops::estimate_response_bytes`].
 #[expect(clippy::too_many_arguments)]
 pub(crate) fn execute(
@@ -41,12 +38,13 @@ pub(crate) fn execute(
         shared: Default::default(),
     };
     let sets_watches = matches!(op, Read::SetWatches | Read::SetWatches2);
-    let mut zxid = state.zxid_to_tell(tree);
-    if sets_watches && body.len() >= SPLIT_WATCHES_BYTES {
-        // A client remembers the zxid of each response. If a later packet is refused, the next attempt must compare that
-        // packet's watches with the same zxid, which is the first field of the request.
-        zxid = zxid.min(jute::from_slice(body).unwrap_or(zxid));
-    }
+    // A client sends its watches in several packets. If a later one is refused, the next attempt must compare that
+    // packet's watches with the same zxid, so these responses do not advance the client's zxid.
+    let zxid = if sets_watches {
+        state.zxid_told
+    } else {
+        state.zxid_to_tell(tree)
+    };
     let out = state.out();
     let start = out.len();
     let mut events = Vec::new();

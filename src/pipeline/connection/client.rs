@@ -86,6 +86,8 @@ pub(crate) struct State {
     pub replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
+    /// The zxid that the client remembers: that of the last response, or else [`State::zxid_seen`].
+    pub zxid_told: Zxid,
     /// For the metric `read_per_namespace`.
     pub namespace: NamespaceCache,
     pub drain_class: DrainClass,
@@ -163,6 +165,7 @@ impl Client {
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
+            zxid_told: Zxid::ZERO,
             namespace: NamespaceCache::default(),
             drain_class: DrainClass::Movable,
             sasl: None,
@@ -493,8 +496,9 @@ impl liveness::Connection for Client {
 impl State {
     /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
     /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
-    pub(crate) fn zxid_to_tell(&self, tree: &Tree) -> Zxid {
-        tree.applied_zxid().max(self.zxid_seen)
+    pub(crate) fn zxid_to_tell(&mut self, tree: &Tree) -> Zxid {
+        self.zxid_told = tree.applied_zxid().max(self.zxid_seen);
+        self.zxid_told
     }
 
     /// The session's timeout. `None` before the handshake is complete.

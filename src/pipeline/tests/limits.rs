@@ -363,10 +363,14 @@ fn set_watches_over_budget_closes_connection() {
 
 /// If the next packet is refused, the client must not believe that it has seen the changes since its last connection.
 #[test]
-fn only_the_last_packet_of_watches_advances_the_zxid_of_its_client() {
+fn packets_of_watches_do_not_change_the_zxid_of_their_client() {
     let rig = Rig::new();
-    let [_, peer] = [rig.connected(), rig.connected()];
-    for (count, expected) in [(1280, Zxid(1)), (10, Zxid(2))] {
+    let peer = rig.connected();
+    rig.send(&peer, &ping());
+    rig.answers(&peer);
+    let _later = rig.connected();
+    // Java's client sends the short packet first.
+    for count in [10, 1280, 10] {
         let paths = (0..count).map(|n| Text::from(format!("/{n:099}")));
         let record = SetWatches {
             relative_zxid: Zxid(1),
@@ -378,7 +382,7 @@ fn only_the_last_packet_of_watches_advances_the_zxid_of_its_client() {
         peer.client.flush();
         let sent = std::mem::take(&mut *peer.wire.0.lock());
         let header: proto::client::ReplyHeader = jute::from_slice(&sent[4..]).unwrap();
-        assert_eq!((header.zxid, header.err.0), (expected, OK));
+        assert_eq!((header.zxid, header.err.0), (Zxid(1), OK));
     }
 }
 

@@ -37,7 +37,8 @@ pub(crate) const LIST: &[Deliberate] = &[
     Deliberate {
         name: "zxid-of-split-watches",
         reason: "the Java server answers each setWatches with its newest zxid, so a client whose connection ends between \
-                 two packets misses events; Ferrokeeper answers one of 64 KiB or more with the request's zxid. Not sent.",
+                 two packets misses events; Ferrokeeper repeats the zxid that the client knows. Both are equal after the \
+                 ping that ends each step.",
     },
     Deliberate {
         name: "overtaking-replies",
