@@ -89,6 +89,9 @@ impl Leases {
         };
         self.learners.insert(link, learner);
         if !greeting.is_leased() {
+            if !self.is_mixed {
+                self.mixed_at = ctx.now;
+            }
             // The leader may fail before its next heartbeat.
             self.renew_leases(|_, _| true, ctx);
         } else if self.leads() && greeting.is_follower {

@@ -58,6 +58,8 @@ pub struct Leases {
     knowledge: Knowledge,
     /// See [`Leases::is_mixed`].
     is_mixed: bool,
+    /// When this member, as the leader, last made the ensemble mixed.
+    mixed_at: SessionTime,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -229,7 +231,10 @@ impl Leases {
     /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, in a
     /// mixed ensemble, or without [`Settings::interval`].
     pub fn contact(&self) -> Option<SessionTime> {
-        (self.is_leased && !self.is_mixed).then_some(self.contact)
+        // Followers that have not heard of the change still replace a silent leader early.
+        let is_known = !self.leads() || self.contact > self.mixed_at;
+        let is_waived = self.is_mixed && is_known;
+        (self.is_leased && !is_waived).then_some(self.contact)
     }
 
     /// Whether the leader, or one of the leader's learners, took no leases when this member last served. Such an ensemble

@@ -141,24 +141,22 @@ fn no_lease_applies_while_a_java_member_is_connected() {
     ] {
         inputs.into_iter().for_each(|input| leader.step(0, input));
         leader.tell(0, &mut follower);
-        for member in [&leader, &follower] {
-            assert_eq!(member.leases.is_mixed(), is_mixed);
-            assert_eq!(member.leases.contact().is_none(), is_mixed);
-        }
+        assert_eq!(leader.leases.is_mixed(), is_mixed);
+        assert_eq!(follower.leases.is_mixed(), is_mixed);
+        assert_eq!(follower.leases.contact().is_none(), is_mixed);
     }
 }
 
 #[test]
-fn timeouts_begin_again_after_a_mixed_ensemble_has_elected() {
-    let [mut old, mut leader, mut follower] = [1, 2, 3].map(Member::new);
-    old.lead(0, &mut leader);
-    old.step(0, JAVA_JOINS);
-    old.tell(0, &mut leader);
-    leader.lead(ELECTED_MS, &mut follower);
-    assert_eq!(
-        leader.expires_within(ELECTED_MS..60_000),
-        Some(ELECTED_MS + TIMEOUT_MS)
-    );
+fn leader_keeps_its_lease_until_a_quorum_knows_of_the_java_member() {
+    let [mut leader, mut follower] = [1, 2].map(Member::new);
+    leader.lead(0, &mut follower);
+    leader.expires_within(0..500);
+    leader.step(500, JAVA_JOINS);
+    leader.step(1000, Input::Heartbeat);
+    assert!(leader.leases.contact().is_some());
+    leader.expires_within(1000..1500);
+    assert_eq!(leader.leases.contact(), None);
 }
 
 /// More than one packet holds. The sessions have different times, and ids of both signs.

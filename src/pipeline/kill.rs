@@ -1,5 +1,5 @@
 //! The steps by which an administrator ends a session: revoke at the leader, disconnect at every member, and close at the
-//! leader. `zab/PROTOCOL.md` shows why the client has lost its connection before it loses its locks. Java has no
+//! leader. `zab/PROTOCOL.md` shows when the client has lost its connection before it loses its locks. Java has no
 //! counterpart.
 
 use std::time::Duration;

@@ -26,8 +26,8 @@ const ELECTION_ALLOWANCE: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[command(
     after_help = "Example: ferrokeeper session kill 0x1a29fd430cf0001 --server zk1:2181\n\n\
-    The client is disconnected first, and then sees its session as expired. Needs all permissions on all znodes, \
-    or the super user.\n\n\
+    The client is disconnected first, if its member can be asked, and then sees its session as expired. Needs all \
+    permissions on all znodes, or the super user.\n\n\
     Exit codes: 0 the session has ended; 1 there is no such session, or it has not ended; 2 wrong arguments."
 )]
 pub(crate) struct KillArgs {

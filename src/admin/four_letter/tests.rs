@@ -182,10 +182,9 @@ fn leader() -> Server {
     let pipeline = &server.rig.pipeline;
     pipeline.stop_serving();
     pipeline.lead(Epoch(1));
-    pipeline
-        .stats
-        .proposal_bytes
-        .proposed([32, 158, 36].into_iter());
+    for bytes in [32, 158, 36] {
+        pipeline.stats.proposal_bytes.record(bytes);
+    }
     server
 }
 

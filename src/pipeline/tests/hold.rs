@@ -1,7 +1,7 @@
 //! Connections while the member has no leader, or no contact with the quorum.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::ids::{Epoch, Zxid};
 use base::time::{SessionTime, millis};
@@ -10,6 +10,7 @@ use datatree::ops::keeper::Reach;
 use super::member::{LINK, Server, client_of, has_ended};
 use super::*;
 use crate::flow::Blocked;
+use crate::forward::ServingPeriod;
 
 const EVENT: i32 = -1;
 const PING: i32 = -2;
@@ -25,10 +26,22 @@ impl std::task::Wake for Wakes {
     }
 }
 
+/// Lets the server take both the leader before the next election and the one after it for Ferrokeeper's.
+fn expect_fences(server: &Server) {
+    for epoch in [Epoch(1), Epoch(2)] {
+        server.pipeline().forwarder.set_period(ServingPeriod {
+            epoch,
+            fenced_since: Some(Epoch(1)),
+            is_relayed: false,
+        });
+    }
+}
+
 fn learner_with_client() -> (Server, Server, Peer) {
     let mut leader = Server::leader();
     let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
+    expect_fences(&learner);
     (leader, learner, peer)
 }
 
@@ -92,6 +105,7 @@ fn requests_wait_for_the_next_role_which_wakes_the_connection() {
 #[test]
 fn pause_for_a_hand_over_holds_new_requests_and_completes_the_others() {
     let mut leader = Server::leader();
+    expect_fences(&leader);
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
@@ -277,10 +291,11 @@ fn local_sessions_survive_with_and_without_a_connection() {
 }
 
 #[test]
-fn undecided_write_closes_its_connection_under_a_java_leader() {
+fn held_connection_is_closed_under_a_java_leader() {
     let (_, learner, peer) = learner_with_client();
-    learner.rig.send(&peer, &create(1, "/a", 0));
     learner.pipeline().hold_clients();
+    let forwarder = &learner.pipeline().forwarder;
+    forwarder.set_period(ServingPeriod::default());
     learner.pipeline().learn(Epoch(2));
     assert!(has_ended(&peer));
     let metrics = &learner.pipeline().stats.metrics;
@@ -391,6 +406,7 @@ fn settings_that_close_connections() {
         });
         learner.pipeline().learn(Epoch(1));
         let peer = client_of(&mut learner, &mut Server::leader());
+        expect_fences(&learner);
         learner.pipeline().hold_clients();
         assert_eq!(has_ended(&peer), !seamless_elections);
         learner.pipeline().lead(Epoch(2));

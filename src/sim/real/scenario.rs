@@ -403,7 +403,13 @@ impl Scenario {
         } else {
             (2000, 5)
         };
-        self.behaviour.timeout_ms = (holders::TIMEOUT_MS_MIN, holders::TIMEOUT_MS_MIN);
+        // The shortest sessions for which the handbook promises that the replacement of a frozen leader is only a pause.
+        let timeout_ms = if self.kind == Kind::Failover && self.has_default_timeout {
+            6000
+        } else {
+            holders::TIMEOUT_MS_MIN
+        };
+        self.behaviour.timeout_ms = (timeout_ms, timeout_ms);
         self.behaviour.moves = 3;
         self.clients = 4;
         self.holders = 6;

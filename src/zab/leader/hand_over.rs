@@ -91,12 +91,12 @@ impl HandOver {
 }
 
 impl PeerConfig {
-    /// The time limit for each step of a hand-over: twice the failure timeout, and short of `syncLimit`.
+    /// The time limit for each step of a hand-over: half the failure timeout, and short of `syncLimit`.
     pub(crate) fn hand_over_limit(&self) -> Duration {
         let timeout = self
             .heartbeat
             .map_or(Duration::ZERO, |heartbeat| heartbeat.timeout);
-        (2 * timeout).min(self.sync_limit / 2).max(LIMIT_MIN)
+        (timeout / 2).min(self.sync_limit / 2).max(LIMIT_MIN)
     }
 }
 

@@ -12,10 +12,6 @@ use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, of_serve
 use crate::learner_master::LearnerMaster;
 use crate::role::{Ctx, End};
 
-/// A connected follower is missing after this many failure timeouts of silence. The leader can afford more
-/// patience than a follower, because its lease ends in any case.
-const SILENT_TIMEOUTS: u32 = 3;
-
 impl Leader {
     /// Call when the epoch is established.
     pub(super) fn start_heartbeats(&mut self, ctx: &mut Ctx<'_>) {
@@ -57,9 +53,9 @@ impl Leader {
     /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the
     /// ensemble if the followers hear the pings but cannot respond, because they would never start an election.
     fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        let silence_max = SILENT_TIMEOUTS * heartbeat.timeout;
         let is_heard = |learner: &LearnerLink| {
-            !learner.is_live() || ctx.now <= learner.heard.max(learner.unread_at) + silence_max
+            !learner.is_live()
+                || ctx.now <= learner.heard.max(learner.unread_at) + heartbeat.timeout
         };
         let is_present = |id: ServerId| {
             let mut links = self.links.values();

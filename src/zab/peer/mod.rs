@@ -418,7 +418,6 @@ impl Peer {
         if self.election.is_late_for_java(from, &said) {
             self.election.pause();
             self.role = Role::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
-            return;
         }
         if let Role::AwaitingDisk(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
             // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server

@@ -128,7 +128,7 @@ fn leader_that_hears_nobody_steps_down_before_sync_limit() {
     let mut cluster = cluster(3);
     let cut_at = cluster.now;
     cluster.muted.extend([(1, 3), (2, 3)]);
-    cluster.pass(millis(1000));
+    cluster.pass(millis(500));
     for id in 1..=3 {
         assert!(
             cluster.nodes[&id].leases.contact().unwrap() <= cut_at,
@@ -136,7 +136,7 @@ fn leader_that_hears_nobody_steps_down_before_sync_limit() {
         );
     }
     cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
-    assert!(cluster.now - cut_at <= millis(2200));
+    assert!(cluster.now - cut_at <= millis(1200));
 }
 
 #[test]

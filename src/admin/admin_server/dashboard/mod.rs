@@ -460,7 +460,7 @@ mod tests {
         for (view, pool) in cheap.into_iter().chain(expensive).chain(of_all) {
             let request = http_get(&format!("/dashboard/api/{view}?path=/"), &[]);
             let taken = Vec::from_iter(std::iter::from_fn(|| pool.take(request.remote.ip())));
-            let mut shown = std::pin::pin!(dashboard.show(&request));
+            let mut shown = std::pin::pin!(dashboard.respond(&request));
             let early = tokio::time::timeout(MOMENT, &mut shown).await;
             assert!(early.is_err(), "{view}");
             drop(taken);
