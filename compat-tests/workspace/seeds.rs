@@ -53,6 +53,7 @@ fn servers_as_they_ship_lose_nothing() {
         "admission wait",
         "failover: silent leader",
         "failover: hand-over",
+        "failover: short pause",
         "dead session ended",
         "accident: wiped disk",
         "accident: flipped bytes",

@@ -148,6 +148,20 @@ fn no_lease_applies_while_a_java_member_is_connected() {
 }
 
 #[test]
+fn leader_dates_its_contact_by_the_ping_and_not_by_the_response() {
+    let [mut leader, mut follower] = [1, 2].map(Member::new);
+    leader.lead(0, &mut follower);
+    leader.step(100, Input::Ping(LINK));
+    leader.step(200, Input::Ping(LINK));
+    let responded = Input::Responded {
+        link: LINK,
+        is_waiting: false,
+    };
+    leader.step(3000, responded);
+    assert_eq!(leader.leases.contact(), Some(at(100)));
+}
+
+#[test]
 fn leader_keeps_its_lease_until_a_quorum_knows_of_the_java_member() {
     let [mut leader, mut follower] = [1, 2].map(Member::new);
     leader.lead(0, &mut follower);

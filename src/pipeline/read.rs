@@ -38,10 +38,10 @@ pub(crate) fn execute(
         shared: Default::default(),
     };
     let sets_watches = matches!(op, Read::SetWatches | Read::SetWatches2);
-    // A client sends its watches in several packets. If a later one is refused, the next attempt must compare that
-    // packet's watches with the same zxid, so these responses do not advance the client's zxid.
-    let zxid = if sets_watches {
-        state.zxid_told
+    // A client that reconnects sends its watches first, in several packets. If one is refused, the next attempt must
+    // compare that packet's watches with the same zxid, so these responses do not advance the client's zxid.
+    let zxid = if sets_watches && !state.is_zxid_told {
+        state.zxid_seen
     } else {
         state.zxid_to_tell(tree)
     };

@@ -157,9 +157,10 @@ impl Files {
             self.0.locks.renew(dir);
         }
         let mut vanished = Vec::new();
-        let snapshots = self.snapshots()?;
-        if newest.take_if(|zxid| !snapshots.contains(zxid)).is_some() {
-            vanished.push("the newest snapshot");
+        let snapshots = java::snapshots(&config.data_dir)?;
+        match snapshots.iter().find(|(zxid, _)| Some(*zxid) == *newest) {
+            Some((_, path)) => mark::restore_snapshot_mark(&layout.data, path),
+            None => vanished.extend(newest.take().map(|_| "the newest snapshot")),
         }
         if self.0.log.restore_files()? {
             vanished.push("the newest log");

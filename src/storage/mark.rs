@@ -72,6 +72,13 @@ pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
     let _ = atomic_file::replace(&dir.own.join(SNAPSHOT_MARK), &encode([checksum as i64]));
 }
 
+/// Sets the snapshot mark again if it was deleted.
+pub(crate) fn restore_snapshot_mark(dir: &Directory, snapshot: &Path) {
+    if !dir.own.join(SNAPSHOT_MARK).exists() {
+        note_snapshot(dir, snapshot);
+    }
+}
+
 /// Whether the snapshot mark names this snapshot.
 pub(crate) fn knows_snapshot(dir: &Directory, snapshot: &Path) -> bool {
     read(&dir.own.join(SNAPSHOT_MARK)).map(i64::cast_unsigned) == java::snapshot_checksum(snapshot)

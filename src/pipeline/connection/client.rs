@@ -86,8 +86,8 @@ pub(crate) struct State {
     pub replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
-    /// The zxid that the client remembers: that of the last response, or else [`State::zxid_seen`].
-    pub zxid_told: Zxid,
+    /// A response has told the client this server's zxid.
+    pub is_zxid_told: bool,
     /// For the metric `read_per_namespace`.
     pub namespace: NamespaceCache,
     pub drain_class: DrainClass,
@@ -165,7 +165,7 @@ impl Client {
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
-            zxid_told: Zxid::ZERO,
+            is_zxid_told: false,
             namespace: NamespaceCache::default(),
             drain_class: DrainClass::Movable,
             sasl: None,
@@ -497,8 +497,8 @@ impl State {
     /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
     /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
     pub(crate) fn zxid_to_tell(&mut self, tree: &Tree) -> Zxid {
-        self.zxid_told = tree.applied_zxid().max(self.zxid_seen);
-        self.zxid_told
+        self.is_zxid_told = true;
+        tree.applied_zxid().max(self.zxid_seen)
     }
 
     /// The session's timeout. `None` before the handshake is complete.

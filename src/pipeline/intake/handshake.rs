@@ -120,7 +120,6 @@ fn attempt(
         return None;
     }
     state.zxid_seen = pending.zxid_seen.min(batch.tree.last_zxid());
-    state.zxid_told = state.zxid_seen;
     let handshake = Handshake {
         context: batch.stages.context,
         client,

@@ -283,6 +283,7 @@ fn local_sessions_survive_with_and_without_a_connection() {
     let (_, learner) = local::leader_and_learner(true);
     let (peer, _) = local::client_of(&learner);
     let (gone, session) = local::client_of(&learner);
+    expect_fences(&learner);
     learner.pipeline().disconnect(&gone.client);
     learner.pipeline().hold_clients();
     learner.pipeline().learn(Epoch(2));

@@ -366,9 +366,6 @@ fn set_watches_over_budget_closes_connection() {
 fn packets_of_watches_do_not_change_the_zxid_of_their_client() {
     let rig = Rig::new();
     let peer = rig.connected();
-    rig.send(&peer, &ping());
-    rig.answers(&peer);
-    let _later = rig.connected();
     // Java's client sends the short packet first.
     for count in [10, 1280, 10] {
         let paths = (0..count).map(|n| Text::from(format!("/{n:099}")));
@@ -382,7 +379,7 @@ fn packets_of_watches_do_not_change_the_zxid_of_their_client() {
         peer.client.flush();
         let sent = std::mem::take(&mut *peer.wire.0.lock());
         let header: proto::client::ReplyHeader = jute::from_slice(&sent[4..]).unwrap();
-        assert_eq!((header.zxid, header.err.0), (Zxid(1), OK));
+        assert_eq!((header.zxid, header.err.0), (Zxid::ZERO, OK));
     }
 }
 

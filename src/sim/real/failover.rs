@@ -20,6 +20,7 @@ const NAME: &str = "failover";
 const SILENCE_MAX: Time = 1000 * MS;
 /// The default failure timeout is longer by this much.
 const DEFAULT_TIMEOUT_EXTRA: Time = 1500 * MS;
+const SHORT_PAUSE: Time = 800 * MS;
 const HAND_OVER_MAX: Time = 150 * MS;
 /// The time limit from the end of a failure until the member serves again.
 const RETURN_MAX: Time = 20_000 * MS;
@@ -85,6 +86,9 @@ impl World {
         let Some(leader) = self.nodes.iter().position(Node::leads) else {
             return;
         };
+        if self.scenario.has_default_timeout && self.rng.chance(200) {
+            return self.begin_short_pause(leader);
+        }
         let voters = self.scenario.voters;
         let follower = (leader + 1 + self.rng.index(voters - 1)) % voters;
         let is_planned = self.rng.chance(250);
@@ -144,6 +148,27 @@ impl World {
             epoch: self.newest,
             limit,
             _command: self.fail(failure, victim, follower, ends_at),
+        });
+    }
+
+    /// Freezes the leader as a CPU limit would. That must cause no election, and close no connection.
+    fn begin_short_pause(&mut self, leader: usize) {
+        trace!("server {} pauses", leader + 1);
+        reached("failover: short pause");
+        for driver in &mut self.drivers {
+            driver.is_protected = driver.server().is_some();
+        }
+        let ends_at = self.now + SHORT_PAUSE;
+        threads::freeze(leader, ends_at);
+        self.nemesis_at = threads::NEVER;
+        self.round = Some(Round {
+            failure: Failure::Frozen,
+            victim: leader,
+            began_at: self.now,
+            ends_at,
+            epoch: self.newest,
+            limit: None,
+            _command: None,
         });
     }
 

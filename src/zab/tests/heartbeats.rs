@@ -177,7 +177,7 @@ fn sole_voter_needs_no_lease() {
 }
 
 #[test]
-fn leader_dates_its_contact_by_the_ping_and_sends_no_lease_to_java() {
+fn leader_sends_no_lease_to_java_and_needs_none_beside_it() {
     let mut script = Script::elected(with_heartbeat(3), used(3, 3));
     script.greet(1, 1);
     script.persist_all();
@@ -185,11 +185,10 @@ fn leader_dates_its_contact_by_the_ping_and_sends_no_lease_to_java() {
     script.persist_all();
     script.from(1, PacketKind::ACK, z(2, 0));
     assert_eq!(script.pass(millis(10)), ["1 <- PING 2.0"]);
-    let first_ping = script.now;
     assert_eq!(script.pass(millis(100)), ["1 <- PING 2.0"]);
     script.now += millis(3000);
     script.from(1, PacketKind::PING, z(2, 0));
-    assert_eq!(script.leases.contact(), Some(first_ping));
+    assert_eq!(script.leases.contact(), None);
 }
 
 #[test]
@@ -380,6 +379,7 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
 #[test]
 fn member_that_has_just_started_lets_java_voters_finish_their_election() {
     let mut script = Script::new(with_heartbeat(1), used(3, 3));
+    script.tick();
     let mut worse_vote = said(PeerState::Looking, 3, z(1, 2), 1);
     worse_vote.election_epoch = 5;
     let mut rounds_sent_after = |pause| {
@@ -395,5 +395,10 @@ fn member_that_has_just_started_lets_java_voters_finish_their_election() {
     };
     assert_eq!(rounds_sent_after(millis(0)), None);
     assert_eq!(rounds_sent_after(millis(900)), None);
-    assert_eq!(rounds_sent_after(millis(100)), Some(5));
+    // Java does not repeat its vote, so the member must have kept it.
+    let mut out = Vec::new();
+    (script.peer).step(script.now + millis(100), Input::Tick, &mut out);
+    let is_in_javas_round =
+        |output| matches!(output, Output::Notify(_, said) if said.election_epoch == 5);
+    assert!(out.into_iter().any(is_in_javas_round));
 }

@@ -37,8 +37,8 @@ pub(crate) const LIST: &[Deliberate] = &[
     Deliberate {
         name: "zxid-of-split-watches",
         reason: "the Java server answers each setWatches with its newest zxid, so a client whose connection ends between \
-                 two packets misses events; Ferrokeeper repeats the zxid that the client knows. Both are equal after the \
-                 ping that ends each step.",
+                 two packets misses events; Ferrokeeper repeats the zxid of the handshake until it has answered another \
+                 request. Not sent as a connection's first request.",
     },
     Deliberate {
         name: "overtaking-replies",
