@@ -1,6 +1,7 @@
 """A server process of either implementation: configure, start, signal, query. Every test starts its servers here."""
 
 import contextlib
+import functools
 import http.client
 import json
 import os
@@ -56,7 +57,30 @@ def server_command(kind, config, flags=(), jvm=java.TEST_JVM, classpath=None):
     if kind == "ferrokeeper":
         return [FERROKEEPER, *flags, "server", str(config)]
     logging = java.logging_flag(Path(config).parent)
-    return ["java", *jvm, logging, *flags, "-cp", classpath or java.classpath(kind), MAIN_CLASS, str(config)]
+    classpath = classpath or java.classpath(kind)
+    if jvm == java.TEST_JVM and kind != "debian" and classpath == java.classpath(kind):
+        jvm = (*jvm, f"-XX:SharedArchiveFile={class_archive(kind)}")
+    return ["java", *jvm, logging, *flags, "-cp", classpath, MAIN_CLASS, str(config)]
+
+
+@functools.cache
+def class_archive(kind):
+    """The classes that a Java server loads, parsed and verified once. The tests start hundreds of such servers."""
+
+    def record(directory):
+        settings = {"server.1": f"127.0.0.1:{free_port()}:{free_port()}", "standaloneEnabled": "false"}
+        jvm = (*java.TEST_JVM, f"-XX:ArchiveClassesAtExit={directory / 'classes.jsa'}")
+        server = Server(directory / "server", kind, settings | {"initLimit": 10, "syncLimit": 10}, jvm=jvm)
+        server.data.mkdir()
+        (server.data / "myid").write_text("1")
+        try:
+            server.start()
+            server.connect().create("/a")
+        finally:
+            server.stop()
+        shutil.rmtree(server.directory)
+
+    return cached(f"classes-{kind}", java.classpath(kind), record) / "classes.jsa"
 
 
 def preload_library(name):

@@ -55,6 +55,7 @@ def test_clippy(run):
 
 
 @cargo_lock
+@pytest.mark.release
 def test_rustdoc(run):
     options = ["--locked", "--no-deps", "--document-private-items", "--features=sim"]
     run("cargo", "doc", *options, RUSTDOCFLAGS="-Dwarnings")

@@ -5,7 +5,8 @@ import pytest
 from harness import cases
 from harness.project import ROOT, TARGET
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cargo"), pytest.mark.timeout(1800)]
+# The client needs a hundred more crates.
+pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.xdist_group("cargo"), pytest.mark.timeout(1800)]
 
 
 def test_suite(sandbox, subtests):
@@ -13,7 +14,6 @@ def test_suite(sandbox, subtests):
 
 
 @pytest.mark.openssl
-@pytest.mark.release
 def test_suite_over_tls(sandbox, subtests, tls_environment):
     run_suite(sandbox, subtests, "suite,tls", tls_environment)
 

@@ -19,7 +19,6 @@ THREE = ["ferrokeeper"] * 3
 # With this syncLimit, ZooKeeper's rules would let a member that is cut off answer pings for 30 s. No test
 # here cuts the power, so a slow disk need not prolong the elections.
 SETTINGS = {"syncLimit": 60, "forceSync": "no"}
-HAND_OVERS = 200
 
 
 class Timing(NamedTuple):
@@ -111,17 +110,18 @@ def hand_over(sandbox, successor):
 @pytest.mark.java
 @pytest.mark.slow
 @pytest.mark.timeout(2400)
-def test_no_client_notices_hand_overs():
+@pytest.mark.parametrize("count", [40, pytest.param(200, marks=pytest.mark.release)])
+def test_no_client_notices_hand_overs(count):
     def scenario(sandbox):
         ensemble = sandbox.ensemble(THREE, settings=SETTINGS)
         workload = Workload(sandbox, ensemble, list(ensemble))
         workload.start()
-        for number, successor in zip(range(HAND_OVERS), itertools.cycle(ensemble)):
+        for number, successor in zip(range(count), itertools.cycle(ensemble)):
             hand_over(sandbox, successor)
             if number % 20 == 0:
                 workload.wait_progress()
-        assert epoch(ensemble.leader()) > HAND_OVERS
-        return workload, 1 + HAND_OVERS
+        assert epoch(ensemble.leader()) > count
+        return workload, 1 + count
 
     assert_unnoticed("hand-overs", scenario, must_resend=True)
 

@@ -155,6 +155,7 @@ def test_restore_everything(sandbox, backup):
     assert restored_tree(sandbox, backup.directory) == backup.writer.tree()
 
 
+@pytest.mark.seeded
 def test_restore_to_a_zxid(sandbox, backup, subtests):
     writer, rng = backup.writer, random.Random(SEED)
     assert len(writer.writes) > 100

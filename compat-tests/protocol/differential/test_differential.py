@@ -56,6 +56,7 @@ def test_plain(compare):
 
 
 @pytest.mark.java
+@pytest.mark.release
 @pytest.mark.seeded
 @pytest.mark.slow
 def test_more_plain_scripts(compare):

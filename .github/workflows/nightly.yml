@@ -1,4 +1,4 @@
-name: Explore
+name: Nightly
 on:
   schedule:
     - cron: "17 2 * * *"
@@ -6,11 +6,24 @@ on:
 permissions:
   contents: read
 jobs:
+  release-tier:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+      volumes: [/tmp]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: compat-tests/run release
   explore:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
       options: --privileged --init
+      volumes: [/tmp]
     steps:
       - uses: actions/checkout@v4
         with:
