@@ -58,7 +58,7 @@ pub struct Leases {
     knowledge: Knowledge,
     /// See [`Leases::is_mixed`].
     is_mixed: bool,
-    /// When this member, as the leader, last made the ensemble mixed.
+    /// On a leader: when the first learner that takes no leases joined.
     mixed_at: SessionTime,
 }
 
@@ -231,7 +231,7 @@ impl Leases {
     /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, in a
     /// mixed ensemble, or without [`Settings::interval`].
     pub fn contact(&self) -> Option<SessionTime> {
-        // Followers that have not heard of the change still replace a silent leader early.
+        // A leader keeps its lease until a quorum knows that the ensemble is mixed: until then followers elect early.
         let is_known = !self.leads() || self.contact > self.mixed_at;
         let is_waived = self.is_mixed && is_known;
         (self.is_leased && !is_waived).then_some(self.contact)

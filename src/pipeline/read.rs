@@ -40,7 +40,7 @@ pub(crate) fn execute(
     let sets_watches = matches!(op, Read::SetWatches | Read::SetWatches2);
     // A client that reconnects sends its watches first, in several packets. If one is refused, the next attempt must
     // compare that packet's watches with the same zxid, so these responses do not advance the client's zxid.
-    let zxid = if sets_watches && !state.is_zxid_told {
+    let zxid = if sets_watches && !state.has_sent_zxid {
         state.zxid_seen
     } else {
         state.zxid_to_tell(tree)

@@ -36,13 +36,15 @@ pub(crate) fn load(
     crate::footprint::avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config);
     let (store, mut tree) = open_store(config, &storage)?;
-    // The removal is not logged. Without a snapshot, a replay would skip a later create of the same path. A snapshot
-    // of a tree that is ahead of its log would lack znodes.
+    // Writes a snapshot if orphans were removed, because the removal is not logged, and a replay would skip a later
+    // create of the same path. A tree that is still fuzzy gets no snapshot, which would lack znodes.
     if remove_orphans(&mut tree)
         && tree.exact_from() <= tree.applied_zxid()
         && let Err(e) = store.files.stage(&tree).and_then(Install::add)
     {
-        tracing::warn!("version-2 keeps those nodes until the next snapshot: {e}");
+        tracing::warn!(
+            "cannot write a snapshot, so version-2 still has the ephemeral znodes without a session: {e}"
+        );
     }
     let opened = store.opened;
     store.files.set_tree_bytes(stored_bytes(&tree));

@@ -116,7 +116,7 @@ fn start_writers(
     let checkpoint = {
         let pipeline = pipeline.clone();
         let policy = Policy {
-            started_at: log_handle.last_zxid(),
+            log_end_at_start: log_handle.last_zxid(),
             snapshot_txns: config.files.snapshot_txns,
             snapshot_log_bytes: config.files.snapshot_log_bytes,
             retained_snapshots: config.files.retained_snapshots,

@@ -210,7 +210,7 @@ impl Epochs {
             return;
         }
         self.committed = Some(zxid);
-        if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid.0) {
+        if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid) {
             tracing::warn!("cannot record the last committed zxid: {e}");
         }
     }

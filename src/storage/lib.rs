@@ -183,6 +183,7 @@ pub struct Opened {
 }
 
 /// Opens or creates the stores, and loads the tree. No data is changed unless the tree can be loaded.
+/// The exception is an empty `version-2` beside the file [`INITIALIZE`]: then the old state goes into the quarantine.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let began = Instant::now();
     background::init_thread_pools();
@@ -311,7 +312,7 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         })?;
     }
     // The commit mark belongs to other files.
-    if view.has_new_snapshot || view.epochs.has_java_run() {
+    if view.has_unknown_snapshot || view.epochs.has_java_run() {
         view.epochs.forget_committed()?;
     }
     view.epochs.take_over(last)

@@ -90,13 +90,13 @@ pub(crate) fn read(path: &Path) -> Option<i64> {
 }
 
 /// Overwrites a mark in place, without a sync.
-pub(crate) fn write_hint(path: &Path, number: i64) -> io::Result<()> {
+pub(crate) fn write_hint(path: &Path, zxid: Zxid) -> io::Result<()> {
     let file = File::options()
         .write(true)
         .create(true)
         .truncate(false)
         .open(path)?;
-    file.write_all_at(&encode([number]), 0)
+    file.write_all_at(&encode([zxid.0]), 0)
 }
 
 pub(crate) fn encode<const N: usize>(numbers: [i64; N]) -> Vec<u8> {

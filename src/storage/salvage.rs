@@ -86,7 +86,7 @@ impl View {
                 salvaged: None,
                 rolled_back_from: None,
                 newer_state: None,
-                has_new_snapshot: false,
+                has_unknown_snapshot: false,
                 config: config.clone(),
                 origin,
                 ends: Vec::new(),

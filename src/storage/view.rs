@@ -1,7 +1,8 @@
 //! What a server would start from. A view changes nothing and takes no lock, so a server may be writing concurrently.
 //!
 //! The history is the newest snapshot and the log after it, as for Java. **If Java would start from `version-2` with data,
-//! a view has the same tree.** The exceptions are damage: a gap in the log, and an unreadable entry before the ack mark.
+//! a view has the same tree.** The exceptions are damage: an unmounted dataLogDir, a gap in the log, and an unreadable
+//! entry before the ack mark.
 //! The state is a shortcut, and counts only if it has come from that snapshot, and the log contains the state's marker.
 //!
 //! The view may include transactions that were appended but not yet synced. On a standalone server, a crash could
@@ -40,7 +41,7 @@ pub struct View {
     /// The zxid of the state, if the state has some of the writes that those files lack.
     pub(crate) newer_state: Option<Zxid>,
     /// Somebody else has put the newest snapshot there. Its tree may differ from the state even if the logs are equal.
-    pub(crate) has_new_snapshot: bool,
+    pub(crate) has_unknown_snapshot: bool,
     pub(crate) config: StorageConfig,
     pub(crate) origin: Origin,
     /// The file with the last entry, and any later ones.
@@ -112,7 +113,7 @@ impl View {
             salvaged: None,
             rolled_back_from: None,
             newer_state: None,
-            has_new_snapshot: snapshot
+            has_unknown_snapshot: snapshot
                 .is_some_and(|(_, path)| !mark::knows_snapshot(&layout.data, &path)),
             config: config.clone(),
             origin,
@@ -190,7 +191,7 @@ impl View {
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
         let rebuild = || load::rebuild(&self.config, self.origin.zxid());
         let mut rebuilt = None;
-        if self.has_new_snapshot && matches!(self.origin, Origin::State(_)) {
+        if self.has_unknown_snapshot && matches!(self.origin, Origin::State(_)) {
             rebuilt = unless_damaged(rebuild().map(Some))?;
         }
         let stored = match &self.origin {
@@ -282,12 +283,13 @@ fn check_ends(
         let tail = file.tail(last)?;
         let is_before_mark = acknowledged > Some(last);
         // The mark says nothing about a file that Java wrote.
-        let is_after_mark = acknowledged.is_some() && !is_before_mark && file.link.is_some();
+        let is_ours_after_mark = acknowledged.is_some() && !is_before_mark && file.link.is_some();
         let may_be_damage = match tail {
             Tail::Cut | Tail::Zeros => false,
             Tail::Interrupted => is_before_mark,
-            Tail::Torn if !is_before_mark => !is_after_mark,
-            Tail::Corrupt if is_after_mark => true,
+            Tail::Torn if !is_before_mark => !is_ours_after_mark,
+            // The mark can lag by a second, so this entry may have been acknowledged.
+            Tail::Corrupt if is_ours_after_mark => true,
             Tail::Torn | Tail::Corrupt => return Err(file.damaged().into()),
         };
         ends.push(End {

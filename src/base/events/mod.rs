@@ -26,7 +26,7 @@ use crate::time::WallTime;
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
 const PER_KIND_MAX: usize = 64;
-/// A wake-up that is this late is a pause. The default failure timeout: a leader that pauses for longer is replaced.
+/// A wake-up that is this late is a pause.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

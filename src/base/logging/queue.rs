@@ -10,6 +10,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 const QUEUED_BYTES_MAX: usize = 1 << 20;
+/// Above this, audit records and the warning about dropped lines wait, so that they are not dropped themselves.
+const BACKPRESSURE_BYTES: usize = QUEUED_BYTES_MAX / 2;
 /// Lines are joined up to this size, which a pipe takes in one piece.
 const CHUNK_BYTES: usize = 4096;
 /// A writer that takes longer for one chunk counts as hung.
@@ -58,7 +60,7 @@ impl LineQueue {
     /// Applies backpressure unless the writer hangs, so that a slow reader loses no line.
     pub(super) fn wait_for_space(&self) {
         let mut backlog = self.backlog.lock();
-        while backlog.bytes > QUEUED_BYTES_MAX / 2 && !backlog.is_hung {
+        while backlog.bytes > BACKPRESSURE_BYTES && !backlog.is_hung {
             backlog.is_hung = self
                 .written
                 .wait_for(&mut backlog, WRITE_TIMEOUT)
@@ -77,7 +79,7 @@ impl LineQueue {
         backlog.bytes -= chunk.len();
         backlog.is_hung = false;
         self.written.notify_all();
-        if backlog.bytes > QUEUED_BYTES_MAX / 2 {
+        if backlog.bytes > BACKPRESSURE_BYTES {
             return 0;
         }
         std::mem::take(&mut backlog.dropped_lines)

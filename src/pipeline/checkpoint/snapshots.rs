@@ -1,6 +1,7 @@
 //! Keeps `version-2` complete and bounded: writes snapshots, purges old files, and writes again what has vanished.
 //!
-//! No ordinary start reads a snapshot, so snapshots are rare. They come from the live tree, and so do not depend on the
+//! One snapshot follows a start, as in Java. Later ones are rare, because no ordinary start reads a snapshot.
+//! Snapshots come from the live tree, and so do not depend on the
 //! state. Corresponds to the snapshot thread of Java's `SyncRequestProcessor`, and to `DatadirCleanupManager`.
 
 use std::sync::atomic::Ordering;
@@ -34,7 +35,7 @@ const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// The end of the log when the server started. A snapshot is written unless one covers this.
-    pub started_at: Zxid,
+    pub log_end_at_start: Zxid,
     /// `snapCount`.
     pub snapshot_txns: Option<u64>,
     /// `snapSizeLimitInKb`.
@@ -164,10 +165,10 @@ impl<'a> Snapshots<'a> {
         Ok((up_to == lost.last).then_some(lost))
     }
 
-    /// Java writes a snapshot at each start, so operators delete the logs after a restart.
+    /// Whether the snapshot after a start is due. Java writes one too, so operators delete the logs after a restart.
     fn is_first_due(&self) -> bool {
-        self.files.newest_snapshot() < Some(self.policy.started_at)
-            && self.applied() >= self.policy.started_at
+        self.files.newest_snapshot() < Some(self.policy.log_end_at_start)
+            && self.applied() >= self.policy.log_end_at_start
             && self.files.spare_bytes() > self.files.tree_bytes()
             && !self.stop.is_stopping()
     }

@@ -86,8 +86,8 @@ pub(crate) struct State {
     pub replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
-    /// A response has told the client this server's zxid.
-    pub is_zxid_told: bool,
+    /// A response has carried this server's zxid. Until then, responses to setWatches repeat `zxid_seen`.
+    pub has_sent_zxid: bool,
     /// For the metric `read_per_namespace`.
     pub namespace: NamespaceCache,
     pub drain_class: DrainClass,
@@ -165,7 +165,7 @@ impl Client {
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
-            is_zxid_told: false,
+            has_sent_zxid: false,
             namespace: NamespaceCache::default(),
             drain_class: DrainClass::Movable,
             sasl: None,
@@ -496,8 +496,9 @@ impl liveness::Connection for Client {
 impl State {
     /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
     /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
+    /// Sets `has_sent_zxid`.
     pub(crate) fn zxid_to_tell(&mut self, tree: &Tree) -> Zxid {
-        self.is_zxid_told = true;
+        self.has_sent_zxid = true;
         tree.applied_zxid().max(self.zxid_seen)
     }
 

@@ -87,7 +87,7 @@ impl FinalProcessor {
                 // This error is never sent to the client: the connection is closed instead.
                 let has_moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !has_moved {
-                    state.is_zxid_told = true;
+                    state.has_sent_zxid = true;
                     let bytes = put_reply(state.out(), xid, header.zxid, |out| {
                         put_applied(out, applied).map_err(|code| refused_as.unwrap_or(code))
                     });

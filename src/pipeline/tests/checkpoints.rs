@@ -14,7 +14,7 @@ use crate::checkpoint::{Checkpointer, Policy, StopReceiver, Worker};
 
 /// No setting asks for a snapshot, and all files are retained.
 pub(super) const POLICY: Policy = Policy {
-    started_at: Zxid::ZERO,
+    log_end_at_start: Zxid::ZERO,
     snapshot_txns: None,
     snapshot_log_bytes: None,
     retained_snapshots: 3,

@@ -57,7 +57,7 @@ fn each_start_writes_one_snapshot_and_purges_nothing() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..5 {
         let mut server = Standalone::at(dir.path());
-        server.policy.started_at = server.log.last_zxid();
+        server.policy.log_end_at_start = server.log.last_zxid();
         server.policy.retained_age = Some(Duration::ZERO);
         for _ in 0..2 {
             server.round();

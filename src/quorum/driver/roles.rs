@@ -331,7 +331,7 @@ impl QuorumPeer {
             .records
             .epochs
             .read(Epochs::committed)
-            .max(self.records.inherited);
+            .max(self.records.unmarked_log_end);
         let mut core = self.core.lock();
         if !core.peer.has_tree() || core.peer.exclusion().is_some() {
             // The tree is still being loaded after an interrupted snapshot, or is foreign, so try again later.

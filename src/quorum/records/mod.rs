@@ -35,8 +35,8 @@ pub struct Stores {
 }
 
 pub(crate) struct Records {
-    /// The end of the log at the start, if that log came without a commit mark.
-    pub inherited: Option<Zxid>,
+    /// The end of the log at startup, if the files had no commit mark, as after Java has run or after a restore.
+    pub unmarked_log_end: Option<Zxid>,
     pipeline: Arc<Pipeline>,
     pub log: LogHandle,
     pub state: Arc<State>,
@@ -77,7 +77,8 @@ impl Records {
     /// Persists the zxid up to which the log is known to be committed.
     pub(crate) fn note_committed(&self) {
         let zxid = self.applied_and_durable();
-        if Some(zxid) >= self.inherited {
+        // A lower mark would hide the rest of that log from read-only mode after a restart.
+        if Some(zxid) >= self.unmarked_log_end {
             self.epochs.write(|epochs| epochs.note_committed(zxid));
         }
     }

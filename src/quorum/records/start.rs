@@ -30,7 +30,7 @@ impl Records {
         let durable = durable(config, &mut stores, delivered)?;
         let records = Records {
             pipeline: pipeline.clone(),
-            inherited: (!stores.epochs.has_commit_mark()).then(|| stores.log.last_zxid()),
+            unmarked_log_end: (!stores.epochs.has_commit_mark()).then(|| stores.log.last_zxid()),
             log: stores.log,
             state: stores.state,
             files: stores.files,

@@ -61,7 +61,7 @@ pub struct Position {
     pub leader: Option<ServerId>,
     /// `None` until the member serves.
     pub epoch: Option<Epoch>,
-    /// The time since the last contact with a quorum. `None` without leases, as under a Java leader.
+    /// The time since the last contact with a quorum. `None` without leases, as beside Java members.
     pub contact_age: Option<Duration>,
     /// How many znodes have arrived, while the member receives a snapshot.
     pub snapshot_nodes: Option<usize>,

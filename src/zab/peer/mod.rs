@@ -76,9 +76,9 @@ type DeferredNotifications = BTreeMap<ServerId, Notification>;
 
 /// How long a leader that stepped down stays out of the election.
 const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
-/// About the time that a JVM takes to start.
+/// How long a member that has just started stays out of an election of Java voters: about as long as a JVM starts.
 const JAVA_START_PAUSE: Duration = Duration::from_secs(1);
-/// The initial and the maximum cooldown before it steps down again.
+/// The initial and the maximum cooldown before a leader steps down again.
 const COOLDOWN_MIN: Duration = Duration::from_secs(30);
 const COOLDOWN_MAX: Duration = Duration::from_secs(600);
 
