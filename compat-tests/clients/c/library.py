@@ -7,6 +7,8 @@ UNITS = ["zookeeper", "mt_adaptor", "recordio", "zk_log", "zk_hashtable", "addrv
 UNITS += ["hashtable/hashtable", "hashtable/hashtable_itr"]
 # What the client's configure script would find on Linux.
 FEATURES = ["ARPA_INET_H", "NETDB_H", "NETINET_IN_H", "POLL", "SYS_SOCKET_H", "SYS_TIME_H", "UNISTD_H", "OPENSSL_H"]
+# OpenSSL 3 has no `FIPS_mode`.
+CONFIG_H = '#define PACKAGE_STRING "zookeeper C client"\n#define FIPS_mode() 0\n'
 
 
 def with_tls(sandbox):
@@ -18,12 +20,12 @@ def with_tls(sandbox):
         schema = source / "zookeeper-jute/src/main/resources/zookeeper.jute"
         jute = ["java", "-cp", java.classpath(), "org.apache.jute.compiler.generated.Rcc"]
         sandbox.run([*jute, "-l", "c", schema], cwd=directory)
-        (directory / "config.h").write_text('#define PACKAGE_STRING "zookeeper C client"\n')
+        (directory / "config.h").write_text(CONFIG_H)
         options = ["-w", "-DTHREADED", "-D_GNU_SOURCE", *(f"-DHAVE_{name}" for name in FEATURES)]
         sources = ["zookeeper.jute.c", *(client / f"src/{unit}.c" for unit in UNITS)]
         sandbox.run(["cc", "-c", *options, "-I.", f"-I{client}/include", *sources], cwd=directory)
 
-    objects = cached("c-client", (UNITS, FEATURES), build).glob("*.o")
+    objects = cached("c-client", (UNITS, FEATURES, CONFIG_H), build).glob("*.o")
     return ["-DHAVE_OPENSSL_H", *objects, "-lssl", "-lcrypto", "-lm"]
 
 

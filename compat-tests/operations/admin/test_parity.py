@@ -85,4 +85,5 @@ def test_responses_have_javas_types(members, role):
     java, ours = (
         types({name: get(member, f"/commands/{name}").json() for name in COMMANDS}) for member in members[role]
     )
-    assert java.items() - ours.items() == set()
+    # A Java member knows no `initial_configuration`.
+    assert java.items() - ours.items() <= {("/icfg/initial_configuration", "NoneType")}

@@ -41,6 +41,10 @@ impl Client {
             Response::Pong => {}
             Response::Event { zxid, kind, path } => {
                 self.look_again |= path == "/lock";
+                let next = self.outstanding.front().map(|request| &request.what);
+                if zxid > Zxid::ZERO && matches!(next, Some(RequestKind::Flags)) {
+                    self.rewatched(truth, zxid.previous());
+                }
                 return match &mut self.recursive_watch {
                     Some(watch) if path.starts_with(LARGE_NODES_ROOT) => {
                         watch.fired(truth, &path, kind, zxid)
@@ -68,6 +72,9 @@ impl Client {
                     !matches!(error, ErrorCode::SYSTEM_ERROR | ErrorCode::NOT_READ_ONLY);
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
                     Requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
+                }
+                if matches!(outstanding.what, RequestKind::Flags) {
+                    self.rewatched(truth, zxid);
                 }
                 if !matches!(outstanding.what, RequestKind::Watches) {
                     self.watches.seen(truth, zxid)?;
@@ -199,7 +206,7 @@ impl Client {
                 self.ticket = reply.path;
                 self.look_again = true;
             }
-            RequestKind::Watches => self.rewatched(truth, zxid),
+            RequestKind::Watches => {}
             RequestKind::Flags => self.has_extensions = error == ErrorCode::OK,
             RequestKind::Close if error == ErrorCode::OK => {
                 self.is_done = true;
@@ -246,7 +253,8 @@ impl Client {
     }
 
     /// A watch on a missing znode does not fire if the znode was created and deleted while the client was disconnected.
-    /// Java behaves the same way.
+    /// Java behaves the same way. The response to setWatches does not say when the watches were restored, so `zxid` is
+    /// from the next response or event.
     fn rewatched(&mut self, truth: &Truth, zxid: Zxid) {
         for path in self.watches.of(Kind::Exist) {
             if truth.node(&path, zxid).is_none() {

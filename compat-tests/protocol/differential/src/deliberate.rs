@@ -38,7 +38,7 @@ pub(crate) const LIST: &[Deliberate] = &[
         name: "zxid-of-split-watches",
         reason: "the Java server answers each setWatches with its newest zxid, so a client whose connection ends between \
                  two packets misses events; Ferrokeeper repeats the zxid of the handshake until it has answered another \
-                 request. Not sent as a connection's first request.",
+                 request. That field is not compared.",
     },
     Deliberate {
         name: "overtaking-replies",

@@ -283,11 +283,15 @@ impl<'a> Player<'a> {
 
     /// Records a response. Returns true if the server must now close the connection.
     fn reply(&mut self, client: usize, request: &Request, cause: &str, frame: &[u8]) -> bool {
-        let Some((h, body)) = header(frame) else {
+        let Some((mut h, body)) = header(frame) else {
             self.note(client, &op_name(request.op), cause, raw(frame));
             return false;
         };
         self.seen = self.seen.max(h.zxid);
+        // setWatches and setWatches2: see `zxid-of-split-watches` in `deliberate`.
+        if matches!(request.op, 101 | 105) {
+            h.zxid = 0;
+        }
         let (body, outcomes) = self.view.body(request, h.err, body);
         let text = format!("{} {body}", self.view.header(h))
             .trim_end()
