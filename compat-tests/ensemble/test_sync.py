@@ -128,8 +128,8 @@ def test_observer_recovery(start_scenario):
 
 
 @mixes(
-    extended=["ferrokeeper,java-3.9.5,java-3.8"],
     release=[
+        "ferrokeeper,java-3.9.5,java-3.8",
         "ferrokeeper,java,java-3.8",
         "java,ferrokeeper,java-3.9",
         "java-3.8,ferrokeeper,ferrokeeper",

@@ -52,6 +52,7 @@ def test_read_after_sync_is_never_stale(sandbox, start_ensemble):
 
 
 @pytest.mark.java
+@pytest.mark.release
 def test_java_responds_to_sync_from_stale_data(sandbox, start_ensemble):
     """The handbook names this difference."""
     client, _ = client_of_deposed_leader(sandbox, start_ensemble, "java")

@@ -101,6 +101,7 @@ def test_standalone(start_server, browse):
 
 @pytest.mark.timeout(900 + BUSY_S)
 @pytest.mark.slow
+@pytest.mark.release
 def test_ensemble(start_ensemble, browse):
     settings = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5}
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, cls=EnsembleWithoutClientAddresses)

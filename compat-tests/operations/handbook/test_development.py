@@ -37,6 +37,7 @@ def test_pytest_fixture_works_and_shows_the_messages_of_dev(sandbox, operator_en
 
 
 @pytest.mark.java
+@pytest.mark.release
 def test_junit_extension(sandbox, operator_env):
     libraries = java.maven_classpath(
         "development",

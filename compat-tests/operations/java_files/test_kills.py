@@ -100,7 +100,8 @@ class Queue:
             assert not server.alarms().keys() & {"files_lost", "data_may_be_lost", "repaired", "trees_differ"}
 
 
-def test_50_kills_of_a_standalone_server(sandbox):
+@pytest.mark.parametrize("kills", [18, pytest.param(50, marks=pytest.mark.release)])
+def test_kills_of_a_standalone_server(sandbox, kills):
     server = sandbox.server(LONG_SESSIONS | SMALL_FILES | {"dataLogDir": sandbox.directory("logs")}, "ferrokeeper")
     queue = Queue(server)
 
@@ -109,7 +110,7 @@ def test_50_kills_of_a_standalone_server(sandbox):
         eventually("a snapshot under load", lambda: has_snapshot_after(server, zxid))
         server.kill()
 
-    for turn in range(50):
+    for turn in range(kills):
         queue.write_until(server, kill_after_a_snapshot if turn % 9 == 2 else server.kill)
         if turn % 3 == 0 and server.kind == "ferrokeeper":
             # Java also starts after a start that was interrupted.
@@ -186,11 +187,12 @@ class Turns:
         return self.member.spawn()
 
 
-def test_20_kills_of_a_member_with_trunc_and_snap(sandbox):
+@pytest.mark.parametrize("kills", [10, pytest.param(20, marks=pytest.mark.release)])
+def test_kills_of_a_member_with_trunc_and_snap(sandbox, kills):
     turns = Turns(sandbox)
     # The length is odd, so both implementations take each turn.
     cycle = itertools.cycle([turns.only_copy, turns.trunc, turns.only_copy, turns.snap, turns.diff])
-    for turn in itertools.islice(cycle, 20):
+    for turn in itertools.islice(cycle, kills):
         turn()
         for server in (turns.member, *turns.peers):
             turns.queue.check(server)

@@ -56,9 +56,9 @@ def dump(session, path="/app"):
         ("3.4.14", 100_000, SIGKILL),
         ("3.4.14", 100, SIGTERM),
         ("3.4.14", 100, SIGKILL),
-        ("3.5.10", 100, SIGKILL),
-        ("3.6.4", 100, SIGKILL),
-        ("3.7.2", 100, SIGKILL),
+        pytest.param("3.5.10", 100, SIGKILL, marks=pytest.mark.release),
+        pytest.param("3.6.4", 100, SIGKILL, marks=pytest.mark.release),
+        pytest.param("3.7.2", 100, SIGKILL, marks=pytest.mark.release),
     ],
 )
 def test_standalone_server_keeps_tree_and_sessions(start_server, version, snap_count, how):

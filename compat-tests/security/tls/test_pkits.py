@@ -122,6 +122,7 @@ def test_chains(sandbox):
     assert not laxer | stricter, f"Java refuses {sorted(laxer)}, and accepts {sorted(stricter)}"
 
 
+@pytest.mark.release
 def test_chains_with_crls(sandbox):
     pkits = Pkits()
     url = pki.serve(sandbox, pkits.directory / "crls")
