@@ -94,9 +94,9 @@ fn loss_at_start(opened: Opened) -> Option<String> {
         )
     });
     Some(format!(
-        "version-2 was replaced by older files, or cut: this server had reached zxid {reached} or more. \
-         If you did not mean to go back, stop all servers that were set back, and on each replace the files written since \
-         this start with the newer ones{from_state}"
+        "version-2 was replaced by older files, cut, or is not mounted: this server had reached zxid {reached} or more. \
+         If you did not mean to go back, stop all servers that were set back, and on each delete the snapshots and logs \
+         written since this start, and put the newer files back{from_state}"
     ))
 }
 
