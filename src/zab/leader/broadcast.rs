@@ -137,11 +137,7 @@ impl Leader {
 
     fn commit(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
         if to > self.proposals.committed() {
-            let mut links = links_where(&self.links, LearnerLink::is_live);
-            // Observers first: they have yet to read the transactions, and a client may ask them as soon as a follower
-            // has responded.
-            links.sort_by_key(|link| !self.links[link].is_observer);
-            for link in links {
+            for link in links_where(&self.links, LearnerLink::is_live) {
                 self.send_commits(link, to, ctx);
             }
             self.committed(to, ctx);

@@ -230,9 +230,9 @@ fn what_is_committed_and_not_durable_here_is_sent_from_memory() {
     assert_eq!(
         out,
         [
-            "4 <- INFORM 2.2",
             "1 <- COMMIT 2.2",
             "2 <- COMMIT 2.2",
+            "4 <- INFORM 2.2",
             "deliver 2.2"
         ]
     );
@@ -332,9 +332,9 @@ fn an_observer_does_not_count() {
     assert_eq!(
         out,
         [
-            "4 <- INFORM 2.1",
             "1 <- COMMIT 2.1",
             "2 <- COMMIT 2.1",
+            "4 <- INFORM 2.1",
             "deliver 2.1"
         ]
     );
