@@ -146,7 +146,8 @@ class Comparison(contextlib.AbstractContextManager):
             warmup = self.options.java_warmup if kind == JAVA else self.options.warmup
             with self.cluster(kind, 1, HEAP_GIB[1], more_settings=lines) as cluster:
                 cluster.start()
-                return [load.zkload(self.programs, cluster, args, warmup, self.options.seconds)]
+                result = load.zkload(self.programs, cluster, args, warmup, self.options.seconds)
+                return [result | heap(kind, HEAP_GIB[1])]
 
     def zkload(self, row, kind):
         if row.delay_ms and not (self.has_own_network and shutil.which("iptables-restore")):
