@@ -53,7 +53,6 @@ fn servers_as_they_ship_lose_nothing() {
         "admission wait",
         "failover: silent leader",
         "failover: hand-over",
-        "failover: short pause",
         "dead session ended",
         "accident: wiped disk",
         "accident: flipped bytes",
@@ -70,6 +69,19 @@ fn servers_as_they_ship_lose_nothing() {
         let reached = found.reached.get(branch).copied().unwrap_or(0);
         assert!(reached >= seeds / 100, "{branch}: {:?}", found.reached);
     }
+}
+
+/// One seed in fifty has such a pause, so this test picks the failovers from a wider range.
+#[test]
+fn no_client_notices_a_short_pause_of_the_leader() {
+    let search = Search {
+        only_failovers: true,
+        ..SEARCH
+    };
+    let found = search.run(200..600);
+    assert_eq!(found.failures, []);
+    let pauses = found.reached.get("failover: short pause");
+    assert!(pauses >= Some(&2), "{:?}", found.reached);
 }
 
 #[test]
