@@ -19,6 +19,9 @@ pub(crate) struct ClientDriver {
     last_server: usize,
     /// The connection must survive the current failover or disturbance.
     pub is_protected: bool,
+    /// In the last failover, the client sent a handshake to a frozen member. That member moves the session when it
+    /// wakes up, which costs the client one more reconnect, as with Java.
+    pub has_stale_handshake: bool,
 }
 
 impl ClientDriver {
@@ -26,6 +29,11 @@ impl ClientDriver {
     pub(crate) fn server(&self) -> Option<usize> {
         let connection = self.connection.as_ref()?;
         self.client.is_connected().then_some(connection.server)
+    }
+
+    pub(crate) fn is_connecting_to(&self, server: usize) -> bool {
+        let target = self.connection.as_ref().map(|connection| connection.server);
+        target == Some(server) && !self.client.is_connected()
     }
 }
 
@@ -43,6 +51,7 @@ impl World {
             moves_to: None,
             last_server: number as usize,
             is_protected: false,
+            has_stale_handshake: false,
         });
     }
 

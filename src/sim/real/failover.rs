@@ -126,6 +126,7 @@ impl World {
             driver.is_protected = driver
                 .server()
                 .is_some_and(|server| survives(server) && !(needs_master && loses_master(server)));
+            driver.is_protected &= !std::mem::take(&mut driver.has_stale_handshake);
         }
         // Some failures outlast the sessions of clients that cannot reach another member.
         let ends_at = if is_planned {
@@ -156,7 +157,8 @@ impl World {
         trace!("server {} pauses", leader + 1);
         reached("failover: short pause");
         for driver in &mut self.drivers {
-            driver.is_protected = driver.server().is_some();
+            driver.is_protected =
+                !std::mem::take(&mut driver.has_stale_handshake) && driver.server().is_some();
         }
         let ends_at = self.now + SHORT_PAUSE;
         threads::freeze(leader, ends_at);
@@ -208,6 +210,11 @@ impl World {
             return Ok(());
         };
         let failure = round.failure;
+        if failure == Failure::Frozen && self.now < round.ends_at {
+            for driver in &mut self.drivers {
+                driver.has_stale_handshake |= driver.is_connecting_to(round.victim);
+            }
+        }
         let took = self.now - round.began_at;
         let wrong =
             |what: &str| violated(NAME, format!("{} ms after {failure:?}: {what}", took / MS));
