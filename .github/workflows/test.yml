@@ -35,4 +35,4 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: cargo check --locked --all-targets --features=sim
+      - run: cargo check --locked --all-targets --features=sim/testing

@@ -25,9 +25,9 @@ class Programs:
         self.ferrokeeper = os.path.abspath(os.environ.get("FERROKEEPER") or TARGET / "release/ferrokeeper")
         if not os.environ.get("FERROKEEPER"):
             subprocess.run(BUILD, cwd=ROOT, check=True)
-        self.floor = os.path.abspath(os.environ.get("FLOOR") or TARGET / "release/examples/floor")
+        self.floor = os.path.abspath(os.environ.get("FLOOR") or TARGET / "release/floor")
         if FLOOR in kinds and not os.environ.get("FLOOR"):
-            subprocess.run([*BUILD, "--example", "floor"], cwd=ROOT, check=True)
+            subprocess.run([*BUILD, "-p", "floor"], cwd=ROOT, check=True)
         zkload = os.environ.get("ZKLOAD")
         self.zkload = [os.path.abspath(zkload)] if zkload else [self.ferrokeeper, "bench"]
         self.disk_library = disk_library()

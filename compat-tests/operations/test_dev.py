@@ -379,7 +379,7 @@ def test_tour_of_the_readme(sandbox):
     patient = {"SERVER_JVMFLAGS": f"-Dzookeeper.{PATIENT[1]}"}
     in_own_network(sandbox, '"$@"', sys.executable, ROOT / "bench/tour", FERROKEEPER, "tour.svg", env=patient)
     commands = []
-    for picture in (sandbox.path / "tour.svg", ROOT / "bench/tour.svg"):
+    for picture in (sandbox.path / "tour.svg", ROOT / "src/handbook/pictures/tour.svg"):
         text = "".join(ElementTree.parse(picture).getroot().itertext())
         assert re.search(r":\d\d  leader \d killed; \d leads after \d+ ms; 50 connections kept$", text, re.M)
         assert re.search(r"^0 errors, longest pause", text, re.M)

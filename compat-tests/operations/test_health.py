@@ -14,7 +14,7 @@ from operations.admin.helpers import HOUR_MS, under_load
 
 OURS = ["ferrokeeper"] * 3
 EXIT_CODES = {"healthy": 0, "slow": 1, "degraded": 1, "unavailable": 3}
-CERTIFICATES = ROOT / "src/security/tls/testdata"
+CERTIFICATES = ROOT / "src/security/testdata"
 
 
 class UsualMember(Member):

@@ -284,7 +284,7 @@ def test_soft_descriptor_limit_does_not_limit_clients(start_server):
 
 
 def test_clients_cannot_take_the_descriptors_reserved_for_files(start):
-    """With a limit of 400, the descriptors from 300 on are reserved; see src/net/descriptors.rs."""
+    """With a limit of 400, the descriptors from 300 on are reserved; see src/net/src/descriptors.rs."""
     server = start({}, "ferrokeeper")
     resource.prlimit(server.process.pid, resource.RLIMIT_NOFILE, (400, 400))
     writer, clients = connect(server), []

@@ -103,7 +103,7 @@ def allowed(server, user):
 
 
 def test_every_action_is_in_the_table():
-    requests = re.findall(r"const (\w+): AdminCommand", (ROOT / "src/proto/additions/admin.rs").read_text())
+    requests = re.findall(r"const (\w+): AdminCommand", (ROOT / "src/proto/src/additions/admin.rs").read_text())
     assert requests and {*map(str.lower, requests), *PROTECTED_COMMANDS} <= ACTIONS.keys()
 
 

@@ -51,13 +51,13 @@ def test_ignored_unit_tests(cargo_test):
 
 @cargo_lock
 def test_clippy(run):
-    run("cargo", "clippy", "--locked", "--all-targets", "--features=sim", "--", "-Dwarnings")
+    run("cargo", "clippy", "--locked", "--all-targets", "--features=sim/testing", "--", "-Dwarnings")
 
 
 @cargo_lock
 @pytest.mark.release
 def test_rustdoc(run):
-    options = ["--locked", "--no-deps", "--document-private-items", "--features=sim"]
+    options = ["--locked", "--no-deps", "--document-private-items", "--features=sim/testing"]
     run("cargo", "doc", *options, RUSTDOCFLAGS="-Dwarnings")
 
 
@@ -87,7 +87,7 @@ def test_simulators_find_injected_bugs(cargo_test):
 
 
 @pytest.mark.standard
-@pytest.mark.parametrize("crate", ["ferrokeeper-leases", "ferrokeeper-zab", "ferrokeeper-datatree"])
+@pytest.mark.parametrize("crate", ["leases", "zab", "datatree"])
 def test_pure_crates_need_neither_tokio_nor_a_c_compiler(run, crate):
     listed = run("cargo", "tree", "--locked", "--package", crate, "--prefix=none", "--format={lib}").stdout.split()
     assert "proto" in listed

@@ -23,7 +23,7 @@ from harness.wire import CREATE, create_body, text
 from operations.admin import prometheus
 
 THREE = ["ferrokeeper"] * 3
-CERTIFICATES = ROOT / "src/security/tls/testdata"
+CERTIFICATES = ROOT / "src/security/testdata"
 SET_ACL, SEQUENTIAL, NOT_READABLE = 7, 2, 30
 
 

@@ -1,4 +1,4 @@
-"""Leader election between Java servers and `election-peer`, which runs only Ferrokeeper's election code (peer.rs)."""
+"""Leader election between Java servers and `election-peer`, which runs only Ferrokeeper's election code (peer/)."""
 
 import pytest
 

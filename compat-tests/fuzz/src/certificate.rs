@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use security::tls::names::{check_host, subject_of};
 
 const PEM: [&str; 2] = [
-    include_str!("../../../src/security/tls/testdata/names.pem"),
-    include_str!("../../../src/security/tls/testdata/server.pem"),
+    include_str!("../../../src/security/testdata/names.pem"),
+    include_str!("../../../src/security/testdata/server.pem"),
 ];
 
 pub(crate) fn run(input: &[u8]) {

@@ -4,7 +4,7 @@ use proto::{client, quorum, txn};
 
 use crate::seeds::golden;
 
-#[path = "../../protocol/golden/records/list.rs"]
+#[path = "../../../src/proto/tests/records/list.rs"]
 mod list;
 
 /// Whether `encoded` may contain the surrogates of a character above U+FFFF, which Java writes but does not read back.

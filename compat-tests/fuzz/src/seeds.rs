@@ -1,6 +1,6 @@
 //! Material for seeds, and the format of an input that holds several messages.
 
-const RECORDS: &str = include_str!("../../protocol/golden/records/golden.txt");
+const RECORDS: &str = include_str!("../../protocol/golden/records.txt");
 const FILES: &str = include_str!("../../protocol/golden/files.txt");
 
 /// Unlike a length, a separator survives the insertion or removal of bytes.

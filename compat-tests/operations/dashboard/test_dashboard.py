@@ -4,8 +4,8 @@ SCREENSHOTS names a directory that keeps the screenshots. BUSY_S is how many sec
 the browser opens. To renew the README's pictures, from the top of the repository:
 
     SCREENSHOTS=/tmp/shots BUSY_S=600 compat-tests/run operations/dashboard -k test_ensemble
-    pngquant - < /tmp/shots/busy-overview.png > compat-tests/operations/dashboard/desktop.png
-    pngquant - < /tmp/shots/whole-lock.png > compat-tests/operations/dashboard/lock.png
+    pngquant - < /tmp/shots/busy-overview.png > src/handbook/pictures/desktop.png
+    pngquant - < /tmp/shots/whole-lock.png > src/handbook/pictures/lock.png
 """
 
 import json

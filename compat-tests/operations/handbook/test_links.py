@@ -41,7 +41,7 @@ def test_help_commands_name_pages_and_sections():
     references = [
         (file, *found)
         for file, text in sources()
-        if file.name not in ("help.rs", "mod.rs") or file.parent not in (HANDBOOK, HANDBOOK.parent)
+        if file not in (ROOT / "src/ferrokeeper/src/help.rs", HANDBOOK / "src/lib.rs")
         for found in re.findall(rf"\bhelp ({pages})(?: ([a-z][\w-]*)(?=[`\"')])|)", text)
     ]
     assert any(section for _, _, section in references)

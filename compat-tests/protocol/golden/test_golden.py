@@ -19,7 +19,7 @@ HERE = Path(__file__).parent
 @pytest.mark.parametrize(
     ("golden", "program", "min_lines"),
     [
-        pytest.param(HERE / "records/golden.txt", [HERE / "Golden.java", "records"], 100, id="records"),
+        pytest.param(HERE / "records.txt", [HERE / "Golden.java", "records"], 100, id="records"),
         pytest.param(ROOT / "jute/tests/java-text.txt", [HERE / "Golden.java", "text"], 100, id="text"),
         pytest.param(HERE / "files.txt", [HERE / "DataFiles.java"], 15, id="data_files"),
     ],

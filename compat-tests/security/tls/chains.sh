@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# chains.sh DIR: regenerates src/security/tls/testdata/chains, valid and invalid. NAME.pem has a key and its certificate chain.
+# chains.sh DIR: regenerates src/security/testdata/chains, valid and invalid. NAME.pem has a key and its certificate chain.
 set -euo pipefail
 mkdir -p "$1"
 to=$(cd "$1" && pwd)

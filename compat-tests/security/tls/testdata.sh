@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Regenerates src/security/tls/testdata: some of the files of stores.sh, and certificates with unusual subjects.
+# Regenerates src/security/testdata: some of the files of stores.sh, and certificates with unusual subjects.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-to=$(cd "$here/../../.." && pwd)/src/security/tls/testdata
+to=$(cd "$here/../../.." && pwd)/src/security/testdata
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$to"

@@ -1,0 +1,253 @@
+#![doc = include_str!("../../ARCHITECTURE.md")]
+// The entry point: reads the arguments and the configuration, sets up logging, and runs the server.
+
+mod cli;
+mod help;
+mod java;
+
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+use base::logging::{self, LogFormat};
+use clap::CommandFactory;
+use cli::{Command, ConfigCommand, Start, Stop};
+use client::shell;
+use client::tls::Properties;
+use config::{Config, Invalid, Level, Notice, SystemProperties};
+use server::ServerError;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a large tree is
+/// accessed randomly and with small pages address translation dominates. The first arena uses small pages and is
+/// committed on demand, because 8 MB would be a lot for an idle server.
+///
+/// mimalloc reads its options and creates the first arena at the first allocation, which happens before `main`.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static LEAN_HEAP: extern "C" fn() = {
+    extern "C" fn lean_heap() {
+        // SAFETY: no other thread runs before `main`, and all strings are NUL-terminated. Variables that are already
+        // set are not overwritten.
+        unsafe {
+            libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
+            libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
+            // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other threads.
+            #[cfg(target_env = "gnu")]
+            libc::mallopt(libc::M_ARENA_MAX, 1);
+        }
+    }
+    lean_heap
+};
+
+/// Makes mimalloc commit new arenas eagerly, and therefore request huge pages for them.
+fn huge_pages_from_now_on() {
+    const ARENA_EAGER_COMMIT: libc::c_int = 4;
+    unsafe extern "C" {
+        fn mi_option_set(option: libc::c_int, value: libc::c_long);
+    }
+    // SAFETY: the call only sets an integer option, and is part of the linked allocator's stable API.
+    unsafe { mi_option_set(ARENA_EAGER_COMMIT, 1) };
+}
+
+/// `docker/release` adds the commit and date. Defined here because this file recompiles in seconds, unlike the library.
+const VERSION: &str = match option_env!("FERROKEEPER_VERSION") {
+    Some(version) => version,
+    None => env!("CARGO_PKG_VERSION"),
+};
+
+/// The Java server's exit codes, which scripts rely on.
+const UNEXPECTED: u8 = 1;
+const INVALID: u8 = 2;
+const ADMIN_SERVER: u8 = 4;
+
+fn main() -> ExitCode {
+    std::panic::set_hook(Box::new(abort_on_panic));
+    huge_pages_from_now_on();
+    unset_empty_variables();
+    if java::is_called() {
+        return java::main();
+    }
+    execute().unwrap_or_else(print_stop)
+}
+
+/// Templates often define a variable as empty, which clap would reject as a file name.
+fn unset_empty_variables() {
+    for (name, value) in std::env::vars_os() {
+        if value.is_empty() && name.as_encoded_bytes().starts_with(b"FERROKEEPER_") {
+            // SAFETY: no other thread has started yet.
+            unsafe { std::env::remove_var(name) };
+        }
+    }
+}
+
+fn execute() -> Result<ExitCode, Stop> {
+    let (command, definitions) = cli::parse(std::env::args_os().collect())?;
+    let properties = SystemProperties::new(variable, definitions.iter().map(String::as_str));
+    Ok(match command {
+        Command::Server { server } => {
+            let properties = properties.reporting_dropped(variable);
+            run(&cli::start(&server)?, &properties, false)
+        }
+        Command::Config(ConfigCommand::Check { file }) => {
+            let properties = properties.reporting_dropped(variable);
+            let report = config::report::check(&file, &properties, server::files::check);
+            let _ = write!(io::stdout(), "{}", report.text);
+            ExitCode::from(if report.is_valid { 0 } else { INVALID })
+        }
+        Command::Tool(tool) => {
+            begin_logging("warn");
+            let client = client_properties(&definitions, None).map_err(Stop::invalid)?;
+            tools::run(&tool, &properties, &client)
+        }
+        Command::Cli { words } => run_shell(cli::shell_arguments(&words)?, false),
+        Command::Completions { shell } => {
+            let shell: clap_complete::Shell = shell.parse().map_err(Stop::invalid)?;
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut cli::completed(), "ferrokeeper", &mut script);
+            let _ = io::stdout().write_all(&script);
+            ExitCode::SUCCESS
+        }
+        Command::Help { words } => {
+            help::show(&help::find(&words, help::width())?);
+            ExitCode::SUCCESS
+        }
+        Command::Manual { to } => {
+            clap_mangen::generate_to(cli::Arguments::command(), &to).map_err(|e| Stop {
+                text: format!("{}: {e}", to.display()),
+                exit_code: UNEXPECTED,
+            })?;
+            ExitCode::SUCCESS
+        }
+    })
+}
+
+fn print_stop(Stop { text, exit_code }: Stop) -> ExitCode {
+    if exit_code == 0 {
+        help::show(&help::wrapped(&text, help::width()));
+    } else {
+        // The reader may close the pipe early.
+        let _ = writeln!(io::stderr(), "{text}");
+    }
+    ExitCode::from(exit_code)
+}
+
+fn run_shell(arguments: shell::arguments::Arguments, as_java: bool) -> ExitCode {
+    let file = arguments.client_configuration.as_deref();
+    let server = &SystemProperties::new(variable, arguments.definitions.iter().map(String::as_str));
+    let done = client_properties(&arguments.definitions, file).and_then(|ref client| {
+        let environment = tools::Environment { server, client };
+        tools::shell::run(arguments, &environment, as_java).map_err(|e| e.to_string())
+    });
+    done.unwrap_or_else(|why| print_stop(Stop::invalid(why)))
+}
+
+/// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All acknowledged transactions
+/// are on disk, so a restart recovers a known state.
+fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
+    let trace = std::backtrace::Backtrace::force_capture();
+    eprintln!("ferrokeeper is aborting, this is a bug: {panic}\n{trace}");
+    tracing::error!("stopping: {panic}");
+    logging::flush();
+    std::process::abort();
+}
+
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
+}
+
+/// The Java client's system properties, keyed without the `zookeeper.` prefix. `file` takes precedence.
+fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, String> {
+    let flags = ["JVMFLAGS", "CLIENT_JVMFLAGS"].map(variable).join(" ");
+    let mut pairs: Vec<(String, String)> = flags
+        .split_whitespace()
+        .filter_map(|flag| flag.strip_prefix("-D"))
+        .chain(own.iter().map(String::as_str))
+        .filter_map(|definition| definition.split_once('='))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    if let Some(file) = file {
+        let shown = file.display();
+        let bytes = std::fs::read(file).map_err(|e| format!("{shown}: {e}"))?;
+        let entries = config::properties::parse(&bytes).map_err(|e| format!("{shown}: {e}"))?;
+        pairs.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
+    }
+    let named = |(key, value): (String, String)| {
+        let name = key.strip_prefix("zookeeper.").unwrap_or(&key).to_owned();
+        (name, value)
+    };
+    Ok(pairs.into_iter().map(named).collect())
+}
+
+fn begin_logging(level: &str) {
+    let format = LogFormat::parse(&variable("FERROKEEPER_LOG_FORMAT"));
+    logging::begin(level, format.unwrap_or(LogFormat::Text));
+}
+
+fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> ExitCode {
+    begin_logging("info");
+    let loaded = match start {
+        Start::File(path) => Config::load(path, properties),
+        Start::Positional(arguments) => Config::positional(arguments, properties),
+        Start::Embedded => Config::embedded(properties),
+    };
+    let (config, notices) = match loaded {
+        Ok(loaded) => loaded,
+        Err(invalid) => return ExitCode::from(refuse(&invalid)),
+    };
+    if let Some(id) = config.member_id() {
+        logging::set_my_id(id);
+    }
+    notices.iter().for_each(log);
+    if replaces_java {
+        java::warn_of_differences(&config);
+    }
+    server::run(&config, explain)
+}
+
+/// Prints why the server cannot start, and returns the exit code.
+fn explain(error: ServerError) -> u8 {
+    let (what, code) = match &error {
+        ServerError::Config(why) => return refuse(&config::ConfigError::general(why).into()),
+        ServerError::Storage(error) => ("Unable to access datadir", error.exit_code() as u8),
+        ServerError::Admin(server::OpenError::Admin { .. }) => {
+            ("Unable to start AdminServer", ADMIN_SERVER)
+        }
+        ServerError::Refused(_) => ("Unable to access datadir", UNEXPECTED),
+        _ => ("Unexpected exception", UNEXPECTED),
+    };
+    report_fatal(what, &format!("{error}{}", error.advice()));
+    code
+}
+
+/// Prints the errors, and also the warnings about specific lines, because one of them may be the cause.
+fn refuse(invalid: &Invalid) -> u8 {
+    let notices = invalid.notices.iter();
+    notices
+        .filter(|notice| notice.level > Level::Info && notice.line.is_some())
+        .for_each(log);
+    report_fatal("Invalid config", &invalid.to_string());
+    INVALID
+}
+
+/// Reports a fatal startup error: as plain text on a terminal, otherwise as log lines.
+fn report_fatal(what: &str, why: &str) {
+    let first = format!("{what}, exiting abnormally");
+    if io::stderr().is_terminal() {
+        logging::flush();
+        eprintln!("{first}\n{why}");
+    } else {
+        why.lines()
+            .for_each(|why| tracing::error!("{first}: {why}"));
+    }
+}
+
+fn log(notice: &Notice) {
+    match notice.level {
+        Level::Info => tracing::info!("{notice}"),
+        Level::Warn => tracing::warn!("{notice}"),
+        Level::Error => tracing::error!("{notice}"),
+    }
+}

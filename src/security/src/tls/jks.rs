@@ -1,0 +1,156 @@
+//! Reads JKS, Java's own key store format. The file is protected by a digest, and private keys by a key stream, both
+//! derived from the password with SHA-1. Corresponds to Java's `sun.security.provider.JavaKeyStore`.
+
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use sha1::{Digest, Sha1};
+
+use super::contents::{Contents, KeyEntry};
+use super::der::{OCTET_STRING, Reader, SEQUENCE};
+
+pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+/// A similar format, with secret keys and other ciphers. Not supported.
+pub(crate) const JCEKS_MAGIC: [u8; 4] = [0xce, 0xce, 0xce, 0xce];
+
+/// The length of the digest at the end of the file, and of the one at the end of a private key.
+const DIGEST_BYTES: usize = 20;
+/// The text that Java hashes between the password and the data.
+const WHITENER: &[u8] = b"Mighty Aphrodite";
+/// The DER-encoded OID of the key protector, 1.3.6.1.4.1.42.2.17.1.1.
+const PROTECTOR: [u8; 12] = [
+    0x06, 0x0a, 0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01,
+];
+
+/// With an empty password the digest is not checked, and only certificates, which are not secret, can be read.
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
+    // Java hashes the two bytes of each UTF-16 unit.
+    let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let (content, digest) = file
+        .split_at_checked(file.len().wrapping_sub(DIGEST_BYTES))
+        .ok_or("the file is truncated")?;
+    let expected = Sha1::digest([&password[..], WHITENER, content].concat());
+    if !password.is_empty() && expected[..] != *digest {
+        return Err("the password is wrong, or the file was damaged".to_owned());
+    }
+    let mut input = Input(content);
+    if input.take(4)? != MAGIC {
+        return Err("not a JKS store".to_owned());
+    }
+    let version = input.u32()?;
+    if !(1..=2).contains(&version) {
+        return Err(format!("unsupported JKS version {version}"));
+    }
+    let entries = input.u32()?;
+    let mut contents = Contents::default();
+    for _ in 0..entries {
+        let tag = input.u32()?;
+        let alias = input.text()?;
+        input.take(8)?;
+        match tag {
+            1 => {
+                let hidden = input.bytes()?;
+                let key = reveal(hidden, &password)
+                    .ok_or_else(|| format!("the password does not decrypt the key '{alias}'"))?;
+                let mut chain = Vec::new();
+                for _ in 0..input.u32()? {
+                    chain.push(input.certificate(version)?);
+                }
+                contents.keys.push(KeyEntry {
+                    name: alias,
+                    key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)),
+                    chain,
+                });
+            }
+            2 => contents.trusted.push(input.certificate(version)?),
+            other => return Err(format!("unsupported entry type {other}")),
+        }
+    }
+    Ok(contents)
+}
+
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
+        Ok(self.0.split_off(..count).ok_or("the file is truncated")?)
+    }
+
+    fn u32(&mut self) -> Result<u32, String> {
+        let bytes = self.take(4)?.try_into().expect("take(4) returns 4 bytes");
+        Ok(u32::from_be_bytes(bytes))
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], String> {
+        let length = self.u32()?;
+        self.take(length as usize)
+    }
+
+    fn text(&mut self) -> Result<String, String> {
+        let length = self.take(2)?;
+        let length = usize::from(length[0]) << 8 | usize::from(length[1]);
+        Ok(String::from_utf8_lossy(self.take(length)?).into_owned())
+    }
+
+    fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, String> {
+        if version == 2 {
+            let kind = self.text()?;
+            if kind != "X.509" {
+                return Err(format!("unsupported certificate type {kind}"));
+            }
+        }
+        Ok(CertificateDer::from(self.bytes()?.to_vec()))
+    }
+}
+
+/// SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor stream, digest } }
+fn reveal(hidden: &[u8], password: &[u8]) -> Option<Vec<u8>> {
+    let mut info = Reader::new(hidden).enter(SEQUENCE)?;
+    if !info.take(SEQUENCE)?.contents.starts_with(&PROTECTOR) {
+        return None;
+    }
+    let protected = info.take(OCTET_STRING)?.contents;
+    let (salt, rest) = protected.split_at_checked(DIGEST_BYTES)?;
+    let (hidden, check) = rest.split_at_checked(rest.len().checked_sub(DIGEST_BYTES)?)?;
+    let mut key = Vec::with_capacity(hidden.len());
+    let mut stream = Sha1::digest([password, salt].concat());
+    for block in hidden.chunks(DIGEST_BYTES) {
+        key.extend(block.iter().zip(stream.iter()).map(|(a, b)| a ^ b));
+        stream = Sha1::digest([password, &stream[..]].concat());
+    }
+    let expected = Sha1::digest([password, &key].concat());
+    (expected[..] == *check).then_some(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const STORES: [&[u8]; 2] = [
+        include_bytes!("../../testdata/ca.jks"),
+        include_bytes!("../../testdata/server.jks"),
+    ];
+
+    proptest! {
+        /// Uses no password, so that the digest does not reject the mutated bytes.
+        #[test]
+        fn corrupt_store_does_not_panic(
+            at: prop::sample::Index,
+            byte: u8,
+            cut: prop::sample::Index,
+            bytes in prop::collection::vec(any::<u8>(), 0..200),
+        ) {
+            for store in STORES {
+                let mut store = store.to_vec();
+                // Mutate one byte anywhere, and one near the start, where the counts and lengths are.
+                for at in [at.index(store.len()), at.index(40)] {
+                    store[at] = byte;
+                }
+                let _ = read(&store, "");
+                let _ = read(&store[..cut.index(store.len())], "");
+            }
+            let _ = read(&[&MAGIC[..], &bytes].concat(), "");
+            let _ = reveal(&bytes, &[]);
+        }
+    }
+}
