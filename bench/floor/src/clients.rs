@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::net::TcpListener;
 
 use anyhow::{Result, ensure};
+use ferrokeeper_bench::conn::Conn;
+use ferrokeeper_bench::epoll::Epoll;
+use ferrokeeper_bench::wire::{self, err, event, op};
 
 use super::queue::Queue;
 use super::replica::Replica;
 use super::{FIRST_CLIENT, register};
-use ferrokeeper_bench::conn::Conn;
-use ferrokeeper_bench::epoll::Epoll;
-use ferrokeeper_bench::wire::{self, err, event, op};
 
 const STAT: [u8; 68] = [0; 68];
 /// Stands for a write in `Client::waiting`.

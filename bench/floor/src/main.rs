@@ -18,11 +18,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use clients::Clients;
 use ferrokeeper_bench::conn::Conn;
 use ferrokeeper_bench::epoll::{Epoll, raise_descriptor_limit};
 use ferrokeeper_bench::{SCRATCH_BYTES, address, random_data};
-
-use clients::Clients;
 use log::Log;
 use replica::Replica;
 

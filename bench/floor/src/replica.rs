@@ -5,9 +5,9 @@
 //! follow. The padding makes each packet as long as Java's `QuorumPacket` for a setData.
 
 use anyhow::{Context, Result, bail};
+use ferrokeeper_bench::wire;
 
 use super::queue::Queue;
-use ferrokeeper_bench::wire;
 
 const REQUEST: i32 = 1;
 const PROPOSAL: i32 = 2;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::alarms::{Alarm, AlarmKind};
+use telemetry::alarms::{Alarm, AlarmKind};
 
 use crate::report::Report;
 use crate::status::Status;

@@ -1,14 +1,14 @@
-//! What has happened in the ensemble: the [`base::events`] of all members in the order of time, for
+//! What has happened in the ensemble: the [`telemetry::events`] of all members in the order of time, for
 //! `ferrokeeper events` and the dashboard. The order relies on the members' clocks.
 
 use std::collections::BTreeSet;
 
-use base::events::{Event, EventKind, Record};
 use base::ids::ServerId;
 use base::time::WallTime;
 use pipeline::Pipeline;
 use proto::additions::admin::AdminCommand;
 use serde::{Deserialize, Serialize};
+use telemetry::events::{Event, EventKind, Record};
 
 use crate::ensemble::responses::{Members, NoResponse, Responses};
 

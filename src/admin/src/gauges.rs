@@ -1,10 +1,11 @@
 //! The values that `mntr`, the AdminServer's `monitor` and Prometheus show beside the `Metrics`, in Java's order.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-use base::metrics::Sink;
-use base::metrics::Value::{self, Float, Int};
-use base::process::{max_file_descriptors, open_file_descriptors};
+use telemetry::metrics::Value::{Float, Int};
+use telemetry::metrics::{Sink, Value};
+use telemetry::process::{max_file_descriptors, open_file_descriptors};
 
 use crate::report::Summary;
 use crate::status::Status;

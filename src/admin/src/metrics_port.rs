@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::alarms::{AlarmKind, Alarms};
 use base::locks::{Mutex, Rank};
 use base::memory::{Account, MemoryBudget};
-use base::metrics::{Value, Windows};
-use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use base::version;
 use config::MetricsProvider;
 use net::fair_semaphore::FairSemaphore;
 use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, StatusCode, Transport};
 use net::resolve::resolve;
 use security::tls::context::Context;
+use telemetry::alarms::{AlarmKind, Alarms};
+use telemetry::metrics::{Value, Windows};
+use telemetry::prometheus::{CONTENT_TYPE, Exposition, Kind};
 
 use crate::error::OpenError;
 use crate::gauges::gauges;

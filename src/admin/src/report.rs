@@ -13,7 +13,6 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use base::alarms::AlarmKind;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::{Millis, WallTime, millis};
 use proto::additions::identity::EnsembleId;
@@ -24,6 +23,7 @@ use quorum::recovery::HistoryReport;
 pub use quorum::view::{Mode, Role};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use telemetry::alarms::AlarmKind;
 
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";

@@ -4,8 +4,9 @@
 //!
 //! Corresponds to Java's `DefaultExports`.
 
-use base::process::{self, Usage};
-use base::prometheus::{Exposition, Kind};
+use telemetry::process;
+use telemetry::process::Usage;
+use telemetry::prometheus::{Exposition, Kind};
 
 /// Java's thread states. All threads of this server are reported as `WAITING`.
 const THREAD_STATES: [&str; 6] = [

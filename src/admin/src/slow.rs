@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use base::events::Record;
-use base::slow_log::{Cause, SlowRequest};
 use base::time::WallTime;
 use datatree::auth::Id;
 use pipeline::Pipeline;
 use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
+use telemetry::events::Record;
+use telemetry::slow_log::{Cause, SlowRequest};
 
 use crate::access::history_filter;
 use crate::ensemble::responses::{Members, NoResponse, Responses, Sourced};

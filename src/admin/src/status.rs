@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use base::alarms::AlarmKind;
 use base::ids::{ServerId, Zxid};
-use base::metrics::Metrics;
 use base::time::{Millis, WallTime};
 use config::{Config, MetricsProvider};
 use pipeline::Pipeline;
@@ -15,6 +13,8 @@ use pipeline::role::Role as PipelineRole;
 use quorum::QuorumPeer;
 use quorum::view::Position;
 use storage::{LogHandle, disk_space};
+use telemetry::alarms::AlarmKind;
+use telemetry::metrics::Metrics;
 
 use crate::access::is_public;
 use crate::backup::Backup;

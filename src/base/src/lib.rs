@@ -1,23 +1,17 @@
-//! What every other crate may use: identifiers, locks, logging, metrics, the record of events, and the simulator's
-//! hooks. Knows nothing of how requests or transactions are processed.
+//! What every other crate may use: identifiers, clocks, ranked locks, the memory budget, and the simulator's hooks.
+//! This crate does not know what a server records, or how it processes a request.
 
-pub mod alarms;
 pub mod atomic_file;
-pub mod client_log;
-pub mod events;
+pub mod escape;
 pub mod hashing;
 pub mod hooks;
 pub mod ids;
 pub mod injected_bug;
 pub mod java_text;
 pub mod locks;
-pub mod logging;
 pub mod memory;
-pub mod metrics;
 mod named_enum;
-pub mod process;
-pub mod prometheus;
-pub mod slow_log;
+pub mod threads;
 pub mod time;
 pub mod time_slice;
 pub mod timestamp;

@@ -1,8 +1,8 @@
 //! One method per operation. Paths are validated first, as in Java's client.
 
-use base::ids::Zxid;
 use std::time::Duration;
 
+use base::ids::Zxid;
 use datatree::tree::path::CONFIG;
 use jute::Text;
 use proto::additions::admin::{self, AdminCommand, AdminError};

@@ -5,7 +5,6 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use proto::Stat;
-
 use security::sasl::Login;
 
 use super::*;

@@ -5,9 +5,8 @@
 //! Pure functions generate the contents; [`DynamicFiles`] replaces the files. Corresponds to Java's
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use base::atomic_file;
 use base::ids::{ServerId, Zxid};

@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal, Write};
 
 use client::shell::{self, pager};
+use handbook::{PAGES, Page, anchor_of, wrap};
 
 use crate::cli::{self, Stop};
-use handbook::{PAGES, Page, anchor_of, wrap};
 
 /// The commands by task. Fits a terminal of 80 columns and 24 rows.
 pub(crate) const OVERVIEW: &str = include_str!("help.txt").trim_ascii_end();

@@ -9,13 +9,14 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use base::logging::{self, LogFormat};
 use clap::CommandFactory;
 use cli::{Command, ConfigCommand, Start, Stop};
 use client::shell;
 use client::tls::Properties;
 use config::{Config, Invalid, Level, Notice, SystemProperties};
 use server::ServerError;
+use telemetry::logging;
+use telemetry::logging::LogFormat;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -219,7 +219,7 @@ pub fn anchor_of(heading: &str) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use base::alarms::AlarmKind;
+    use telemetry::alarms::AlarmKind;
 
     use super::*;
 

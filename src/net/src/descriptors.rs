@@ -78,7 +78,7 @@ pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
 /// of the reserve.
 pub fn check_for_files(count: usize) -> io::Result<()> {
     let limit = limit()?;
-    let open = base::process::open_file_descriptors().max(0) as u64;
+    let open = telemetry::process::open_file_descriptors().max(0) as u64;
     let spare = limit.saturating_sub(open + (reserve(limit) + for_files(limit)) / 2);
     if count as u64 > spare {
         return Err(io::Error::other(format!(

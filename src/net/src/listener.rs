@@ -4,8 +4,8 @@ use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use base::logging::RepeatFilter;
 use socket2::{Domain, Protocol, Socket as Raw, Type};
+use telemetry::logging::RepeatFilter;
 use tokio::net::{TcpListener, TcpStream};
 
 /// Delay after a failed accept, when descriptors or memory are exhausted.

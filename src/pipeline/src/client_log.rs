@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::client_log::{
-    ClientLog, ConnectionRecord, ConnectionState, Entry, Event, NAMES_BYTES_MAX, bounded,
-};
 use base::ids::SessionId;
 use base::locks::Mutex;
 use base::time::{SessionTime, WallTime};
 use datatree::auth::{scheme, without_hash};
+use telemetry::client_log::{
+    ClientLog, ConnectionRecord, ConnectionState, Entry, Event, NAMES_BYTES_MAX, bounded,
+};
 
 use crate::connection::client::{Client, State};
 use crate::drain::DrainClass;

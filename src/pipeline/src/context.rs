@@ -4,16 +4,16 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use base::events::{Event, Events};
 use base::ids::SessionId;
 use base::locks::{Mutex, Rank, RwLock};
-use base::slow_log::SlowLog;
 use base::time::{self, Clock, SessionTime, WallTime};
 use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
 use leases::Leases;
+use telemetry::events::{Event, Events};
+use telemetry::slow_log::SlowLog;
 
 use crate::admin::Administration;
 use crate::drain::Drain;

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::client_log::ConnectionState;
 use base::ids::SessionId;
 use base::locks::Mutex;
 use base::time::{SessionTime, millis};
 use proto::additions::drain::{DrainResponse, RebalanceRequest, RebalanceResponse, TOOL_PASSWORD};
 use proto::client::ConnectRequest;
+use telemetry::client_log::ConnectionState;
 
 use crate::Pipeline;
 use crate::connection::client::{Phase, State};

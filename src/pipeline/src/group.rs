@@ -1,14 +1,15 @@
 //! Transactions that are written, proposed or applied together.
 
-use crate::completion::Completion;
 use base::ids::{ConnId, Zxid};
 use base::locks::Mutex;
-use base::metrics::DetailedSummary;
 use base::time::WallTime;
 use bytes::Bytes;
 use proto::Txn;
 use proto::quorum::SHARED_TXN_BYTES_MIN;
 use proto::txn::TxnHeader;
+use telemetry::metrics::DetailedSummary;
+
+use crate::completion::Completion;
 
 /// The size at which a group of proposals is closed. Admission bounds the groups that are prepared here.
 pub(crate) const GROUP_BYTES_MAX: usize = 32 << 20;

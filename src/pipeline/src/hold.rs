@@ -11,13 +11,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::client_log::{ConnectionState, Outage};
-use base::events::Event;
 use base::locks::Mutex;
 use base::time::{AsMillis, SessionTime};
 use datatree::session::Session;
 use datatree::tree::Tree;
 use leases::lease;
+use telemetry::client_log::{ConnectionState, Outage};
+use telemetry::events::Event;
 
 use crate::Pipeline;
 use crate::connection::client::{Client, Phase};

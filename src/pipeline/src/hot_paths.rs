@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
-use base::metrics::Counter;
 use datatree::ops::{self, Route};
 use proto::OpCode;
 use proto::client::{MultiHeader, RequestHeader};
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use telemetry::metrics::Counter;
 
 /// Older requests are forgotten.
 pub const WINDOW_MAX: Duration = Duration::from_secs(60);

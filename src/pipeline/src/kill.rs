@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use base::client_log::{ConnectionState, Entry, Event};
 use base::ids::SessionId;
 use base::time::WallTime;
+use telemetry::client_log::{ConnectionState, Entry, Event};
 
 use crate::Pipeline;
 use crate::admin::AdminRequest;

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use base::alarms::{Alarm, AlarmKind, Alarms};
 use base::locks::{Mutex, Rank};
 use datatree::tree::{NodeId, Tree};
+use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 
 use crate::context::Context;
 

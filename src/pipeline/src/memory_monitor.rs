@@ -3,9 +3,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::alarms::{AlarmKind, Alarms};
 use base::locks::Mutex;
 use base::memory::{Account, MemoryBudget, Reservation};
+use telemetry::alarms::{AlarmKind, Alarms};
 
 use crate::context::Context;
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::client_log::{ConnectionState, SessionState};
 use base::ids::{LinkId, SessionId};
 use base::time::{SessionTime, WallTime, millis};
 use datatree::ops::Write;
 use datatree::session::{Owner, Session};
 use leases::{SessionTable, SessionTimes};
 use proto::quorum::Touch;
+use telemetry::client_log::{ConnectionState, SessionState};
 
 use crate::connection::client::Client;
 use crate::flow::liveness::{Expiry, Liveness};

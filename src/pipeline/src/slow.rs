@@ -13,7 +13,6 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::slow_log::{Cause, SlowRequest};
 use base::time::WallTime;
 use datatree::access::users;
 use datatree::ops;
@@ -22,6 +21,7 @@ use jute::frame::HEADER_LEN;
 use proto::OpCode;
 use proto::client::RequestHeader;
 use proto::txn::TxnHeader;
+use telemetry::slow_log::{Cause, SlowRequest};
 
 use crate::Pipeline;
 use crate::connection::client::{Client, State};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use base::metrics::recent_latency::RecentLatency;
-use base::metrics::{Counter, Metrics, Stages, Summary};
 use base::time::AsMillis;
 use proto::OpCode;
+use telemetry::metrics::recent_latency::RecentLatency;
+use telemetry::metrics::{Counter, Metrics, Stages, Summary};
 
 #[derive(Default)]
 pub struct Stats {

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::alarms::{AlarmKind, Alarms};
 use base::time::WallTime;
 use config::Config;
 use pipeline::Pipeline;
 use quorum::{DataDirHealth, QuorumPeer};
 use storage::LogHandle;
+use telemetry::alarms::{AlarmKind, Alarms};
 
 use crate::data_dir::SLOW_ROUND;
 use crate::tls::Certificates;

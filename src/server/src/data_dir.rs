@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::events::Events;
 use base::ids::Zxid;
 use base::locks::Mutex;
 use quorum::DataDirHealth;
+use telemetry::events::Events;
 
 use crate::alarms::SLOW_DISK_MEMORY;
 

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use base::{hooks, logging};
+use base::hooks;
 use config::Config;
 use pipeline::{Pipeline, Role};
 use quorum::QuorumPeer;
+use telemetry::logging;
 
 use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;

@@ -24,8 +24,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+pub use admin::OpenError;
 use base::hooks;
-use base::process::end_process;
 use config::Config;
 use net::descriptors;
 use net::election::ElectionInbox;
@@ -35,9 +35,8 @@ use pipeline::sasl::{Mechanism, SaslSettings};
 use pipeline::settings::{rules, settings};
 use pipeline::{Pipeline, Settings};
 use quorum::{JoinError, QuorumPeer, Stores};
+use telemetry::process::end_process;
 use tokio::runtime::{Builder, Runtime};
-
-pub use admin::OpenError;
 
 pub use crate::data::storage_config;
 pub use crate::error::ServerError;
@@ -56,7 +55,7 @@ pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     {
         tracing::warn!("a self-repair will need a restart by hand: {e}");
     }
-    let code = base::logging::write_in_background()
+    let code = telemetry::logging::write_in_background()
         .and_then(|()| Notifier::start())
         .map_err(ServerError::from)
         .and_then(|systemd| serve(config, systemd, signals::catch))

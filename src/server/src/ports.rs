@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use admin::{AdminServer, Backup, Status};
-use base::process;
 use config::{Config, ListenAddress};
 use net::resolve::resolve;
 use pipeline::Pipeline;
 use quorum::{Listeners, QuorumPeer};
 use storage::LogHandle;
+use telemetry::process;
 
 use crate::client_port::loops::Loops;
 use crate::client_port::transport::Security;

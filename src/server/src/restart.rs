@@ -13,10 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use base::process::{exit, thread};
+use base::threads::spawn_named;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use storage::Locks;
 use storage::java::VERSION_DIR;
+use telemetry::process::exit;
 
 /// Reached only if the previous server ran in another PID namespace, or on Linux before 5.3.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ pub(crate) fn enable() -> io::Result<()> {
     // Now, because the running program has no path once an upgrade has replaced the file.
     let program = std::env::current_exe();
     let (request, requested) = mpsc::channel();
-    thread("restart", move || {
+    spawn_named("restart", move || {
         if requested.recv().is_ok() {
             let error = program.map_or_else(|error| error, |program| replace_process(&program));
             exit(
@@ -97,7 +98,7 @@ fn wait_for_exit(process: Option<OwnedFd>, timeout: Duration) {
 fn replace_process(program: &Path) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
-    base::logging::flush();
+    telemetry::logging::flush();
     Command::new(program).arg0(name).args(arguments).exec()
 }
 

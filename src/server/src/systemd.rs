@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use admin::Status;
-use base::process::thread;
+use base::threads::spawn_named;
 use sd_notify::{NotifyState, notify};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ impl Notifier {
             return Ok(Notifier::default());
         }
         let (sender, receiver) = mpsc::channel();
-        let reporter = thread("systemd", move || {
+        let reporter = spawn_named("systemd", move || {
             if let Err(e) = report(&receiver) {
                 tracing::warn!("cannot report to systemd at NOTIFY_SOCKET: {e}");
             }

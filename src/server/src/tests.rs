@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use base::child_process;
 use base::ids::Zxid;
-use base::{child_process, process};
 use storage::StorageError;
+use telemetry::process;
 
 use super::*;
 use crate::data::open_store;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use base::hooks;
-use base::process::thread;
+use base::threads::spawn_named;
 use config::Config;
 use pipeline::Pipeline;
 use pipeline::checkpoint::Policy;
@@ -50,7 +50,7 @@ impl Threads {
             let member = member.cloned();
             let stop = stop.clone();
             let run = move || housekeeper.run(&pipeline, member.as_ref(), &stop);
-            thread("clock", run)?
+            spawn_named("clock", run)?
         };
         let files = {
             let pipeline = pipeline.clone();
@@ -58,7 +58,7 @@ impl Threads {
             let stop = stop.clone();
             let data_dir = config.data_dir.clone();
             let run = move || write_files(&pipeline, member.as_ref(), &stop, &data_dir, &since);
-            thread("files", run)?
+            spawn_named("files", run)?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
         let mut periodic = vec![housekeeping, files];
@@ -108,7 +108,7 @@ fn start_writers(
     let log_handle = writers.log.handle();
     let sync = {
         let pipeline = pipeline.clone();
-        thread("disk", move || match pipeline.sync.run(writers.log) {
+        spawn_named("disk", move || match pipeline.sync.run(writers.log) {
             Ok(log) => drop(log),
             Err(e) => fatal(&e),
         })?
@@ -123,7 +123,7 @@ fn start_writers(
             retained_txns: hooks::scaled(config.retained_txns_min as usize) as u64,
             retained_age: config.log_retention,
         };
-        thread("checkpoint", move || {
+        spawn_named("checkpoint", move || {
             let checkpointer = pipeline.checkpointer(&writers.state, &log_handle);
             if let Err(e) = checkpointer.run(&writers.checkpoints, policy) {
                 fatal(&e);

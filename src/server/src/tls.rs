@@ -140,7 +140,7 @@ impl TlsContexts {
                 }
             }
         };
-        base::process::thread("tls-reload", run).map(Some)
+        base::threads::spawn_named("tls-reload", run).map(Some)
     }
 }
 

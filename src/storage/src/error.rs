@@ -276,5 +276,5 @@ pub(super) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Resul
 /// contains. After damage a member restarts instead: see `repair`.
 pub fn fatal(error: &StorageError) -> ! {
     crate::repair::restart_if_damage(error);
-    base::process::exit(error.exit_code(), error)
+    telemetry::process::exit(error.exit_code(), error)
 }

@@ -7,7 +7,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use base::client_log::{self, Event, SessionState};
 use base::ids::{SessionId, Zxid};
 use base::time::WallTime;
 use clap::Args;
@@ -18,6 +17,8 @@ use proto::OpCode;
 use proto::txn::*;
 use serde_json::json;
 use storage::java::{self, JavaError};
+use telemetry::client_log;
+use telemetry::client_log::{Event, SessionState};
 
 use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};

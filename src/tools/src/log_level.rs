@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use base::ids::ServerId;
-use base::logging::level::RAISED_MAX;
 use base::time::AsMillis;
 use clap::{Args, Subcommand};
 use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
 use serde_json::{Value, json};
+use telemetry::logging::level::RAISED_MAX;
 
 use crate::arguments::Environment;
 use crate::ensemble::survey::{Member, Survey};

@@ -2,12 +2,11 @@
 //! commands. Both use the client port, because the AdminServer is usually local or off.
 
 use std::ffi::OsStr;
-use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, thread};
 
 use admin::ensemble::responses::AskError;
 use admin::ensemble::survey::Member;

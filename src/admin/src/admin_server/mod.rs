@@ -15,7 +15,6 @@ mod tests;
 use std::sync::Arc;
 
 use auth::Denied;
-use base::alarms::AlarmKind;
 use base::time::AsMillis;
 use dashboard::Dashboard;
 pub(crate) use dashboard::relay;
@@ -32,6 +31,7 @@ use proto::four_letter::NOT_SERVING;
 use response::{HTML, JSON, TEXT, json};
 use security::tls::context::Context;
 use serde_json::json;
+use telemetry::alarms::AlarmKind;
 
 use crate::commands::{self, Action, Command, Reply};
 use crate::error::OpenError;

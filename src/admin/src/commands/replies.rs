@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use base::ids::{SessionId, Zxid};
 use base::java_text::Address;
 use base::time::AsMillis;
-use base::{metrics, process, version};
+use base::version;
 use pipeline::connection::client::Client;
 use proto::membership::{HostText, PeerAddress};
 use serde::Serialize;
 use serde_json::{Value, json};
+use telemetry::{metrics, process};
 
 use crate::gauges;
 use crate::json::merged;

@@ -9,7 +9,6 @@ pub mod verdict;
 use std::{fmt, thread};
 
 pub(crate) use directory::is_loopback;
-
 use proto::membership::HostText;
 
 /// A client port.

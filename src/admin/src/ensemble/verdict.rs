@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use base::alarms::{AlarmKind, Severity};
 use base::ids::ServerId;
-use base::metrics::recent_latency::INTERVALS;
 use proto::membership::Membership;
+use telemetry::alarms::{AlarmKind, Severity};
+use telemetry::metrics::recent_latency::INTERVALS;
 use zab::quorum::Quorum;
 
 use super::survey::{Member, Survey};

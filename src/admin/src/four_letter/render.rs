@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::SessionId;
 use base::java_text::{Address, Double};
-use base::metrics::Value;
 use base::timestamp::JAVA_DATE;
-use base::{process, version};
+use base::version;
 use pipeline::connection::client::Client;
 use proto::four_letter::{Command, NOT_SERVING};
 use proto::membership::{self, Membership, PeerAddress};
 use serde_json::json;
+use telemetry::metrics::Value;
+use telemetry::process;
 
 use crate::gauges;
 use crate::listings::{self, Buckets};

@@ -1,10 +1,10 @@
 //! The requests of `ferrokeeper ensemble drain` and `rebalance`.
 
-use base::events::Event;
 use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
 use proto::additions::admin::AdminError;
 use proto::additions::drain::{DrainRequest, DrainResponse};
+use telemetry::events::Event;
 
 use crate::access::who;
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use base::logging::level;
 use base::time::AsMillis;
 use pipeline::admin::AdminRequest;
 use proto::additions::admin::{AdminError, LogLevelRequest, LogLevelResponse};
+use telemetry::logging::level;
 use tracing::Level;
 
 pub(super) fn execute(request: &AdminRequest) -> Result<Vec<u8>, AdminError> {

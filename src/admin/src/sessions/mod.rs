@@ -11,13 +11,13 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::client_log::{ConnectionState, Entry, Event, SessionState};
 use base::ids::SessionId;
 use base::time::{SessionTime, WallTime};
 use datatree::auth::Id;
 use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
 use serde::{Deserialize, Serialize};
+use telemetry::client_log::{ConnectionState, Entry, Event, SessionState};
 
 use crate::access::history_filter;
 use crate::ensemble::responses::{Members, NoResponse, Responses};

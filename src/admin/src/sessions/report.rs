@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use base::client_log::{ConnectionRecord, Entry, Event, SessionRecord, SessionState};
 use base::ids::{ServerId, SessionId};
 use base::time::WallTime;
 use serde::Serialize;
+use telemetry::client_log::{ConnectionRecord, Entry, Event, SessionRecord, SessionState};
 
 use super::verdict::{Facts, verdict};
 use crate::events::server_name;

@@ -1,9 +1,9 @@
 //! Verdicts for coincidences that are hard to stage with real servers.
 
-use base::client_log::ConnectionState::*;
-use base::client_log::{ConnectionRecord, Outage, SessionRecord};
 use base::ids::ServerId;
 use base::time::{Millis, WallTime};
+use telemetry::client_log::ConnectionState::*;
+use telemetry::client_log::{ConnectionRecord, Outage, SessionRecord};
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use base::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
 use base::time::WallTime;
+use telemetry::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
 
 use super::report::Evidence;
 use crate::events::server_name;

@@ -73,7 +73,7 @@ pub fn java_name(name: Option<&str>) -> String {
 /// Escapes control characters, which could forge lines or drive the terminal.
 pub fn escaped(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
-    let _ = base::logging::one_line(&mut shown, text);
+    let _ = base::escape::one_line(&mut shown, text);
     shown
 }
 

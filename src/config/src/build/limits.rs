@@ -6,10 +6,9 @@ use base::time::AsMillis;
 
 use crate::diagnostics::Level;
 use crate::settings::{BYTES, INT, LONG, NATURAL_LONG, POSITIVE, Reader};
-use crate::values;
 use crate::{
     ConnectionThrottleSettings, Container, GroupCommitSettings, LargeRequestSettings, MultiRead,
-    RequestThrottleSettings,
+    RequestThrottleSettings, values,
 };
 
 pub(super) fn group_commit(r: &mut Reader<'_>) -> GroupCommitSettings {

@@ -4,10 +4,9 @@
 use proto::OpCode;
 use proto::client::CreateRequest;
 
-use super::Write;
 use super::create::is_ephemeral;
-use super::keeper;
 use super::multi::{self, Request};
+use super::{Write, keeper};
 
 /// Whether a request creates an ephemeral. False for a malformed request, which is rejected later.
 pub fn needs_global_session(op: Write, body: &[u8]) -> bool {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use base::metrics::namespace;
 use proto::ErrorCode;
+use telemetry::metrics::namespace;
 
 use super::write_context::WriteContext;
 use crate::tree::quota::{

@@ -19,10 +19,9 @@ use super::{
     watches,
 };
 use crate::auth::{self, AclEntry, Id, perm};
-use crate::tree::Tree;
-use crate::tree::acl;
 use crate::tree::first_names::FirstNames;
 use crate::tree::watch::Modes;
+use crate::tree::{Tree, acl};
 
 /// Decodes a request body. On failure the client gets an error, and the connection stays open.
 fn decode<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, ErrorCode> {

@@ -15,12 +15,12 @@ use std::sync::atomic::{
 };
 use std::time::Duration;
 
-use base::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
 use base::hashing::RandomState;
 use base::ids::{AtomicZxid, ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
 use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
+use telemetry::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
 
 /// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
 /// whichever member leads expires these sessions.

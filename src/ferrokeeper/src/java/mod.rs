@@ -80,7 +80,7 @@ fn serve(line: &CommandLine) -> ExitCode {
         let name = properties
             .get("zookeeper.log.file")
             .filter(|name| !name.is_empty());
-        base::logging::copy_to(Path::new(directory).join(name.unwrap_or("zookeeper.log")));
+        telemetry::logging::copy_to(Path::new(directory).join(name.unwrap_or("zookeeper.log")));
     }
     let is_member =
         |file| Config::load(file, &properties).is_ok_and(|(config, _)| config.is_distributed());
@@ -110,7 +110,7 @@ pub(crate) fn warn_of_differences(config: &Config) {
     if config.is_distributed() {
         let config = config.clone();
         // A member that does not respond must not delay the start.
-        let _ = base::process::thread("java-members", move || {
+        let _ = base::threads::spawn_named("java-members", move || {
             for warning in tools::ensemble::java_members::check(&config) {
                 tracing::warn!("{warning}: see `ferrokeeper help migration`");
             }

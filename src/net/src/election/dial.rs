@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::logging::RepeatFilter;
 use bytes::BytesMut;
 use proto::election::{Greeting, GreetingVersion};
 use socket2::SockRef;
+use telemetry::logging::RepeatFilter;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

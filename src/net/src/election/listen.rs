@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::logging::RepeatFilter;
 use bytes::BytesMut;
 use proto::election::{FETCH, Greeting, OFFER, QUESTION};
 use proto::membership::PeerAddress;
+use telemetry::logging::RepeatFilter;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;

@@ -23,7 +23,6 @@ use std::time::Duration;
 pub use ask::About;
 use base::ids::ServerId;
 use base::locks::{Mutex, Rank};
-use base::logging::RepeatFilter;
 use bytes::{BufMut, Bytes, BytesMut};
 pub use inbox::ElectionInbox;
 use peers::Peers;
@@ -31,6 +30,7 @@ pub(crate) use peers::UNLISTED_MAX;
 use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
 pub use relay::Executor;
+use telemetry::logging::RepeatFilter;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::ids::ServerId;
-use base::logging::RepeatFilter;
 use bytes::Bytes;
 use proto::election::ANONYMOUS;
+use telemetry::logging::RepeatFilter;
 use tokio::sync::Notify;
 
 /// Limit on connected servers that are in no configuration, since anybody can claim to be one. At the limit, the oldest

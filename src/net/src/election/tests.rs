@@ -4,8 +4,7 @@ use base::ids::{Epoch, Zxid};
 use proto::election::{Greeting, GreetingVersion, PeerState};
 use security::sasl::{Login, Password};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::peer_auth::{LearnerMechanism, ServerMechanism};

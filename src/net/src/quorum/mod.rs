@@ -7,22 +7,23 @@
 
 mod send_queue;
 
-use std::fmt;
-use std::io;
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::{Mutex, Rank};
-use base::logging::RepeatFilter;
 use base::memory::Account;
 use bytes::{Buf, BytesMut};
 use proto::quorum::{PacketKind, Progress, QuorumPacket};
+use send_queue::{Batch, Item, SendQueue};
+pub use send_queue::{Chunks, is_stub};
 use socket2::SockRef;
+use telemetry::logging::RepeatFilter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -31,8 +32,6 @@ use crate::fair_semaphore::FairSemaphore;
 use crate::peer_stream::{PeerSecurity, PeerStream};
 use crate::reach::Tries;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
-use send_queue::{Batch, Item, SendQueue};
-pub use send_queue::{Chunks, is_stub};
 
 const READ_BYTES: usize = 64 << 10;
 /// After reading this many bytes from a link, the task yields to the thread's other connections.

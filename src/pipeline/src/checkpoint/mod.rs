@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use base::alarms::{Alarm, AlarmKind, Alarms};
 use base::hooks;
 use base::ids::Zxid;
 use base::locks::{Mutex, RwLock};
@@ -30,6 +29,7 @@ use storage::{
     Checkpoint, CheckpointBatch, Install, Log, LogHandle, State, StorageError,
     lower_background_priority, release_memory,
 };
+use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 
 use crate::commit::CommitProcessor;
 use crate::prep::DiskSpace;

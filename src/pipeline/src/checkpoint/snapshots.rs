@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::logging::RepeatFilter;
 use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
+use telemetry::logging::RepeatFilter;
 
 use super::log_age::Ages;
 use super::{Checkpointer, LOOK, Pace, StopReceiver};

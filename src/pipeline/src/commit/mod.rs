@@ -17,18 +17,18 @@ mod uncommitted;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use apply_queue::ApplyQueue;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::time::{AsMillis, WallTime};
+pub use quorum::Quorum;
 use storage::{LogHandle, Purge, StorageError};
+use uncommitted::Uncommitted;
 
 use crate::context::Context;
 use crate::group::{Group, GroupPool};
 use crate::role::Role;
-use apply_queue::ApplyQueue;
-pub use quorum::Quorum;
-use uncommitted::Uncommitted;
 
 /// Below this size, applying a group is cheaper than waking the apply thread.
 const HANDOFF_BYTES_MIN: usize = 16 << 10;

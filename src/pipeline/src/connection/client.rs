@@ -14,16 +14,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use base::client_log::ConnectionState;
 use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
-use base::metrics::NamespaceCache;
-use base::slow_log::Cause;
 use base::time::{AtomicTime, SessionTime, Sessions, WallTime};
 use datatree::auth::Id;
 use datatree::session::Session;
 use datatree::tree::Tree;
+use telemetry::client_log::ConnectionState;
+use telemetry::metrics::NamespaceCache;
+use telemetry::slow_log::Cause;
 
 use super::client_stats::ClientStats;
 use super::outbox::Outbox;

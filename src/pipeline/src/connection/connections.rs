@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use base::client_log::ConnectionState;
 use base::hashing::RandomState;
 use base::ids::ConnId;
 use base::locks::{Mutex, MutexGuard, Rank};
@@ -15,6 +14,7 @@ use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
 use datatree::tree::watch::{Modes, Watches};
 use hashbrown::HashMap;
+use telemetry::client_log::ConnectionState;
 
 use super::client::{Client, Sink};
 use super::outbox::Outbox;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::client_log::Event;
 use base::ids::SessionId;
 use base::time::AsMillis;
 use datatree::ops::put_frame;
 use datatree::session::{Owner, Session, password};
 use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
+use telemetry::client_log::Event;
 
 use super::client::{Client, Phase, State};
 use super::request_queue::SessionTerms;

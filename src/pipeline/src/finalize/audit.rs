@@ -14,17 +14,17 @@ use base::ids::SessionId;
 use base::locks::Mutex;
 use datatree::auth::{Id, acl_without_hashes, without_hash};
 use datatree::ops::{self, Applied, Write};
+use datatree::tree::Tree;
 use jute::Text;
 use proto::OpCode;
 use proto::client::{
     CheckStatRequest, CreateRequest, DeleteRequest, MultiHeader, RemoveRecursiveRequest,
     SetAclRequest, SetDataRequest,
 };
+use proto::txn::TxnHeader;
 
 use crate::admin::AdminRequest;
 use crate::connection::client::Client;
-use datatree::tree::Tree;
-use proto::txn::TxnHeader;
 
 /// The name of Java's logger, which log pipelines filter on.
 pub const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";

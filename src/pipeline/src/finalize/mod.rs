@@ -11,13 +11,16 @@ mod watches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::client_log::{ConnectionState, SessionState};
+use audit::PendingAudits;
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Applied};
 use datatree::tree::Tree;
 use proto::OpCode;
 use proto::txn::{CloseSessionTxn, TxnHeader};
+use responses::ResponseMetrics;
+use telemetry::client_log::{ConnectionState, SessionState};
+use watches::WatchDispatcher;
 
 use crate::commit::Final;
 use crate::completion::Completion;
@@ -29,9 +32,6 @@ use crate::forward::{Forwarder, fence};
 use crate::group::{Group, Queued, Totals};
 use crate::prep::PrepProcessor;
 use crate::role::Role;
-use audit::PendingAudits;
-use responses::ResponseMetrics;
-use watches::WatchDispatcher;
 
 /// Limits on the transactions applied per acquisition of the tree's lock, which bound how long readers wait. One large
 /// transaction may touch thousands of znodes.

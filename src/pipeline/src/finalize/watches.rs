@@ -7,11 +7,9 @@
 
 use std::sync::Arc;
 
-use base::client_log::ConnectionState;
 use base::hashing::RandomState;
 use base::ids::{ConnId, Zxid};
 use base::locks::MutexGuard;
-use base::metrics::{Metrics, NamespaceCache};
 use datatree::auth::{self, Id, IndexedIds, Providers, perm};
 use datatree::ops::watches::put_event;
 use datatree::ops::{Change, ChangeListener, Rules};
@@ -19,6 +17,8 @@ use datatree::tree::acl::AclList;
 use datatree::tree::watch::Table;
 use hashbrown::HashMap;
 use proto::EventType;
+use telemetry::client_log::ConnectionState;
+use telemetry::metrics::{Metrics, NamespaceCache};
 
 use crate::connection::client::{Client, State};
 use crate::connection::connections::Watchers;

@@ -23,9 +23,13 @@ use base::time::{AsMillis, SessionTime, WallTime};
 use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
+pub(crate) use leader::LearnerRequests;
 use proto::OpCode;
 use proto::additions::piggyback::Revalidate;
 use proto::quorum::Touch;
+use proto::txn::TxnHeader;
+pub use resend::ServingPeriod;
+use resend::ServingPeriods;
 
 use crate::connection::client::Client;
 use crate::connection::connections::Watchers;
@@ -34,10 +38,6 @@ use crate::context::Context;
 use crate::flow::admission::Permit;
 use crate::intake::pending::PendingHandshake;
 use crate::role::Role;
-pub(crate) use leader::LearnerRequests;
-use proto::txn::TxnHeader;
-pub use resend::ServingPeriod;
-use resend::ServingPeriods;
 
 /// The channel to the leader.
 pub trait Forward: Send + Sync {

@@ -21,7 +21,6 @@ use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::client_log::ConnectionState;
 use base::ids::{Epoch, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::Id;
@@ -30,6 +29,7 @@ use datatree::session::Session;
 use datatree::tree::Tree;
 use proto::client::SyncRequest;
 use proto::{ErrorCode, OpCode};
+use telemetry::client_log::ConnectionState;
 
 use super::{Forwarder, Synced, Syncer};
 use crate::completion::Completion;

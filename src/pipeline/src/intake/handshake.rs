@@ -7,13 +7,13 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use base::client_log::{ConnectionState, Event};
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::time::{AsMillis, millis};
 use datatree::ops::Write;
 use datatree::session::{Session, password};
 use proto::OpCode;
 use proto::client::ConnectRequest;
+use telemetry::client_log::{ConnectionState, Event};
 
 use super::batch::Batch;
 use super::pending::PendingHandshake;

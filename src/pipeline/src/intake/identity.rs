@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::client_log::Event;
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
 use proto::client::{AuthPacket, GetSaslRequest, ReplyHeader, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
+use telemetry::client_log::Event;
 
 use crate::Pipeline;
 use crate::client_log::client_entry;

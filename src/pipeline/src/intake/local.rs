@@ -5,13 +5,13 @@
 //! [`Session`] alone decides whether a session is upgraded or closed, at the moment a request is accepted. So requests
 //! that follow the upgrading request always see a global session.
 
-use base::client_log::SessionState;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, WallTime};
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
 use proto::{ErrorCode, OpCode};
+use telemetry::client_log::SessionState;
 
 use super::batch::Batch;
 use crate::connection::client::{Client, State};

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::client_log::ConnectionState;
 use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -12,6 +11,7 @@ use datatree::session::Owner;
 use proto::client::RequestHeader;
 use proto::{ErrorCode, OpCode};
 use smallvec::SmallVec;
+use telemetry::client_log::ConnectionState;
 
 use super::batch::Batch;
 use super::identity;

@@ -22,14 +22,14 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use datatree::ops::Write;
 use datatree::ops::members::Members;
-
-use crate::flow::admission::Admission;
-use crate::group::{Group, GroupSource, Totals};
-use crate::role::Role;
 pub use disk_space::DiskSpace;
 pub use queue::LogJob;
 pub(crate) use queue::{Queue, Sealed};
 pub(crate) use validation::{Prep, Request};
+
+use crate::flow::admission::Admission;
+use crate::group::{Group, GroupSource, Totals};
+use crate::role::Role;
 
 pub struct PrepProcessor {
     queue: Mutex<Queue>,

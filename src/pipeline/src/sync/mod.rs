@@ -14,18 +14,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use base::client_log::Outage;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
-use base::slow_log::STALL_FRACTION;
+use disk::DiskTimer;
 use storage::{Log, StorageError};
+use telemetry::client_log::Outage;
+use telemetry::slow_log::STALL_FRACTION;
 
 use crate::checkpoint::stored_bytes;
 use crate::commit::CommitProcessor;
 use crate::context::Context;
 use crate::group::Group;
 use crate::prep::{LogJob, PrepProcessor, Queue, Sealed, Wake};
-use disk::DiskTimer;
 
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

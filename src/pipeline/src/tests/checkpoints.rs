@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use base::alarms::AlarmKind;
 use base::ids::Zxid;
 use datatree::ops::{Write, encoded};
 use storage::{Log, LogHandle, Opened, State, StorageConfig};
+use telemetry::alarms::AlarmKind;
 
 use super::*;
 use crate::checkpoint::{Checkpointer, Policy, StopReceiver, Worker};

@@ -35,7 +35,7 @@ impl AdminCommand {
     pub const REBALANCE: AdminCommand = AdminCommand(9);
     /// The name of an order, and the offset of a page. The response ranks the member's clients, in JSON.
     pub const CLIENTS: AdminCommand = AdminCommand(11);
-    /// No body. The response is a list of `base::events::Record` in JSON.
+    /// No body. The response is a list of `telemetry::events::Record` in JSON.
     pub const EVENTS: AdminCommand = AdminCommand(12);
     /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
@@ -61,7 +61,7 @@ impl From<jute::Error> for AdminError {
 impl fmt::Display for AdminError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            AdminError::Refused(why) => base::logging::one_line(f, why),
+            AdminError::Refused(why) => base::escape::one_line(f, why),
             AdminError::Code(ErrorCode::NO_AUTH) => f.write_str(
                 "this command needs all permissions on the root znode. If you gave a password, it is wrong, or the user \
                  lacks them. Otherwise add --auth digest:super:PASSWORD. See `ferrokeeper help security`",

@@ -26,7 +26,6 @@ use base::ids::{LinkId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::MutexGuard;
 use base::memory::Reservation;
-use base::metrics::DetailedSummary;
 use base::time::{self, AsMillis, Clock, PeerTime, WallTime};
 pub(crate) use combining_lock::CombiningLock;
 pub(crate) use feed::{DriverHandle, Task};
@@ -34,6 +33,7 @@ use order::ZxidOrder;
 pub(crate) use outbox::{Deferred, Outbox};
 use pipeline::Pipeline;
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
+use telemetry::metrics::DetailedSummary;
 use zab::{Input, Mark, Output, Peer, Status, Write};
 
 use crate::QuorumPeer;
@@ -258,7 +258,7 @@ impl QuorumPeer {
             Output::ResumePrep => outbox.defer(Deferred::ResumePrep),
             Output::HandOverRefused { why, ticket } => self.hand_overs.refused(ticket, why),
             Output::Close(link) => self.links.close(link),
-            Output::Stop(why) => base::process::exit(1, &why),
+            Output::Stop(why) => telemetry::process::exit(1, &why),
 
             // Synchronisation.
             Output::SendHistory {

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::events::{Event, Text};
 use base::ids::{LinkId, ServerId};
 use net::quorum::Link;
 use proto::additions::hand_over::HandOverMessage;
 use proto::quorum::{PacketKind, QuorumPacket};
+use telemetry::events::{Event, Text};
 use zab::Input;
 
 use super::Core;

@@ -7,10 +7,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::alarms::AlarmKind;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use storage::Epochs;
+use telemetry::alarms::AlarmKind;
 use zab::{DataDirHealth, Input};
 
 use crate::QuorumPeer;
@@ -26,7 +26,7 @@ impl QuorumPeer {
                 member.tick();
             }
         };
-        base::process::thread("quorum-timer", run).expect("cannot spawn a thread at startup");
+        base::threads::spawn_named("quorum-timer", run).expect("cannot spawn a thread at startup");
     }
 
     /// Returns false if the member is leaving.

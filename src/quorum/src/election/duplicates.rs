@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use base::alarms::{Alarm, AlarmKind, Alarms};
 use base::ids::{Epoch, LinkId, ServerId};
 use proto::election::{Notification, PeerState};
+use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 use zab::{Peer, Status};
 
 /// A new election connection repeats the last notification, however old. So a few notifications prove nothing.

@@ -7,7 +7,6 @@ mod start;
 
 use std::sync::Arc;
 
-use base::alarms::AlarmKind;
 use base::hooks::reached;
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
@@ -17,6 +16,7 @@ use pipeline::Pipeline;
 use proto::additions::identity::MemberRecord;
 pub use start::{forget_initialize, start_standalone};
 use storage::{Epochs, Files, Log, LogHandle, State, StorageError};
+use telemetry::alarms::AlarmKind;
 use zab::{Peer, Write};
 
 const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \

@@ -8,9 +8,9 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId, Zxid};
-use base::metrics::{DetailedSummary, Metrics};
 use base::time::WallTime;
 use proto::txn::TxnHeader;
+use telemetry::metrics::{DetailedSummary, Metrics};
 use zab::Txn;
 
 /// Sampled proposals that are retained. A member that lags further behind misses some samples.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use base::alarms::{Alarm, AlarmKind};
 use base::hooks::reached;
 use base::ids::ServerId;
 use proto::additions::identity::{EnsembleId, Identity, Trailer};
+use telemetry::alarms::{Alarm, AlarmKind};
 use zab::Peer;
 use zab::identity::{self, Exclusion};
 

@@ -1,4 +1,4 @@
-//! Records this member's view of the ensemble in [`base::events`], and remembers since when other members are absent.
+//! Records this member's view of the ensemble in [`telemetry::events`], and remembers since when other members are absent.
 //! Only observes.
 //!
 //! A leader sees its learners come and go. A learner sees only its leader, and the election connections of the others.
@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::events::{Event, Events, Text};
 use base::ids::{Epoch, ServerId};
 use proto::membership::Membership;
 use proto::membership::change::describe;
+use telemetry::events::{Event, Events, Text};
 use zab::{RoleEnd, Status};
 
 /// How long a server may take to find out, after a pause, that the others have gone on without it.

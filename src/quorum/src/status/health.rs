@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::alarms::AlarmKind;
 use base::ids::ServerId;
 use proto::additions::identity::ClientAddresses;
+use telemetry::alarms::AlarmKind;
 use zab::Status;
 use zab::quorum::Quorum;
 

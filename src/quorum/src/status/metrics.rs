@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::{ServerId, Zxid};
-use base::metrics::{DetailedSummary, Metrics, Summary};
 use base::time::{AsMillis, WallTime, millis};
 use net::quorum::QueueMetrics;
 use proto::quorum::{PacketKind, QuorumPacket};
 use proto::txn::TxnHeader;
+use telemetry::metrics::{DetailedSummary, Metrics, Summary};
 
 /// Limit on the uncommitted proposals that a follower tracks. Beyond this, the oldest are not measured.
 const UNCOMMITTED_MAX: usize = 4096;

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use base::ids::{Epoch, ServerId};
-use base::metrics::{Sink, Value};
 use proto::additions::identity::EnsembleId;
 use proto::membership::Membership;
+use telemetry::metrics::{Sink, Value};
 use zab::LearnerStatus;
 
 base::named_enum! {

@@ -6,12 +6,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::alarms::{Alarm, AlarmKind};
 use base::ids::Zxid;
 use proto::additions::piggyback::EpochEnds;
 use storage::quarantine::Reason;
 use storage::repair::LastRepair;
 use storage::{Install, StorageError};
+use telemetry::alarms::{Alarm, AlarmKind};
 use zab::{LogShape, TreeVerdict};
 
 use super::Synchroniser;

@@ -18,10 +18,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use base::locks::Mutex;
-use nix::sys::memfd::{MFdFlags, memfd_create};
-
 pub(crate) use ffi::Context;
 use ffi::{Credentials, Name, Profile, Usage};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use principal::Principal;
 
 /// Contains no key material.

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-
 pub use config::Secret as Password;
 
 /// The users that may authenticate, with their passwords.

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use base::hashing::RandomState;
 use base::locks::Mutex;
-use base::logging::RepeatFilter;
 use hashbrown::HashMap;
 use net::descriptors;
 use net::listener::ACCEPT_RETRY;
 use socket2::Socket as Raw;
+use telemetry::logging::RepeatFilter;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 

@@ -39,7 +39,7 @@ impl Loops {
                     let _ = stopped.changed().await;
                 });
             };
-            threads.push(base::process::thread(&format!("net-{n}"), run)?);
+            threads.push(base::threads::spawn_named(&format!("net-{n}"), run)?);
         }
         let next = AtomicUsize::new(0);
         Ok((Arc::new(Loops { loops, next, stop }), threads))

@@ -9,20 +9,19 @@ pub(crate) mod loops;
 mod socket;
 pub(crate) mod transport;
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use base::locks::Mutex;
-use base::logging::RepeatFilter;
 use config::Config;
 use net::FourLetterHandler;
 use net::listener::{self, BACKLOG};
 use pipeline::Pipeline;
 use proto::membership::{ListenAddress, ServerLine};
 use socket2::Socket;
+use telemetry::logging::RepeatFilter;
 use tokio::task::AbortHandle;
 
 use crate::client_port::accept::Counts;

@@ -16,6 +16,7 @@ mod write;
 
 use std::path::{Path, PathBuf};
 
+use base::ids::Zxid;
 pub(crate) use directory::{all_snapshots, logs, obsolete, snapshot_checksum};
 pub use directory::{files, purge, snapshots, writer};
 pub use log::{LogFiles, all_logs, logs_after};
@@ -24,8 +25,6 @@ pub use read::read_snapshot;
 pub use write::{
     LogWriter, check_unused, remove_current_epoch, version_dir, write_epochs, write_snapshot,
 };
-
-use base::ids::Zxid;
 
 use crate::snapshot::SnapshotError;
 

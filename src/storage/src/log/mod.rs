@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 
 use base::ids::{AtomicZxid, Zxid};
 use base::locks::{Mutex, Rank};
-use base::logging::RepeatFilter;
 use base::time::WallTime;
 pub use reader::{LogReader, Runs};
 pub(crate) use table::Table;
+use telemetry::logging::RepeatFilter;
 use writer::Writer;
 pub(crate) use writer::cut;
 

@@ -1,9 +1,8 @@
 //! A server's stores as the source of a backup, whether the server runs or not. The stores are read directly, and a
 //! running server is only asked for its zxid and mode.
 
-use std::time::{Duration, Instant};
-
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use admin::report::Report;
 use base::ids::Zxid;

@@ -407,8 +407,7 @@ mod tests {
     use datatree::tree::stored::StoredNode;
     use proto::additions::identity::{MemberRecord, StandaloneRun};
     use server::storage_config;
-    use storage::testing::SmallDisk;
-    use storage::testing::golden_txns;
+    use storage::testing::{SmallDisk, golden_txns};
     use storage::view::View;
     use storage::{CheckpointBatch, java};
 

@@ -2,10 +2,9 @@
 //!
 //! The background process is ready when it closes its stdout. Until then, its errors go to the caller's stderr.
 
-use std::env;
 use std::fs::File;
-use std::io;
 use std::process::{Command, Stdio};
+use std::{env, io};
 
 use nix::unistd::{dup2_stderr, dup2_stdout};
 

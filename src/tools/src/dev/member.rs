@@ -1,11 +1,10 @@
 //! One member's ports and process.
 
-use std::fs;
-use std::io;
 use std::os::unix::process::{CommandExt, parent_id};
 use std::path::PathBuf;
 use std::process::{self, Child, Command};
 use std::time::Duration;
+use std::{fs, io};
 
 use admin::report::Report;
 use client::four_letter;

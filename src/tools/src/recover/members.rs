@@ -1,9 +1,8 @@
 //! `--voters`: the smaller membership, and the configuration files for it.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
+use std::{fs, io};
 
 use base::atomic_file;
 use base::ids::{ServerId, Zxid};

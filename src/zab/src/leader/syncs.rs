@@ -12,10 +12,9 @@ use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
-use crate::Output;
 use crate::learner_link::LearnerLink;
-use crate::pop_if;
 use crate::role::{Ctx, simple};
+use crate::{Output, pop_if};
 
 /// A pending sync.
 #[derive(Clone, Copy, Debug)]

@@ -32,11 +32,11 @@ use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
 use crate::learner_link::{LearnerLink, syncs_under_way};
 use crate::learner_master::LearnerMaster;
-use crate::recovery;
 use crate::role::{Ctx, End, RoleEnd};
 use crate::vote::Vote;
 use crate::{
-    DataDirHealth, Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Write,
+    DataDirHealth, Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status,
+    Write, recovery,
 };
 
 /// One server's part in the protocol.

@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
-use base::metrics::Recent;
 use base::time::WallTime;
 use pipeline::Pipeline;
 use serde_json::{Value, json};
+use telemetry::metrics::Recent;
 
 use crate::clients::RecentRequests;
 

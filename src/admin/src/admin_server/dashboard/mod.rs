@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::alarms::Alarm;
 use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -27,6 +26,7 @@ use proto::txn::TxnHeader;
 use relay::RelayedMembers;
 use serde::Serialize;
 use serde_json::{Value, json};
+use telemetry::alarms::Alarm;
 use view_request::ViewRequest;
 
 use super::auth;

@@ -6,8 +6,7 @@ use serde_json::{Value, json};
 
 use super::Call;
 use crate::reconfig::{Change, is_membership_key, unreachable_voters};
-use crate::shell::Failed;
-use crate::shell::print;
+use crate::shell::{Failed, print};
 
 pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members \
      serverID=host:port1:port2;port3[,...]*]] | [-add serverId=host:port1:port2;port3[,...]]* \

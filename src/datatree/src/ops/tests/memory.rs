@@ -1,11 +1,11 @@
 //! Writes near the memory limit of the tree.
 
 use base::memory::Account;
+use proto::client::{MultiHeader, SetAclRequest};
+use proto::txn::ErrorTxn;
 
 use super::*;
 use crate::ops::TreeLimit;
-use proto::client::{MultiHeader, SetAclRequest};
-use proto::txn::ErrorTxn;
 
 const LIMIT: usize = 1 << 20;
 const DATA: &[u8] = &[7; 10_000];

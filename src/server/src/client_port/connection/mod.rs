@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use base::client_log::ConnectionState;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use datatree::auth::Id;
@@ -22,6 +21,7 @@ use pipeline::flow::Blocked;
 use pipeline::flow::input_budget::READ_AHEAD_BYTES;
 use pipeline::flow::pacer::Pacer;
 use proto::four_letter::Command;
+use telemetry::client_log::ConnectionState;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep_until};
 

@@ -9,9 +9,8 @@ use tools::backup::restore::{Target, restore};
 use tools::{backup, recover};
 
 use super::{MS, Outcome, ScriptContext, Session, ensure, sockets, threads};
-use crate::real::hooks;
 use crate::real::system::disks;
-use crate::real::{ADMIN_PORT, QUORUM_PORT, SUPER, directories, operator, servers};
+use crate::real::{ADMIN_PORT, QUORUM_PORT, SUPER, directories, hooks, operator, servers};
 use crate::requests::{self, PERSISTENT};
 use crate::workload::{LARGE_BYTES, Request};
 

@@ -6,9 +6,8 @@
 use std::fs;
 use std::net::ToSocketAddrs;
 
+use base::{memory, version};
 use nix::unistd::{SysconfVar, sysconf};
-
-use crate::{memory, version};
 
 /// The number of open file descriptors, or -1 if unknown.
 pub fn open_file_descriptors() -> i64 {
@@ -136,7 +135,7 @@ fn ticks_per_second() -> f64 {
 /// Logs `why` and ends the process at once.
 pub fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
     tracing::error!("Severe unrecoverable error, exiting: {why}");
-    crate::hooks::exits(why);
+    base::hooks::exits(why);
     end_process(code)
 }
 
@@ -146,17 +145,6 @@ pub fn end_process(code: i32) -> ! {
     crate::logging::flush();
     // SAFETY: no code runs after this.
     unsafe { libc::_exit(code) }
-}
-
-/// Starts a named thread with a small stack.
-pub fn thread(
-    name: &str,
-    run: impl FnOnce() + Send + 'static,
-) -> std::io::Result<std::thread::JoinHandle<()>> {
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .stack_size(512 << 10)
-        .spawn(run)
 }
 
 #[cfg(test)]

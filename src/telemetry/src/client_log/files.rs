@@ -66,9 +66,10 @@ pub fn read(data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::SessionId;
+    use base::time::WallTime;
+
     use super::*;
-    use crate::ids::SessionId;
-    use crate::time::WallTime;
 
     fn data_dir() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::ids::ServerId;
+use base::locks::{Mutex, Rank};
+use base::time::WallTime;
+
 pub use crate::events::Severity;
 use crate::events::{Event, Events, Text};
-use crate::ids::ServerId;
-use crate::locks::{Mutex, Rank};
-use crate::time::WallTime;
 
 /// A lasting alarm is logged again at this interval, so that a rotated log still shows the alarm.
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
@@ -22,7 +23,7 @@ const PER_KIND_MAX: usize = 16;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident: $name:literal, $severity:ident;)*) => {
-        crate::named_enum! {
+        base::named_enum! {
             /// In the order of display: critical alarms first, and causes before their effects. The names appear in logs
             /// and in the metric's label.
             pub enum AlarmKind {

@@ -4,7 +4,8 @@
 //! and has a relative error of at most 1/64 above. That is cheaper and gives more stable results.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::cells::{RESET_PASSES, Summary, Totals};
 use super::slot::{CELLS, Slot};

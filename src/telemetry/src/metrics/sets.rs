@@ -1,16 +1,17 @@
 //! Keyed counters and summaries. A key is a server id or the name of a top-level znode, which clients control.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-use crate::locks::RwLock;
+use base::hashing::RandomState;
+use base::locks::RwLock;
 use hashbrown::HashMap;
 
 use super::cells::Summary;
 use super::histogram::DetailedSummary;
 use super::windows::Windows;
 use super::{Sink, Value};
-use crate::hashing::RandomState;
 use crate::prometheus::{Exposition, Kind};
 
 /// Clients can create keys, so the number of keys is capped. Further keys are not recorded.

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use base::locks::Mutex;
+
 use super::DetailedSummary;
-use crate::locks::Mutex;
 
 /// One stall ends in one interval, or in two. This many slow intervals in a row are a condition.
 pub const INTERVALS: usize = 3;

@@ -15,7 +15,9 @@ use std::io::{self, Write as _};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use crate::time::WallTime;
+use base::escape::one_line;
+use base::ids::ServerId;
+use base::time::WallTime;
 pub use file::copy_to;
 use queue::LineQueue;
 use rate_limit::CallSiteLimiter;
@@ -28,14 +30,12 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
-
-use crate::ids::ServerId;
 /// Set once the configuration is read.
 static MY_ID: OnceLock<ServerId> = OnceLock::new();
 /// Set once a thread writes the log.
 static QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
-crate::named_enum! {
+base::named_enum! {
     /// From `--log-format` or `FERROKEEPER_LOG_FORMAT`.
     pub enum LogFormat {
         Text = "text",
@@ -59,7 +59,7 @@ pub fn begin(level: &str, shape: LogFormat) {
 
 /// Leaves all later writes to a thread of their own. Call [`flush`] before the process ends.
 pub fn write_in_background() -> io::Result<()> {
-    crate::process::thread("text-log", || {
+    base::threads::spawn_named("text-log", || {
         loop {
             let dropped = QUEUE.wait().write_next(write_out);
             if dropped > 0 {
@@ -252,22 +252,6 @@ impl Line<'_> {
     }
 }
 
-/// Writes untrusted text. Escapes control characters, so that the text cannot forge a log line or control a terminal.
-/// Tabs are kept, because audit records contain them.
-pub fn one_line(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
-    let mut rest = text;
-    while let Some(at) = rest.find(|c: char| c.is_control() && c != '\t') {
-        let (before, behind) = rest.split_at(at);
-        let mut behind = behind.chars();
-        out.write_str(before)?;
-        for escaped in behind.next().into_iter().flat_map(char::escape_debug) {
-            out.write_char(escaped)?;
-        }
-        rest = behind.as_str();
-    }
-    out.write_str(rest)
-}
-
 /// A module path as it is, or the simple name of a Java class.
 fn short(logger: &str) -> &str {
     logger.rsplit('.').next().unwrap_or(logger)
@@ -308,8 +292,9 @@ impl Visit for EventText {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::child_process;
+
     use super::*;
-    use crate::child_process;
 
     fn line(said: &EventText) -> Line<'_> {
         Line {

@@ -1,10 +1,12 @@
 //! Counters and plain summaries, sharded across cache lines to avoid contention between threads.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+
+use base::java_text;
 
 use super::slot::{CELLS, Slot};
 use super::{Sink, Value};
-use crate::java_text;
 
 /// A reset races with the load-then-store of each cell's owner thread. The second pass clears stale values that an
 /// owner wrote back.

@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 
-use crate::time::{Millis, WallTime};
+use base::ids::SessionId;
+use base::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
-
-use crate::ids::SessionId;
 /// Entries sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {

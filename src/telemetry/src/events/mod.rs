@@ -16,13 +16,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use base::ids::SessionId;
+use base::locks::{Mutex, MutexGuard, Rank};
+use base::time::WallTime;
 pub use event::{Event, EventKind, Severity, Text};
 use serde::{Deserialize, Serialize};
 
 use crate::client_log::{self, ClientLog, Entry, Outage};
-use crate::ids::SessionId;
-use crate::locks::{Mutex, MutexGuard, Rank};
-use crate::time::WallTime;
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
 const PER_KIND_MAX: usize = 64;
@@ -130,8 +130,9 @@ impl Events {
 mod tests {
     use std::path::Path;
 
+    use base::ids::ServerId;
+
     use super::*;
-    use crate::ids::ServerId;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use crate::java_text::Double;
+use base::java_text::Double;
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -13,7 +13,7 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(crate) const DETAILED_QUANTILES: [(&str, f64); 4] =
     [("0.5", 0.5), ("0.9", 0.9), ("0.95", 0.95), ("0.99", 0.99)];
 
-crate::named_enum! {
+base::named_enum! {
     pub enum Kind {
         Counter = "counter",
         Gauge = "gauge",

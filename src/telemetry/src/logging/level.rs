@@ -109,8 +109,9 @@ impl<S: Subscriber> Layer<S> for Filter {
 
 #[cfg(test)]
 mod tests {
+    use base::child_process;
+
     use super::*;
-    use crate::child_process;
     use crate::logging::{LogFormat, begin};
 
     #[test]

@@ -4,11 +4,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use base::ids::{Epoch, ServerId};
+use base::time::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::client_log::Outage;
-use crate::ids::{Epoch, ServerId};
-use crate::time::Millis;
 
 /// Longer texts are truncated.
 const TEXT_BYTES_MAX: usize = 512;
@@ -70,7 +70,7 @@ pub enum Event {
     },
 }
 
-crate::named_enum! {
+base::named_enum! {
     pub enum Severity {
         /// Clients are affected, or data is at risk.
         Critical = "critical",

@@ -11,12 +11,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use base::locks::Mutex;
 pub use entry::{
     ConnectionRecord, ConnectionState, Entry, Event, Outage, SessionRecord, SessionState,
 };
 pub use files::read;
-
-use crate::locks::Mutex;
 
 /// Memory limit for entries waiting to be written. While the disk is stalled or full, further entries are dropped.
 const WAITING_BYTES_MAX: usize = 4 << 20;
@@ -105,8 +104,8 @@ fn size(name: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use crate::ids::SessionId;
-    use crate::time::WallTime;
+    use base::ids::SessionId;
+    use base::time::WallTime;
 
     use super::*;
 

@@ -12,10 +12,9 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use base::locks::Mutex;
+use base::time::{AsMillis, Millis, WallTime};
 use serde::{Deserialize, Serialize};
-
-use crate::locks::Mutex;
-use crate::time::{AsMillis, Millis, WallTime};
 
 /// Both limits apply to each cause, so the records cover at least 100 seconds of overload.
 const RECORDS_MAX: usize = 300;
@@ -25,7 +24,7 @@ const DISK_STALLS_MAX: usize = 256;
 /// A request may wait for several log writes, so a write counts as a stall from this fraction of the threshold.
 pub const STALL_FRACTION: u32 = 8;
 
-crate::named_enum! {
+base::named_enum! {
     /// What a request waited for.
     pub enum Cause {
         /// Capacity on the write path, memory for a buffer, or the request throttle.
