@@ -6,13 +6,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::ids::Zxid;
-use proto::additions::piggyback::EpochEnds;
 use storage::quarantine::Reason;
 use storage::repair::LastRepair;
 use storage::{Install, StorageError};
 use telemetry::alarms::{Alarm, AlarmKind};
-use zab::{LogShape, TreeVerdict};
+use zab::TreeVerdict;
 
 use super::Synchroniser;
 use crate::records::Records;
@@ -101,50 +99,5 @@ impl Synchroniser {
             self.pipeline.alarms.raise(alarm.lasting(ALARM_DURATION));
         }
         Ok(())
-    }
-}
-
-pub(crate) fn epoch_ends(log: &LogShape) -> EpochEnds {
-    let previous = |end: &Zxid| log.floor(Zxid::new(end.epoch(), 0).previous());
-    let ends = std::iter::successors(Some(log.last()), previous);
-    EpochEnds(ends.take(EpochEnds::COUNT_MAX).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use base::ids::Epoch;
-
-    use super::*;
-
-    fn z(epoch: i64, counter: u32) -> Zxid {
-        Zxid::new(Epoch(epoch), counter)
-    }
-
-    #[test]
-    fn epoch_ends_tell_whether_the_leader_has_a_zxid() {
-        let log = LogShape::read(z(2, 3), [(z(2, 4), z(2, 6)), (z(4, 1), z(4, 5))]).unwrap();
-        let ends = EpochEnds::decode(&epoch_ends(&log).encode(), z(4, 2));
-        assert_eq!(ends, EpochEnds(vec![z(4, 5), z(2, 6)]));
-        for (zxid, has) in [
-            (Zxid::ZERO, Some(true)),
-            (z(1, 9), None),
-            (z(2, 1), Some(true)),
-            (z(2, 6), Some(true)),
-            (z(2, 7), Some(false)),
-            (z(3, 0), Some(true)),
-            (z(3, 1), Some(false)),
-            (z(4, 5), Some(true)),
-            (z(5, 1), Some(false)),
-        ] {
-            assert_eq!(ends.has(zxid), has, "{zxid}");
-        }
-    }
-
-    #[test]
-    fn java_leader_is_judged_by_the_snapshot() {
-        let ends = EpochEnds::decode(&[], z(4, 2));
-        let answers = [z(3, 1), z(4, 2), z(4, 3)].map(|zxid| ends.has(zxid));
-        assert_eq!(answers, [None, Some(true), Some(false)]);
     }
 }

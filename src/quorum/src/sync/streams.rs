@@ -16,7 +16,6 @@ use storage::snapshot::SnapshotWriter;
 use storage::{LogHandle, LogReader, StorageError};
 use zab::{HistoryForm, Input, LogShape};
 
-use super::repair::epoch_ends;
 use crate::driver::DriverHandle;
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -233,6 +232,12 @@ impl Chunks for Snapshot {
     }
 }
 
+fn epoch_ends(log: &LogShape) -> EpochEnds {
+    let previous = |end: &Zxid| log.floor(Zxid::new(end.epoch(), 0).previous());
+    let ends = std::iter::successors(Some(log.last()), previous);
+    EpochEnds(ends.take(EpochEnds::COUNT_MAX).collect())
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -313,5 +318,36 @@ mod tests {
         assert_eq!(send(purged).unwrap(), (false, true));
         let error = send(Zxid::new(Epoch(1), 6)).unwrap_err().to_string();
         assert!(error.contains("purged"), "{error}");
+    }
+
+    fn z(epoch: i64, counter: u32) -> Zxid {
+        Zxid::new(Epoch(epoch), counter)
+    }
+
+    #[test]
+    fn epoch_ends_tell_whether_the_leader_has_a_zxid() {
+        let log = LogShape::read(z(2, 3), [(z(2, 4), z(2, 6)), (z(4, 1), z(4, 5))]).unwrap();
+        let ends = EpochEnds::decode(&epoch_ends(&log).encode(), z(4, 2));
+        assert_eq!(ends, EpochEnds(vec![z(4, 5), z(2, 6)]));
+        for (zxid, has) in [
+            (Zxid::ZERO, Some(true)),
+            (z(1, 9), None),
+            (z(2, 1), Some(true)),
+            (z(2, 6), Some(true)),
+            (z(2, 7), Some(false)),
+            (z(3, 0), Some(true)),
+            (z(3, 1), Some(false)),
+            (z(4, 5), Some(true)),
+            (z(5, 1), Some(false)),
+        ] {
+            assert_eq!(ends.has(zxid), has, "{zxid}");
+        }
+    }
+
+    #[test]
+    fn java_leader_is_judged_by_the_snapshot() {
+        let ends = EpochEnds::decode(&[], z(4, 2));
+        let answers = [z(3, 1), z(4, 2), z(4, 3)].map(|zxid| ends.has(zxid));
+        assert_eq!(answers, [None, Some(true), Some(false)]);
     }
 }
