@@ -15,29 +15,10 @@ use crate::checkers::foreign::FOREIGN_EPOCH;
 use crate::disk::{Disk, Stable};
 use crate::image::Image;
 use crate::network::NodeIx;
-use crate::scenario::Scenario;
+use crate::scenario::{Accident, Scenario};
 use crate::server::Server;
 use crate::workload::MS;
 use crate::world::{Event, Phase, World};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Accident {
-    /// The server starts with an empty disk.
-    Wipe,
-    /// The server crashes. Once it lags behind, the leader is wiped, and these two start before the others.
-    LagThenWipe,
-    /// The server has found its data damaged and runs on empty stores. Usually the accepted epoch and the record are
-    /// still readable.
-    Damage,
-    /// The operator copies all disks. From then on a lost disk may be restored from its copy.
-    CopyDisks,
-    /// A recovered copy of the server's disk starts at the server's address.
-    RecoveredClone,
-    /// The server starts with a disk of another ensemble.
-    ForeignDisk,
-    /// All servers but one are lost, and the operator recovers the ensemble from that one.
-    LostQuorum,
-}
 
 /// What a server's disk holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 use base::rng::Rng;
 use zab::Heartbeat;
 
-use crate::accidents::Accident;
 use crate::workload::{MS, Time};
 
 /// The probability, per mille, that the nemesis chooses each fault.
@@ -21,6 +20,25 @@ pub(crate) struct Faults {
     pub slow_disk: u64,
     pub slow_link: u64,
     pub lose_notifications: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Accident {
+    /// The server starts with an empty disk.
+    Wipe,
+    /// The server crashes. Once it lags behind, the leader is wiped, and these two start before the others.
+    LagThenWipe,
+    /// The server has found its data damaged and runs on empty stores. Usually the accepted epoch and the record are
+    /// still readable.
+    Damage,
+    /// The operator copies all disks. From then on a lost disk may be restored from its copy.
+    CopyDisks,
+    /// A recovered copy of the server's disk starts at the server's address.
+    RecoveredClone,
+    /// The server starts with a disk of another ensemble.
+    ForeignDisk,
+    /// All servers but one are lost, and the operator recovers the ensemble from that one.
+    LostQuorum,
 }
 
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The client driver: connects the workload's clients to the servers.
 
 use super::clients::Connection;
-use super::scenario::Kind;
+use super::kind::Kind;
 use super::{MS, Time, World, failover};
 use crate::checkers::{Verdict, holders, violated};
 use crate::workload::{Action, Client, Role};

@@ -5,7 +5,7 @@ use base::ids::{SessionId, Zxid};
 use bytes::Bytes;
 use proto::txn::TxnHeader;
 
-use super::scenario::Kind;
+use super::kind::Kind;
 use super::{MS, Phase, Time, World};
 use crate::checkers::{Verdict, ephemerals, violated};
 use crate::image;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::scenario::{Fault, Kind};
+use super::kind::Kind;
+use super::scenario::Fault;
 use super::side_workloads::{self, administrator, hostile_clients};
 use super::system::disks::{self, SyncFault};
 use super::system::{clocks, threads};

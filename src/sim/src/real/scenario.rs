@@ -4,6 +4,7 @@ use base::ids::Zxid;
 use base::injected_bug::InjectedBug;
 use base::rng::Rng;
 
+use super::kind::Kind;
 use super::relays::RelayFault;
 use super::sessions::{DISTURBANCES, Disturbance};
 use super::{MS, OBSERVER_MASTER_PORT, Time, directories};
@@ -14,35 +15,6 @@ use crate::workload::Behaviour;
 const SMALL_REQUEST_BYTES: u32 = 4000;
 /// A memory limit that fits the tree, but not the buffers of a flooding client or of a frozen learner.
 const SMALL_MEMORY_BYTES: u64 = 1 << 20;
-
-/// The kind of scenario. In most worlds anything may fail, so servers may stop serving and clients may lose their
-/// sessions. The other kinds are calm: there is one kind of disturbance, which must not cost any server its role or any
-/// client its session. In a failover, only the survivors' clients have that promise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Faults,
-    /// One member at a time fails, or hands over its leadership.
-    Failover,
-    /// Links and disks misbehave, and members may lose their roles: see `sessions`.
-    Sessions,
-    /// The network, disks and machines are slow at times.
-    Slow,
-    /// Hostile clients flood, never read, read slowly, or send oversized requests.
-    HostileClients,
-    /// The bandwidth to a follower is below the write rate.
-    LowBandwidth,
-    /// A follower's disk stalls for longer than a session timeout, but less than `syncLimit`.
-    StalledDisk,
-    /// The operator changes the quorum port of a single-member ensemble.
-    NewPort,
-    /// The operator takes backups, and restores one elsewhere.
-    Backups,
-    /// The operator restores an earlier snapshot on a standalone server, through the AdminServer.
-    Restore,
-    /// A client fills the disk of a standalone server. Then another program takes the remaining space, and the server
-    /// restarts.
-    SmallDisk,
-}
 
 const KINDS: &[(u64, Kind)] = &[
     (125, Kind::Faults),

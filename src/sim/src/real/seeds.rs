@@ -10,7 +10,8 @@ use base::rng::Rng;
 use parking_lot::Mutex;
 
 use super::directories;
-use super::scenario::{Kind, Scenario};
+use super::kind::Kind;
+use super::scenario::Scenario;
 
 const SEED: &str = "SIM_WORLD_SEED";
 const BUG: &str = "SIM_WORLD_BUG";

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::accidents::Data;
 use super::hooks::{self, End, Event};
-use super::scenario::Kind;
+use super::kind::Kind;
 use super::system::disks::{self, SyncFault};
 use super::system::sockets;
 use super::system::threads::{self, Owner};

@@ -7,8 +7,8 @@
 use base::hooks::reached;
 use base::ids::SessionId;
 
+use super::kind::Kind;
 use super::relays::RelayScript;
-use super::scenario::Kind;
 use super::side_workloads::{administrator, hostile_clients};
 use super::system::{disks, threads};
 use super::wires::Impairment;

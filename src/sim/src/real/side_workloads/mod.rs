@@ -16,7 +16,7 @@ use proto::client::{ConnectResponse, ReplyHeader};
 use proto::{ErrorCode, OpCode};
 
 use super::clients::{Passwords, encode};
-use super::scenario::Kind;
+use super::kind::Kind;
 use super::system::sockets::{self, Stream};
 use super::system::threads::{self, Owner};
 use super::{CLIENT_PORT, ELECTION_PORT, MS, World};
