@@ -102,6 +102,8 @@ pub(super) struct Cluster {
     pub(super) firewalled: BTreeSet<i64>,
     /// Directions (from, to) in which packets and notifications vanish, while the links stay open.
     pub(super) muted: BTreeSet<(i64, i64)>,
+    /// If set, notifications collect here with their receivers, and the test delivers them.
+    pub(super) intercepted: Option<Vec<(i64, Input)>>,
     pub(super) heartbeat: Option<Heartbeat>,
     /// The servers whose disks hang, and the writes that wait.
     stalled: BTreeMap<i64, Vec<Write>>,
@@ -124,6 +126,7 @@ impl Cluster {
             cut_off: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             muted: BTreeSet::new(),
+            intercepted: None,
             heartbeat: None,
             stalled: BTreeMap::new(),
             next_link: 1,
@@ -349,7 +352,10 @@ impl Cluster {
                 let is_up = is_up && !self.muted.contains(&(id, to.0));
                 if is_up && !self.cut_off.contains(&id) && !self.cut_off.contains(&to.0) {
                     let input = Input::Notification(ServerId(id), notification);
-                    self.push(to.0, Channel::Election(ServerId(id)), input);
+                    match &mut self.intercepted {
+                        Some(intercepted) => intercepted.push((to.0, input)),
+                        None => self.push(to.0, Channel::Election(ServerId(id)), input),
+                    }
                 }
             }
             Output::Dial(to) => {
@@ -521,11 +527,18 @@ impl Cluster {
         panic!("never: {what}; {:?}", states.collect::<Vec<_>>());
     }
 
-    /// Jumps to the next deadline of any peer.
-    pub(super) fn jump(&mut self) {
+    /// The next deadline of any peer.
+    pub(super) fn deadline(&self) -> Option<PeerTime> {
         let peers = self.nodes.values().filter_map(|node| node.peer.as_ref());
-        let next = peers.filter_map(Peer::deadline).min();
-        self.now = next.unwrap_or(self.now).max(self.now + millis(1));
+        peers.filter_map(Peer::deadline).min()
+    }
+
+    /// Jumps to the next deadline.
+    pub(super) fn jump(&mut self) {
+        self.now = self
+            .deadline()
+            .unwrap_or(self.now)
+            .max(self.now + millis(1));
         self.tick_all();
         self.run();
     }

@@ -6,6 +6,7 @@ mod backlog;
 mod chaos;
 mod cluster;
 mod early_commits;
+mod elections;
 mod ensembles;
 mod hand_over;
 mod heartbeats;

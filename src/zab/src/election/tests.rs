@@ -1,7 +1,5 @@
 #![allow(clippy::unwrap_used)]
 
-mod cluster;
-
 use base::time::millis;
 
 use super::*;
