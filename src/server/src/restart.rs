@@ -38,7 +38,7 @@ pub(crate) fn enable() -> io::Result<()> {
             );
         }
     })?;
-    storage::repair::restart_after_damage(move || {
+    storage::restart_after_damage(move || {
         if !IS_STOPPING.load(Ordering::Relaxed) && request.send(()).is_ok() {
             loop {
                 std::thread::park();

@@ -6,6 +6,7 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use base::ids::{Epoch, Zxid};
 use datatree::tree::stored::InvalidNode;
@@ -197,14 +198,14 @@ impl StorageError {
         }
     }
 
-    pub(super) fn damaged(what: &'static str, place: &Path, why: impl Into<String>) -> Self {
+    pub(crate) fn damaged(what: &'static str, place: &Path, why: impl Into<String>) -> Self {
         let place = place.to_path_buf();
         let why = why.into();
         Self::Damaged { what, place, why }
     }
 
     /// Wraps an OS error.
-    pub(super) fn io(doing: &'static str, place: &Path, source: std::io::Error) -> Self {
+    pub(crate) fn io(doing: &'static str, place: &Path, source: std::io::Error) -> Self {
         let place = place.to_path_buf();
         match source.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
@@ -225,7 +226,7 @@ impl StorageError {
     }
 
     /// Classifies an error from the state by its message, because RocksDB does not expose errno.
-    pub(super) fn of_state(doing: &'static str, place: &Path, corrupt: bool, why: String) -> Self {
+    pub(crate) fn of_state(doing: &'static str, place: &Path, corrupt: bool, why: String) -> Self {
         let place = place.to_path_buf();
         if corrupt && !NOT_DAMAGE.iter().any(|cause| why.contains(cause)) {
             return Self::damaged("the state", &place, why);
@@ -265,7 +266,7 @@ impl From<JavaError> for StorageError {
 }
 
 /// Treats damaged content as absent.
-pub(super) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Result<T, StorageError> {
+pub(crate) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Result<T, StorageError> {
     match read {
         Err(StorageError::Damaged { .. }) => Ok(T::default()),
         read => read,
@@ -275,6 +276,20 @@ pub(super) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Resul
 /// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
 /// contains. After damage a member restarts instead: see `repair`.
 pub fn fatal(error: &StorageError) -> ! {
-    crate::repair::restart_if_damage(error);
+    restart_if_damage(error);
     telemetry::process::exit(error.exit_code(), error)
+}
+
+static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
+
+/// Makes [`fatal`] call `restart` after damage, instead of exiting. `restart` must replace or end the process.
+pub fn restart_after_damage(restart: impl Fn() + Send + Sync + 'static) {
+    RESTART.get_or_init(|| Box::new(restart));
+}
+
+fn restart_if_damage(error: &StorageError) {
+    if let (Some(damage), Some(restart)) = (error.damage(), RESTART.get()) {
+        tracing::error!("restarting for a self-repair: {damage}");
+        restart();
+    }
 }

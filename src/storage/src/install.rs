@@ -15,11 +15,12 @@ use base::atomic_file;
 use base::ids::Zxid;
 use datatree::tree::Tree;
 
+use crate::disk::mark::AckMark;
+use crate::disk::quarantine::Reason;
+use crate::disk::{layout, quarantine};
 use crate::files::{Files, Shared, StagedSnapshot};
-use crate::mark::AckMark;
-use crate::quarantine::{self, Reason};
 use crate::snapshot::SnapshotWriter;
-use crate::{Epochs, Log, State, StorageError, epochs, java, layout, repair};
+use crate::{Epochs, Log, State, StorageError, epochs, java, os};
 
 /// A complete snapshot that has not taken effect yet.
 pub struct Install {
@@ -101,6 +102,6 @@ impl Install {
         })?;
         *newest = Some(zxid);
         *files.0.damage.lock() = None;
-        layout::remove(&repair::interim_dir(config)).map_err(failed)
+        os::remove(&layout::interim_dir(config)).map_err(failed)
     }
 }

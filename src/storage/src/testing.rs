@@ -9,8 +9,9 @@ use std::process::Command;
 use base::child_process;
 use base::ids::Zxid;
 
+use crate::disk::budget;
 use crate::java::{self, JavaError, VERSION_DIR};
-use crate::{Log, State, Storage, StorageConfig, disk_budget};
+use crate::{Log, State, Storage, StorageConfig};
 
 const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
 
@@ -36,7 +37,7 @@ impl SmallDisk {
 
     /// Fills the disk with a file, and leaves `bytes` free.
     pub fn leave(&self, bytes: u64) {
-        let free = disk_budget::free_bytes(self.dir.path()).unwrap();
+        let free = budget::free_bytes(self.dir.path()).unwrap();
         let others = vec![0; (free - bytes) as usize];
         fs::write(self.dir.path().join("others"), others).unwrap();
     }

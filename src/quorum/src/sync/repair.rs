@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use storage::quarantine::Reason;
-use storage::repair::LastRepair;
-use storage::{Install, StorageError};
+use storage::{Install, LastRepair, StorageError};
 use telemetry::alarms::{Alarm, AlarmKind};
 use zab::TreeVerdict;
 

@@ -57,7 +57,7 @@ fn numbered(base: &Path, prefix: &str, suffixes: &[&str]) -> Result<Numbered, Ja
         (suffixes.contains(&suffix) && (Zxid::ZERO..Zxid::MAX).contains(&zxid)).then_some(zxid)
     };
     let dir = base.join(VERSION_DIR);
-    let paths = crate::layout::list(&dir).map_err(io("listing", &dir))?;
+    let paths = crate::os::list(&dir).map_err(io("listing", &dir))?;
     let found = paths
         .into_iter()
         .filter_map(|path| Some((zxid_of(&path)?, path)));
@@ -98,7 +98,7 @@ pub fn purge(
 ) -> Result<Vec<PathBuf>, JavaError> {
     let paths = obsolete(data_dir, log_dir, oldest_kept)?.concat();
     for path in &paths {
-        crate::layout::remove(path).map_err(io("removing", path))?;
+        crate::os::remove(path).map_err(io("removing", path))?;
     }
     Ok(paths)
 }

@@ -10,9 +10,9 @@ use datatree::ops::{self, Unwatched};
 use datatree::tree::Tree;
 
 use super::*;
+use crate::start::view::View;
 use crate::testing::{directory, golden, golden_txns, log_after};
 use crate::tests::{E1, E2, Server, delete, entry, flip, overwrite, shorten, tree_of, txn};
-use crate::view::View;
 
 const FIRST: i64 = 0x5_0000_0001;
 const LAST: i64 = 0x5_0000_0017;
@@ -328,7 +328,7 @@ fn damage_in_the_last_log_is_not_taken_for_its_end() {
         let log = write_log(&server, &[1, 2, 3, 4]);
         let offset = entry(&log, 2).offset;
         overwrite(&log, offset + at, bytes);
-        match crate::view::View::attempt(&server.config) {
+        match crate::start::view::View::attempt(&server.config) {
             // Java starts from such a file too.
             Ok(view) => assert!(bytes[0] == 0xe7 && view.ends[0].may_be_damage),
             Err(_) => server.assert_damaged(&format!("at byte {offset}")),

@@ -27,10 +27,10 @@ use telemetry::logging::RepeatFilter;
 use writer::Writer;
 pub(crate) use writer::cut;
 
-use crate::disk_budget::{DiskBudget, Headroom};
+use crate::disk::budget::{DiskBudget, Headroom};
+use crate::disk::layout::{Directory, Layout, Locks};
+use crate::disk::mark::AckMark;
 use crate::error::StorageError;
-use crate::layout::{Directory, Layout, Locks};
-use crate::mark::AckMark;
 use crate::{StorageConfig, group};
 
 /// How far the ack mark on disk may lag behind the log.

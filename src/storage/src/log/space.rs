@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::LogHandle;
 use crate::StorageError;
-use crate::disk_budget::{DiskBudget, Headroom};
+use crate::disk::budget::{DiskBudget, Headroom};
 
 impl LogHandle {
     /// How much may still be appended before the disk is full.

@@ -16,11 +16,13 @@ use base::locks::Mutex;
 use base::{atomic_file, hooks};
 
 use super::table::{Segment, Table};
+use crate::disk::layout::Directory;
+use crate::disk::mark::AckMark;
+use crate::disk::quarantine;
+use crate::epochs;
 use crate::group::Txns;
 use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
-use crate::layout::Directory;
-use crate::mark::AckMark;
-use crate::{epochs, memory, quarantine};
+use crate::os::memory;
 
 const BLOCK_BYTES: usize = 4 << 10;
 const ZEROED_BYTES: usize = 256 << 10;

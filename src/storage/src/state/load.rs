@@ -10,16 +10,64 @@ use std::time::{Duration, Instant};
 
 use base::hooks;
 use base::ids::{SessionId, Zxid};
+use base::time::millis;
+use datatree::ops;
+use datatree::tree::Tree;
+use datatree::tree::acl::{AclList, from_wire};
+use datatree::tree::stored::{SortedRestore, StoredNode};
+use proto::Acl;
 use rocksdb::{DB, Range, ReadOptions};
 
-use super::{damaged, failed};
-use crate::batch::{ACL, NODE, SESSION};
+use super::batch::{ACL, NODE, SESSION};
+use super::{damaged, failed, record};
 use crate::error::{RecordError, StorageError};
-use crate::{PROGRESS_INTERVAL, Restore, record};
+use crate::{PROGRESS_INTERVAL, Restore, StorageConfig};
 
 /// A batch ends with the entry that reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
 const QUEUED_BATCHES_MAX: usize = 4;
+
+/// Builds a tree from the records of the state.
+pub(super) struct Restoring {
+    pub tree: Tree,
+    /// Present from the first node until the marker.
+    nodes: Option<SortedRestore>,
+}
+
+impl Restoring {
+    pub(super) fn new(config: &StorageConfig) -> Restoring {
+        Restoring {
+            tree: config.tree(Tree::bare),
+            nodes: None,
+        }
+    }
+}
+
+impl Restore for Restoring {
+    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError> {
+        let list: Vec<Acl<'_>> = jute::from_slice(bytes).map_err(|e| RecordError::Acl(id, e))?;
+        self.tree
+            .restore_acl(id, list.iter().map(from_wire).collect::<AclList>());
+        Ok(())
+    }
+
+    fn session(&mut self, id: SessionId, timeout_ms: i32) {
+        self.tree.restore_session(id, millis(timeout_ms));
+    }
+
+    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {
+        let nodes = self.nodes.get_or_insert_default();
+        Ok(nodes.node(&mut self.tree, path, node)?)
+    }
+
+    fn marker(&mut self, zxid: Zxid) {
+        if let Some(nodes) = self.nodes.take() {
+            nodes.finish(&mut self.tree);
+        }
+        self.tree.restored(zxid);
+        ops::rebuild_quota_index(&mut self.tree);
+    }
+}
 
 /// Passes the contents to `into`, ending with the marker.
 pub(super) fn restore(

@@ -12,7 +12,11 @@
 //! `version-2` has all data without the state. So a state that is damaged, outdated or short of disk space is simply
 //! discarded, and a later checkpoint writes the whole tree.
 
+mod batch;
+mod db;
 mod load;
+mod manifest;
+mod record;
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -20,15 +24,17 @@ use std::sync::OnceLock;
 use base::atomic_file;
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank, RwLock};
+pub use batch::CheckpointBatch;
+use batch::MARKER;
 use datatree::tree::Tree;
+pub use db::DbMetrics;
+use load::Restoring;
 use rocksdb::{DB, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, properties};
 
-use crate::batch::{CheckpointBatch, MARKER};
-use crate::db::{self, DbMetrics};
-use crate::error::{StorageError, unless_damaged};
-use crate::layout::{self, Directory};
-use crate::load::Restoring;
-use crate::{Files, LogHandle, Restore, StorageConfig, java, manifest, mark};
+use crate::disk::layout::Directory;
+use crate::disk::mark;
+use crate::error::unless_damaged;
+use crate::{Files, LogHandle, Restore, StorageConfig, StorageError, java, os};
 
 /// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
@@ -251,7 +257,7 @@ impl State {
 
     /// Whether deleting the files would free much space, and enough for a snapshot.
     pub fn is_worth_deleting(&self) -> bool {
-        let bytes = crate::disk_budget::bytes_of(layout::list(&self.dir).unwrap_or_default());
+        let bytes = crate::disk::budget::bytes_of(os::list(&self.dir).unwrap_or_default());
         let missing = self.files.tree_bytes().saturating_sub(bytes);
         bytes >= DELETED_BYTES_MIN
             && (missing == 0 || self.files.data_disk().has_space_for(missing))
@@ -281,7 +287,8 @@ impl State {
             Some(tree) => tree,
             None => {
                 let snapshot = self.files.newest_snapshot().unwrap_or_default();
-                let tree = crate::load::rebuild(config, snapshot.max(self.log().purged_zxid()))?;
+                let tree =
+                    crate::files::load::rebuild(config, snapshot.max(self.log().purged_zxid()))?;
                 self.close();
                 tree
             }
@@ -301,9 +308,9 @@ impl State {
         if self.is_empty() {
             remove(&self.files.0.layout.data)?;
         }
-        layout::remove(&self.tables_dir)
-            .and_then(|()| layout::create_dir(&self.tables_dir))
-            .and_then(|()| layout::create_dir(&self.dir))
+        os::remove(&self.tables_dir)
+            .and_then(|()| os::create_dir(&self.tables_dir))
+            .and_then(|()| os::create_dir(&self.dir))
             .map_err(|e| StorageError::io("creating", &self.dir, e))?;
         manifest::check(&self.dir)?;
         let mut options = self.options.clone();
@@ -333,8 +340,8 @@ impl State {
 pub(crate) fn remove(dir: &Directory) -> Result<(), StorageError> {
     let db = dir.own.join("db");
     atomic_file::remove(&db.join("CURRENT"))
-        .and_then(|()| layout::remove(&db))
-        .and_then(|()| layout::remove(&dir.own.join("tables")))
+        .and_then(|()| os::remove(&db))
+        .and_then(|()| os::remove(&dir.own.join("tables")))
         .map_err(|e| StorageError::io("removing", &db, e))
 }
 
@@ -367,7 +374,7 @@ impl StateView {
     /// The number of files that a view keeps open, at most.
     pub fn file_count(config: &StorageConfig) -> usize {
         let dir = Directory::for_data(&config.data_dir).own.join("db");
-        layout::list(&dir).map_or(0, |files| files.len())
+        os::list(&dir).map_or(0, |files| files.len())
     }
 
     pub(super) fn marker(&self) -> Marker {

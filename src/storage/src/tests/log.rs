@@ -3,7 +3,7 @@
 use base::time::WallTime;
 
 use super::*;
-use crate::mark::AckMark;
+use crate::disk::mark::AckMark;
 
 fn acknowledged(server: &Server) -> i64 {
     AckMark::read(&Layout::of(&server.config).log).unwrap().0

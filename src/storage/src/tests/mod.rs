@@ -17,7 +17,7 @@ mod state;
 mod steps;
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -26,11 +26,15 @@ use datatree::auth::AclEntry;
 use datatree::ops::{self, Unwatched};
 use datatree::tree::acl::to_wire;
 use proto::OpCode;
+use proto::additions::identity::MemberRecord;
 use proto::txn::{CreateTxn, TxnHeader};
 
 use super::*;
+use crate::disk::layout::{self, Layout};
 use crate::java::log_file::{Entry, LogFile};
+use crate::quarantine::Reason;
 use crate::snapshot::SnapshotWriter;
+use crate::view::View;
 
 /// The zxids before the first transactions of three epochs.
 pub(crate) const E1: i64 = 1 << 32;
@@ -324,7 +328,7 @@ pub(crate) fn entry(log: &Path, zxid: i64) -> Entry {
 
 /// All files below a directory.
 fn walk(dir: &Path) -> Vec<PathBuf> {
-    let paths = layout::list(dir).unwrap().into_iter();
+    let paths = os::list(dir).unwrap().into_iter();
     paths
         .flat_map(|path| {
             if path.is_dir() {
@@ -347,7 +351,7 @@ fn copy_dir(from: &Path, to: &Path) {
 #[track_caller]
 pub(crate) fn delete(path: &Path) {
     assert!(path.exists(), "{}", path.display());
-    layout::remove(path).unwrap();
+    os::remove(path).unwrap();
 }
 
 pub(crate) fn overwrite(path: &Path, offset: u64, bytes: &[u8]) {

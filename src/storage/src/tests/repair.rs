@@ -16,7 +16,7 @@ fn member() -> Server {
 }
 
 fn open_member(server: &Server) -> Result<Storage, StorageError> {
-    crate::repair::open(&server.config).map(|(storage, _)| storage)
+    crate::start::repair::open(&server.config).map(|(storage, _)| storage)
 }
 
 #[track_caller]
@@ -48,7 +48,7 @@ fn damage_of_any_kind_of_file_is_repaired() {
         let mut storage = open_interim(&server);
         storage.install([20]);
         storage.append([21]);
-        assert!(!crate::repair::interim_dir(&server.config).exists());
+        assert!(!layout::interim_dir(&server.config).exists());
         drop(storage);
         assert_eq!(server.history(), [20], "{name}");
         assert_eq!(server.open().read_from(0).unwrap(), [21]);
@@ -169,7 +169,7 @@ fn only_the_copy_of_a_diverged_tree_is_displaced() {
     assert_eq!(server.quarantined("replaced-1"), [1, 2, 3, 4]);
     assert_eq!(server.quarantined("replaced"), [20]);
     assert_eq!(server.quarantined("diverged"), [40]);
-    assert_eq!(layout::list(&server.own("quarantine")).unwrap().len(), 3);
+    assert_eq!(os::list(&server.own("quarantine")).unwrap().len(), 3);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use base::ids::{SessionId, Zxid};
 use datatree::tree::stored::StoredNode;
 
-use crate::record;
+use super::record;
 
 /// Key prefixes. Order matters: startup reads ACLs, then sessions, then nodes.
 pub(super) const MARKER: &[u8] = &[0];
@@ -72,7 +72,7 @@ impl CheckpointBatch {
     }
 
     #[cfg(test)]
-    pub(super) fn capacity(&self) -> (usize, usize) {
+    pub(crate) fn capacity(&self) -> (usize, usize) {
         (self.bytes.capacity(), self.changes.capacity())
     }
 

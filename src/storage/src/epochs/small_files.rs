@@ -9,7 +9,7 @@ use base::atomic_file;
 use base::locks::Mutex;
 
 use crate::StorageError;
-use crate::layout::Directory;
+use crate::disk::layout::Directory;
 
 /// Enough for a record of tens of thousands of members. A longer file fails its checksum.
 const BYTES_MAX: u64 = 1 << 20;

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 
-use crate::layout::{self, Directory, Layout};
-use crate::{StorageConfig, StorageError, java};
+use super::layout::{self, Directory, Layout};
+use crate::{StorageConfig, StorageError, java, os};
 
 const REASON: &str = "reason";
 
@@ -79,7 +79,7 @@ pub(crate) fn keep(
         dirs.push((from.log.files, Directory::for_logs(&log_copy).files));
     }
     for (from, to) in dirs {
-        let mut files = layout::list(&from).map_err(failed)?;
+        let mut files = os::list(&from).map_err(failed)?;
         files.retain(|file| file.is_file() && !skipped.contains(file));
         link_all(&files, &to).map_err(failed)?;
     }
@@ -102,9 +102,9 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     // Until the marks are gone, a start sees that files are missing.
     for dir in [&data.files, &log.files, &data.own, &log.own] {
         let failed = |e| StorageError::io("emptying", dir, e);
-        for path in layout::list(dir).map_err(failed)? {
+        for path in os::list(dir).map_err(failed)? {
             if (path.is_file() || path.starts_with(&data.own)) && !path.ends_with("LOCK") {
-                layout::remove(&path)
+                os::remove(&path)
                     .and_then(|()| atomic_file::sync_parent(&path))
                     .map_err(failed)?;
             }
@@ -121,7 +121,7 @@ pub(crate) fn keep_file(log_dir: &Path, file: &Path) -> io::Result<()> {
 /// Durably copies one file of the log, which the caller then changes.
 pub(crate) fn copy_file(log_dir: &Path, file: &Path) -> io::Result<()> {
     let dir = dir_for_log(log_dir, file);
-    layout::create_dir(&dir)?;
+    os::create_dir(&dir)?;
     let target = dir.join(file.file_name().unwrap_or_default());
     fs::copy(file, &target)?;
     File::open(&target)?.sync_all()?;
@@ -148,14 +148,14 @@ fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {
     }
     let mut existing = dirs.iter().filter(|dir| dir.exists());
     existing.try_for_each(|dir| match reason {
-        Reason::Diverged => layout::remove(dir),
+        Reason::Diverged => os::remove(dir),
         _ => fs::rename(dir, numbered(dir, number)),
     })
 }
 
 /// Durably links or copies the files into `dir`.
 fn link_all(files: &[PathBuf], dir: &Path) -> io::Result<()> {
-    layout::create_dir(dir)?;
+    os::create_dir(dir)?;
     for file in files {
         let target = dir.join(file.file_name().unwrap_or_default());
         match fs::hard_link(file, &target).map_err(|e| e.kind()) {

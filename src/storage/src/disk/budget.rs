@@ -15,7 +15,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
-use crate::layout::Directory;
+use super::layout::Directory;
 
 const MIB: u64 = 1 << 20;
 
@@ -34,7 +34,7 @@ const TIMES_WRITTEN: i64 = 3;
 
 /// The space budget of the disk that holds one directory.
 #[derive(Clone, Debug)]
-pub(super) struct DiskBudget {
+pub(crate) struct DiskBudget {
     dir: PathBuf,
     /// Where the ballast and the out-of-space marker are.
     own: PathBuf,
@@ -68,7 +68,7 @@ impl Headroom {
 }
 
 impl DiskBudget {
-    pub(super) fn of(dir: &Path) -> DiskBudget {
+    pub(crate) fn of(dir: &Path) -> DiskBudget {
         DiskBudget {
             dir: dir.to_path_buf(),
             own: dir.to_path_buf(),
@@ -78,7 +78,7 @@ impl DiskBudget {
     }
 
     /// The budget of the disk that holds `version-2`, which may be a link or a mount point.
-    pub(super) fn of_files(Directory { files, own }: &Directory) -> DiskBudget {
+    pub(crate) fn of_files(Directory { files, own }: &Directory) -> DiskBudget {
         let is_elsewhere = files.is_dir() && !is_same_disk(files, own);
         DiskBudget {
             own: own.clone(),
@@ -86,32 +86,32 @@ impl DiskBudget {
         }
     }
 
-    pub(super) fn is_same_disk(&self, other: &DiskBudget) -> bool {
+    pub(crate) fn is_same_disk(&self, other: &DiskBudget) -> bool {
         is_same_disk(&self.dir, &other.dir)
     }
 
     /// Whether the directory `ferrokeeper` is on this disk too.
-    pub(super) fn covers_own(&self) -> bool {
+    pub(crate) fn covers_own(&self) -> bool {
         self.dir == self.own
     }
 
-    pub(super) fn log_file_bytes_max(&self) -> u64 {
+    pub(crate) fn log_file_bytes_max(&self) -> u64 {
         (self.total_bytes / DISK_PART).max(MIB)
     }
 
-    pub(super) fn unit_bytes(&self) -> u64 {
+    pub(crate) fn unit_bytes(&self) -> u64 {
         self.log_file_bytes_max().min(UNIT_BYTES_MAX)
     }
 
     /// Records for the next startup that the log ran out of space.
-    pub(super) fn mark_out_of_space(&self) {
+    pub(crate) fn mark_out_of_space(&self) {
         if let Err(e) = File::create(self.own.join(OUTGROWN)) {
             tracing::warn!("cannot record the full disk for the next startup: {e}");
         }
     }
 
     /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can free space.
-    pub(super) fn ran_out_of_space(&self) -> bool {
+    pub(crate) fn ran_out_of_space(&self) -> bool {
         let was = self.own.join(OUTGROWN).exists();
         if was {
             let _ = fs::remove_file(self.ballast());
@@ -121,12 +121,12 @@ impl DiskBudget {
 
     /// Clears the out-of-space marker. Call when a snapshot or the log starts to use the ballast's space, which merely
     /// opening the stores does not. If the snapshot does not fit, the next startup tries catching up from the log.
-    pub(super) fn clear_out_of_space(&self) {
+    pub(crate) fn clear_out_of_space(&self) {
         let _ = fs::remove_file(self.own.join(OUTGROWN));
     }
 
     /// Deletes the ballast if a start needs the space.
-    pub(super) fn free_space_for_start(&self) {
+    pub(crate) fn free_space_for_start(&self) {
         let path = self.ballast();
         let free = free_bytes(&self.dir).unwrap_or(u64::MAX);
         if free >= 2 * self.kept() || !path.exists() {
@@ -143,7 +143,7 @@ impl DiskBudget {
     }
 
     /// Creates the ballast file if it is missing and the disk has space.
-    pub(super) fn ensure_ballast(&self, snapshot_bytes: u64) {
+    pub(crate) fn ensure_ballast(&self, snapshot_bytes: u64) {
         let path = self.ballast();
         let len = BALLAST_UNITS * self.unit_bytes();
         let is_there = fs::metadata(&path).is_ok_and(|file| file.len() >= len);
@@ -161,7 +161,7 @@ impl DiskBudget {
     }
 
     /// Computes the headroom, given the size of the next snapshot on this disk. Takes about a microsecond.
-    pub(super) fn left(&self, snapshot_bytes: u64) -> Headroom {
+    pub(crate) fn left(&self, snapshot_bytes: u64) -> Headroom {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
         let reserved = RESERVED_UNITS * self.unit_bytes() + snapshot_bytes;
         Headroom {
@@ -172,12 +172,12 @@ impl DiskBudget {
     }
 
     /// Whether `bytes` can be written without using space that the log needs.
-    pub(super) fn has_space_for(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
         free_bytes(&self.dir).is_none_or(|free| free >= bytes + self.kept())
     }
 
     /// Whether the server can start again after appending `bytes`.
-    pub(super) fn is_startable(&self, bytes: u64) -> bool {
+    pub(crate) fn is_startable(&self, bytes: u64) -> bool {
         free_bytes(&self.dir).is_none_or(|free| free >= 2 * bytes + self.kept() / 2)
     }
 
@@ -191,7 +191,7 @@ impl DiskBudget {
 }
 
 /// The total size of the files that exist.
-pub(super) fn bytes_of(paths: impl IntoIterator<Item = PathBuf>) -> u64 {
+pub(crate) fn bytes_of(paths: impl IntoIterator<Item = PathBuf>) -> u64 {
     paths
         .into_iter()
         .flat_map(fs::metadata)
@@ -200,7 +200,7 @@ pub(super) fn bytes_of(paths: impl IntoIterator<Item = PathBuf>) -> u64 {
 }
 
 /// Whether two directories are on the same disk.
-pub(super) fn is_same_disk(one: &Path, other: &Path) -> bool {
+pub(crate) fn is_same_disk(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let disk = |dir| fs::metadata(dir).map(|dir| dir.dev());
     matches!((disk(one), disk(other)), (Ok(one), Ok(other)) if one == other)
@@ -218,7 +218,7 @@ pub fn disk_space(dir: &Path) -> Option<(u64, u64)> {
     Some((bytes(stat.blocks_available()), bytes(stat.blocks())))
 }
 
-pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
+pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
     disk_space(dir).map(|(free, _)| free)
 }
 

@@ -3,58 +3,22 @@
 //! The result is the state or a snapshot that can be read completely, and the log from there up to the first gap or bad
 //! entry: whichever reaches furthest. So a salvaged tree may be old, but is never a part of a tree.
 
-use std::fmt;
-
 use base::ids::Zxid;
 use base::time::WallTime;
 use proto::txn::TxnHeader;
 
+use super::view::{self, Origin, Salvaged, View};
+use crate::disk::layout::Layout;
+use crate::disk::mark::AckMark;
+use crate::disk::quarantine;
 use crate::error::unless_damaged;
 use crate::java::{self, LogFiles};
-use crate::layout::Layout;
 use crate::log::Table;
-use crate::mark::AckMark;
 use crate::state::StateView;
-use crate::view::{self, Origin, View};
-use crate::{Epochs, LogHandle, StorageConfig, StorageError, quarantine};
+use crate::{Epochs, LogHandle, StorageConfig, StorageError};
 
 /// How many snapshots are tried.
 const SNAPSHOTS_MAX: usize = 10;
-
-/// Why the data of a view may be incomplete, and how far the data reaches.
-#[derive(Clone, Debug)]
-pub struct Salvaged {
-    pub why: String,
-    last: Zxid,
-    changed_at: Option<WallTime>,
-    /// The last zxid that the marks prove to have existed.
-    marked: Zxid,
-    is_fuzzy: bool,
-}
-
-impl fmt::Display for Salvaged {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}.\nThe data reaches up to zxid {}",
-            self.why, self.last
-        )?;
-        if let Some(time) = self.changed_at {
-            write!(f, ", last changed at {time}")?;
-        }
-        write!(f, ". Any later writes are missing")?;
-        if self.marked > self.last {
-            write!(f, ": the server had reached zxid {}", self.marked)?;
-        }
-        if self.is_fuzzy {
-            write!(
-                f,
-                ". The tree is from a fuzzy snapshot, and may be inconsistent"
-            )?;
-        }
-        write!(f, ".")
-    }
-}
 
 impl View {
     /// Like [`View::open`], but salvages files that do not open.

@@ -6,7 +6,7 @@ use base::hooks;
 const NICE: i32 = 5;
 
 /// Starts RocksDB's threads, so that [`lower_background_priority`] finds them.
-pub(super) fn init_thread_pools() {
+pub(crate) fn init_thread_pools() {
     if !hooks::shares_process() {
         set_background_threads(1);
     }

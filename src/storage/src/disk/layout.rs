@@ -18,11 +18,12 @@ use base::locks::Mutex;
 use base::{atomic_file, hooks};
 use nix::unistd::{AccessFlags, access};
 
+use super::lock::{self, DirectoryLock};
 use crate::StorageConfig;
 use crate::error::{DirectoryKind, StorageError};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
-use crate::lock::{self, DirectoryLock};
+use crate::os::{create_dir, list, remove};
 
 /// The format of the directory `ferrokeeper`. Format 1 had the log in RocksDB.
 const FORMAT: u32 = 2;
@@ -275,45 +276,6 @@ pub(crate) fn has_files(config: &StorageConfig) -> bool {
     dirs.any(|dir| !java::files(dir).is_empty())
 }
 
-/// Durably creates a directory and its ancestors.
-pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
-    let ancestors = dir.ancestors().filter(|dir| !dir.as_os_str().is_empty());
-    let missing = Vec::from_iter(ancestors.take_while(|dir| !dir.is_dir()));
-    for dir in missing.into_iter().rev() {
-        fs::create_dir_all(dir)?;
-        match atomic_file::sync_parent(dir) {
-            // The parent of dataDir need not be readable.
-            Err(e) if e.kind() == ErrorKind::PermissionDenied => {}
-            synced => synced?,
-        }
-    }
-    Ok(())
-}
-
-/// The sorted entries of a directory, which need not exist.
-pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = match fs::read_dir(dir) {
-        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(Vec::new());
-        }
-        entries => entries?,
-    };
-    let mut paths = entries
-        .map(|entry| Ok(entry?.path()))
-        .collect::<io::Result<Vec<_>>>()?;
-    paths.sort();
-    Ok(paths)
-}
-
-/// Removes a file or a directory tree, which need not exist.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    let removed = if path.is_dir() {
-        fs::remove_dir_all(path)
-    } else {
-        fs::remove_file(path)
-    };
-    match removed {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+pub(crate) fn interim_dir(config: &StorageConfig) -> PathBuf {
+    config.data_log_dir.join("ferrokeeper/interim")
 }

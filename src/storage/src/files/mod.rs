@@ -3,6 +3,9 @@
 //! A background thread calls these methods while the log writer may install a snapshot. So each step that changes files
 //! takes the [`LogHandle::generation`] in which the step was planned, and does nothing if that generation has ended.
 
+pub(crate) mod load;
+mod repairs;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -12,14 +15,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base::atomic_file;
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
+pub use repairs::{LastRepair, Repairs};
 
-use crate::disk_budget::{self, DiskBudget};
-use crate::layout::{Layout, Locks};
+use crate::disk::budget::DiskBudget;
+use crate::disk::layout::{Layout, Locks};
+use crate::disk::quarantine::Reason;
+use crate::disk::{budget, mark, quarantine};
+use crate::epochs::small_files::SmallFiles;
 use crate::log::LostFile;
-use crate::quarantine::{self, Reason};
-use crate::repair::Repairs;
-use crate::small_files::SmallFiles;
-use crate::{Epochs, LogHandle, StorageConfig, StorageError, java, mark};
+use crate::{Epochs, LogHandle, StorageConfig, StorageError, java};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
 const SYNC_BYTES: u64 = 2 << 20;
@@ -249,7 +253,7 @@ impl Files {
         // The snapshot after the next must fit too. On the log's disk, the purged log makes up for the tree's growth.
         if self.0.other_disk.is_some() {
             let newest = self.newest_snapshot().map(|zxid| self.snapshot_path(zxid));
-            let grown = bytes.saturating_sub(disk_budget::bytes_of(newest));
+            let grown = bytes.saturating_sub(budget::bytes_of(newest));
             self.0.grown_bytes.store(grown, Ordering::Relaxed);
         }
         self.reserve(bytes);
@@ -269,7 +273,7 @@ impl Files {
     pub fn is_history_too_large(&self, newest: Zxid) -> Result<bool, StorageError> {
         let Shared { config, log, .. } = &*self.0;
         let history = java::obsolete(&config.data_dir, &config.data_log_dir, newest)?;
-        let [snapshots, logs] = history.map(disk_budget::bytes_of);
+        let [snapshots, logs] = history.map(budget::bytes_of);
         Ok(match self.0.other_disk {
             None => snapshots + logs > self.spare_bytes(),
             Some(_) => snapshots > self.spare_bytes() || logs > log.left().spare_bytes(),
@@ -279,7 +283,7 @@ impl Files {
     /// Whether a snapshot would free more space than is spare: the `log_bytes` since the snapshot `newest`, or what the
     /// tree has shrunk by.
     pub fn needs_snapshot_for_space(&self, newest: Zxid, log_bytes: u64) -> bool {
-        let snapshot_bytes = disk_budget::bytes_of([self.snapshot_path(newest)]);
+        let snapshot_bytes = budget::bytes_of([self.snapshot_path(newest)]);
         let shrunk_bytes = snapshot_bytes.saturating_sub(self.tree_bytes());
         log_bytes >= self.0.log.left().spare_bytes().max(FREED_BYTES_MIN)
             || shrunk_bytes >= self.spare_bytes().max(FREED_BYTES_MIN)
@@ -337,7 +341,7 @@ impl StagedSnapshot {
         self.file.write_all(bytes).map_err(|e| self.failed(e))?;
         if self.bytes / SYNC_BYTES > steps {
             self.file.sync_data().map_err(|e| self.failed(e))?;
-            crate::memory::evict(&self.file, self.bytes);
+            crate::os::memory::evict(&self.file, self.bytes);
         }
         Ok(())
     }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use base::atomic_file;
 use base::ids::Zxid;
 
+use super::layout::Directory;
 use crate::java;
-use crate::layout::Directory;
 
 const ACK_MARK: &str = "ack-mark";
 const SNAPSHOT_MARK: &str = "snapshot-mark";

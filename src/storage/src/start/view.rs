@@ -8,24 +8,27 @@
 //! The view may include transactions that were appended but not yet synced. On a standalone server, a crash could
 //! leave the same data. On a member, the caller must exclude uncommitted transactions.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::ids::Zxid;
+use base::time::WallTime;
 use datatree::tree::Tree;
 use proto::additions::identity::{EnsembleId, MemberRecord};
 
-use crate::disk_budget::{self, DiskBudget};
+use crate::disk::budget::DiskBudget;
+use crate::disk::layout::Layout;
+use crate::disk::mark::AckMark;
+use crate::disk::{budget, layout, mark};
 use crate::epochs::Epochs;
 use crate::error::unless_damaged;
+use crate::files::load;
 use crate::java::log_file::Tail;
 use crate::java::{self, LogFiles};
-use crate::layout::{self, Layout};
 use crate::log::{LogHandle, Table};
-use crate::mark::{self, AckMark};
-use crate::salvage::Salvaged;
 use crate::state::{Marker, StateView};
-use crate::{Replay, StorageConfig, StorageError, load};
+use crate::{Replay, StorageConfig, StorageError, os};
 
 /// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
 const ATTEMPTS: usize = 20;
@@ -63,6 +66,41 @@ pub(crate) struct End {
     pub tail: Tail,
     /// The tail is unreadable, and may have been acknowledged.
     pub may_be_damage: bool,
+}
+
+/// Why the data of a view may be incomplete, and how far the data reaches.
+#[derive(Clone, Debug)]
+pub struct Salvaged {
+    pub why: String,
+    pub(super) last: Zxid,
+    pub(super) changed_at: Option<WallTime>,
+    /// The last zxid that the marks prove to have existed.
+    pub(super) marked: Zxid,
+    pub(super) is_fuzzy: bool,
+}
+
+impl fmt::Display for Salvaged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}.\nThe data reaches up to zxid {}",
+            self.why, self.last
+        )?;
+        if let Some(time) = self.changed_at {
+            write!(f, ", last changed at {time}")?;
+        }
+        write!(f, ". Any later writes are missing")?;
+        if self.marked > self.last {
+            write!(f, ": the server had reached zxid {}", self.marked)?;
+        }
+        if self.is_fuzzy {
+            write!(
+                f,
+                ". The tree is from a fuzzy snapshot, and may be inconsistent"
+            )?;
+        }
+        write!(f, ".")
+    }
 }
 
 impl View {
@@ -215,15 +253,15 @@ impl View {
     /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
     pub fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
         let Layout { data, log } = Layout::of(&self.config);
-        let snapshot_bytes = if disk_budget::is_same_disk(dir, &data.files) {
+        let snapshot_bytes = if budget::is_same_disk(dir, &data.files) {
             let newest = java::snapshots(&self.config.data_dir)
                 .unwrap_or_default()
                 .pop();
-            let tables = layout::list(&data.own.join("db")).unwrap_or_default();
-            let stored = disk_budget::bytes_of(newest.map(|(_, path)| path))
-                .max(disk_budget::bytes_of(tables));
+            let tables = os::list(&data.own.join("db")).unwrap_or_default();
+            let stored =
+                budget::bytes_of(newest.map(|(_, path)| path)).max(budget::bytes_of(tables));
             stored + self.log.bytes_from(self.marker().next())
-        } else if disk_budget::is_same_disk(dir, &log.files) {
+        } else if budget::is_same_disk(dir, &log.files) {
             0
         } else {
             return true;

@@ -2,60 +2,14 @@
 
 use std::time::Instant;
 
-use base::ids::{Epoch, SessionId, Zxid};
-use base::time::millis;
+use base::ids::{Epoch, Zxid};
 use datatree::ops::{self, Unwatched};
 use datatree::tree::Tree;
-use datatree::tree::acl::{AclList, from_wire};
-use datatree::tree::stored::{SortedRestore, StoredNode};
-use proto::Acl;
 
+use crate::disk::layout::Layout;
 use crate::java::log_file::LogFile;
 use crate::java::{self, JavaError};
-use crate::layout::Layout;
-use crate::{LogHandle, PROGRESS_INTERVAL, RecordError, Restore, StorageConfig, StorageError};
-
-/// Builds a tree from the records of the state.
-pub(crate) struct Restoring {
-    pub tree: Tree,
-    /// Present from the first node until the marker.
-    nodes: Option<SortedRestore>,
-}
-
-impl Restoring {
-    pub(crate) fn new(config: &StorageConfig) -> Restoring {
-        Restoring {
-            tree: config.tree(Tree::bare),
-            nodes: None,
-        }
-    }
-}
-
-impl Restore for Restoring {
-    fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError> {
-        let list: Vec<Acl<'_>> = jute::from_slice(bytes).map_err(|e| RecordError::Acl(id, e))?;
-        self.tree
-            .restore_acl(id, list.iter().map(from_wire).collect::<AclList>());
-        Ok(())
-    }
-
-    fn session(&mut self, id: SessionId, timeout_ms: i32) {
-        self.tree.restore_session(id, millis(timeout_ms));
-    }
-
-    fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {
-        let nodes = self.nodes.get_or_insert_default();
-        Ok(nodes.node(&mut self.tree, path, node)?)
-    }
-
-    fn marker(&mut self, zxid: Zxid) {
-        if let Some(nodes) = self.nodes.take() {
-            nodes.finish(&mut self.tree);
-        }
-        self.tree.restored(zxid);
-        ops::rebuild_quota_index(&mut self.tree);
-    }
-}
+use crate::{LogHandle, PROGRESS_INTERVAL, StorageConfig, StorageError};
 
 /// Applies the log after the tree, up to `up_to` or the log's end. Returns the number of transactions.
 pub fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<u64, StorageError> {

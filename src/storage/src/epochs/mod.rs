@@ -5,17 +5,20 @@
 //! shows which server wrote last. The member record and the flags are beside the epochs in `version-2`, so that they are
 //! copied and deleted together with the data. Corresponds to the epoch files of Java's `QuorumPeer`.
 
+mod identity;
+pub(crate) mod small_files;
+
 use std::io;
 use std::path::Path;
 
 use base::atomic_file;
 use base::ids::{Epoch, Zxid};
 use proto::additions::identity::{Identity, MemberRecord};
+use small_files::SmallFiles;
 
+use crate::disk::layout::Directory;
+use crate::disk::mark;
 use crate::error::{StorageError, unless_damaged};
-use crate::layout::Directory;
-use crate::small_files::SmallFiles;
-use crate::{identity, mark};
 
 const ACCEPTED: &str = "acceptedEpoch";
 const CURRENT: &str = "currentEpoch";
@@ -74,7 +77,7 @@ impl Epochs {
     }
 
     /// What is readable of a member's promises, for a member that has lost its history.
-    pub(super) fn interim(data_dir: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn interim(data_dir: &Path) -> Result<Self, StorageError> {
         let files = SmallFiles::new(Directory::for_data(data_dir));
         let epoch = |name| unless_damaged(files.read(name, decode));
         Ok(Self {
@@ -92,7 +95,7 @@ impl Epochs {
     }
 
     /// Like [`Epochs::interim`], with the marks that a reader of the damaged files needs.
-    pub(super) fn salvage(data_dir: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn salvage(data_dir: &Path) -> Result<Self, StorageError> {
         let dir = Directory::for_data(data_dir);
         Ok(Self {
             committed: mark::read(&dir.own.join(COMMITTED)).map(Zxid),
@@ -103,7 +106,7 @@ impl Epochs {
     }
 
     /// Replaces the files that describe the damaged data. Durable on return.
-    pub(super) fn end_interim(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn end_interim(&mut self) -> Result<(), StorageError> {
         self.is_interim = false;
         self.set_record(self.record.clone())?;
         self.set_accepted(self.accepted.unwrap_or(Epoch::ZERO))?;
@@ -113,16 +116,16 @@ impl Epochs {
         self.forget_marks()
     }
 
-    pub(super) fn files(&self) -> &SmallFiles {
+    pub(crate) fn files(&self) -> &SmallFiles {
         &self.files
     }
 
-    pub(super) fn has_record(&self) -> bool {
+    pub(crate) fn has_record(&self) -> bool {
         self.files.dir.files.join(RECORD).exists()
     }
 
     /// Whether Java has followed or led since this server last did.
-    pub(super) fn has_java_run(&self) -> bool {
+    pub(crate) fn has_java_run(&self) -> bool {
         self.is_from_java(ACCEPTED) || self.is_from_java(CURRENT)
     }
 
@@ -133,7 +136,7 @@ impl Epochs {
 
     /// Updates the record after Java has used the files. A member that Java has synchronised has its whole history, and
     /// so keeps its vote. Its identity is tentative, as after any time under a Java leader.
-    pub(super) fn take_over(&mut self, last: Zxid) -> Result<(), StorageError> {
+    pub(crate) fn take_over(&mut self, last: Zxid) -> Result<(), StorageError> {
         if self.committed() > Some(last) {
             self.forget_marks()?;
         }
@@ -165,7 +168,7 @@ impl Epochs {
         self.set_flag(EXACT, false)
     }
 
-    pub(super) fn forget_committed(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn forget_committed(&mut self) -> Result<(), StorageError> {
         self.committed = None;
         let path = self.files.dir.own.join(COMMITTED);
         atomic_file::remove(&path).map_err(|e| StorageError::io("removing", &path, e))
@@ -288,7 +291,7 @@ impl Epochs {
 }
 
 /// Whether the server has been a member of an ensemble. False if dataDir is not mounted.
-pub(super) fn was_member(dir: &Directory) -> bool {
+pub(crate) fn was_member(dir: &Directory) -> bool {
     let traces = [
         dir.files.join(ACCEPTED),
         dir.files.join(CURRENT),
@@ -300,7 +303,7 @@ pub(super) fn was_member(dir: &Directory) -> bool {
 /// Call before the history enters `epoch`. A learner stores the history before the current epoch, and Java refuses to
 /// start in between unless this file exists (ZOOKEEPER-4269). Java then adopts the epoch. That is safe, because a member
 /// with a transaction of an epoch has all earlier history of that epoch's leader.
-pub(super) fn announce(dir: &Directory, epoch: Epoch) -> io::Result<()> {
+pub(crate) fn announce(dir: &Directory, epoch: Epoch) -> io::Result<()> {
     match atomic_file::read(&dir.files.join(CURRENT))?.and_then(|content| decode(&content)) {
         Some(current) if current < epoch => dir.replace(ANNOUNCED, &encode(epoch)),
         _ => Ok(()),

@@ -1,0 +1,190 @@
+//! The start of a server: judges the files, loads the tree, and opens the stores for writing.
+//!
+//! [`view`] decides what the files hold, and changes nothing. [`open`] then cleans up after a crash. If the files are
+//! damaged, a member uses [`repair`], and the tools use `salvage`.
+
+pub mod repair;
+mod salvage;
+pub mod view;
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::hooks;
+use base::ids::Zxid;
+use datatree::tree::Tree;
+use proto::additions::identity::MemberRecord;
+use view::View;
+
+use crate::disk::budget::DiskBudget;
+use crate::disk::layout::{self, Layout};
+use crate::disk::mark;
+use crate::disk::quarantine::{self, Reason};
+use crate::java::log_file::{HEADER_BYTES, Tail};
+use crate::{
+    Epochs, Files, INITIALIZE, Log, Replay, State, StorageConfig, StorageError, is_any_there, java,
+    log, os, release_memory, replay, state,
+};
+
+/// The opened stores. The log and the state move to separate threads. The directories stay locked until all are dropped.
+pub struct Storage {
+    pub log: Log,
+    pub state: State,
+    pub epochs: Epochs,
+    pub files: Files,
+    pub opened: Opened,
+}
+
+/// What opening the stores has found, for logging, alarms and metrics.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Opened {
+    pub replayed: u64,
+    pub took: Duration,
+    /// The server previously stopped because the leader sent more than the disk could hold. See
+    /// [`LogHandle::check_space`].
+    pub ran_out_of_space: bool,
+    /// See [`View::rolled_back_from`].
+    pub rolled_back_from: Option<Zxid>,
+    /// The zxid of the state that the rollback has moved into the quarantine.
+    pub newer_state: Option<Zxid>,
+    /// The log was cut at an unreadable entry that may have been acknowledged. The quarantine has the whole file.
+    pub may_have_cut_writes: bool,
+}
+
+/// Opens or creates the stores, and loads the tree. No data is changed unless the tree can be loaded.
+/// The exception is an empty `version-2` beside the file [`INITIALIZE`]: then the old state goes into the quarantine.
+pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
+    let began = Instant::now();
+    os::priority::init_thread_pools();
+    if !config.force_sync {
+        tracing::warn!("forceSync is off: acknowledged writes are lost when the machine fails");
+    }
+    let locks = Arc::new(layout::claim(config)?);
+    let layout = Layout::of(config);
+    if config.data_log_dir.join(INITIALIZE).exists()
+        && !layout::has_files(config)
+        && (is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO))
+    {
+        quarantine::move_all(
+            config,
+            "version-2 was empty, and the file `initialize` declared the server new",
+        )?;
+    }
+    let mut view = View::attempt(config)?;
+    if matches!(view.origin, view::Origin::Files(_)) && layout::has_files(config) {
+        tracing::info!(
+            "loading the tree from version-2, because there is no state that belongs to those files"
+        );
+    }
+    let (mut tree, is_stored) = view.load()?;
+    let marker = view.marker();
+    let last = view.log.last_zxid();
+    if !is_stored && tree.exact_from() > marker {
+        hooks::reached("start from a fuzzy snapshot");
+    }
+    let mut opened = Opened {
+        replayed: view.log.txns_after(marker) - view.log.txns_after(tree.applied_zxid()),
+        took: began.elapsed(),
+        ran_out_of_space: view.log.budget().ran_out_of_space(),
+        rolled_back_from: view.rolled_back_from,
+        newer_state: view.newer_state,
+        may_have_cut_writes: view.may_cut_writes(),
+    };
+
+    let failed = |e| StorageError::io("preparing the files", &config.data_dir, e);
+    prepare_files(&layout, &view).map_err(failed)?;
+    // Only now is the end of the log durable.
+    if config.replay == Replay::All {
+        opened.replayed += replay(&mut tree, &view.log, last)?;
+        opened.took = began.elapsed();
+    }
+    update_record(&mut view)?;
+    if !is_stored {
+        state::remove(&layout.data)?;
+        if let Some((_, snapshot)) = java::snapshots(&config.data_dir)?.pop() {
+            mark::note_snapshot(&layout.data, &snapshot);
+        }
+    }
+    view.log.state_reached(marker);
+    let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
+    let mut storage = Storage {
+        log: Log::open(view.log, &layout, Arc::clone(&locks))?,
+        state: State::new(&files, is_stored.then_some(marker)),
+        epochs: view.epochs,
+        files,
+        opened,
+    };
+    if config.replay == Replay::All && tree.exact_from() > last {
+        let exact = tree.exact_from();
+        tracing::warn!(
+            "the snapshot shows changes up to zxid {exact}, but the log ends at {last}: some may be missing"
+        );
+        // Clients have seen these changes, so the zxid must not go backwards.
+        tree.set_last_zxid(exact);
+        storage.files.stage(&tree)?.add()?;
+        storage.state.discard()?;
+        storage.log.restart_after(exact, &layout, || Ok(()))?;
+    } else if !is_stored && storage.files.newest_snapshot().is_none() {
+        storage.files.stage(&tree)?.add()?;
+    }
+    layout.mark_used().map_err(failed)?;
+    release_memory();
+    Ok((storage, tree))
+}
+
+/// Removes what a crash has left behind, and makes the log durable: a killed server may have written without a sync.
+fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
+    os::remove(&layout::interim_dir(&view.config))?;
+    for dir in [&layout.log, &layout.data] {
+        dir.remove_staged()?;
+        DiskBudget::of_files(dir).free_space_for_start();
+        dir.create()?;
+        dir.restrict();
+        dir.sync_names()?;
+    }
+    for end in &view.ends {
+        if matches!(end.tail, Tail::Cut | Tail::Zeros) && end.offset > HEADER_BYTES {
+            File::open(&end.path)?.sync_all()?;
+        } else {
+            tracing::warn!(
+                "cutting an incomplete write from {} at byte {}",
+                end.path.display(),
+                end.offset
+            );
+            hooks::reached("torn log");
+            if end.may_be_damage {
+                quarantine::copy_file(&view.config.data_log_dir, &end.path)?;
+            }
+            log::cut(&end.path, end.offset)?;
+        }
+    }
+    Ok(())
+}
+
+/// Records that somebody else has worked on the files. Data of unknown age counts as imported: see `zab::peer::voters`.
+fn update_record(view: &mut View) -> Result<(), StorageError> {
+    let last = view.log.last_zxid();
+    if let Some(reached) = view.rolled_back_from {
+        let why = format!("version-2 was set back from zxid {reached}, and ended at {last}");
+        tracing::warn!("{why}");
+        hooks::reached("rollback");
+        if view.newer_state.is_some() {
+            quarantine::keep(&view.config, Reason::RolledBack, &why)?;
+        }
+    }
+    let may_lack_writes = view.rolled_back_from.is_some() || view.may_cut_writes();
+    if may_lack_writes || !view.epochs.has_record() {
+        let has_had_data = last > Zxid::ZERO || may_lack_writes;
+        view.epochs.set_record(MemberRecord {
+            is_imported: has_had_data && view.config.replay == Replay::None,
+            ..MemberRecord::default()
+        })?;
+    }
+    // The commit mark belongs to other files.
+    if view.has_unknown_snapshot || view.epochs.has_java_run() {
+        view.epochs.forget_committed()?;
+    }
+    view.epochs.take_over(last)
+}
