@@ -89,7 +89,12 @@ fn state(c: &mut Criterion) {
         while tree.take_nodes(&mut image, usize::MAX, |path, node| {
             batch.put_node(path, node)
         }) {}
-        store.state.write(batch).expect("the disk is healthy");
+        let mut checkpoint = store
+            .state
+            .begin(batch.zxid(), 0)
+            .expect("the disk is healthy");
+        checkpoint.put(&mut batch).expect("the disk is healthy");
+        checkpoint.finish().expect("the disk is healthy");
     };
     save();
     c.bench_function("state/write 100,000 nodes", |b| b.iter(&mut save));

@@ -276,7 +276,10 @@ pub(crate) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Resul
 /// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
 /// contains. After damage a member restarts instead: see `repair`.
 pub fn fatal(error: &StorageError) -> ! {
-    restart_if_damage(error);
+    if let (Some(damage), Some(restart)) = (error.damage(), RESTART.get()) {
+        tracing::error!("restarting for a self-repair: {damage}");
+        restart();
+    }
     telemetry::process::exit(error.exit_code(), error)
 }
 
@@ -285,11 +288,4 @@ static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 /// Makes [`fatal`] call `restart` after damage, instead of exiting. `restart` must replace or end the process.
 pub fn restart_after_damage(restart: impl Fn() + Send + Sync + 'static) {
     RESTART.get_or_init(|| Box::new(restart));
-}
-
-fn restart_if_damage(error: &StorageError) {
-    if let (Some(damage), Some(restart)) = (error.damage(), RESTART.get()) {
-        tracing::error!("restarting for a self-repair: {damage}");
-        restart();
-    }
 }

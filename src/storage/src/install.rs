@@ -16,9 +16,9 @@ use base::ids::Zxid;
 use datatree::tree::Tree;
 
 use crate::disk::mark::AckMark;
-use crate::disk::quarantine::Reason;
 use crate::disk::{layout, quarantine};
 use crate::files::{Files, Shared, StagedSnapshot};
+use crate::quarantine::Reason;
 use crate::snapshot::SnapshotWriter;
 use crate::{Epochs, Log, State, StorageError, epochs, java, os};
 

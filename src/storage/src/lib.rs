@@ -115,6 +115,10 @@ impl StorageConfig {
         }
     }
 
+    fn logs_after(&self, zxid: Zxid) -> Result<java::LogFiles, java::JavaError> {
+        java::logs_after(&self.data_log_dir, zxid, self.limits)
+    }
+
     fn tree(&self, new: fn(bool) -> Tree) -> Tree {
         let tree = new(self.extended_types);
         if self.has_digest {

@@ -10,8 +10,8 @@ use base::child_process;
 use base::ids::Zxid;
 
 use crate::disk::budget;
-use crate::java::{self, JavaError, VERSION_DIR};
-use crate::{Log, State, Storage, StorageConfig};
+use crate::java::{JavaError, VERSION_DIR};
+use crate::{CheckpointBatch, Log, State, Storage, StorageConfig, StorageError};
 
 const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
 
@@ -79,7 +79,7 @@ pub(crate) fn directory(files: &[(&str, &[u8])]) -> tempfile::TempDir {
 }
 
 pub(crate) fn log_after(dir: &Path, zxid: Zxid) -> Result<Vec<(Zxid, Vec<u8>)>, JavaError> {
-    let mut files = java::logs_after(dir, zxid, StorageConfig::new(dir).limits)?;
+    let mut files = StorageConfig::new(dir).logs_after(zxid)?;
     let mut txns = Vec::new();
     while let Some(txn) = files.next()? {
         txns.push(txn);
@@ -96,5 +96,23 @@ pub fn golden_txns() -> Vec<(Zxid, Vec<u8>)> {
 impl Storage {
     pub fn split(self) -> (Log, State) {
         (self.log, self.state)
+    }
+}
+
+impl State {
+    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree was replaced since startup.
+    pub fn write(&self, batch: CheckpointBatch) -> Result<bool, StorageError> {
+        self.write_after(0, batch)
+    }
+
+    /// As `write`, for a tree that this many snapshot installs have preceded.
+    pub(crate) fn write_after(
+        &self,
+        installs: u64,
+        mut batch: CheckpointBatch,
+    ) -> Result<bool, StorageError> {
+        let mut checkpoint = self.begin(batch.zxid(), installs)?;
+        checkpoint.put(&mut batch)?;
+        checkpoint.finish()
     }
 }

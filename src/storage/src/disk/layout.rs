@@ -19,11 +19,10 @@ use base::{atomic_file, hooks};
 use nix::unistd::{AccessFlags, access};
 
 use super::lock::{self, DirectoryLock};
-use crate::StorageConfig;
-use crate::error::{DirectoryKind, StorageError};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
 use crate::os::{create_dir, list, remove};
+use crate::{DirectoryKind, StorageConfig, StorageError};
 
 /// The format of the directory `ferrokeeper`. Format 1 had the log in RocksDB.
 const FORMAT: u32 = 2;
@@ -78,6 +77,11 @@ impl Directory {
             files: log_dir.join(VERSION_DIR),
             own: log_dir.join("ferrokeeper/log"),
         }
+    }
+
+    /// The directory of the state's RocksDB instance.
+    pub(crate) fn db(&self) -> PathBuf {
+        self.own.join("db")
     }
 
     pub(crate) fn create(&self) -> io::Result<()> {
@@ -267,7 +271,7 @@ pub(crate) fn check(config: &StorageConfig) -> Result<(), StorageError> {
 /// Whether a snapshot, a log or a state exists.
 pub fn is_any_there(config: &StorageConfig) -> bool {
     let layout = Layout::of(config);
-    has_files(config) || layout.was_used() || layout.data.own.join("db").exists()
+    has_files(config) || layout.was_used() || layout.data.db().exists()
 }
 
 /// Whether `version-2` has a snapshot or a log.

@@ -4,10 +4,10 @@
 //! process exits, so a stale file is harmless. Java takes no lock, and two servers on one directory destroy the data.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
-use crate::error::StorageError;
+use crate::StorageError;
 
 /// The lock is held until this is dropped.
 #[derive(Debug)]
@@ -47,8 +47,7 @@ impl DirectoryLock {
         // The PID is only a hint, so ignore errors: a full disk must not prevent startup.
         let _ = file
             .set_len(0)
-            .and_then(|()| file.seek(SeekFrom::Start(0)))
-            .and_then(|_| writeln!(file, "{}", std::process::id()));
+            .and_then(|()| writeln!(file, "{}", std::process::id()));
         Ok(Self { file, directory })
     }
 }

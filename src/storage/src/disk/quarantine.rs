@@ -73,7 +73,7 @@ pub(crate) fn keep(
     };
     let from = Layout::of(config);
     let to = Directory::for_data(&data_copy);
-    let mut dirs = vec![(from.data.own.join("db"), to.own.join("db"))];
+    let mut dirs = vec![(from.data.db(), to.db())];
     if reason != Reason::RolledBack {
         dirs.push((from.data.files, to.files));
         dirs.push((from.log.files, Directory::for_logs(&log_copy).files));

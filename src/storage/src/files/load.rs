@@ -100,7 +100,8 @@ fn from_files(
             Err(error) => return Err(error.into()),
         }
     };
-    let mut log = java::logs_after(&config.data_log_dir, tree.applied_zxid(), config.limits)?
+    let mut log = config
+        .logs_after(tree.applied_zxid())?
         .passing_snapshots(&config.data_dir)?;
     while tree.applied_zxid() < zxid
         && let Some((file, entry)) = log.next_entry()?

@@ -19,11 +19,10 @@ pub use repairs::{LastRepair, Repairs};
 
 use crate::disk::budget::DiskBudget;
 use crate::disk::layout::{Layout, Locks};
-use crate::disk::quarantine::Reason;
 use crate::disk::{budget, mark, quarantine};
 use crate::epochs::small_files::SmallFiles;
-use crate::log::LostFile;
-use crate::{Epochs, LogHandle, StorageConfig, StorageError, java};
+use crate::quarantine::Reason;
+use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
 const SYNC_BYTES: u64 = 2 << 20;
@@ -190,7 +189,7 @@ impl Files {
             })?;
             return Ok(false);
         }
-        let mut files = java::logs_after(&config.data_log_dir, last, config.limits)?;
+        let mut files = config.logs_after(last)?;
         while last < up_to && goes_on() {
             let next = files.next_entry();
             if matches!(&next, Err(java::JavaError::Io { source, .. }) if source.raw_os_error() == Some(libc::EMFILE))
@@ -225,11 +224,7 @@ impl Files {
     }
 
     fn snapshot_path(&self, zxid: Zxid) -> PathBuf {
-        self.0
-            .layout
-            .data
-            .files
-            .join(format!("snapshot.{:x}", zxid))
+        self.0.layout.data.files.join(format!("snapshot.{zxid:x}"))
     }
 
     fn change(

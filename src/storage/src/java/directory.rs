@@ -22,7 +22,7 @@ pub(crate) fn all_snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
 }
 
 /// The snapshots that look complete, oldest first.
-pub fn snapshots(data_dir: &Path) -> Result<Vec<(Zxid, PathBuf)>, JavaError> {
+pub fn snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
     let mut found = all_snapshots(data_dir)?;
     found.retain(|(_, path)| {
         let is_compressed = path.extension().is_some_and(|e| e == "gz" || e == "snappy");

@@ -33,25 +33,25 @@ const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum JavaError {
-    #[error("{doing} {path}: {source}", path = path.display())]
+    #[error("{doing} {path}: {source}")]
     Io {
         doing: &'static str,
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{path} is not a usable snapshot: {error}", path = path.display())]
+    #[error("{path} is not a usable snapshot: {error}")]
     Snapshot { path: PathBuf, error: SnapshotError },
-    #[error("{path} is damaged at byte {offset}", path = path.display())]
+    #[error("{path} is damaged at byte {offset}")]
     Log { path: PathBuf, offset: u64 },
-    #[error("transactions are missing between {after} and {next}, in {path}", path = path.display())]
+    #[error("transactions are missing between {after} and {next}, in {path}")]
     Gap {
         path: PathBuf,
         after: Zxid,
         next: Zxid,
     },
-    #[error("there is no transaction log in {dir}", dir = dir.display())]
+    #[error("there is no transaction log in {dir}")]
     Nothing { dir: PathBuf },
-    #[error("{dir} holds {name} already", dir = dir.display())]
+    #[error("{dir} holds {name} already")]
     NotEmpty { dir: PathBuf, name: String },
 }
 

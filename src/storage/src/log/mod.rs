@@ -18,6 +18,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use base::atomic_file;
 use base::ids::{AtomicZxid, Zxid};
 use base::locks::{Mutex, Rank};
 use base::time::WallTime;
@@ -30,8 +31,7 @@ pub(crate) use writer::cut;
 use crate::disk::budget::{DiskBudget, Headroom};
 use crate::disk::layout::{Directory, Layout, Locks};
 use crate::disk::mark::AckMark;
-use crate::error::StorageError;
-use crate::{StorageConfig, group};
+use crate::{StorageConfig, StorageError, group};
 
 /// How far the ack mark on disk may lag behind the log.
 const MARK_AGE_MAX: Duration = Duration::from_secs(1);
@@ -177,13 +177,12 @@ impl Log {
             .lock()
             .segments
             .last()
-            .map(|last| last.end);
+            .map_or(0, |last| last.end);
         tracing::warn!(
             "fsync-ing the write ahead log in {} took {}ms which will adversely effect operation \
-             latency.File size is {} bytes. See the ZooKeeper troubleshooting guide",
+             latency.File size is {bytes} bytes. See the ZooKeeper troubleshooting guide",
             std::thread::current().name().unwrap_or("log"),
             took.as_millis(),
-            bytes.unwrap_or(0),
         );
     }
 
@@ -221,7 +220,11 @@ impl Log {
             // First, or the shorter log would look like a restored copy.
             writer.mark.set(last)?;
             writer.mark.file().sync_data()?;
-            Writer::truncate(&paths, removed.offset)?;
+            // The newest file goes first, so that a crash leaves a prefix of the log.
+            for path in paths[1..].iter().rev() {
+                atomic_file::remove(path)?;
+            }
+            cut(&paths[0], removed.offset)?;
             self.handle.open_newest()
         })
     }
@@ -388,7 +391,7 @@ impl LogHandle {
         let mark = AckMark::create(&layout.log, self.last_zxid()).map_err(failed)?;
         let file_bytes = self.shared.config.log_file_bytes as u64;
         let file_bytes = file_bytes.min(self.shared.budget.log_file_bytes_max());
-        let writer = Writer::new(layout.log.clone(), layout.data.clone(), mark, file_bytes);
+        let writer = Writer::new(layout.clone(), mark, file_bytes);
         *self.shared.writer.lock() = Some(writer);
         Ok(())
     }
@@ -437,7 +440,7 @@ impl LogHandle {
         let shared = &*self.shared;
         let restored = self.write("syncing the log", |writer| {
             let Some((file, path, end)) = self.deleted_newest()? else {
-                return Ok(writer.mark.restore(&writer.dir).map(|()| false));
+                return Ok(writer.mark.restore(&writer.layout.log).map(|()| false));
             };
             writer.end_file()?;
             // A failed copy has changed nothing, and does not poison the log.

@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use base::ids::{Epoch, Zxid};
@@ -16,13 +16,12 @@ use base::locks::Mutex;
 use base::{atomic_file, hooks};
 
 use super::table::{Segment, Table};
-use crate::disk::layout::Directory;
+use crate::disk::layout::Layout;
 use crate::disk::mark::AckMark;
-use crate::disk::quarantine;
-use crate::epochs;
 use crate::group::Txns;
 use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
 use crate::os::memory;
+use crate::{epochs, quarantine};
 
 const BLOCK_BYTES: usize = 4 << 10;
 const ZEROED_BYTES: usize = 256 << 10;
@@ -35,9 +34,7 @@ const CACHED_BYTES: u64 = 2 << 20;
 const NEXT_FILE: &str = "next-log.tmp";
 
 pub(super) struct Writer {
-    pub dir: Directory,
-    /// Where the epoch files are.
-    data_dir: Directory,
+    pub layout: Layout,
     pub mark: AckMark,
     file_bytes: u64,
     /// `None` if the next append begins a file.
@@ -55,15 +52,9 @@ struct ActiveFile {
 }
 
 impl Writer {
-    pub(super) fn new(
-        dir: Directory,
-        data_dir: Directory,
-        mark: AckMark,
-        file_bytes: u64,
-    ) -> Writer {
+    pub(super) fn new(layout: Layout, mark: AckMark, file_bytes: u64) -> Writer {
         Writer {
-            dir,
-            data_dir,
+            layout,
             mark,
             file_bytes,
             active: None,
@@ -94,7 +85,7 @@ impl Writer {
                     segment.extend(last, active.end);
                 }
                 _ => {
-                    let path = self.dir.files.join(format!("log.{:x}", first));
+                    let path = self.layout.log.files.join(format!("log.{first:x}"));
                     let segment = Segment::new(&path, first, txn, HEADER_BYTES);
                     self.begin_file(segment, &mut txns, table)?;
                 }
@@ -113,9 +104,9 @@ impl Writer {
         let link = table.lock().last();
         let epoch = segment.first.epoch();
         if epoch != link.epoch() {
-            epochs::announce(&self.data_dir, epoch)?;
+            epochs::announce(&self.layout.data, epoch)?;
         }
-        let (staged, file) = self.dir.create_staged(NEXT_FILE)?;
+        let (staged, file) = self.layout.log.create_staged(NEXT_FILE)?;
         let mut active = ActiveFile {
             file: Arc::new(file),
             epoch,
@@ -157,7 +148,7 @@ impl Writer {
         end: u64,
         path: &Path,
     ) -> io::Result<File> {
-        let (staged, mut file) = self.dir.create_staged(NEXT_FILE)?;
+        let (staged, mut file) = self.layout.log.create_staged(NEXT_FILE)?;
         deleted.rewind()?;
         io::copy(&mut deleted.take(end), &mut file)
             .inspect_err(|_| drop(fs::remove_file(&staged)))?;
@@ -168,21 +159,13 @@ impl Writer {
                 path.display()
             );
             // The acknowledged writes matter more than the operator's copy.
-            if let Err(e) = quarantine::keep_file(&self.dir.files.with_file_name(""), path) {
+            if let Err(e) = quarantine::keep_file(&self.layout.log.files.with_file_name(""), path) {
                 tracing::error!("cannot keep {}: {e}", path.display());
             }
         }
         Self::publish(&staged, path)?;
-        self.mark.restore(&self.dir)?;
+        self.mark.restore(&self.layout.log)?;
         Ok(file)
-    }
-
-    /// Removes the entries from the offset `end` of the first file on. A crash leaves a prefix of the log.
-    pub(super) fn truncate(paths: &[PathBuf], end: u64) -> io::Result<()> {
-        for path in paths[1..].iter().rev() {
-            atomic_file::remove(path)?;
-        }
-        cut(&paths[0], end)
     }
 }
 

@@ -5,13 +5,6 @@ use base::hooks;
 /// About a third of the scheduler weight of a request thread: enough to make progress under any load.
 const NICE: i32 = 5;
 
-/// Starts RocksDB's threads, so that [`lower_background_priority`] finds them.
-pub(crate) fn init_thread_pools() {
-    if !hooks::shares_process() {
-        set_background_threads(1);
-    }
-}
-
 /// Gives RocksDB `count` flush threads and `count` compaction threads.
 pub fn set_background_threads(count: usize) {
     // Failure is harmless, apart from less even latency.

@@ -33,7 +33,6 @@ pub use writer::SnapshotWriter;
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const VERSION: i32 = 2;
-const DB_ID: i64 = -1;
 /// The path that terminates the node list and every seal.
 const END: &str = "/";
 /// Terminates the stream that follows a SNAP packet.
@@ -41,7 +40,7 @@ const SIGNATURE: &str = "BenWasHere";
 /// Java's key for the open ACL: `world:anyone` with all permissions.
 const OPEN_KEY: i64 = -1;
 
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct FileHeader {
     magic: i32,
     version: i32,
@@ -51,10 +50,10 @@ struct FileHeader {
 const FILE_HEADER: FileHeader = FileHeader {
     magic: MAGIC,
     version: VERSION,
-    db_id: DB_ID,
+    db_id: -1,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct SessionRecord {
     id: SessionId,
     timeout_ms: i32,

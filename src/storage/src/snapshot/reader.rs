@@ -181,9 +181,10 @@ impl SnapshotReader {
             self.tree.start_digest_grace();
         }
         ops::recount_quotas(&mut self.tree);
-        let tree = self.tree;
-        let digest = self.digest;
-        Ok(Snapshot { tree, digest })
+        Ok(Snapshot {
+            tree: self.tree,
+            digest: self.digest,
+        })
     }
 
     /// Parses all complete items and returns the number of bytes consumed.
@@ -220,32 +221,22 @@ impl SnapshotReader {
                 }
                 Stage::SessionCount
             }
-            Stage::SessionCount => match self.count(rest)? {
-                0 => Stage::AclCount,
-                count => Stage::Sessions(count),
-            },
+            Stage::SessionCount => Stage::Sessions(self.count(rest)?),
+            Stage::Sessions(0) => Stage::AclCount,
             Stage::Sessions(left) => {
                 let session: SessionRecord = self.read(rest)?;
                 self.tree
                     .restore_session(session.id, millis(session.timeout_ms));
-                match left - 1 {
-                    0 => Stage::AclCount,
-                    left => Stage::Sessions(left),
-                }
+                Stage::Sessions(left - 1)
             }
-            Stage::AclCount => match self.count(rest)? {
-                0 => Stage::Nodes,
-                count => Stage::Acls(count),
-            },
+            Stage::AclCount => Stage::Acls(self.count(rest)?),
+            Stage::Acls(0) => Stage::Nodes,
             Stage::Acls(left) => {
                 let record: AclRecord<'_> = self.read(rest)?;
                 let list = record.list.unwrap_or_default();
                 let number = self.number_of(list.iter().map(acl::from_wire).collect());
                 self.keys.insert(record.key, number);
-                match left - 1 {
-                    0 => Stage::Nodes,
-                    left => Stage::Acls(left),
-                }
+                Stage::Acls(left - 1)
             }
             Stage::Nodes => {
                 let path: Text<'_> = self.read(rest)?;

@@ -157,13 +157,11 @@ impl SnapshotWriter {
                 put(out, &AclRecord { key, list });
             }
             Stage::Nodes => {
-                let keys = &self.keys;
-                let closed = self.closed_key;
                 let more = self.cursor.advance(tree, |path, node| {
                     let key = if tree.acl_is_open(node) {
                         OPEN_KEY
                     } else {
-                        *keys.get(tree.acl(node)).unwrap_or(&closed)
+                        *self.keys.get(tree.acl(node)).unwrap_or(&self.closed_key)
                     };
                     put_node(out, path, node.data(), key, node.stat_fields());
                     out.len() < end

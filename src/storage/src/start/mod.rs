@@ -21,8 +21,8 @@ use view::View;
 use crate::disk::budget::DiskBudget;
 use crate::disk::layout::{self, Layout};
 use crate::disk::mark;
-use crate::disk::quarantine::{self, Reason};
 use crate::java::log_file::{HEADER_BYTES, Tail};
+use crate::quarantine::{self, Reason};
 use crate::{
     Epochs, Files, INITIALIZE, Log, Replay, State, StorageConfig, StorageError, is_any_there, java,
     log, os, release_memory, replay, state,
@@ -57,7 +57,10 @@ pub struct Opened {
 /// The exception is an empty `version-2` beside the file [`INITIALIZE`]: then the old state goes into the quarantine.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let began = Instant::now();
-    os::priority::init_thread_pools();
+    if !hooks::shares_process() {
+        // Starts RocksDB's threads, so that `lower_background_priority` finds them.
+        crate::set_background_threads(1);
+    }
     if !config.force_sync {
         tracing::warn!("forceSync is off: acknowledged writes are lost when the machine fails");
     }

@@ -10,12 +10,11 @@ use proto::txn::TxnHeader;
 use super::view::{self, Origin, Salvaged, View};
 use crate::disk::layout::Layout;
 use crate::disk::mark::AckMark;
-use crate::disk::quarantine;
 use crate::error::unless_damaged;
 use crate::java::{self, LogFiles};
 use crate::log::Table;
 use crate::state::StateView;
-use crate::{Epochs, LogHandle, StorageConfig, StorageError};
+use crate::{Epochs, LogHandle, StorageConfig, StorageError, quarantine};
 
 /// How many snapshots are tried.
 const SNAPSHOTS_MAX: usize = 10;
@@ -81,7 +80,6 @@ impl View {
 
 /// Each tree that may be readable, with the log that continues the tree. The best comes last.
 fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageError> {
-    let after = |zxid: Zxid| java::logs_after(&config.data_log_dir, zxid, config.limits);
     let continued = |origin: Origin, files: Option<LogFiles>| {
         let mut table = Table::after(origin.zxid());
         let scanned = files.map_or(Ok(()), |files| {
@@ -93,16 +91,19 @@ fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageErro
     let snapshots = java::snapshots(&config.data_dir)?;
     let newest = snapshots.iter().rev().take(SNAPSHOTS_MAX);
     for zxid in newest.map(|(zxid, _)| *zxid).chain([Zxid::ZERO]) {
-        histories.push(continued(Origin::Files(zxid), Some(after(zxid)?))?);
+        histories.push(continued(
+            Origin::Files(zxid),
+            Some(config.logs_after(zxid)?),
+        )?);
     }
     if let Ok(state) = StateView::open(config) {
         let marker = state.marker();
         // An entry that differs belongs to another history. An entry that is lost says nothing.
-        let mut own = after(marker.zxid.previous())?;
+        let mut own = config.logs_after(marker.zxid.previous())?;
         let is_other =
             matches!(own.next_entry(), Ok(Some((_, entry))) if entry.zxid == marker.zxid);
         let files = match view::log_from(config, marker)? {
-            None if !is_other => Some(after(marker.zxid)?),
+            None if !is_other => Some(config.logs_after(marker.zxid)?),
             files => files,
         };
         histories.push(continued(Origin::State(state), files)?);

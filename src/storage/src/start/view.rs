@@ -21,14 +21,13 @@ use crate::disk::budget::DiskBudget;
 use crate::disk::layout::Layout;
 use crate::disk::mark::AckMark;
 use crate::disk::{budget, layout, mark};
-use crate::epochs::Epochs;
 use crate::error::unless_damaged;
 use crate::files::load;
 use crate::java::log_file::Tail;
 use crate::java::{self, LogFiles};
 use crate::log::{LogHandle, Table};
 use crate::state::{Marker, StateView};
-use crate::{Replay, StorageConfig, StorageError, os};
+use crate::{Epochs, Replay, StorageConfig, StorageError, os};
 
 /// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
 const ATTEMPTS: usize = 20;
@@ -136,10 +135,7 @@ impl View {
                            set snapshot.trust.empty=true)";
                 return Err(StorageError::damaged("the data", &layout.data.files, why));
             }
-            None => (
-                Origin::Files(begun),
-                java::logs_after(&config.data_log_dir, begun, config.limits)?,
-            ),
+            None => (Origin::Files(begun), config.logs_after(begun)?),
         };
         let mut table = Table::after(origin.zxid());
         table.scan(&mut files)?;
@@ -177,10 +173,7 @@ impl View {
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
         // Such a snapshot may have come from a leader, in place of a part of the log.
-        for (zxid, path) in snapshots
-            .iter()
-            .filter(|(zxid, _)| *zxid > self.origin.zxid())
-        {
+        for (zxid, path) in snapshots.iter().filter(|(zxid, _)| *zxid > self.marker()) {
             if self.log.entry(*zxid)?.is_none() {
                 let why = "the file is incomplete, and the log lacks its transactions";
                 return Err(StorageError::damaged("the snapshot", path, why));
@@ -195,7 +188,7 @@ impl View {
         marker: Option<Marker>,
         acknowledged: Option<Zxid>,
     ) -> Result<(), StorageError> {
-        if let Some(marker) = marker.filter(|marker| marker.zxid > self.origin.zxid()) {
+        if let Some(marker) = marker.filter(|marker| marker.zxid > self.marker()) {
             let entry = self.log.entry(marker.zxid)?;
             let is_logged = entry
                 .is_some_and(|entry| marker.offset.is_none() || entry.checksum == marker.checksum);
@@ -210,7 +203,7 @@ impl View {
         Ok(())
     }
 
-    /// See [`End::may_be_damage`].
+    /// Whether a start would cut entries that may have been acknowledged.
     pub(crate) fn may_cut_writes(&self) -> bool {
         self.ends.iter().any(|end| end.may_be_damage)
     }
@@ -227,7 +220,7 @@ impl View {
 
     /// Also returns whether the tree has come from the state.
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
-        let rebuild = || load::rebuild(&self.config, self.origin.zxid());
+        let rebuild = || load::rebuild(&self.config, self.marker());
         let mut rebuilt = None;
         if self.has_unknown_snapshot && matches!(self.origin, Origin::State(_)) {
             rebuilt = unless_damaged(rebuild().map(Some))?;
@@ -257,7 +250,7 @@ impl View {
             let newest = java::snapshots(&self.config.data_dir)
                 .unwrap_or_default()
                 .pop();
-            let tables = os::list(&data.own.join("db")).unwrap_or_default();
+            let tables = os::list(&data.db()).unwrap_or_default();
             let stored =
                 budget::bytes_of(newest.map(|(_, path)| path)).max(budget::bytes_of(tables));
             stored + self.log.bytes_from(self.marker().next())
@@ -298,12 +291,13 @@ pub(crate) fn log_from(
     config: &StorageConfig,
     marker: Marker,
 ) -> Result<Option<LogFiles>, StorageError> {
-    let after = |zxid| java::logs_after(&config.data_log_dir, zxid, config.limits);
     let Some(offset) = marker.offset else {
         let is_there = Marker::of_snapshot(config, marker.zxid) == Some(marker);
-        return Ok(is_there.then(|| after(marker.zxid)).transpose()?);
+        return Ok(is_there
+            .then(|| config.logs_after(marker.zxid))
+            .transpose()?);
     };
-    let mut files = after(marker.zxid.previous())?;
+    let mut files = config.logs_after(marker.zxid.previous())?;
     let is_there = files
         .seek(offset)?
         .is_some_and(|entry| entry.checksum == marker.checksum);

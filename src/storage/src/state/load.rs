@@ -20,8 +20,7 @@ use rocksdb::{DB, Range, ReadOptions};
 
 use super::batch::{ACL, NODE, SESSION};
 use super::{damaged, failed, record};
-use crate::error::{RecordError, StorageError};
-use crate::{PROGRESS_INTERVAL, Restore, StorageConfig};
+use crate::{RecordError, Restore, StorageConfig, StorageError};
 
 /// A batch ends with the entry that reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -69,20 +68,8 @@ impl Restore for Restoring {
     }
 }
 
-/// Passes the contents to `into`, ending with the marker.
-pub(super) fn restore(
-    (db, dir): (&DB, &Path),
-    marker: Zxid,
-    into: &mut dyn Restore,
-) -> Result<(), StorageError> {
-    let report = |nodes, percent| tracing::info!("reading the state: {nodes} znodes, {percent} %");
-    restore_entries((db, dir), into, PROGRESS_INTERVAL, report)?;
-    into.marker(marker);
-    Ok(())
-}
-
-/// Calls `report` once per `interval`, with the nodes so far and the percentage of the state.
-fn restore_entries(
+/// Passes all records to `into`. Calls `report` once per `interval`, with the nodes so far and the percentage of the state.
+pub(super) fn restore_entries(
     (db, dir): (&DB, &Path),
     into: &mut dyn Restore,
     interval: Duration,
@@ -180,13 +167,13 @@ fn restore_entry(
         Some((&NODE, path)) => {
             let path = std::str::from_utf8(path).ok();
             let (Some(path), Some(node)) = (path, record::decode(value)) else {
-                return Err(damaged(dir, "a node is malformed".to_owned()));
+                return Err(damaged(dir, "a node is malformed"));
             };
             into.node(path, node).map_err(refused)
         }
         Some((&SESSION, id)) => {
             let (Ok(id), Ok(timeout)) = (id.try_into(), value.try_into()) else {
-                return Err(damaged(dir, "a session is malformed".to_owned()));
+                return Err(damaged(dir, "a session is malformed"));
             };
             into.session(
                 SessionId(i64::from_be_bytes(id)),
@@ -196,9 +183,9 @@ fn restore_entry(
         }
         Some((&ACL, id)) => match id.try_into() {
             Ok(id) => into.acl(u32::from_be_bytes(id), value).map_err(refused),
-            Err(_) => Err(damaged(dir, "an ACL list is malformed".to_owned())),
+            Err(_) => Err(damaged(dir, "an ACL list is malformed")),
         },
-        _ => Err(damaged(dir, "it has a key of an unknown kind".to_owned())),
+        _ => Err(damaged(dir, "it has a key of an unknown kind")),
     }
 }
 

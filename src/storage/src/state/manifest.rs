@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::error::StorageError;
+use crate::StorageError;
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
@@ -14,23 +14,17 @@ const RECYCLED_WAL_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
 pub(super) fn check(db: &Path) -> Result<(), StorageError> {
     let name = fs::read_to_string(db.join("CURRENT")).unwrap_or_default();
     let place = db.join(name.trim());
-    let records = record_types(&fs::read(&place).unwrap_or_default());
-    if records.iter().any(|kind| RECYCLED_WAL_TYPES.contains(kind)) {
-        let why = "a record has an invalid type".to_owned();
-        return Err(StorageError::damaged("the manifest", &place, why));
-    }
-    Ok(())
-}
-
-fn record_types(manifest: &[u8]) -> Vec<u8> {
-    let mut records = Vec::new();
+    let manifest = fs::read(&place).unwrap_or_default();
     for block in manifest.chunks(BLOCK_BYTES) {
         let mut end = 0;
         // A header has a checksum, a length and a type. Type 0 is preallocated space.
         while let Some(&[.., low, high, kind @ 1..=u8::MAX]) = block.get(end..end + HEADER_BYTES) {
+            if RECYCLED_WAL_TYPES.contains(&kind) {
+                let why = "a record has an invalid type";
+                return Err(StorageError::damaged("the manifest", &place, why));
+            }
             end += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
-            records.push(kind);
         }
     }
-    records
+    Ok(())
 }

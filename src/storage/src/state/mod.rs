@@ -34,7 +34,7 @@ use rocksdb::{DB, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, 
 use crate::disk::layout::Directory;
 use crate::disk::mark;
 use crate::error::unless_damaged;
-use crate::{Files, LogHandle, Restore, StorageConfig, StorageError, java, os};
+use crate::{Files, LogHandle, PROGRESS_INTERVAL, Restore, StorageConfig, StorageError, java, os};
 
 /// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
@@ -53,15 +53,17 @@ pub(crate) struct Marker {
 impl Marker {
     /// If `version-2` has lost this point, the marker matches nothing.
     fn at(zxid: Zxid, files: &Files) -> Result<Marker, StorageError> {
-        let entry = unless_damaged(files.0.log.entry(zxid))?;
-        let of_entry = Marker {
-            zxid,
-            checksum: entry.map_or(u64::MAX, |entry| entry.checksum),
-            offset: entry.map(|entry| entry.offset),
-        };
-        Ok(match entry {
-            Some(_) => of_entry,
-            None => Marker::of_snapshot(&files.0.config, zxid).unwrap_or(of_entry),
+        Ok(match unless_damaged(files.0.log.entry(zxid))? {
+            Some(entry) => Marker {
+                zxid,
+                checksum: entry.checksum,
+                offset: Some(entry.offset),
+            },
+            None => Marker::of_snapshot(&files.0.config, zxid).unwrap_or(Marker {
+                zxid,
+                checksum: u64::MAX,
+                offset: None,
+            }),
         })
     }
 
@@ -88,7 +90,7 @@ impl Marker {
             .get(MARKER)
             .map_err(|e| failed("reading the state", dir, &e))?;
         let Some([zxid, checksum, offset]) = bytes.and_then(|bytes| mark::decode(&bytes)) else {
-            return Err(damaged(dir, "it has no marker".to_owned()));
+            return Err(damaged(dir, "it has no marker"));
         };
         Ok(Marker {
             zxid: Zxid(zxid),
@@ -121,13 +123,13 @@ struct Store {
 
 impl State {
     pub(super) fn new(files: &Files, marker: Option<Zxid>) -> State {
-        let own = &files.0.layout.data.own;
+        let data = &files.0.layout.data;
         State {
             store: Rank::Store.rw_lock(Store::default()),
             marker: Mutex::new(marker),
             options: db::options(),
-            dir: own.join("db"),
-            tables_dir: own.join("tables"),
+            dir: data.db(),
+            tables_dir: data.own.join("tables"),
             files: files.clone(),
         }
     }
@@ -204,10 +206,10 @@ impl State {
             .iter()
             .any(|name| is_gone(name) && names().contains(name))
         {
-            return Err(damaged(&self.dir, "files have vanished".to_owned()));
+            return Err(damaged(&self.dir, "files have vanished"));
         }
         if db::property(db, properties::BACKGROUND_ERRORS) > 0 {
-            return Err(damaged(&self.dir, "a compaction has failed".to_owned()));
+            return Err(damaged(&self.dir, "a compaction has failed"));
         }
         Ok(())
     }
@@ -233,13 +235,6 @@ impl State {
             installs,
             tables: Vec::new(),
         })
-    }
-
-    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree was replaced since startup.
-    pub fn write(&self, mut batch: CheckpointBatch) -> Result<bool, StorageError> {
-        let mut checkpoint = self.begin(batch.zxid(), 0)?;
-        checkpoint.put(&mut batch)?;
-        checkpoint.finish()
     }
 
     /// Makes a checkpoint in progress write nothing, because its tree is being replaced. On return, the state does not
@@ -318,7 +313,7 @@ impl State {
         let db = DB::open(&options, &self.dir)
             .map_err(|e| failed("opening the state", &self.dir, &e))?;
         if !self.is_empty() && Marker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
-            return Err(damaged(&self.dir, "its marker has changed".to_owned()));
+            return Err(damaged(&self.dir, "its marker has changed"));
         }
         Ok(store.db.get_or_init(|| db))
     }
@@ -338,7 +333,7 @@ impl State {
 
 /// Durably removes a state that is not open.
 pub(crate) fn remove(dir: &Directory) -> Result<(), StorageError> {
-    let db = dir.own.join("db");
+    let db = dir.db();
     atomic_file::remove(&db.join("CURRENT"))
         .and_then(|()| os::remove(&db))
         .and_then(|()| os::remove(&dir.own.join("tables")))
@@ -355,10 +350,10 @@ pub struct StateView {
 impl StateView {
     /// May fail if a compaction ends at the same time.
     pub fn open(config: &StorageConfig) -> Result<StateView, StorageError> {
-        let dir = Directory::for_data(&config.data_dir).own.join("db");
+        let dir = Directory::for_data(&config.data_dir).db();
         // The binding would create the directory.
         if !dir.is_dir() {
-            return Err(damaged(&dir, "it is missing".to_owned()));
+            return Err(damaged(&dir, "it is missing"));
         }
         manifest::check(&dir)?;
         let mut options = db::options();
@@ -373,7 +368,7 @@ impl StateView {
 
     /// The number of files that a view keeps open, at most.
     pub fn file_count(config: &StorageConfig) -> usize {
-        let dir = Directory::for_data(&config.data_dir).own.join("db");
+        let dir = Directory::for_data(&config.data_dir).db();
         os::list(&dir).map_or(0, |files| files.len())
     }
 
@@ -383,7 +378,11 @@ impl StateView {
 
     /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
     pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
-        load::restore((&self.db, &self.dir), self.marker.zxid, into)
+        let report =
+            |nodes, percent| tracing::info!("reading the state: {nodes} znodes, {percent} %");
+        load::restore_entries((&self.db, &self.dir), into, PROGRESS_INTERVAL, report)?;
+        into.marker(self.marker.zxid);
+        Ok(())
     }
 
     /// Logs why the state cannot be read.
@@ -419,7 +418,7 @@ impl Checkpoint<'_> {
         let store = state.store.read();
         if store.installs == self.installs {
             batch.sort();
-            let table = state.tables_dir.join(format!("{}", self.tables.len()));
+            let table = state.tables_dir.join(self.tables.len().to_string());
             if state.files.spare_bytes() < batch.size_bytes() as u64 {
                 let why =
                     "a table would use space that is reserved for the log or a snapshot".to_owned();
@@ -487,7 +486,7 @@ fn write_table(
     writer.finish()
 }
 
-fn damaged(place: &Path, why: String) -> StorageError {
+fn damaged(place: &Path, why: &str) -> StorageError {
     StorageError::damaged("the state", place, why)
 }
 

@@ -383,12 +383,3 @@ pub(crate) fn flip(path: &Path, offset: u64) {
 fn flip_entry(log: &Path, zxid: i64) {
     flip(log, entry(log, zxid).offset + 20);
 }
-
-impl State {
-    /// As `write`, for a tree that this many snapshot installs have preceded.
-    fn write_after(&self, installs: u64, mut batch: CheckpointBatch) -> Result<bool, StorageError> {
-        let mut checkpoint = self.begin(batch.zxid(), installs)?;
-        checkpoint.put(&mut batch)?;
-        checkpoint.finish()
-    }
-}
