@@ -6,9 +6,6 @@ Never replace an archive. When the format changes, add one:
 
 An archive has a standalone server and an ensemble of three, and the tree of each. All servers were killed, so each has
 a checkpoint and a log. The followers got their data as a snapshot.
-
-Format 1, with the log in RocksDB, is the exception: a server refuses that format. backup-1.tar.gz is a backup that
-the last version with format 1 made of the standalone server.
 """
 
 import json
@@ -25,6 +22,7 @@ from harness.session import set_body
 from harness.wire import CREATE, OPEN_ACL, SET, blob, text
 
 HERE = Path(__file__).parent
+# A server refuses this one.
 FORMAT_1 = HERE / "format-1.tar.gz"
 ARCHIVES = sorted(set(HERE.glob("format-*.tar.gz")) - {FORMAT_1})
 # The session of the ephemeral znode outlives the test.

@@ -51,9 +51,8 @@ pub enum StorageError {
     InUse { dir: PathBuf, holder: String },
 
     #[error(
-        "{dir} was written by an earlier Ferrokeeper, which kept its log in RocksDB. Nothing in it was changed. To \
-         convert the data, run `export zoo.cfg` with the earlier program, move the directory `ferrokeeper` out of \
-         dataDir and dataLogDir, and start this server again."
+        "{dir} was written by an earlier Ferrokeeper. Nothing in it was changed. To go on, run `export zoo.cfg` \
+         with that program, move the directory `ferrokeeper` out of dataDir and dataLogDir, and start again."
     )]
     OlderFormat { dir: PathBuf },
 

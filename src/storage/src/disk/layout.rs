@@ -24,7 +24,7 @@ use crate::java::{self, VERSION_DIR};
 use crate::os::{create_dir, list, remove};
 use crate::{DirectoryKind, StorageConfig, StorageError};
 
-/// The format of the directory `ferrokeeper`. Format 1 had the log in RocksDB.
+/// The format of the directory `ferrokeeper`.
 const FORMAT: u32 = 2;
 
 #[derive(Clone, Debug)]
