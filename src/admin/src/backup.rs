@@ -14,7 +14,7 @@ use net::http::Body;
 use pipeline::Pipeline;
 use pipeline::checkpoint::stored_bytes;
 use storage::snapshot::{Limits, SnapshotReader, StateWriter};
-use storage::{State, StateView, StorageConfig};
+use storage::{StateStore, StateView, StorageConfig};
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Backup {
     pub pipeline: Arc<Pipeline>,
-    pub state: Arc<State>,
+    pub state: Arc<StateStore>,
     pub storage: StorageConfig,
     /// A member of an ensemble must not replace the tree.
     pub is_member: bool,

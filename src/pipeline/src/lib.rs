@@ -93,7 +93,7 @@ use session_tracker::SessionTracker;
 pub use settings::Settings;
 use stages::Stages;
 use stats::Stats;
-use storage::{LogHandle, State};
+use storage::{LogHandle, StateStore};
 use sync::SyncProcessor;
 use telemetry::alarms::Alarms;
 
@@ -440,7 +440,11 @@ impl Pipeline {
 /// Entry points for the server's background threads and its client port.
 impl Pipeline {
     /// Returns a checkpointer that writes this tree to `state`.
-    pub fn checkpointer<'a>(&'a self, state: &'a State, log: &'a LogHandle) -> Checkpointer<'a> {
+    pub fn checkpointer<'a>(
+        &'a self,
+        state: &'a StateStore,
+        log: &'a LogHandle,
+    ) -> Checkpointer<'a> {
         Checkpointer {
             checkpoints: &self.checkpoints,
             tree: &self.context.tree,

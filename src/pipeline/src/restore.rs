@@ -10,7 +10,7 @@ use base::time::WallTime;
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
-use storage::{Log, State, StorageError};
+use storage::{Log, StateStore, StorageError};
 
 use crate::checkpoint::recovery::{TtlsDisabled, check_types, remove_orphans};
 use crate::checkpoint::stored_bytes;
@@ -40,7 +40,11 @@ pub enum RestoreError {
 impl Pipeline {
     /// Replaces the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
     /// the new tree. Blocks. After an error either nothing has changed, or the server is stopping.
-    pub fn restore(self: &Arc<Self>, mut new: Tree, state: Arc<State>) -> Result<(), RestoreError> {
+    pub fn restore(
+        self: &Arc<Self>,
+        mut new: Tree,
+        state: Arc<StateStore>,
+    ) -> Result<(), RestoreError> {
         if self.role() != Role::Standalone {
             return Err(RestoreError::NotStandalone);
         }

@@ -14,14 +14,14 @@ use pipeline::checkpoint::{StopReceiver, raise_files_lost, stored_bytes};
 use pipeline::{Pipeline, Settings};
 use quorum::Stores;
 use storage::snapshot::Limits;
-use storage::{Install, Log, Opened, Replay, State, Storage, StorageConfig};
+use storage::{Install, Log, Opened, Replay, StateStore, Storage, StorageConfig};
 
 use crate::error::ServerError;
 
 /// What the threads that write to the disk will own.
 pub(crate) struct Writers {
     pub log: Log,
-    pub state: Arc<State>,
+    pub state: Arc<StateStore>,
     pub checkpoints: StopReceiver,
 }
 

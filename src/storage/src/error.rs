@@ -131,7 +131,7 @@ pub enum StorageError {
     },
 }
 
-/// Why a [`Restore`](crate::Restore) has not accepted a record of the state.
+/// Why a [`StateVisitor`](crate::StateVisitor) has not accepted a record of the state.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     #[error("ACL {0}: {1}")]

@@ -17,10 +17,10 @@ use datatree::tree::Tree;
 
 use crate::disk::mark::AckMark;
 use crate::disk::{layout, quarantine};
-use crate::files::{Files, Shared, StagedSnapshot};
+use crate::files::{Files, SharedFiles, StagedSnapshot};
 use crate::quarantine::Reason;
 use crate::snapshot::SnapshotWriter;
-use crate::{Epochs, Log, State, StorageError, epochs, java, os};
+use crate::{Epochs, Log, StateStore, StorageError, epochs, java, os};
 
 /// A complete snapshot that has not taken effect yet.
 pub struct Install {
@@ -70,13 +70,13 @@ impl Install {
 
     /// Durably replaces the files. The caller borrows `log` from the log writer, so no append runs concurrently. After an
     /// error the process must stop.
-    pub fn switch(self, log: &mut Log, state: &State) -> Result<(), StorageError> {
+    pub fn switch(self, log: &mut Log, state: &StateStore) -> Result<(), StorageError> {
         let Install {
             files,
             zxid,
             staged,
         } = self;
-        let Shared { config, layout, .. } = &*files.0;
+        let SharedFiles { config, layout, .. } = &*files.0;
         let failed = |e| StorageError::io("installing a snapshot", &layout.data.files, e);
         let remove = |path: &Path| atomic_file::remove(path).map_err(failed);
         state.abandon_checkpoint();

@@ -52,7 +52,7 @@ pub use os::memory::release_memory;
 pub use os::priority::{lower_background_priority, set_background_threads};
 use snapshot::Limits;
 pub use start::{Opened, Storage, open, repair, view};
-pub use state::{Checkpoint, CheckpointBatch, DbMetrics, State, StateView};
+pub use state::{Checkpoint, CheckpointBatch, DbMetrics, StateStore, StateView};
 
 /// The file in dataLogDir with which the operator declares that an empty server is new, and has not lost data.
 pub const INITIALIZE: &str = "initialize";
@@ -130,7 +130,7 @@ impl StorageConfig {
 }
 
 /// Receives the state, in this order: ACLs, sessions, nodes (sorted by path), the marker.
-pub trait Restore {
+pub trait StateVisitor {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError>;
     fn session(&mut self, id: SessionId, timeout_ms: i32);
     fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError>;

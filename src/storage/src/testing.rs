@@ -11,7 +11,7 @@ use base::ids::Zxid;
 
 use crate::disk::budget;
 use crate::java::{JavaError, VERSION_DIR};
-use crate::{CheckpointBatch, Log, State, Storage, StorageConfig, StorageError};
+use crate::{CheckpointBatch, Log, StateStore, Storage, StorageConfig, StorageError};
 
 const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
 
@@ -94,12 +94,12 @@ pub fn golden_txns() -> Vec<(Zxid, Vec<u8>)> {
 }
 
 impl Storage {
-    pub fn split(self) -> (Log, State) {
+    pub fn split(self) -> (Log, StateStore) {
         (self.log, self.state)
     }
 }
 
-impl State {
+impl StateStore {
     /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree was replaced since startup.
     pub fn write(&self, batch: CheckpointBatch) -> Result<bool, StorageError> {
         self.write_after(0, batch)

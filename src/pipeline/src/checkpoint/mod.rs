@@ -26,7 +26,7 @@ use datatree::tree::changes::Image;
 pub use snapshots::Policy;
 use snapshots::Snapshots;
 use storage::{
-    Checkpoint, CheckpointBatch, Install, Log, LogHandle, State, StorageError,
+    Checkpoint, CheckpointBatch, Install, Log, LogHandle, StateStore, StorageError,
     lower_background_priority, release_memory,
 };
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
@@ -94,7 +94,7 @@ pub struct Checkpointer<'a> {
     pub(super) commit: &'a CommitProcessor,
     pub(super) disk_space: &'a DiskSpace,
     pub(super) alarms: &'a Alarms,
-    pub(super) state: &'a State,
+    pub(super) state: &'a StateStore,
     pub(super) log: &'a LogHandle,
 }
 

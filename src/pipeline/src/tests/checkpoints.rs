@@ -6,7 +6,7 @@ use std::path::Path;
 
 use base::ids::Zxid;
 use datatree::ops::{Write, encoded};
-use storage::{Log, LogHandle, Opened, State, StorageConfig};
+use storage::{Log, LogHandle, Opened, StateStore, StorageConfig};
 use telemetry::alarms::AlarmKind;
 
 use super::*;
@@ -25,7 +25,7 @@ pub(super) const POLICY: Policy = Policy {
 /// A standalone server without threads. Dropping the server is like a kill.
 pub(super) struct Standalone {
     pub pipeline: Arc<Pipeline>,
-    pub state: State,
+    pub state: StateStore,
     pub log: LogHandle,
     pub policy: Policy,
     pub opened: Opened,

@@ -13,7 +13,7 @@ use storage::{Headroom, Log, StorageConfig};
 use super::member::Server;
 use super::*;
 
-pub(super) fn stores(dir: &std::path::Path) -> (Log, storage::State) {
+pub(super) fn stores(dir: &std::path::Path) -> (Log, storage::StateStore) {
     let (store, _) = storage::open(&StorageConfig::new(dir)).unwrap();
     (store.log, store.state)
 }

@@ -144,7 +144,7 @@ pub(super) struct Server {
     pub(super) told: Arc<MockQuorum>,
     pub(super) upstream: Arc<Upstream>,
     pub(super) log: Option<Log>,
-    pub(super) state: storage::State,
+    pub(super) state: storage::StateStore,
     _dir: Option<tempfile::TempDir>,
 }
 

@@ -15,7 +15,7 @@ use epochs::SharedEpochs;
 use pipeline::Pipeline;
 use proto::additions::identity::MemberRecord;
 pub use start::{forget_initialize, start_standalone};
-use storage::{Epochs, Files, Log, LogHandle, State, StorageError};
+use storage::{Epochs, Files, Log, LogHandle, StateStore, StorageError};
 use telemetry::alarms::AlarmKind;
 use zab::{Peer, Write};
 
@@ -27,7 +27,7 @@ const LOST_DATA: &str = "this member has lost its data, or has only an older cop
 /// The stores on disk, which a leader's snapshot may replace.
 pub struct Stores {
     pub log: LogHandle,
-    pub state: Arc<State>,
+    pub state: Arc<StateStore>,
     pub files: Files,
     pub epochs: Epochs,
     /// See [`storage::Opened`].
@@ -39,7 +39,7 @@ pub(crate) struct Records {
     pub unmarked_log_end: Option<Zxid>,
     pipeline: Arc<Pipeline>,
     pub log: LogHandle,
-    pub state: Arc<State>,
+    pub state: Arc<StateStore>,
     pub files: Files,
     pub epochs: SharedEpochs,
     /// `None` if reconfiguration is disabled, because then only the operator's file exists.

@@ -30,9 +30,9 @@ const SYNC_BYTES: u64 = 2 << 20;
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone)]
-pub struct Files(pub(crate) Arc<Shared>);
+pub struct Files(pub(crate) Arc<SharedFiles>);
 
-pub(crate) struct Shared {
+pub(crate) struct SharedFiles {
     pub config: StorageConfig,
     pub layout: Layout,
     pub log: LogHandle,
@@ -65,7 +65,7 @@ impl Files {
         let data_disk = DiskBudget::of_files(&layout.data);
         let is_one_disk = data_disk.is_same_disk(log.budget());
         let state_disk = (!data_disk.covers_own()).then(|| DiskBudget::of(&layout.data.own));
-        Ok(Files(Arc::new(Shared {
+        Ok(Files(Arc::new(SharedFiles {
             config: config.clone(),
             log,
             snapshot: Rank::Store.mutex(snapshot.map(|(zxid, _)| zxid)),
@@ -141,7 +141,7 @@ impl Files {
 
     /// Deletes the snapshots before `oldest_kept`, and their logs.
     pub fn purge(&self, oldest_kept: Zxid, generation: u64) -> Result<(), StorageError> {
-        let Shared { config, log, .. } = &*self.0;
+        let SharedFiles { config, log, .. } = &*self.0;
         self.change(generation, |_| {
             log.forget(oldest_kept);
             java::purge(&config.data_dir, &config.data_log_dir, oldest_kept)?;
@@ -151,7 +151,7 @@ impl Files {
 
     /// Writes the small files and the newest log again if they have vanished. Returns what had vanished.
     pub fn restore(&self) -> Result<Vec<&'static str>, StorageError> {
-        let Shared { config, layout, .. } = &*self.0;
+        let SharedFiles { config, layout, .. } = &*self.0;
         let failed = |e| StorageError::io("rewriting files", &config.data_dir, e);
         let mut newest = self.0.snapshot.lock();
         for dir in [&layout.data, &layout.log] {
@@ -176,7 +176,7 @@ impl Files {
     /// Reads the newest snapshot and the log up to `up_to`, which a start from the state skips, for as long as `goes_on`
     /// agrees. Returns whether they are known to be intact. A finding makes a snapshot urgent.
     pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
-        let Shared { config, log, .. } = &*self.0;
+        let SharedFiles { config, log, .. } = &*self.0;
         let generation = log.generation();
         let Some(mut last) = self.newest_snapshot().filter(|_| self.is_complete()) else {
             return Ok(false);
@@ -211,7 +211,7 @@ impl Files {
     /// Gives up a file of the log that no start needs any more. Java may still read that file, and fail, so the file
     /// goes into the quarantine.
     pub fn give_up(&self, lost: &LostFile, generation: u64) -> Result<(), StorageError> {
-        let Shared { config, log, .. } = &*self.0;
+        let SharedFiles { config, log, .. } = &*self.0;
         self.change(generation, |_| {
             log.forget_lost(lost);
             if !lost.path.is_file() {
@@ -266,7 +266,7 @@ impl Files {
 
     /// Whether the files that the snapshot `newest` does not need take more space than is spare.
     pub fn is_history_too_large(&self, newest: Zxid) -> Result<bool, StorageError> {
-        let Shared { config, log, .. } = &*self.0;
+        let SharedFiles { config, log, .. } = &*self.0;
         let history = java::obsolete(&config.data_dir, &config.data_log_dir, newest)?;
         let [snapshots, logs] = history.map(budget::bytes_of);
         Ok(match self.0.other_disk {

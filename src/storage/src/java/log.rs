@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
 
-use super::log_file::{Entry, HEADER_BYTES, LogFile, Tail};
+use super::log_file::{HEADER_BYTES, LogEntry, LogFile, Tail};
 use super::{JavaError, logs};
 use crate::snapshot::Limits;
 
@@ -75,7 +75,7 @@ impl LogFiles {
     }
 
     /// Starts with the entry at `offset` of the first file, if that entry is the next one.
-    pub(crate) fn seek(&mut self, offset: u64) -> Result<Option<Entry>, JavaError> {
+    pub(crate) fn seek(&mut self, offset: u64) -> Result<Option<LogEntry>, JavaError> {
         let Some(path) = self.paths.next() else {
             return Ok(None);
         };
@@ -88,7 +88,7 @@ impl LogFiles {
     }
 
     /// Leaves the end of the log to the caller: see [`LogFiles::into_ends`].
-    pub(crate) fn next_entry(&mut self) -> Result<Option<(&LogFile, Entry)>, JavaError> {
+    pub(crate) fn next_entry(&mut self) -> Result<Option<(&LogFile, LogEntry)>, JavaError> {
         loop {
             let entry = self.opened.last_mut().map_or(Ok(None), LogFile::next)?;
             let Some(entry) = entry else {
@@ -113,7 +113,7 @@ impl LogFiles {
         self.opened
     }
 
-    fn check_continues(&mut self, entry: Entry) -> Result<(), JavaError> {
+    fn check_continues(&mut self, entry: LogEntry) -> Result<(), JavaError> {
         let (file, earlier) = self.opened.split_last_mut().expect("the entry has a file");
         let link = file.link.filter(|_| entry.offset == HEADER_BYTES);
         let follows = entry.zxid.follows(self.last);

@@ -55,7 +55,7 @@ pub(crate) fn has_header(path: &Path) -> bool {
 
 /// An entry whose checksum is right.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct LogEntry {
     pub zxid: Zxid,
     pub checksum: u64,
     pub offset: u64,
@@ -117,7 +117,7 @@ impl LogFile {
     }
 
     /// `None` if no valid entry follows: see [`LogFile::tail`].
-    pub(crate) fn next(&mut self) -> Result<Option<Entry>, JavaError> {
+    pub(crate) fn next(&mut self) -> Result<Option<LogEntry>, JavaError> {
         let offset = self.offset;
         let Some((checksum, len @ 1..)) = self.head()? else {
             return Ok(None);
@@ -131,7 +131,7 @@ impl LogFile {
             return Ok(None);
         };
         self.offset = start + len as u64 + 1;
-        Ok(Some(Entry {
+        Ok(Some(LogEntry {
             zxid,
             checksum,
             offset,
@@ -140,7 +140,7 @@ impl LogFile {
     }
 
     /// The transaction of the entry that was read last.
-    pub(crate) fn txn(&self, entry: Entry) -> &[u8] {
+    pub(crate) fn txn(&self, entry: LogEntry) -> &[u8] {
         let start = entry.offset + ENTRY_HEAD_BYTES as u64 - self.buffer_offset;
         let end = entry.end - 1 - self.buffer_offset;
         &self.buffer[start as usize..end as usize]

@@ -23,9 +23,9 @@ use base::ids::{AtomicZxid, Zxid};
 use base::locks::{Mutex, Rank};
 use base::time::WallTime;
 pub use reader::{LogReader, Runs};
-pub(crate) use table::Table;
+pub(crate) use table::SegmentTable;
 use telemetry::logging::RepeatFilter;
-use writer::Writer;
+use writer::LogAppender;
 pub(crate) use writer::cut;
 
 use crate::disk::budget::{DiskBudget, Headroom};
@@ -49,14 +49,14 @@ pub struct Log {
 /// A shared handle to the log, for reading, maintenance and metrics on other threads.
 #[derive(Clone)]
 pub struct LogHandle {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
-struct Shared {
+struct SharedLog {
     config: StorageConfig,
     /// Held during file I/O. `None` in a read-only view, and after a failed write.
-    writer: Mutex<Option<Writer>>,
-    table: Mutex<Table>,
+    writer: Mutex<Option<LogAppender>>,
+    table: Mutex<SegmentTable>,
     /// The end of the table, for readers that take no lock.
     last: AtomicZxid,
     /// Counts truncations and replacements. Changes under the table's lock.
@@ -239,7 +239,7 @@ impl Log {
         let shared = &*self.handle.shared;
         let mut table = shared.table.lock();
         shared.generation.fetch_add(1, Ordering::AcqRel);
-        *table = Table::after(zxid);
+        *table = SegmentTable::after(zxid);
         drop(table);
         replace()?;
         shared.last.store(zxid, Ordering::Release);
@@ -260,8 +260,8 @@ impl Drop for Log {
 
 impl LogHandle {
     /// A read-only view of the transactions in `table`.
-    pub(super) fn new(table: Table, config: &StorageConfig) -> LogHandle {
-        let shared = Arc::new(Shared {
+    pub(super) fn new(table: SegmentTable, config: &StorageConfig) -> LogHandle {
+        let shared = Arc::new(SharedLog {
             config: config.clone(),
             writer: Rank::AboveLeaves.mutex(None),
             last: AtomicZxid::new(table.last()),
@@ -353,7 +353,7 @@ impl LogHandle {
     /// Makes the next append begin a file.
     pub(super) fn end_file(&self) -> Result<(), StorageError> {
         self.sync()?;
-        self.write("syncing the log", Writer::end_file)
+        self.write("syncing the log", LogAppender::end_file)
     }
 
     pub(super) fn state_reached(&self, zxid: Zxid) {
@@ -372,7 +372,7 @@ impl LogHandle {
     fn write<T>(
         &self,
         doing: &'static str,
-        work: impl FnOnce(&mut Writer) -> io::Result<T>,
+        work: impl FnOnce(&mut LogAppender) -> io::Result<T>,
     ) -> Result<T, StorageError> {
         let place = &self.shared.config.data_log_dir;
         let mut writer = self.shared.writer.lock();
@@ -391,7 +391,7 @@ impl LogHandle {
         let mark = AckMark::create(&layout.log, self.last_zxid()).map_err(failed)?;
         let file_bytes = self.shared.config.log_file_bytes as u64;
         let file_bytes = file_bytes.min(self.shared.budget.log_file_bytes_max());
-        let writer = Writer::new(layout.clone(), mark, file_bytes);
+        let writer = LogAppender::new(layout.clone(), mark, file_bytes);
         *self.shared.writer.lock() = Some(writer);
         Ok(())
     }

@@ -7,7 +7,7 @@ use super::LogHandle;
 use super::table::INDEX_BYTES;
 use crate::StorageError;
 use crate::java::JavaError;
-use crate::java::log_file::{Entry, LogFile};
+use crate::java::log_file::{LogEntry, LogFile};
 
 impl LogHandle {
     /// Iterates over the transactions from `zxid` on, as of now.
@@ -33,7 +33,7 @@ impl LogHandle {
     }
 
     /// The entry with this zxid, if the log has one.
-    pub(crate) fn entry(&self, zxid: Zxid) -> Result<Option<Entry>, StorageError> {
+    pub(crate) fn entry(&self, zxid: Zxid) -> Result<Option<LogEntry>, StorageError> {
         let entry = self.read_from(zxid).next_entry()?;
         Ok(entry.filter(|entry| entry.zxid == zxid))
     }
@@ -79,7 +79,7 @@ impl LogReader<'_> {
         Ok(found.map(|(entry, (file, _))| (entry.zxid, file.txn(entry))))
     }
 
-    pub(super) fn next_entry(&mut self) -> Result<Option<Entry>, StorageError> {
+    pub(super) fn next_entry(&mut self) -> Result<Option<LogEntry>, StorageError> {
         if self.next > self.last {
             return Ok(None);
         }
@@ -93,7 +93,7 @@ impl LogReader<'_> {
         read
     }
 
-    fn read(&mut self) -> Result<Option<Entry>, JavaError> {
+    fn read(&mut self) -> Result<Option<LogEntry>, JavaError> {
         if self
             .segment
             .as_ref()

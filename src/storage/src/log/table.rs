@@ -18,7 +18,7 @@ pub(super) const INDEX_BYTES: u64 = 64 << 10;
 
 /// The part of the log that has no gap.
 #[derive(Default)]
-pub(crate) struct Table {
+pub(crate) struct SegmentTable {
     /// The log has every transaction after this zxid.
     pub base: Zxid,
     pub(super) segments: Vec<Segment>,
@@ -79,11 +79,11 @@ impl Segment {
     }
 }
 
-impl Table {
-    pub(crate) fn after(base: Zxid) -> Table {
-        Table {
+impl SegmentTable {
+    pub(crate) fn after(base: Zxid) -> SegmentTable {
+        SegmentTable {
             base,
-            ..Table::default()
+            ..SegmentTable::default()
         }
     }
 

@@ -15,7 +15,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::{atomic_file, hooks};
 
-use super::table::{Segment, Table};
+use super::table::{Segment, SegmentTable};
 use crate::disk::layout::Layout;
 use crate::disk::mark::AckMark;
 use crate::group::Txns;
@@ -33,7 +33,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const CACHED_BYTES: u64 = 2 << 20;
 const NEXT_FILE: &str = "next-log.tmp";
 
-pub(super) struct Writer {
+pub(super) struct LogAppender {
     pub layout: Layout,
     pub mark: AckMark,
     file_bytes: u64,
@@ -51,9 +51,9 @@ struct ActiveFile {
     is_synced: bool,
 }
 
-impl Writer {
-    pub(super) fn new(layout: Layout, mark: AckMark, file_bytes: u64) -> Writer {
-        Writer {
+impl LogAppender {
+    pub(super) fn new(layout: Layout, mark: AckMark, file_bytes: u64) -> LogAppender {
+        LogAppender {
             layout,
             mark,
             file_bytes,
@@ -67,7 +67,7 @@ impl Writer {
         &mut self,
         group: &[u8],
         syncs: bool,
-        table: &Mutex<Table>,
+        table: &Mutex<SegmentTable>,
     ) -> io::Result<()> {
         let mut txns = Txns::new(group);
         while let Ok(Some((first, txn))) = txns.clone().next() {
@@ -98,7 +98,7 @@ impl Writer {
         &mut self,
         mut segment: Segment,
         txns: &mut Txns<'_>,
-        table: &Mutex<Table>,
+        table: &Mutex<SegmentTable>,
     ) -> io::Result<()> {
         self.end_file()?;
         let link = table.lock().last();

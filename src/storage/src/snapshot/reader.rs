@@ -194,11 +194,11 @@ impl SnapshotReader {
             let before = rest;
             match self.take_item(&mut rest) {
                 Ok(()) => {}
-                Err(Failure::Incomplete) => {
+                Err(ItemError::Incomplete) => {
                     rest = before;
                     break;
                 }
-                Err(Failure::Wrong(found)) => return Err(self.error(found)),
+                Err(ItemError::Wrong(found)) => return Err(self.error(found)),
             }
             self.offset += (before.len() - rest.len()) as u64;
         }
@@ -209,12 +209,12 @@ impl SnapshotReader {
         Ok(taken)
     }
 
-    fn take_item(&mut self, rest: &mut &[u8]) -> Result<(), Failure> {
+    fn take_item(&mut self, rest: &mut &[u8]) -> Result<(), ItemError> {
         self.stage = match self.stage {
             Stage::Header => {
                 let header: FileHeader = self.read(rest)?;
                 if header.magic != MAGIC || header.version != VERSION {
-                    return Err(Failure::Wrong(format!(
+                    return Err(ItemError::Wrong(format!(
                         "magic {:08x} and version {}",
                         header.magic, header.version
                     )));
@@ -241,14 +241,14 @@ impl SnapshotReader {
             Stage::Nodes => {
                 let path: Text<'_> = self.read(rest)?;
                 let Some(path) = path.as_str() else {
-                    return Err(Failure::Wrong("null".to_owned()));
+                    return Err(ItemError::Wrong("null".to_owned()));
                 };
                 if path != END {
                     let node: NodeRecord<'_> = self.read(rest)?;
                     self.node(path, &node)?;
                     Stage::Nodes
                 } else if !self.has_root {
-                    return Err(Failure::Wrong(
+                    return Err(ItemError::Wrong(
                         "the end marker before the root znode".to_owned(),
                     ));
                 } else if self.is_file {
@@ -260,7 +260,7 @@ impl SnapshotReader {
             Stage::Signature => {
                 let text: Text<'_> = self.read(rest)?;
                 if text != SIGNATURE {
-                    return Err(Failure::Wrong(format!("{text:?}")));
+                    return Err(ItemError::Wrong(format!("{text:?}")));
                 }
                 Stage::Complete
             }
@@ -269,10 +269,10 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), Failure> {
+    fn node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), ItemError> {
         let is_root = path.is_empty();
         if is_root == self.has_root && (is_root || self.tree.find(path).is_some()) {
-            return Err(Failure::Wrong(format!("{path:?} a second time")));
+            return Err(ItemError::Wrong(format!("{path:?} a second time")));
         }
         // The parent of "//a" would be the root, as is that of "/a".
         let is_child = self.has_root
@@ -280,7 +280,7 @@ impl SnapshotReader {
             && !path.starts_with("//")
             && !path.ends_with('/');
         if !is_root && !is_child {
-            return Err(Failure::Wrong(format!(
+            return Err(ItemError::Wrong(format!(
                 "{path:?}, which is not a valid path or precedes the root"
             )));
         }
@@ -299,7 +299,7 @@ impl SnapshotReader {
         self.has_root = true;
         self.tree
             .restore_node(if is_root { "/" } else { path }, stored)
-            .map_err(|e| Failure::Wrong(e.to_string()))
+            .map_err(|e| ItemError::Wrong(e.to_string()))
     }
 
     /// Interns an ACL: each distinct ACL gets one id, however many keys it has in the snapshot.
@@ -376,16 +376,16 @@ impl SnapshotReader {
         Ok(part)
     }
 
-    fn read<'a, T: Deserialize<'a>>(&self, rest: &mut &'a [u8]) -> Result<T, Failure> {
+    fn read<'a, T: Deserialize<'a>>(&self, rest: &mut &'a [u8]) -> Result<T, ItemError> {
         jute::read_limited(rest, self.limits.field_bytes_max).map_err(|e| match e {
-            jute::Error::UnexpectedEnd => Failure::Incomplete,
-            e => Failure::Wrong(e.to_string()),
+            jute::Error::UnexpectedEnd => ItemError::Incomplete,
+            e => ItemError::Wrong(e.to_string()),
         })
     }
 
-    fn count(&self, rest: &mut &[u8]) -> Result<u32, Failure> {
+    fn count(&self, rest: &mut &[u8]) -> Result<u32, ItemError> {
         let count: i32 = self.read(rest)?;
-        u32::try_from(count).map_err(|_| Failure::Wrong(count.to_string()))
+        u32::try_from(count).map_err(|_| ItemError::Wrong(count.to_string()))
     }
 
     #[cold]
@@ -408,7 +408,7 @@ impl SnapshotReader {
     }
 }
 
-enum Failure {
+enum ItemError {
     Incomplete,
     Wrong(String),
 }

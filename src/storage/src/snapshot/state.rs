@@ -11,7 +11,7 @@ use datatree::tree::stored::StoredNode;
 use jute::Text;
 
 use super::{DigestRecord, END, FILE_HEADER, OPEN_KEY, SessionRecord, put_node, put_seal};
-use crate::{RecordError, Restore};
+use crate::{RecordError, StateVisitor};
 
 pub struct StateWriter<W> {
     out: W,
@@ -86,7 +86,7 @@ impl<W: Write> StateWriter<W> {
     }
 }
 
-impl<W: Write> Restore for StateWriter<W> {
+impl<W: Write> StateVisitor for StateWriter<W> {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError> {
         self.acls.push((id, bytes.to_vec()));
         Ok(())

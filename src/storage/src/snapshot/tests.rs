@@ -17,7 +17,7 @@ use proto::txn::{
 use proto::{OpCode, Stat};
 
 use super::*;
-use crate::Restore;
+use crate::StateVisitor;
 
 /// Files that Java's release writes for a list of transactions; see `compat-tests/protocol/golden`.
 const GOLDEN: &str = include_str!("../../../../compat-tests/protocol/golden/files.txt");

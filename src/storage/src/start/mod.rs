@@ -24,14 +24,14 @@ use crate::disk::mark;
 use crate::java::log_file::{HEADER_BYTES, Tail};
 use crate::quarantine::{self, Reason};
 use crate::{
-    Epochs, Files, INITIALIZE, Log, Replay, State, StorageConfig, StorageError, is_any_there, java,
-    log, os, release_memory, replay, state,
+    Epochs, Files, INITIALIZE, Log, Replay, StateStore, StorageConfig, StorageError, is_any_there,
+    java, log, os, release_memory, replay, state,
 };
 
 /// The opened stores. The log and the state move to separate threads. The directories stay locked until all are dropped.
 pub struct Storage {
     pub log: Log,
-    pub state: State,
+    pub state: StateStore,
     pub epochs: Epochs,
     pub files: Files,
     pub opened: Opened,
@@ -76,7 +76,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         )?;
     }
     let mut view = View::attempt(config)?;
-    if matches!(view.origin, view::Origin::Files(_)) && layout::has_files(config) {
+    if matches!(view.origin, view::TreeOrigin::Files(_)) && layout::has_files(config) {
         tracing::info!(
             "loading the tree from version-2, because there is no state that belongs to those files"
         );
@@ -114,7 +114,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
     let mut storage = Storage {
         log: Log::open(view.log, &layout, Arc::clone(&locks))?,
-        state: State::new(&files, is_stored.then_some(marker)),
+        state: StateStore::new(&files, is_stored.then_some(marker)),
         epochs: view.epochs,
         files,
         opened,

@@ -18,10 +18,10 @@ use base::hooks;
 use datatree::tree::Tree;
 
 use crate::disk::layout::{self, Directory, Layout};
-use crate::log::Table;
+use crate::log::SegmentTable;
 use crate::{
-    Epochs, Files, Log, LogHandle, Opened, Repairs, State, Storage, StorageConfig, StorageError,
-    epochs, os,
+    Epochs, Files, Log, LogHandle, Opened, Repairs, StateStore, Storage, StorageConfig,
+    StorageError, epochs, os,
 };
 
 /// Like [`crate::open`], but opens an interim log in place of damaged files. Only for a member that can get the data
@@ -60,7 +60,7 @@ pub fn open_interim(
         log: Directory::for_logs(&dir),
     };
     let log = Log::open(
-        LogHandle::new(Table::default(), config),
+        LogHandle::new(SegmentTable::default(), config),
         &interim,
         Arc::clone(&locks),
     )?;
@@ -69,7 +69,7 @@ pub fn open_interim(
     *files.0.damage.lock() = Some(damage);
     let storage = Storage {
         log,
-        state: State::new(&files, None),
+        state: StateStore::new(&files, None),
         epochs,
         files,
         opened: Opened::default(),

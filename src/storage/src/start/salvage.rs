@@ -7,12 +7,12 @@ use base::ids::Zxid;
 use base::time::WallTime;
 use proto::txn::TxnHeader;
 
-use super::view::{self, Origin, Salvaged, View};
+use super::view::{self, Salvaged, TreeOrigin, View};
 use crate::disk::layout::Layout;
 use crate::disk::mark::AckMark;
 use crate::error::unless_damaged;
 use crate::java::{self, LogFiles};
-use crate::log::Table;
+use crate::log::SegmentTable;
 use crate::state::StateView;
 use crate::{Epochs, LogHandle, StorageConfig, StorageError, quarantine};
 
@@ -79,20 +79,20 @@ impl View {
 }
 
 /// Each tree that may be readable, with the log that continues the tree. The best comes last.
-fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageError> {
-    let continued = |origin: Origin, files: Option<LogFiles>| {
-        let mut table = Table::after(origin.zxid());
+fn histories(config: &StorageConfig) -> Result<Vec<(TreeOrigin, SegmentTable)>, StorageError> {
+    let continued = |origin: TreeOrigin, files: Option<LogFiles>| {
+        let mut table = SegmentTable::after(origin.zxid());
         let scanned = files.map_or(Ok(()), |files| {
             table.scan(&mut files.passing_snapshots(&config.data_dir)?)
         });
         unless_damaged(scanned.map_err(StorageError::from)).map(|()| (origin, table))
     };
-    let mut histories = vec![(Origin::Nothing, Table::default())];
+    let mut histories = vec![(TreeOrigin::Nothing, SegmentTable::default())];
     let snapshots = java::snapshots(&config.data_dir)?;
     let newest = snapshots.iter().rev().take(SNAPSHOTS_MAX);
     for zxid in newest.map(|(zxid, _)| *zxid).chain([Zxid::ZERO]) {
         histories.push(continued(
-            Origin::Files(zxid),
+            TreeOrigin::Files(zxid),
             Some(config.logs_after(zxid)?),
         )?);
     }
@@ -106,7 +106,7 @@ fn histories(config: &StorageConfig) -> Result<Vec<(Origin, Table)>, StorageErro
             None if !is_other => Some(config.logs_after(marker.zxid)?),
             files => files,
         };
-        histories.push(continued(Origin::State(state), files)?);
+        histories.push(continued(TreeOrigin::State(state), files)?);
     }
     histories.sort_by_key(|(origin, table)| (table.last(), origin.zxid()));
     Ok(histories)

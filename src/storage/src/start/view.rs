@@ -25,8 +25,8 @@ use crate::error::unless_damaged;
 use crate::files::load;
 use crate::java::log_file::Tail;
 use crate::java::{self, LogFiles};
-use crate::log::{LogHandle, Table};
-use crate::state::{Marker, StateView};
+use crate::log::{LogHandle, SegmentTable};
+use crate::state::{StateMarker, StateView};
 use crate::{Epochs, Replay, StorageConfig, StorageError, os};
 
 /// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
@@ -45,13 +45,13 @@ pub struct View {
     /// Somebody else has put the newest snapshot there. Its tree may differ from the state even if the logs are equal.
     pub(crate) has_unknown_snapshot: bool,
     pub(crate) config: StorageConfig,
-    pub(crate) origin: Origin,
+    pub(crate) origin: TreeOrigin,
     /// The file with the last entry, and any later ones.
-    pub(crate) ends: Vec<End>,
+    pub(crate) ends: Vec<LogEnd>,
 }
 
 /// Where the tree comes from.
-pub(crate) enum Origin {
+pub(crate) enum TreeOrigin {
     State(StateView),
     /// The snapshots, and the log up to this zxid.
     Files(Zxid),
@@ -59,7 +59,7 @@ pub(crate) enum Origin {
     Nothing,
 }
 
-pub(crate) struct End {
+pub(crate) struct LogEnd {
     pub path: PathBuf,
     pub offset: u64,
     pub tail: Tail,
@@ -129,15 +129,15 @@ impl View {
             None => None,
         };
         let (origin, mut files) = match state.zip(continued) {
-            Some((state, files)) => (Origin::State(state), files),
+            Some((state, files)) => (TreeOrigin::State(state), files),
             None if snapshot.is_none() && !load::begins_empty(config)? => {
                 let why = "there is no snapshot that the log continues (ZooKeeper 3.4 may have written none: then \
                            set snapshot.trust.empty=true)";
                 return Err(StorageError::damaged("the data", &layout.data.files, why));
             }
-            None => (Origin::Files(begun), config.logs_after(begun)?),
+            None => (TreeOrigin::Files(begun), config.logs_after(begun)?),
         };
-        let mut table = Table::after(origin.zxid());
+        let mut table = SegmentTable::after(origin.zxid());
         table.scan(&mut files)?;
         table.add_earlier_files(config)?;
         let mut view = View {
@@ -185,7 +185,7 @@ impl View {
     /// Compares `version-2` with what the directory `ferrokeeper` remembers.
     fn find_rollback(
         &mut self,
-        marker: Option<Marker>,
+        marker: Option<StateMarker>,
         acknowledged: Option<Zxid>,
     ) -> Result<(), StorageError> {
         if let Some(marker) = marker.filter(|marker| marker.zxid > self.marker()) {
@@ -222,13 +222,13 @@ impl View {
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
         let rebuild = || load::rebuild(&self.config, self.marker());
         let mut rebuilt = None;
-        if self.has_unknown_snapshot && matches!(self.origin, Origin::State(_)) {
+        if self.has_unknown_snapshot && matches!(self.origin, TreeOrigin::State(_)) {
             rebuilt = unless_damaged(rebuild().map(Some))?;
         }
         let stored = match &self.origin {
-            Origin::State(state) if rebuilt.is_none() => state.tree(&self.config),
-            Origin::State(_) | Origin::Files(_) => None,
-            Origin::Nothing => Some(self.config.tree(Tree::new)),
+            TreeOrigin::State(state) if rebuilt.is_none() => state.tree(&self.config),
+            TreeOrigin::State(_) | TreeOrigin::Files(_) => None,
+            TreeOrigin::Nothing => Some(self.config.tree(Tree::new)),
         };
         let is_stored = stored.is_some();
         let mut tree = stored.or(rebuilt).map_or_else(rebuild, Ok)?;
@@ -276,12 +276,12 @@ impl View {
     }
 }
 
-impl Origin {
+impl TreeOrigin {
     pub(crate) fn zxid(&self) -> Zxid {
         match self {
-            Origin::State(state) => state.marker().zxid,
-            Origin::Files(zxid) => *zxid,
-            Origin::Nothing => Zxid::ZERO,
+            TreeOrigin::State(state) => state.marker().zxid,
+            TreeOrigin::Files(zxid) => *zxid,
+            TreeOrigin::Nothing => Zxid::ZERO,
         }
     }
 }
@@ -289,10 +289,10 @@ impl Origin {
 /// The log from the state's marker on, if `version-2` has the entry or the snapshot that the marker names.
 pub(crate) fn log_from(
     config: &StorageConfig,
-    marker: Marker,
+    marker: StateMarker,
 ) -> Result<Option<LogFiles>, StorageError> {
     let Some(offset) = marker.offset else {
-        let is_there = Marker::of_snapshot(config, marker.zxid) == Some(marker);
+        let is_there = StateMarker::of_snapshot(config, marker.zxid) == Some(marker);
         return Ok(is_there
             .then(|| config.logs_after(marker.zxid))
             .transpose()?);
@@ -309,7 +309,7 @@ fn check_ends(
     files: LogFiles,
     last: Zxid,
     acknowledged: Option<Zxid>,
-) -> Result<Vec<End>, StorageError> {
+) -> Result<Vec<LogEnd>, StorageError> {
     let mut ends = Vec::new();
     for mut file in files.into_ends() {
         let tail = file.tail(last)?;
@@ -324,7 +324,7 @@ fn check_ends(
             Tail::Corrupt if is_ours_after_mark => true,
             Tail::Torn | Tail::Corrupt => return Err(file.damaged().into()),
         };
-        ends.push(End {
+        ends.push(LogEnd {
             may_be_damage,
             path: file.path,
             offset: file.offset,

@@ -25,10 +25,10 @@ pub struct CheckpointBatch {
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` whose pages are already faulted in.
     resident: usize,
-    changes: Vec<Change>,
+    changes: Vec<KeyChange>,
 }
 
-struct Change {
+struct KeyChange {
     start: usize,
     key_end: usize,
     /// `None` for a delete.
@@ -93,7 +93,7 @@ impl CheckpointBatch {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.changes.capacity() * size_of::<Change>()
+        self.bytes.capacity() + self.changes.capacity() * size_of::<KeyChange>()
     }
 
     pub fn put_node(&mut self, path: &str, node: &StoredNode<'_>) {
@@ -135,7 +135,7 @@ impl CheckpointBatch {
         let start = self.bytes.len();
         self.bytes.push(kind);
         self.bytes.extend_from_slice(key);
-        self.changes.push(Change {
+        self.changes.push(KeyChange {
             start,
             key_end: self.bytes.len(),
             end: None,
@@ -151,7 +151,7 @@ impl CheckpointBatch {
     /// Sorts by key and keeps only the last change per key.
     pub(super) fn sort(&mut self) {
         sort_from_depth(0, &mut self.changes, &self.bytes);
-        let key = |change: &Change| &self.bytes[change.start..change.key_end];
+        let key = |change: &KeyChange| &self.bytes[change.start..change.key_end];
         self.changes.dedup_by(|b, a| key(a) == key(b));
     }
 
@@ -174,11 +174,11 @@ const DEPTH_MAX: usize = 1 << 10;
 ///
 /// Keys are paths with long common prefixes, scattered in memory. So the sort loads one word of each key at a time, and
 /// reads further only for keys that tie on that word.
-fn sort_from_depth(depth: usize, changes: &mut [Change], bytes: &[u8]) {
-    let rest = |change: &Change| &bytes[change.start + depth..change.key_end];
+fn sort_from_depth(depth: usize, changes: &mut [KeyChange], bytes: &[u8]) {
+    let rest = |change: &KeyChange| &bytes[change.start + depth..change.key_end];
     if changes.len() < SORTED_BY_WORDS_MIN || depth >= DEPTH_MAX {
         let order =
-            |a: &Change, b: &Change| rest(a).cmp(rest(b)).then_with(|| b.start.cmp(&a.start));
+            |a: &KeyChange, b: &KeyChange| rest(a).cmp(rest(b)).then_with(|| b.start.cmp(&a.start));
         changes.sort_unstable_by(order);
         return;
     }
@@ -186,7 +186,7 @@ fn sort_from_depth(depth: usize, changes: &mut [Change], bytes: &[u8]) {
         change.word = first_word(rest(change));
     }
     // If two keys tie on a zero-padded word, the shorter key is a prefix of the other.
-    let known = |change: &Change| (change.word, rest(change).len().min(WORD_BYTES));
+    let known = |change: &KeyChange| (change.word, rest(change).len().min(WORD_BYTES));
     changes.sort_unstable_by_key(known);
     for alike in changes.chunk_by_mut(|a, b| known(a) == known(b)) {
         if known(&alike[0]).1 == WORD_BYTES {

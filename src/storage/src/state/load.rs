@@ -20,29 +20,29 @@ use rocksdb::{DB, Range, ReadOptions};
 
 use super::batch::{ACL, NODE, SESSION};
 use super::{damaged, failed, record};
-use crate::{RecordError, Restore, StorageConfig, StorageError};
+use crate::{RecordError, StateVisitor, StorageConfig, StorageError};
 
 /// A batch ends with the entry that reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
 const QUEUED_BATCHES_MAX: usize = 4;
 
 /// Builds a tree from the records of the state.
-pub(super) struct Restoring {
+pub(super) struct TreeBuilder {
     pub tree: Tree,
     /// Present from the first node until the marker.
     nodes: Option<SortedRestore>,
 }
 
-impl Restoring {
-    pub(super) fn new(config: &StorageConfig) -> Restoring {
-        Restoring {
+impl TreeBuilder {
+    pub(super) fn new(config: &StorageConfig) -> TreeBuilder {
+        TreeBuilder {
             tree: config.tree(Tree::bare),
             nodes: None,
         }
     }
 }
 
-impl Restore for Restoring {
+impl StateVisitor for TreeBuilder {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), RecordError> {
         let list: Vec<Acl<'_>> = jute::from_slice(bytes).map_err(|e| RecordError::Acl(id, e))?;
         self.tree
@@ -71,7 +71,7 @@ impl Restore for Restoring {
 /// Passes all records to `into`. Calls `report` once per `interval`, with the nodes so far and the percentage of the state.
 pub(super) fn restore_entries(
     (db, dir): (&DB, &Path),
-    into: &mut dyn Restore,
+    into: &mut dyn StateVisitor,
     interval: Duration,
     mut report: impl FnMut(u64, u64),
 ) -> Result<(), StorageError> {
@@ -102,15 +102,15 @@ pub(super) fn restore_entries(
 }
 
 /// Consecutive keys and values.
-struct Batch {
+struct RecordBatch {
     bytes: Vec<u8>,
     /// The offsets at which each key begins, its value begins, and its value ends.
     offsets: Vec<[usize; 3]>,
 }
 
-impl Batch {
-    fn new() -> Batch {
-        Batch {
+impl RecordBatch {
+    fn new() -> RecordBatch {
+        RecordBatch {
             // The last entry usually fits too.
             bytes: Vec::with_capacity(BATCH_BYTES * 5 / 4),
             offsets: Vec::new(),
@@ -131,18 +131,18 @@ impl Batch {
     }
 }
 
-fn read_ahead(db: &DB, batches: &SyncSender<Result<Batch, rocksdb::Error>>) {
+fn read_ahead(db: &DB, batches: &SyncSender<Result<RecordBatch, rocksdb::Error>>) {
     let mut read = ReadOptions::default();
     read.fill_cache(false);
     // The readahead applies to each overlapping table.
     read.set_readahead_size(1 << 20);
     let mut iter = db.raw_iterator_opt(read);
     iter.seek([ACL]);
-    let mut batch = Batch::new();
+    let mut batch = RecordBatch::new();
     while let Some((key, value)) = iter.item() {
         batch.push(key, value);
         if batch.bytes.len() >= hooks::scaled(BATCH_BYTES) {
-            let full = std::mem::replace(&mut batch, Batch::new());
+            let full = std::mem::replace(&mut batch, RecordBatch::new());
             if batches.send(Ok(full)).is_err() {
                 return;
             }
@@ -157,7 +157,7 @@ fn restore_entry(
     dir: &Path,
     key: &[u8],
     value: &[u8],
-    into: &mut dyn Restore,
+    into: &mut dyn StateVisitor,
 ) -> Result<(), StorageError> {
     let refused = |error: RecordError| StorageError::Restore {
         place: dir.to_path_buf(),
@@ -212,7 +212,7 @@ mod tests {
     /// Accepts this many nodes.
     struct Accept(u64);
 
-    impl Restore for Accept {
+    impl StateVisitor for Accept {
         fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), RecordError> {
             Ok(())
         }

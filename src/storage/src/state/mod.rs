@@ -28,13 +28,15 @@ pub use batch::CheckpointBatch;
 use batch::MARKER;
 use datatree::tree::Tree;
 pub use db::DbMetrics;
-use load::Restoring;
+use load::TreeBuilder;
 use rocksdb::{DB, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, properties};
 
 use crate::disk::layout::Directory;
 use crate::disk::mark;
 use crate::error::unless_damaged;
-use crate::{Files, LogHandle, PROGRESS_INTERVAL, Restore, StorageConfig, StorageError, java, os};
+use crate::{
+    Files, LogHandle, PROGRESS_INTERVAL, StateVisitor, StorageConfig, StorageError, java, os,
+};
 
 /// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
@@ -43,23 +45,23 @@ const DELETED_BYTES_MIN: u64 = 1 << 20;
 
 /// The point of the history at which the state ends: an entry of the log, or else a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Marker {
+pub(crate) struct StateMarker {
     pub zxid: Zxid,
     pub checksum: u64,
     /// Where the entry is in its file. `None` for a snapshot.
     pub offset: Option<u64>,
 }
 
-impl Marker {
+impl StateMarker {
     /// If `version-2` has lost this point, the marker matches nothing.
-    fn at(zxid: Zxid, files: &Files) -> Result<Marker, StorageError> {
+    fn at(zxid: Zxid, files: &Files) -> Result<StateMarker, StorageError> {
         Ok(match unless_damaged(files.0.log.entry(zxid))? {
-            Some(entry) => Marker {
+            Some(entry) => StateMarker {
                 zxid,
                 checksum: entry.checksum,
                 offset: Some(entry.offset),
             },
-            None => Marker::of_snapshot(&files.0.config, zxid).unwrap_or(Marker {
+            None => StateMarker::of_snapshot(&files.0.config, zxid).unwrap_or(StateMarker {
                 zxid,
                 checksum: u64::MAX,
                 offset: None,
@@ -67,10 +69,10 @@ impl Marker {
         })
     }
 
-    pub(crate) fn of_snapshot(config: &StorageConfig, zxid: Zxid) -> Option<Marker> {
+    pub(crate) fn of_snapshot(config: &StorageConfig, zxid: Zxid) -> Option<StateMarker> {
         let snapshots = java::all_snapshots(&config.data_dir).ok()?;
         let (_, path) = snapshots.iter().rfind(|(begun, _)| *begun == zxid)?;
-        Some(Marker {
+        Some(StateMarker {
             zxid,
             checksum: java::snapshot_checksum(path)?,
             offset: None,
@@ -85,14 +87,14 @@ impl Marker {
         ])
     }
 
-    fn read(db: &DB, dir: &Path) -> Result<Marker, StorageError> {
+    fn read(db: &DB, dir: &Path) -> Result<StateMarker, StorageError> {
         let bytes = db
             .get(MARKER)
             .map_err(|e| failed("reading the state", dir, &e))?;
         let Some([zxid, checksum, offset]) = bytes.and_then(|bytes| mark::decode(&bytes)) else {
             return Err(damaged(dir, "it has no marker"));
         };
-        Ok(Marker {
+        Ok(StateMarker {
             zxid: Zxid(zxid),
             checksum: checksum as u64,
             offset: (offset > 0).then_some(offset as u64),
@@ -101,9 +103,9 @@ impl Marker {
 }
 
 /// The tree on disk.
-pub struct State {
+pub struct StateStore {
     /// Checkpoints hold the lock for reading while they write to the database.
-    store: RwLock<Store>,
+    store: RwLock<Database>,
     /// The zxid of the last durable checkpoint. `None` while the state is empty.
     marker: Mutex<Option<Zxid>>,
     options: Options,
@@ -114,18 +116,18 @@ pub struct State {
 }
 
 #[derive(Default)]
-struct Store {
+struct Database {
     /// Opened by the checkpoint thread, so that a start needs no disk space.
     db: OnceLock<DB>,
     /// How often the tree was replaced in this process: by a snapshot, or by a placeholder for one.
     installs: u64,
 }
 
-impl State {
-    pub(super) fn new(files: &Files, marker: Option<Zxid>) -> State {
+impl StateStore {
+    pub(super) fn new(files: &Files, marker: Option<Zxid>) -> StateStore {
         let data = &files.0.layout.data;
-        State {
-            store: Rank::Store.rw_lock(Store::default()),
+        StateStore {
+            store: Rank::Store.rw_lock(Database::default()),
             marker: Mutex::new(marker),
             options: db::options(),
             dir: data.db(),
@@ -231,7 +233,7 @@ impl State {
         }
         Ok(Checkpoint {
             state: self,
-            marker: Marker::at(zxid, &self.files)?,
+            marker: StateMarker::at(zxid, &self.files)?,
             installs,
             tables: Vec::new(),
         })
@@ -296,7 +298,7 @@ impl State {
         Ok(tree)
     }
 
-    fn open<'a>(&self, store: &'a Store) -> Result<&'a DB, StorageError> {
+    fn open<'a>(&self, store: &'a Database) -> Result<&'a DB, StorageError> {
         if let Some(db) = store.db.get() {
             return Ok(db);
         }
@@ -312,7 +314,7 @@ impl State {
         options.create_if_missing(self.is_empty());
         let db = DB::open(&options, &self.dir)
             .map_err(|e| failed("opening the state", &self.dir, &e))?;
-        if !self.is_empty() && Marker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
+        if !self.is_empty() && StateMarker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
             return Err(damaged(&self.dir, "its marker has changed"));
         }
         Ok(store.db.get_or_init(|| db))
@@ -344,7 +346,7 @@ pub(crate) fn remove(dir: &Directory) -> Result<(), StorageError> {
 pub struct StateView {
     db: DB,
     dir: PathBuf,
-    marker: Marker,
+    marker: StateMarker,
 }
 
 impl StateView {
@@ -362,7 +364,7 @@ impl StateView {
         options.set_max_file_opening_threads(1);
         let db = DB::open_for_read_only(&options, &dir, false);
         let db = db.map_err(|e| failed("opening the state", &dir, &e))?;
-        let marker = Marker::read(&db, &dir)?;
+        let marker = StateMarker::read(&db, &dir)?;
         Ok(StateView { db, dir, marker })
     }
 
@@ -372,12 +374,12 @@ impl StateView {
         os::list(&dir).map_or(0, |files| files.len())
     }
 
-    pub(super) fn marker(&self) -> Marker {
+    pub(super) fn marker(&self) -> StateMarker {
         self.marker
     }
 
     /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
-    pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
+    pub fn restore(&self, into: &mut dyn StateVisitor) -> Result<(), StorageError> {
         let report =
             |nodes, percent| tracing::info!("reading the state: {nodes} znodes, {percent} %");
         load::restore_entries((&self.db, &self.dir), into, PROGRESS_INTERVAL, report)?;
@@ -387,20 +389,20 @@ impl StateView {
 
     /// Logs why the state cannot be read.
     pub(super) fn tree(&self, config: &StorageConfig) -> Option<Tree> {
-        let mut restoring = Restoring::new(config);
-        if let Err(error) = self.restore(&mut restoring) {
+        let mut builder = TreeBuilder::new(config);
+        if let Err(error) = self.restore(&mut builder) {
             tracing::warn!("{}", error.damage().unwrap_or_else(|| error.to_string()));
             return None;
         }
-        Some(restoring.tree)
+        Some(builder.tree)
     }
 }
 
 /// A checkpoint in progress. Dropping it before [`Checkpoint::finish`] leaves the state unchanged. After an error the
 /// state must be discarded.
 pub struct Checkpoint<'a> {
-    state: &'a State,
-    marker: Marker,
+    state: &'a StateStore,
+    marker: StateMarker,
     installs: u64,
     tables: Vec<PathBuf>,
 }
@@ -468,7 +470,7 @@ impl Drop for Checkpoint<'_> {
 
 fn write_table(
     batch: &CheckpointBatch,
-    marker: Option<Marker>,
+    marker: Option<StateMarker>,
     options: &Options,
     table: &Path,
 ) -> Result<(), rocksdb::Error> {

@@ -31,7 +31,7 @@ use proto::txn::{CreateTxn, TxnHeader};
 
 use super::*;
 use crate::disk::layout::{self, Layout};
-use crate::java::log_file::{Entry, LogFile};
+use crate::java::log_file::{LogEntry, LogFile};
 use crate::quarantine::Reason;
 use crate::snapshot::SnapshotWriter;
 use crate::view::View;
@@ -319,7 +319,7 @@ fn salvaged(config: &StorageConfig) -> Vec<i64> {
     viewed(&View::salvage(config).unwrap())
 }
 
-pub(crate) fn entry(log: &Path, zxid: i64) -> Entry {
+pub(crate) fn entry(log: &Path, zxid: i64) -> LogEntry {
     let mut file = LogFile::open(log, 1 << 20).unwrap();
     std::iter::from_fn(|| file.next().unwrap())
         .find(|entry| entry.zxid.0 == zxid)
