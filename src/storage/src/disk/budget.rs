@@ -125,11 +125,11 @@ impl DiskBudget {
         let _ = fs::remove_file(self.own.join(OUTGROWN));
     }
 
-    /// Deletes the ballast if a start needs the space.
-    pub(crate) fn free_space_for_start(&self) {
+    /// Deletes the ballast if a start needs the space, for small files and for `bytes` more.
+    pub(crate) fn free_space_for_start(&self, bytes: u64) {
         let path = self.ballast();
         let free = free_bytes(&self.dir).unwrap_or(u64::MAX);
-        if free >= 2 * self.kept() || !path.exists() {
+        if free >= 2 * self.kept() + bytes || !path.exists() {
             return;
         }
         match fs::remove_file(&path) {

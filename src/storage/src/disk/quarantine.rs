@@ -11,6 +11,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
@@ -123,8 +124,8 @@ pub(crate) fn copy_file(log_dir: &Path, file: &Path) -> io::Result<()> {
     let dir = dir_for_log(log_dir, file);
     os::create_dir(&dir)?;
     let target = dir.join(file.file_name().unwrap_or_default());
-    fs::copy(file, &target)?;
-    File::open(&target)?.sync_all()?;
+    // A partial copy would only keep the disk full.
+    copy_sparse(file, &target).inspect_err(|_| drop(fs::remove_file(&target)))?;
     atomic_file::sync_parent(&target)
 }
 
@@ -161,11 +162,25 @@ fn link_all(files: &[PathBuf], dir: &Path) -> io::Result<()> {
         match fs::hard_link(file, &target).map_err(|e| e.kind()) {
             // A compaction may remove tables, and dataLogDir may be dataDir.
             Ok(()) | Err(ErrorKind::NotFound | ErrorKind::AlreadyExists) => {}
-            Err(_) => {
-                fs::copy(file, &target)?;
-                File::open(&target)?.sync_all()?;
-            }
+            Err(_) => copy_sparse(file, &target)?,
         }
     }
     File::open(dir)?.sync_all()
+}
+
+/// Copies and syncs a file. Runs of zeros take no space, because Java pads each log with a hole of up to 64 MiB.
+fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
+    let source = File::open(from)?;
+    let copy = File::create(to)?;
+    copy.set_permissions(source.metadata()?.permissions())?;
+    let mut chunk = vec![0; 64 << 10];
+    let mut offset = 0;
+    while let len @ 1.. = source.read_at(&mut chunk, offset)? {
+        if !java::log_file::is_zero(&chunk[..len]) {
+            copy.write_all_at(&chunk[..len], offset)?;
+        }
+        offset += len as u64;
+    }
+    copy.set_len(offset)?;
+    copy.sync_all()
 }

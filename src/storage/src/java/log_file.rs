@@ -237,7 +237,7 @@ impl LogFile {
     }
 }
 
-fn is_zero(bytes: &[u8]) -> bool {
+pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     let zeros = [0; SECTOR_BYTES];
     let mut sectors = bytes.chunks(SECTOR_BYTES);
     sectors.all(|sector| zeros.starts_with(sector))

@@ -142,7 +142,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     os::remove(&layout::interim_dir(&view.config))?;
     for dir in [&layout.log, &layout.data] {
         dir.remove_staged()?;
-        DiskBudget::of_files(dir).free_space_for_start();
+        DiskBudget::of_files(dir).free_space_for_start(0);
         dir.create()?;
         dir.restrict();
         dir.sync_names()?;
@@ -158,6 +158,10 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
             );
             hooks::reached("torn log");
             if end.may_be_damage {
+                // If the copy still does not fit, the start fails and the file stays whole.
+                view.log
+                    .budget()
+                    .free_space_for_start(end.path.metadata()?.len());
                 quarantine::copy_file(&view.config.data_log_dir, &end.path)?;
             }
             log::cut(&end.path, end.offset)?;

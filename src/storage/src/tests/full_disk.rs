@@ -105,6 +105,33 @@ fn full_disk_stops_log_and_ballast_allows_restart() {
     });
 }
 
+#[test]
+#[ignore = "needs a mount namespace"]
+fn copy_of_a_cut_log_uses_the_ballast_and_skips_the_padding() {
+    on_small_disk(&[LogDir::Same], |server, disk| {
+        server.open().append_sized(1..=3, 1_000_000).unwrap();
+        let log = server.file("log.1");
+        shorten(&log, entry(&log, 3).end - 1);
+        // As Java pads a log.
+        shorten(&log, 32 * MIB);
+        let whole = fs::read(&log).unwrap();
+
+        disk.leave(2 * MIB);
+        assert!(matches!(server.refusal(), StorageError::NoSpace { .. }));
+        assert!(walk(&server.own("quarantine")).is_empty());
+
+        disk.leave_all();
+        View::open(&server.config)
+            .unwrap()
+            .log
+            .budget()
+            .ensure_ballast(0);
+        disk.leave(2 * MIB);
+        assert!(server.open().opened.may_have_cut_writes);
+        assert!(fs::read(server.own("quarantine/logs/version-2/log.1")).unwrap() == whole);
+    });
+}
+
 /// An ensemble member restarts repeatedly while its leader has more transactions to send.
 #[test]
 #[ignore = "needs a mount namespace"]
