@@ -66,13 +66,17 @@ impl AckMark {
     }
 }
 
-/// Sets the snapshot mark. If that fails, the next start takes the snapshot for an operator's, and loads `version-2`.
+/// Sets the snapshot mark. If that fails, removes the outdated mark, so that [`restore_snapshot_mark`] tries again. A start
+/// without the right mark takes the snapshot for an operator's: it loads `version-2`, and forgets the commit mark.
 pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
-    let checksum = java::snapshot_checksum(snapshot).unwrap_or_default();
-    let _ = atomic_file::replace(&dir.own.join(SNAPSHOT_MARK), &encode([checksum as i64]));
+    let path = dir.own.join(SNAPSHOT_MARK);
+    let mark = java::snapshot_checksum(snapshot).map(|checksum| encode([checksum as i64]));
+    if mark.is_none_or(|mark| atomic_file::replace(&path, &mark).is_err()) {
+        let _ = atomic_file::remove(&path);
+    }
 }
 
-/// Sets the snapshot mark again if it was deleted.
+/// Sets the snapshot mark if it is missing. A mark that differs stays, because somebody has replaced the snapshot.
 pub(crate) fn restore_snapshot_mark(dir: &Directory, snapshot: &Path) {
     if !dir.own.join(SNAPSHOT_MARK).exists() {
         note_snapshot(dir, snapshot);

@@ -94,6 +94,19 @@ fn log_that_is_emptied_under_the_writer_is_given_up() {
 }
 
 #[test]
+fn failed_write_of_the_snapshot_mark_is_repeated() {
+    let (server, mut storage) = running();
+    storage.epochs.note_committed(Zxid(E1 + 1));
+    let obstacle = server.own("state/snapshot-mark.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    storage.snapshot(E1 + 1, E1 + 1);
+    delete(&obstacle);
+    assert!(storage.files.restore().unwrap().is_empty());
+    drop(storage);
+    assert_eq!(server.open().epochs.committed(), Some(Zxid(E1 + 1)));
+}
+
+#[test]
 fn compressed_snapshot_is_verified() {
     for is_intact in [true, false] {
         let server = Server::with_logs(&[&[1, 2]]);
