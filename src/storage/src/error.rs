@@ -158,7 +158,8 @@ const NOT_DAMAGE: [&str; 6] = [
 ];
 
 base::named_enum! {
-    /// Java names the log's directory "data directory" and the snapshots' "snap directory".
+    /// Which of the two directories an error is about. Java names the log's directory "data directory" and the
+    /// snapshots' "snap directory".
     pub enum DirectoryKind {
         Log = "data",
         State = "snap",

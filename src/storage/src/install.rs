@@ -41,7 +41,8 @@ impl Files {
         })
     }
 
-    /// Call before a leader's snapshot is staged. If the snapshot does not fit, the next start tries the log instead.
+    /// Forgets that the log ran out of space. Call before a leader's snapshot is staged. If the snapshot does not fit,
+    /// the next start tries the log instead.
     pub fn clear_out_of_space(&self) {
         self.0.log.budget().clear_out_of_space();
     }

@@ -1,19 +1,61 @@
 //! Storage: makes the tree and its history durable.
 //!
-//! The in-memory tree is the primary copy. **`version-2` is authoritative**: it has a **snapshot** and the **log** of every
-//! acknowledged transaction since, in ZooKeeper's format, so Java can start from there at any time. The **state** in
-//! RocksDB holds the tree as of one exact transaction, the **marker**, and is updated by background checkpoints. An
-//! ordinary start loads the state, then replays the log after the marker. Invariants:
+//! The in-memory tree is the primary copy. On disk, **`version-2` decides**: it holds a **snapshot**, the **log** of every
+//! acknowledged transaction since, the epochs and the member record, so Java can start there at any time. The **state** in
+//! RocksDB holds the tree as of one exact transaction, the **marker**, and background checkpoints keep it up to date. The
+//! state only lets a start skip the snapshot and most of the log. `disk/layout.rs` lists the files.
 //!
-//! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is
-//!   on).
-//! - A state whose marker `version-2` does not contain is never served: see `view`.
-//! - The server reports lost or corrupt data as an error or an alarm, and never serves a partial tree.
-//! - Damaged files stay in place until a snapshot replaces them (`repair`, `install`), and are then kept (`quarantine`).
-//!   The tools read what is left of them (`salvage`).
-//! - After a failed write nothing more is written, and the process must restart.
+//! | Module | Job |
+//! |---|---|
+//! | `start` | judges the files, loads the tree and opens the stores: begin at [`open`] |
+//! | `install` | replaces all files with one snapshot |
+//! | `state` | the tree in RocksDB |
+//! | `files` | a running server's snapshots, purges and lost files; builds a tree from `version-2` |
+//! | `log` | appends, truncates and reads the log |
+//! | `epochs` | the epochs, the member record and the commit mark |
+//! | `disk` | the directories, their locks, the marks, the disk budget and the quarantine |
+//! | `java`, `snapshot`, `group` | the formats of ZooKeeper's files, of a snapshot and of one append |
+//! | `os` | helpers for directories, memory and thread priorities |
 //!
-//! All calls block, so they belong on dedicated threads. Corresponds to Java's `FileTxnSnapLog`.
+//! Each module uses only those below it. All calls block, so they belong on dedicated threads. Corresponds to Java's
+//! `FileTxnSnapLog`.
+//!
+//! # A start
+//!
+//! If Java would start from `version-2` with data, the server has the same tree (`start/view.rs`). The exceptions are
+//! damage: an unmounted `dataLogDir`, a gap in the log, and an unreadable entry that was acknowledged.
+//!
+//! The state names its snapshot and its last transaction by their checksums. If `version-2` has both, and no later
+//! snapshot, the server loads the state. Otherwise the server loads the snapshot as Java would, and writes the state in the
+//! background. So older files are served, with an alarm, and a state with writes that they lack goes into the quarantine.
+//!
+//! # A running server
+//!
+//! **The log** (`log/writer.rs`). An append is one write and one sync, and then survives a power failure, unless syncs are
+//! turned off. After a failed write the log takes no more, and the process must restart. Each file's header names the zxid
+//! that the file continues, in a field that Java ignores. The **ack mark** (`disk/mark.rs`) is a lower bound on what was
+//! acknowledged: a bad entry after the mark is a torn tail, and one before the mark is damage. A log that simply ends before
+//! the mark was restored.
+//!
+//! **Snapshots** follow a start, and are otherwise rare. They come from the live tree, so they are fuzzy like Java's and do
+//! not depend on the state. Only a snapshot lets the log be purged, so the disk budget (`disk/budget.rs`) reserves space for
+//! the next one. On a tight disk, old history and the state are deleted. A download or a remote backup needs an exact
+//! snapshot, and reads the state (`snapshot/state.rs`).
+//!
+//! **Lost files** (`files/mod.rs`). Every two seconds and at a clean stop, the server writes vanished files again. The
+//! snapshot and the log that a start has skipped are verified in the background, and a new snapshot supersedes a damaged
+//! part.
+//!
+//! # Damage
+//!
+//! **Self-repair** (`start/repair.rs`). A member that cannot start from its files leaves them in place, and runs on an empty
+//! interim log as a member that lost its data. Nothing but the accepted epoch is written until a leader's snapshot is
+//! installed. Later damage that memory cannot repair restarts the process ([`restart_after_damage`]). There is at most one
+//! repair an hour, unless `version-2` was deleted, and none without another voter. The install keeps the old files in the
+//! **quarantine** (`disk/quarantine.rs`), where only the operator deletes them.
+//!
+//! **Salvage** (`start/salvage.rs`) is how `recover` and the other tools read files that the server refuses: the state or a
+//! snapshot, and the log up to the first gap, whichever reaches furthest.
 
 mod disk;
 mod epochs;
@@ -77,7 +119,7 @@ pub struct StorageConfig {
     pub extended_types: bool,
     /// `digest.enabled`.
     pub has_digest: bool,
-    /// For one transaction, and for one field of a snapshot.
+    /// The size limit for one transaction, and for one field of a snapshot.
     pub limits: Limits,
     /// `snapshot.trust.empty`.
     pub trusts_missing_snapshot: bool,

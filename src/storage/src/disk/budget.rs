@@ -29,7 +29,8 @@ const RESERVED_UNITS: u64 = 4;
 const BALLAST_UNITS: u64 = 4;
 /// An empty marker file that tells later startups that the log ran out of space.
 const OUTGROWN: &str = "outgrown";
-/// A new znode takes space in the log, in the next snapshot and in the state.
+/// The bytes of disk space that one byte of a transaction needs. A new znode takes space in the log, in the next
+/// snapshot and in the state.
 const TIMES_WRITTEN: i64 = 3;
 
 /// The space budget of the disk that holds one directory.

@@ -1,13 +1,15 @@
 //! The on-disk layout, and the checks before a server uses the directories.
 //!
 //! ```text
-//! <dataDir>/version-2/             snapshot.* acceptedEpoch currentEpoch ferrokeeper.*
-//! <dataLogDir>/version-2/          log.*
-//! <dataDir>/ferrokeeper/state/     FORMAT LOCK commit-mark snapshot-mark db/ tables/
-//! <dataLogDir>/ferrokeeper/log/    LOCK ack-mark ballast outgrown
+//! <dataDir>/version-2/               snapshot.* acceptedEpoch currentEpoch ferrokeeper.*
+//! <dataLogDir>/version-2/            log.*
+//! <dataDir>/ferrokeeper/state/       FORMAT LOCK commit-mark snapshot-mark db/ tables/
+//! <dataLogDir>/ferrokeeper/log/      LOCK ack-mark ballast outgrown
+//! <dataLogDir>/ferrokeeper/interim/  the log during a self-repair
+//! <dataDir>/ferrokeeper/last-repair
 //! ```
-//! `version-2` has all data, and whatever must travel with a copy of the data. `ferrokeeper` can be rebuilt. See `repair`
-//! and `quarantine` for their files. Corresponds to the checks in Java's `FileTxnSnapLog` constructor.
+//! `version-2` has all data, and whatever must travel with a copy of the data. `ferrokeeper` can be rebuilt. See
+//! `quarantine` for its files. Corresponds to the checks in Java's `FileTxnSnapLog` constructor.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -27,6 +29,7 @@ use crate::{DirectoryKind, StorageConfig, StorageError};
 /// The format of the directory `ferrokeeper`.
 const FORMAT: u32 = 2;
 
+/// The paths of a server's files, in dataDir and in dataLogDir.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub data: Directory,
@@ -36,9 +39,9 @@ pub(crate) struct Layout {
 /// The two subdirectories of dataDir or dataLogDir, which need not exist.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Directory {
-    /// `version-2`.
+    /// The directory `version-2`, which Java uses too.
     pub files: PathBuf,
-    /// In `ferrokeeper`.
+    /// Our own directory, below `ferrokeeper`.
     pub own: PathBuf,
 }
 
@@ -114,7 +117,8 @@ impl Directory {
     /// fail when a file vanishes.
     pub(crate) fn create_staged(&self, name: &str) -> io::Result<(PathBuf, File)> {
         self.create()?;
-        // Linux compares the mounts before it looks for the file.
+        // Tests whether both directories are on one mount, by renaming a file that does not exist. Linux reports EXDEV
+        // before ENOENT.
         let path = match fs::rename(self.own.join(".none"), self.files.join(".none")) {
             Err(e) if e.kind() == ErrorKind::CrossesDevices => self.files.join(name),
             _ => self.own.join(name),
@@ -215,7 +219,7 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
     Ok(locks)
 }
 
-/// Java takes no lock.
+/// Fails if a Java server is writing to the log. Java takes no lock, so this looks for its open file.
 fn check_java_has_stopped(log_dir: &Path) -> Result<(), StorageError> {
     if let Some((_, newest)) = java::logs(log_dir)?.pop()
         && LogFile::open(&newest, 0).is_ok_and(|file| file.link.is_none())
@@ -280,6 +284,7 @@ pub(crate) fn has_files(config: &StorageConfig) -> bool {
     dirs.any(|dir| !java::files(dir).is_empty())
 }
 
+/// The directory of the log that stands in for damaged files.
 pub(crate) fn interim_dir(config: &StorageConfig) -> PathBuf {
     config.data_log_dir.join("ferrokeeper/interim")
 }

@@ -9,11 +9,11 @@ use std::path::Path;
 
 use crate::StorageError;
 
-/// The lock is held until this is dropped.
+/// The exclusive lock on one directory, held until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     file: File,
-    /// Also locked, because an operator may delete the `LOCK` file, thinking it stale.
+    /// The directory itself is locked too, because an operator may delete the `LOCK` file, thinking it stale.
     directory: File,
 }
 

@@ -22,18 +22,19 @@ const ACK_MARK: &str = "ack-mark";
 const SNAPSHOT_MARK: &str = "snapshot-mark";
 const MAGIC: &[u8] = b"FKzx";
 
+/// The open file of the ack mark, and its value.
 pub(crate) struct AckMark {
     file: Arc<File>,
     zxid: Zxid,
 }
 
 impl AckMark {
-    /// `None` if the mark is missing or damaged.
+    /// Reads the ack mark. `None` if the mark is missing or damaged.
     pub(crate) fn read(dir: &Directory) -> Option<Zxid> {
         read(&dir.own.join(ACK_MARK)).map(Zxid)
     }
 
-    /// Durable on return. Needs no disk space if a mark exists.
+    /// Opens or creates the mark, and durably sets it. Needs no disk space if a mark exists.
     pub(crate) fn create(dir: &Directory, zxid: Zxid) -> io::Result<AckMark> {
         dir.create()?;
         let path = dir.own.join(ACK_MARK);
@@ -55,7 +56,7 @@ impl AckMark {
         Ok(())
     }
 
-    /// Does not sync. A write within one sector is never torn.
+    /// Overwrites the mark without a sync. A write within one sector is never torn.
     pub(crate) fn set(&mut self, zxid: Zxid) -> io::Result<()> {
         self.zxid = zxid;
         self.file.write_all_at(&encode([zxid.0]), 0)
@@ -88,7 +89,7 @@ pub(crate) fn knows_snapshot(dir: &Directory, snapshot: &Path) -> bool {
     read(&dir.own.join(SNAPSHOT_MARK)).map(i64::cast_unsigned) == java::snapshot_checksum(snapshot)
 }
 
-/// Returns `None` if the mark is torn or missing.
+/// Reads a mark's number. Returns `None` if the mark is torn or missing.
 pub(crate) fn read(path: &Path) -> Option<i64> {
     decode(&atomic_file::read(path).ok()??).map(|[number]| number)
 }

@@ -141,6 +141,7 @@ fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
     target
 }
 
+/// Frees the names for a new copy, by renaming or removing the previous copy.
 fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {
     let numbered = |dir: &Path, number| dir.with_file_name(format!("{}-{number}", reason.name()));
     let mut number = 1;

@@ -28,7 +28,7 @@ const RECORD: &str = "ferrokeeper.identity";
 const RESTORED: &str = "ferrokeeper.restored";
 const FUZZY: &str = "ferrokeeper.fuzzy";
 const EXACT: &str = "ferrokeeper.exact-mark";
-/// Changes every second, and so is outside of `version-2`.
+/// The commit mark, which is outside of `version-2` because it changes every second.
 const COMMITTED: &str = "commit-mark";
 
 /// This server's accepted and current epochs, with related marks and flags.
@@ -187,7 +187,7 @@ impl Epochs {
         &self.record
     }
 
-    /// Durable on return.
+    /// Durably replaces the member record.
     pub fn set_record(&mut self, record: MemberRecord) -> Result<(), StorageError> {
         if !self.is_interim {
             self.files
@@ -202,7 +202,8 @@ impl Epochs {
         self.committed.max(self.exact_from)
     }
 
-    /// False if the files have come from Java or from a copy, and this member has not caught up with them since.
+    /// Whether a commit mark was recorded for these files. False if the files have come from Java or from a copy, and
+    /// this member has not caught up with them since.
     pub fn has_commit_mark(&self) -> bool {
         self.committed.is_some()
     }
@@ -223,7 +224,7 @@ impl Epochs {
         self.is_restored
     }
 
-    /// Durable on return.
+    /// Durably sets [`Epochs::is_restored`].
     pub fn set_restored(&mut self, is_restored: bool) -> Result<(), StorageError> {
         self.set_flag(RESTORED, is_restored)?;
         self.is_restored = is_restored;
@@ -240,7 +241,7 @@ impl Epochs {
         self.is_fuzzy || self.exact_from > Some(marker)
     }
 
-    /// Durable on return.
+    /// Durably sets [`Epochs::is_fuzzy`].
     pub fn set_fuzzy(&mut self, is_fuzzy: bool) -> Result<(), StorageError> {
         self.set_flag(FUZZY, is_fuzzy)?;
         self.is_fuzzy = is_fuzzy;
@@ -272,14 +273,14 @@ impl Epochs {
         self.files.set(name, is_set.then(Vec::new))
     }
 
-    /// Durable on return.
+    /// Durably writes `acceptedEpoch`.
     pub fn set_accepted(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         self.files.set(ACCEPTED, Some(encode(epoch)))?;
         self.accepted = Some(epoch);
         Ok(())
     }
 
-    /// Durable on return.
+    /// Durably writes `currentEpoch`.
     pub fn set_current(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         if !self.is_interim {
             self.files.set(CURRENT, Some(encode(epoch)))?;
@@ -300,9 +301,10 @@ pub(crate) fn was_member(dir: &Directory) -> bool {
     traces.iter().any(|path| path.exists())
 }
 
-/// Call before the history enters `epoch`. A learner stores the history before the current epoch, and Java refuses to
-/// start in between unless this file exists (ZOOKEEPER-4269). Java then adopts the epoch. That is safe, because a member
-/// with a transaction of an epoch has all earlier history of that epoch's leader.
+/// Writes `currentEpoch.tmp` if `epoch` is later than the current epoch. Call before the history enters `epoch`. A
+/// learner stores the history before the current epoch, and Java refuses to start in between unless this file exists
+/// (ZOOKEEPER-4269). Java then adopts the epoch. That is safe, because a member with a transaction of an epoch has all
+/// earlier history of that epoch's leader.
 pub(crate) fn announce(dir: &Directory, epoch: Epoch) -> io::Result<()> {
     match atomic_file::read(&dir.files.join(CURRENT))?.and_then(|content| decode(&content)) {
         Some(current) if current < epoch => dir.replace(ANNOUNCED, &encode(epoch)),
@@ -321,8 +323,8 @@ fn decode(content: &[u8]) -> Option<Epoch> {
     (epoch >= Epoch::ZERO && (tabs == 0 || tabs == check_tabs(epoch))).then_some(epoch)
 }
 
-/// Any one changed digit changes the remainder modulo 11. Undetected, a higher current epoch would let an outdated history
-/// win an election.
+/// The number of tabs that serve as the check digit of an epoch. Any one changed digit changes the remainder modulo 11.
+/// Undetected, a higher current epoch would let an outdated history win an election.
 fn check_tabs(epoch: Epoch) -> usize {
     2 + epoch.0.rem_euclid(11) as usize
 }

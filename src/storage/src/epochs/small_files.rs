@@ -11,13 +11,13 @@ use base::locks::Mutex;
 use crate::StorageError;
 use crate::disk::layout::Directory;
 
-/// Enough for a record of tens of thousands of members. A longer file fails its checksum.
+/// How much of a file is read. Enough for a record of tens of thousands of members. A longer file fails its checksum.
 const BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SmallFiles {
     pub dir: Directory,
-    /// Held during writes.
+    /// The content of each file, by name. The lock is held during writes.
     contents: Arc<Mutex<BTreeMap<&'static str, Vec<u8>>>>,
 }
 
@@ -27,7 +27,7 @@ impl SmallFiles {
         SmallFiles { dir, contents }
     }
 
-    /// `None` if the file is missing. A file that `decode` rejects is damaged.
+    /// Reads and decodes a file. `None` if the file is missing. A file that `decode` rejects is damaged.
     pub(crate) fn read<T>(
         &self,
         name: &'static str,

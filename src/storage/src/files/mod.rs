@@ -26,9 +26,10 @@ use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
 const SYNC_BYTES: u64 = 2 << 20;
-/// However full the disk is, less than this does not justify a snapshot.
+/// The least space that a snapshot must free to be worth writing, however full the disk is.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
+/// A shared handle to a running server's `version-2`.
 #[derive(Clone)]
 pub struct Files(pub(crate) Arc<SharedFiles>);
 
@@ -96,17 +97,17 @@ impl Files {
         self.0.damage.lock().clone()
     }
 
-    /// `None` if Java could not start from the files, so that a snapshot is urgent.
+    /// The zxid of the newest snapshot. `None` if Java could not start from the files, so that a snapshot is urgent.
     pub fn newest_snapshot(&self) -> Option<Zxid> {
         *self.0.snapshot.lock()
     }
 
-    /// False while `version-2` is known to lack data, until a snapshot has made up for that.
+    /// Whether `version-2` has all data, as far as is known. After a loss, a snapshot makes it complete again.
     pub fn is_complete(&self) -> bool {
         self.newest_snapshot().is_some() && !self.0.log.has_lost_file()
     }
 
-    /// Oldest first.
+    /// The zxids of the snapshots, oldest first.
     pub fn snapshots(&self) -> Result<Vec<Zxid>, StorageError> {
         let found = java::snapshots(&self.0.config.data_dir)?;
         Ok(found.into_iter().map(|(zxid, _)| zxid).collect())
@@ -227,6 +228,7 @@ impl Files {
         self.0.layout.data.files.join(format!("snapshot.{zxid:x}"))
     }
 
+    /// Runs a step that changes files, unless the log was truncated or replaced since `generation`.
     fn change(
         &self,
         generation: u64,
@@ -341,7 +343,7 @@ impl StagedSnapshot {
         Ok(())
     }
 
-    /// Durable on return.
+    /// Durably renames the snapshot into `version-2`, and returns its path.
     pub(crate) fn publish(self, zxid: Zxid) -> Result<PathBuf, StorageError> {
         let dir = &self.files.0.layout.data;
         let path = self.files.snapshot_path(zxid);

@@ -23,6 +23,7 @@ pub struct Repairs {
     last: Arc<Mutex<Option<LastRepair>>>,
 }
 
+/// When and why the member last repaired itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastRepair {
     /// The number of repairs in this data directory.
@@ -32,7 +33,8 @@ pub struct LastRepair {
 }
 
 impl LastRepair {
-    /// A time in the future counts by its distance too, so that a wrong clock cannot forbid repairs for long.
+    /// The time since the repair. A time in the future counts by its distance too, so that a wrong clock cannot forbid
+    /// repairs for long.
     pub fn age(&self) -> Duration {
         WallTime::now().abs_diff(self.time)
     }
@@ -48,7 +50,7 @@ impl LastRepair {
 }
 
 impl Repairs {
-    /// A damaged record counts as none.
+    /// Reads the record beside the state's directory. A damaged record counts as none.
     pub(crate) fn read(state: &Path) -> Repairs {
         let path = state.with_file_name(LAST_REPAIR);
         let text = fs::read_to_string(&path).unwrap_or_default();

@@ -16,7 +16,7 @@ pub(crate) fn logs(log_dir: &Path) -> Result<Numbered, JavaError> {
     numbered(log_dir, "log.", &[""])
 }
 
-/// Includes those that Java has not finished.
+/// Lists the snapshots, including those that Java has not finished.
 pub(crate) fn all_snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
     numbered(data_dir, "snapshot.", &["", ".gz", ".snappy"])
 }
@@ -48,7 +48,8 @@ fn last_bytes(path: &Path) -> std::io::Result<[u8; 64]> {
     Ok(bytes)
 }
 
-/// Other suffixes are ignored: such files may be manual copies, possibly of a different history.
+/// Lists the files whose names are the prefix, a zxid and one of the suffixes. Other suffixes are ignored: such files
+/// may be manual copies, possibly of a different history.
 fn numbered(base: &Path, prefix: &str, suffixes: &[&str]) -> Result<Numbered, JavaError> {
     let zxid_of = |path: &Path| {
         let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;

@@ -57,8 +57,8 @@ impl LogFiles {
         }
     }
 
-    /// For a reader that starts before the newest snapshot. If Java's log jumps over a snapshot, that snapshot may have
-    /// come from a leader in place of the end of an epoch, so the jump is a gap.
+    /// Makes a jump of Java's log over a snapshot count as a gap, for a reader that starts before the newest snapshot.
+    /// That snapshot may have come from a leader, in place of the end of an epoch.
     pub(crate) fn passing_snapshots(mut self, data_dir: &Path) -> Result<Self, JavaError> {
         let found = super::all_snapshots(data_dir)?;
         self.snapshots = found.into_iter().map(|(zxid, _)| zxid).collect();
@@ -87,7 +87,7 @@ impl LogFiles {
         Ok(entry.filter(|entry| entry.zxid == self.last.next()))
     }
 
-    /// Leaves the end of the log to the caller: see [`LogFiles::into_ends`].
+    /// Returns the next entry and its file. Leaves the end of the log to the caller: see [`LogFiles::into_ends`].
     pub(crate) fn next_entry(&mut self) -> Result<Option<(&LogFile, LogEntry)>, JavaError> {
         loop {
             let entry = self.opened.last_mut().map_or(Ok(None), LogFile::next)?;
@@ -133,7 +133,7 @@ impl LogFiles {
     }
 }
 
-/// Only the ack mark can tell whether a torn file of ours is damaged.
+/// Fails if one of the files ends in damage. Only the ack mark can tell whether a torn file of ours is damaged.
 fn check_tails(files: &mut [LogFile], last: Zxid) -> Result<(), JavaError> {
     files
         .iter_mut()

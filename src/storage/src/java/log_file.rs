@@ -45,7 +45,8 @@ fn checksum(txn: &[u8]) -> u64 {
     simd_adler32::adler32(&txn).into()
 }
 
-/// False if the file is gone, or was emptied under its writer, as `logrotate` does.
+/// Whether the file still begins with a header. False if the file is gone, or was emptied under its writer, as
+/// `logrotate` does.
 pub(crate) fn has_header(path: &Path) -> bool {
     match LogFile::open(path, 0) {
         Ok(file) => file.offset > 0,
@@ -53,7 +54,7 @@ pub(crate) fn has_header(path: &Path) -> bool {
     }
 }
 
-/// An entry whose checksum is right.
+/// The position of a log entry whose checksum is right.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogEntry {
     pub zxid: Zxid,
@@ -78,9 +79,9 @@ pub(crate) enum Tail {
 /// Reads the entries of one file.
 pub(crate) struct LogFile {
     pub path: PathBuf,
-    /// `None` in Java's files.
+    /// The zxid that the file continues. `None` in Java's files.
     pub link: Option<Zxid>,
-    /// Of the next entry. Stays 0 if the header is invalid.
+    /// The offset of the next entry. Stays 0 if the header is invalid.
     pub offset: u64,
     file: Arc<File>,
     txn_bytes_max: usize,
@@ -116,7 +117,7 @@ impl LogFile {
         Ok(log)
     }
 
-    /// `None` if no valid entry follows: see [`LogFile::tail`].
+    /// Reads the next entry. `None` if no valid entry follows: see [`LogFile::tail`].
     pub(crate) fn next(&mut self) -> Result<Option<LogEntry>, JavaError> {
         let offset = self.offset;
         let Some((checksum, len @ 1..)) = self.head()? else {
@@ -211,7 +212,7 @@ impl LogFile {
         }
     }
 
-    /// Returns fewer bytes at the end of the file.
+    /// Reads `len` bytes through the buffer, or fewer at the end of the file.
     fn read(&mut self, offset: u64, len: usize) -> Result<&[u8], JavaError> {
         let buffer_end = self.buffer_offset + self.buffer.len() as u64;
         if offset < self.buffer_offset || offset + len as u64 > buffer_end {

@@ -31,6 +31,7 @@ use crate::snapshot::SnapshotError;
 pub const VERSION_DIR: &str = "version-2";
 const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 
+/// A failure to read or write files in ZooKeeper's format.
 #[derive(Debug, thiserror::Error)]
 pub enum JavaError {
     #[error("{doing} {path}: {source}")]

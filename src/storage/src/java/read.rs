@@ -85,7 +85,7 @@ impl Decoder {
         }
     }
 
-    /// Empty at the end of the file.
+    /// Returns the next chunk, which is empty at the end of the file.
     fn next(&mut self) -> io::Result<Vec<u8>> {
         let file = match self {
             Decoder::Stream(stream) => return read_up_to(stream, Self::BYTES_MAX),

@@ -37,7 +37,7 @@ use crate::{StorageConfig, StorageError, group};
 const MARK_AGE_MAX: Duration = Duration::from_secs(1);
 const MARK_STACK_BYTES: usize = 256 << 10;
 
-/// The right to append to the log and to truncate the log.
+/// The writing side of the log. Only its owner can append and truncate.
 pub struct Log {
     handle: LogHandle,
     slowness: RepeatFilter,
@@ -54,7 +54,7 @@ pub struct LogHandle {
 
 struct SharedLog {
     config: StorageConfig,
-    /// Held during file I/O. `None` in a read-only view, and after a failed write.
+    /// The appender, locked during file I/O. `None` in a read-only view, and after a failed write.
     writer: Mutex<Option<LogAppender>>,
     table: Mutex<SegmentTable>,
     /// The end of the table, for readers that take no lock.
@@ -92,8 +92,8 @@ impl Log {
         locks: Arc<Locks>,
     ) -> Result<Log, StorageError> {
         handle.open_writer(layout)?;
-        // Appends never wait for this sync. Kernel writeback alone takes half a minute, and corruption from a power
-        // failure in that window would look like the end of the log.
+        // A thread syncs the ack mark, so that appends never wait for that. Kernel writeback alone takes half a minute,
+        // and corruption from a power failure in that window would look like the end of the log.
         let (stop, stopped) = mpsc::channel();
         let log = handle.clone();
         let thread = std::thread::Builder::new()
@@ -167,7 +167,7 @@ impl Log {
         Ok(())
     }
 
-    /// Uses Java's exact message, including the missing space, because alert rules match on it.
+    /// Logs a slow sync. Uses Java's exact message, including the missing space, because alert rules match on it.
     #[cold]
     fn warn_slow(&self, took: Duration) {
         let bytes = self
@@ -217,7 +217,7 @@ impl Log {
             let last = table.last();
             drop(table);
             shared.last.store(last, Ordering::Release);
-            // First, or the shorter log would look like a restored copy.
+            // The mark is lowered first, or the shorter log would look like a restored copy.
             writer.mark.set(last)?;
             writer.mark.file().sync_data()?;
             // The newest file goes first, so that a crash leaves a prefix of the log.
@@ -229,7 +229,7 @@ impl Log {
         })
     }
 
-    /// Forgets all files, lets `replace` remove them, and continues after `zxid`. For all handles.
+    /// Makes all handles forget the files, lets `replace` remove them, and continues the log after `zxid`.
     pub(super) fn restart_after(
         &mut self,
         zxid: Zxid,
@@ -289,7 +289,7 @@ impl LogHandle {
         self.shared.table.lock().base
     }
 
-    /// Changes when the log is truncated or replaced.
+    /// A counter that changes when the log is truncated or replaced.
     pub fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Acquire)
     }
@@ -404,6 +404,7 @@ impl LogHandle {
         Ok(())
     }
 
+    /// Syncs the ack mark periodically, and once more when the channel closes.
     fn sync_mark_until(&self, stopped: &mpsc::Receiver<()>) {
         const DOING: &str = "syncing the ack mark";
         let mut synced = None;

@@ -52,7 +52,7 @@ impl LogHandle {
     }
 }
 
-/// See [`LogHandle::runs`].
+/// The zxids that the log has, as runs without a gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Runs {
     /// The zxid just before the first run.
@@ -61,7 +61,7 @@ pub struct Runs {
     pub runs: Vec<(Zxid, Zxid)>,
 }
 
-/// See [`LogHandle::read_from`].
+/// A cursor over the log's transactions, from [`LogHandle::read_from`].
 pub struct LogReader<'a> {
     log: &'a LogHandle,
     generation: u64,

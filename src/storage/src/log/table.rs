@@ -1,4 +1,4 @@
-//! Which file holds which transactions, and roughly where.
+//! The index of the log: which file holds which transactions, and roughly where.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,10 +13,10 @@ use crate::StorageConfig;
 use crate::java::log_file::{HEADER_BYTES, LogFile};
 use crate::java::{self, JavaError, LogFiles};
 
-/// A reader skips about this much before the first transaction that it wants.
+/// The distance between indexed entries. A reader skips about this much before the first transaction that it wants.
 pub(super) const INDEX_BYTES: u64 = 64 << 10;
 
-/// The part of the log that has no gap.
+/// The segments of the log, oldest first and without a gap.
 #[derive(Default)]
 pub(crate) struct SegmentTable {
     /// The log has every transaction after this zxid.
@@ -67,7 +67,7 @@ impl Segment {
         (*zxid, *offset)
     }
 
-    /// Interpolates between the indexed entries.
+    /// Estimates the segment's size from `zxid` on. Interpolates between the indexed entries.
     pub(super) fn bytes_from(&self, zxid: Zxid) -> u64 {
         let zxid = zxid.max(self.first);
         let (low, start) = self.floor(zxid);

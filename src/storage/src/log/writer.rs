@@ -1,4 +1,4 @@
-//! Changes the log's files.
+//! Writes the log's files: appends groups, begins new files, and cuts tails.
 //!
 //! A sync is slow if the file has grown, so small groups overwrite zeros that an earlier append has written. Large groups
 //! extend the file, and so reach the disk once. A file gets its name when its first group is durable, because Java does
@@ -27,17 +27,18 @@ const BLOCK_BYTES: usize = 4 << 10;
 const ZEROED_BYTES: usize = 256 << 10;
 /// From this size on, writing a group's blocks twice costs more than the sync of a file that has grown.
 const LARGE_GROUP_BYTES: usize = 32 << 10;
-/// A larger group is written in parts, which fit in the CPU's cache.
+/// The size of one write. A larger group is written in parts, which fit in the CPU's cache.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Large groups leave the page cache once this much follows them. Reusing their pages halves the cost of a write.
 const CACHED_BYTES: u64 = 2 << 20;
 const NEXT_FILE: &str = "next-log.tmp";
 
+/// Appends groups to the newest file, and owns the ack mark.
 pub(super) struct LogAppender {
     pub layout: Layout,
     pub mark: AckMark,
     file_bytes: u64,
-    /// `None` if the next append begins a file.
+    /// The file that takes appends. `None` if the next append begins a file.
     active: Option<ActiveFile>,
     buffer: Vec<u8>,
 }

@@ -1,8 +1,9 @@
-//! CPU priority of background work relative to request handling. One of the modules that use RocksDB directly.
+//! CPU priority of background work relative to request handling.
 
 use base::hooks;
 
-/// About a third of the scheduler weight of a request thread: enough to make progress under any load.
+/// The nice value of background threads. About a third of the scheduler weight of a request thread: enough to make
+/// progress under any load.
 const NICE: i32 = 5;
 
 /// Gives RocksDB `count` flush threads and `count` compaction threads.
@@ -34,7 +35,7 @@ pub fn lower_background_priority() {
     }
 }
 
-/// Thread 0 is the calling thread.
+/// Lowers the priority of one thread. Thread 0 is the calling thread.
 fn set_nice(thread: libc::id_t) {
     // SAFETY: a plain system call. On Linux it affects a single thread, and failure is harmless.
     unsafe {

@@ -62,6 +62,7 @@ pub struct Snapshot {
     pub digest: Option<(Zxid, u64)>,
 }
 
+/// Builds a tree from the bytes of a snapshot, as they arrive.
 pub struct SnapshotReader {
     stage: Stage,
     is_file: bool,
@@ -165,7 +166,7 @@ impl SnapshotReader {
         Ok((self.finish(zxid)?, zxid))
     }
 
-    /// Call after the last byte. `zxid` is the snapshot's zxid.
+    /// Completes the tree, after the last byte. `zxid` is the snapshot's zxid.
     pub fn finish(mut self, zxid: Zxid) -> Result<Snapshot, SnapshotError> {
         if self.stage == Stage::Tail {
             self.take_tail()?;

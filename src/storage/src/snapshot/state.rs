@@ -13,6 +13,7 @@ use jute::Text;
 use super::{DigestRecord, END, FILE_HEADER, OPEN_KEY, SessionRecord, put_node, put_seal};
 use crate::{RecordError, StateVisitor};
 
+/// Encodes the records of the state as a snapshot file.
 pub struct StateWriter<W> {
     out: W,
     sum: adler2::Adler32,
@@ -67,7 +68,7 @@ impl<W: Write> StateWriter<W> {
         self.flush()
     }
 
-    /// Call after the last node. Returns the snapshot's zxid and the writer.
+    /// Writes the trailer, after the last node. Returns the snapshot's zxid and the writer.
     pub fn finish(mut self) -> io::Result<(Zxid, W)> {
         assert!(self.nodes > 0, "a state without a root");
         put(&mut self.piece, &Text::from(END));

@@ -34,6 +34,7 @@ enum Stage {
     Done,
 }
 
+/// Encodes a tree as a snapshot, one chunk at a time.
 pub struct SnapshotWriter {
     form: Form,
     stage: Stage,

@@ -5,12 +5,7 @@
 //! tools still find the data, and the next startup judges the files anew. A running member restarts if it finds damage
 //! that it cannot repair from memory.
 //!
-//! ```text
-//! <dataDir>/ferrokeeper/last-repair     the number of repairs, and the time and cause of the last one
-//! <dataLogDir>/ferrokeeper/interim/     the interim log
-//! ```
-//! A repair can hide a bug or a failing disk, so there is at most one an hour. A full disk, a permission, a lock
-//! and another format are not damage. Java refuses to start on damaged files.
+//! A full disk, a permission, a lock and another format are not damage. Java refuses to start on damaged files.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! What a server would start from. A view changes nothing and takes no lock, so a server may be writing concurrently.
+//! Finds the history that a server would start from. A view changes nothing and takes no lock, so a server may be
+//! writing concurrently.
 //!
 //! The history is the newest snapshot and the log after it, as for Java. **If Java would start from `version-2` with data,
 //! a view has the same tree.** The exceptions are damage: an unmounted dataLogDir, a gap in the log, and an unreadable
@@ -33,6 +34,7 @@ use crate::{Epochs, Replay, StorageConfig, StorageError, os};
 const ATTEMPTS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A read-only view of a server's history: where the tree comes from, the log after that, and the epochs.
 pub struct View {
     pub log: LogHandle,
     pub epochs: Epochs,
@@ -59,6 +61,7 @@ pub(crate) enum TreeOrigin {
     Nothing,
 }
 
+/// Where the valid entries of a log file end, and what follows them.
 pub(crate) struct LogEnd {
     pub path: PathBuf,
     pub offset: u64,
@@ -103,6 +106,7 @@ impl fmt::Display for Salvaged {
 }
 
 impl View {
+    /// Opens the files of a server that may be running, with several attempts.
     pub fn open(config: &StorageConfig) -> Result<View, StorageError> {
         check_has_data(config)?;
         for _ in 1..ATTEMPTS {
@@ -114,6 +118,7 @@ impl View {
         View::attempt(config)
     }
 
+    /// Judges the files once.
     pub(crate) fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
         let layout = Layout::of(config);
         // Read before the log, because a running server writes these after the log.
@@ -172,7 +177,8 @@ impl View {
             let why = "its files are missing";
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
-        // Such a snapshot may have come from a leader, in place of a part of the log.
+        // The log must cover each later snapshot, which is incomplete. Such a snapshot may have come from a leader, in
+        // place of a part of the log.
         for (zxid, path) in snapshots.iter().filter(|(zxid, _)| *zxid > self.marker()) {
             if self.log.entry(*zxid)?.is_none() {
                 let why = "the file is incomplete, and the log lacks its transactions";
@@ -218,7 +224,7 @@ impl View {
         Ok(self.load()?.0)
     }
 
-    /// Also returns whether the tree has come from the state.
+    /// Loads the tree like [`View::tree`], and also returns whether the tree has come from the state.
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
         let rebuild = || load::rebuild(&self.config, self.marker());
         let mut rebuilt = None;

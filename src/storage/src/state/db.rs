@@ -56,7 +56,7 @@ pub(super) fn options() -> Options {
     options
 }
 
-/// Returns 0 if RocksDB does not report the property.
+/// Reads a numeric property, or returns 0 if RocksDB does not report it.
 pub(super) fn property(db: &DB, name: &PropName) -> u64 {
     db.property_int_value(name).ok().flatten().unwrap_or(0)
 }

@@ -2,7 +2,6 @@
 //!
 //! Reading, checking, decompressing and merging the tables takes almost as long as building the tree. So a second
 //! thread reads ahead, by a few small batches. More readers would not help, because only one thread can build the tree.
-//! One of the modules that use RocksDB directly.
 
 use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};

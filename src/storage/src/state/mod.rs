@@ -6,8 +6,8 @@
 //! or the new marker, with the rest in the log. The state is never ahead of the log, so TRUNC never affects the state.
 //!
 //! Keys are paths, so parents sort first and RocksDB's prefix compression applies. Universal compaction merges many
-//! tables at a time, so scattered changes in a large tree are rewritten a few times rather than once per level. One of
-//! the modules that use RocksDB directly. Java has no counterpart.
+//! tables at a time, so scattered changes in a large tree are rewritten a few times rather than once per level.
+//! Java has no counterpart.
 //!
 //! `version-2` has all data without the state. So a state that is damaged, outdated or short of disk space is simply
 //! discarded, and a later checkpoint writes the whole tree.
@@ -40,7 +40,8 @@ use crate::{
 
 /// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
-/// A smaller state is worth more as a second copy than as free space.
+/// The size from which the state is deleted to free space. A smaller state is worth more as a second copy than as free
+/// space.
 const DELETED_BYTES_MIN: u64 = 1 << 20;
 
 /// The point of the history at which the state ends: an entry of the log, or else a snapshot.
@@ -53,7 +54,7 @@ pub(crate) struct StateMarker {
 }
 
 impl StateMarker {
-    /// If `version-2` has lost this point, the marker matches nothing.
+    /// The marker for a checkpoint at `zxid`. If `version-2` has lost this point, the marker matches nothing.
     fn at(zxid: Zxid, files: &Files) -> Result<StateMarker, StorageError> {
         Ok(match unless_damaged(files.0.log.entry(zxid))? {
             Some(entry) => StateMarker {
@@ -102,7 +103,7 @@ impl StateMarker {
     }
 }
 
-/// The tree on disk.
+/// The state of a running server: the tree in RocksDB.
 pub struct StateStore {
     /// Checkpoints hold the lock for reading while they write to the database.
     store: RwLock<Database>,
@@ -117,7 +118,7 @@ pub struct StateStore {
 
 #[derive(Default)]
 struct Database {
-    /// Opened by the checkpoint thread, so that a start needs no disk space.
+    /// The RocksDB instance. The checkpoint thread opens it, so that a start needs no disk space.
     db: OnceLock<DB>,
     /// How often the tree was replaced in this process: by a snapshot, or by a placeholder for one.
     installs: u64,
@@ -140,7 +141,7 @@ impl StateStore {
         &self.files
     }
 
-    /// While the state is empty, the next checkpoint must write the whole tree.
+    /// Whether the state has no checkpoint, so that the next one must write the whole tree.
     pub fn is_empty(&self) -> bool {
         self.marker.lock().is_none()
     }
@@ -350,7 +351,7 @@ pub struct StateView {
 }
 
 impl StateView {
-    /// May fail if a compaction ends at the same time.
+    /// Opens the state as of its last checkpoint. May fail if a compaction ends at the same time.
     pub fn open(config: &StorageConfig) -> Result<StateView, StorageError> {
         let dir = Directory::for_data(&config.data_dir).db();
         // The binding would create the directory.
@@ -387,7 +388,7 @@ impl StateView {
         Ok(())
     }
 
-    /// Logs why the state cannot be read.
+    /// Builds the tree, or logs why the state cannot be read.
     pub(super) fn tree(&self, config: &StorageConfig) -> Option<Tree> {
         let mut builder = TreeBuilder::new(config);
         if let Err(error) = self.restore(&mut builder) {

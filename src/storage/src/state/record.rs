@@ -50,7 +50,7 @@ pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// Returns `None` if the bytes are malformed.
+/// Decodes a node. Returns `None` if the bytes are malformed.
 pub(super) fn decode(bytes: &[u8]) -> Option<StoredNode<'_>> {
     let (&flags, mut input) = bytes.split_first()?;
     let czxid = take_signed(&mut input)?;
