@@ -36,7 +36,7 @@ const TIMES_WRITTEN: i64 = 3;
 /// The space budget of the disk that holds one directory.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskBudget {
-    dir: PathBuf,
+    pub dir: PathBuf,
     /// Where the ballast and the out-of-space marker are.
     own: PathBuf,
     total_bytes: u64,
@@ -85,10 +85,6 @@ impl DiskBudget {
             own: own.clone(),
             ..DiskBudget::of(if is_elsewhere { files } else { own })
         }
-    }
-
-    pub(crate) fn is_same_disk(&self, other: &DiskBudget) -> bool {
-        is_same_disk(&self.dir, &other.dir)
     }
 
     /// Whether the directory `ferrokeeper` is on this disk too.

@@ -3,7 +3,7 @@
 //! Uses an advisory lock (flock) on a `LOCK` file that also records the holder's PID. The lock is released when the
 //! process exits, so a stale file is harmless. Java takes no lock, and two servers on one directory destroy the data.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
@@ -22,8 +22,7 @@ impl DirectoryLock {
     pub(crate) fn take(dir: &Path) -> Result<Self, StorageError> {
         let path = dir.join("LOCK");
         let failed = |source| StorageError::io("taking the lock", &path, source);
-        let mut file = OpenOptions::new()
-            .read(true)
+        let mut file = File::options()
             .write(true)
             .create(true)
             .truncate(false)

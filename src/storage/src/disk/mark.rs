@@ -24,7 +24,7 @@ const MAGIC: &[u8] = b"FKzx";
 
 /// The open file of the ack mark, and its value.
 pub(crate) struct AckMark {
-    file: Arc<File>,
+    pub file: Arc<File>,
     zxid: Zxid,
 }
 
@@ -60,10 +60,6 @@ impl AckMark {
     pub(crate) fn set(&mut self, zxid: Zxid) -> io::Result<()> {
         self.zxid = zxid;
         self.file.write_all_at(&encode([zxid.0]), 0)
-    }
-
-    pub(crate) fn file(&self) -> Arc<File> {
-        Arc::clone(&self.file)
     }
 }
 

@@ -34,7 +34,7 @@ const COMMITTED: &str = "commit-mark";
 /// This server's accepted and current epochs, with related marks and flags.
 #[derive(Clone, Debug, Default)]
 pub struct Epochs {
-    files: SmallFiles,
+    pub(crate) files: SmallFiles,
     accepted: Option<Epoch>,
     current: Option<Epoch>,
     committed: Option<Zxid>,
@@ -114,10 +114,6 @@ impl Epochs {
         self.set_flag(CURRENT, false)?;
         self.set_restored(false)?;
         self.forget_marks()
-    }
-
-    pub(crate) fn files(&self) -> &SmallFiles {
-        &self.files
     }
 
     pub(crate) fn has_record(&self) -> bool {

@@ -64,14 +64,14 @@ impl Files {
         let layout = Layout::of(config);
         let snapshot = java::snapshots(&config.data_dir)?.pop();
         let data_disk = DiskBudget::of_files(&layout.data);
-        let is_one_disk = data_disk.is_same_disk(log.budget());
+        let is_one_disk = budget::is_same_disk(&data_disk.dir, &log.budget().dir);
         let state_disk = (!data_disk.covers_own()).then(|| DiskBudget::of(&layout.data.own));
         Ok(Files(Arc::new(SharedFiles {
             config: config.clone(),
             log,
             snapshot: Rank::Store.mutex(snapshot.map(|(zxid, _)| zxid)),
             damage: Mutex::default(),
-            small: epochs.files().clone(),
+            small: epochs.files.clone(),
             repairs: Repairs::read(&layout.data.own),
             other_disk: (!is_one_disk).then_some(data_disk),
             state_disk,

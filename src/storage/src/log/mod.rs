@@ -219,7 +219,7 @@ impl Log {
             shared.last.store(last, Ordering::Release);
             // The mark is lowered first, or the shorter log would look like a restored copy.
             writer.mark.set(last)?;
-            writer.mark.file().sync_data()?;
+            writer.mark.file.sync_data()?;
             // The newest file goes first, so that a crash leaves a prefix of the log.
             for path in paths[1..].iter().rev() {
                 atomic_file::remove(path)?;
@@ -413,7 +413,7 @@ impl LogHandle {
             is_running = stopped.recv_timeout(MARK_AGE_MAX) == Err(RecvTimeoutError::Timeout);
             let last = self.last_zxid();
             if synced.replace(last) != Some(last)
-                && let Ok(file) = self.write(DOING, |writer| Ok(writer.mark.file()))
+                && let Ok(file) = self.write(DOING, |writer| Ok(Arc::clone(&writer.mark.file)))
                 && let Err(e) = file.sync_data()
                 && let Err(e) = self.write::<()>(DOING, |_| Err(e))
             {

@@ -97,7 +97,7 @@ fn histories(config: &StorageConfig) -> Result<Vec<(TreeOrigin, SegmentTable)>, 
         )?);
     }
     if let Ok(state) = StateView::open(config) {
-        let marker = state.marker();
+        let marker = state.marker;
         // An entry that differs belongs to another history. An entry that is lost says nothing.
         let mut own = config.logs_after(marker.zxid.previous())?;
         let is_other =

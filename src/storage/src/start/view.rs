@@ -127,7 +127,7 @@ impl View {
         let epochs = Epochs::open(&config.data_dir)?;
         let acknowledged = AckMark::read(&layout.log);
 
-        let marker = state.as_ref().map(StateView::marker);
+        let marker = state.as_ref().map(|state| state.marker);
         let begun = snapshot.as_ref().map_or(Zxid::ZERO, |(zxid, _)| *zxid);
         let continued = match marker.filter(|marker| marker.zxid >= begun) {
             Some(marker) => log_from(config, marker)?,
@@ -285,7 +285,7 @@ impl View {
 impl TreeOrigin {
     pub(crate) fn zxid(&self) -> Zxid {
         match self {
-            TreeOrigin::State(state) => state.marker().zxid,
+            TreeOrigin::State(state) => state.marker.zxid,
             TreeOrigin::Files(zxid) => *zxid,
             TreeOrigin::Nothing => Zxid::ZERO,
         }

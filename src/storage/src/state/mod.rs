@@ -347,7 +347,7 @@ pub(crate) fn remove(dir: &Directory) -> Result<(), StorageError> {
 pub struct StateView {
     db: DB,
     dir: PathBuf,
-    marker: StateMarker,
+    pub(super) marker: StateMarker,
 }
 
 impl StateView {
@@ -373,10 +373,6 @@ impl StateView {
     pub fn file_count(config: &StorageConfig) -> usize {
         let dir = Directory::for_data(&config.data_dir).db();
         os::list(&dir).map_or(0, |files| files.len())
-    }
-
-    pub(super) fn marker(&self) -> StateMarker {
-        self.marker
     }
 
     /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
